@@ -139,6 +139,16 @@ fn unknown_keys_are_named_with_what_they_may_have_been() {
 }
 
 #[test]
+fn a_file_without_any_setting_is_refused() {
+    for file in ["broker:\n  id: 1\n", "b\0r\0o\0k\0e\0r\0=\0", "{\"broker.id\": 1}"] {
+        let error = load(file, &[], &[]).expect_err("refused").to_string();
+        assert!(error.contains("no line of it sets anything"), "{error}");
+    }
+    assert!(load("some.plugin.key=1\n", &[], &[]).is_ok());
+    assert!(load("# nothing yet\n", &[], &[]).is_ok());
+}
+
+#[test]
 fn a_wrong_value_names_key_value_place_and_what_is_allowed() {
     let error = load("num.partitions=none\n", &[], &[]).expect_err("refused").to_string();
     assert!(

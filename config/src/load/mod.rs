@@ -5,12 +5,12 @@ mod legacy;
 mod notice;
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::error::SettingError;
 use crate::files::read_settings;
 use crate::layers::Source;
-use crate::settings::{Settings, complete, faults};
+use crate::settings::{Settings, complete, definition_of, faults};
 use crate::values::{Layer, Values};
 
 pub use notice::{Notice, closest};
@@ -91,7 +91,7 @@ impl Settings {
     /// [`LoadError`] for the first setting that cannot be used, with all others.
     pub fn load(sources: &Sources) -> Result<Loaded, LoadError> {
         let file = match &sources.file {
-            Some(path) => Source::new(Layer::File, Some(path), read_settings(path)?),
+            Some(path) => Source::new(Layer::File, Some(path), known_pairs(path)?),
             None => Source::default(),
         };
         let environment = environment::read(&sources.environment);
@@ -129,6 +129,29 @@ impl Settings {
             }
         }
     }
+}
+
+/// What a property file says. One in which nothing is known is no such file, or was saved in an
+/// encoding that nobody can tell: a broker that began with defaults would put data elsewhere.
+fn known_pairs(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
+    let pairs = read_settings(path)?;
+    let is_known = |key: &str| {
+        let is_plain = key.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+        // A key that only looks like a setting gets a notice of its own.
+        definition_of(key).is_some()
+            || notice::meant(key).is_some()
+            || is_plain && key.contains('.')
+    };
+    if pairs.is_empty() || pairs.iter().any(|(key, _)| is_known(key)) {
+        return Ok(pairs);
+    }
+    let first = pairs.first().map(|(key, _)| key.escape_debug().take(40).collect::<String>());
+    let reason = format!(
+        "no line of it sets anything that a broker knows (the first key is {:?}): is it a file of \
+         lines key=value, saved in UTF-8?",
+        first.unwrap_or_default()
+    );
+    Err(SettingError::Syntax { path: path.to_owned(), reason })
 }
 
 fn split_override(given: &str) -> Result<(&str, &str), SettingError> {

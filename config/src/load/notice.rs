@@ -164,7 +164,7 @@ pub(super) fn about_listeners(settings: &Settings, notices: &mut Vec<Notice>) {
 }
 
 /// The key that `key` was probably meant to be: a topic key's broker name, or a slip of the pen.
-fn meant(key: &str) -> Option<&'static str> {
+pub(super) fn meant(key: &str) -> Option<&'static str> {
     if let Some(definition) = table::lookup(Scope::Topic, key) {
         return definition.synonyms.first().map(|synonym| synonym.name);
     }
