@@ -1,5 +1,6 @@
 //! One look at the whole broker: what lies in memory, and a few questions to its actors.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -190,7 +191,7 @@ async fn look_at(watched: &Watched, node: &Arc<Node>, lags: &mut Lags) -> Broker
         requests: counts.map_or_else(Vec::new, |counts| counts.times()),
         errors: counts.map_or_else(Vec::new, |counts| counts.errors()),
         closings: counts.map_or_else(Vec::new, |counts| counts.closings()),
-        connections: watched.server.get().map_or_else(Vec::new, |server| server.by_listener()),
+        connections: connections(node, watched.server.get().map(|server| server.by_listener())),
         memory: (credits.used(), credits.limit(), credits.waiting() as u64),
         actors,
         ends,
@@ -347,4 +348,12 @@ impl<'a> Hosted<'a> {
         lines.sort_unstable_by(|one, other| one.view.partition.cmp(&other.view.partition));
         lines
     }
+}
+
+/// How many connections each listener has, also if it has none just now.
+fn connections(node: &Node, open: Option<Vec<(String, usize)>>) -> Vec<(String, usize)> {
+    let listeners = node.listeners.get().into_iter().flatten();
+    let mut each: BTreeMap<_, _> = listeners.map(|it| (it.name.clone(), 0)).collect();
+    each.extend(open.into_iter().flatten());
+    each.into_iter().collect()
 }
