@@ -39,7 +39,8 @@ fn spec() -> Spec {
             "With --execute: copy at most so much from and to each broker, and wait until all is \
              copied.",
         )
-        .ours();
+        .ours()
+        .yes();
     Spec::argparse4j()
         .example("cluster-id --bootstrap-server localhost:9092")
         .command("cluster-id", "Print the cluster's id", connection())

@@ -1,6 +1,7 @@
 //! `cluster balance`: which replicas to move when a broker comes or a disk fills, and why.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::time::Duration;
 
 use ottla_actors::client::Admin;
@@ -8,7 +9,7 @@ use ottla_actors::client::admin::ResourceKind;
 use ottla_core::base::TopicPartition;
 use ottla_core::controller::is_internal_topic;
 
-use super::kit::{Given, Out, Stop, left, widest};
+use super::kit::{Given, Out, Stop, counted, left, widest};
 use super::reassign_partitions::begin;
 use super::spread::{Cluster, Placement, moves};
 use super::throttles;
@@ -76,6 +77,8 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
     if !given.has("execute") {
         return out.line("\nNothing was moved: add --execute");
     }
+    io::Write::flush(out)?;
+    given.confirm_change(&format!("Move {}", counted(targets.len(), "partition")))?;
     out.line("")?;
     if let Some(rate) = rate {
         // before the first record is copied

@@ -23,7 +23,8 @@ pub(super) const TOOL: Tool = Tool {
 fn spec() -> Spec {
     Spec::joptsimple()
         .example("--describe --topic-list orders --bootstrap-server localhost:9092")
-        .examples(&["", "--output json"])
+        .examples(&["", "orders", "--output json"])
+        .word("topic-list", "TOPIC")
         .bootstrap()
         .required()
         .flag("describe", "Print directories, their partitions and sizes as JSON.")

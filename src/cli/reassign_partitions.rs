@@ -10,7 +10,7 @@ use ottla_config::read_text;
 use ottla_core::base::TopicPartition;
 use serde_json::{Value, json};
 
-use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, exception};
+use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, counted, exception};
 use super::log_dir_moves::{self, ANY, Dirs};
 use super::spread::{Cluster, Placement};
 use super::throttles;
@@ -74,6 +74,7 @@ fn spec() -> Spec {
         .flag("preserve-throttles", "Leave throttles as they are.")
         .value("timeout", Kind::Long, "ms", "How long to wait for log directories.")
         .command_config()
+        .yes()
 }
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
@@ -267,6 +268,7 @@ async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop
     if let Some(at) = targets.keys().find(|at| !before.contains_key(at)) {
         return Err(Stop::error(format!("there is no partition {at}")));
     }
+    given.confirm_change(&format!("Move {}", counted(targets.len(), "partition")))?;
     let now = to_json(&before, &dirs_of(admin, &before).await?);
     out.line(format!("Current partition replica assignment\n\n{now}\n"))?;
     out.line("Save this to use as the --reassignment-json-file option during rollback")?;

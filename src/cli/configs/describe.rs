@@ -14,9 +14,11 @@ pub(super) async fn describe(call: &Call<'_>, admin: &Admin, out: &mut Out) -> R
         return quotas::describe(call, admin, output, out).await;
     };
     let all = call.given.has("all");
+    // what is in force everywhere is in force for what does not exist, too; but a broker tells it
+    let asks_one = matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger);
+    let looks = !all || asks_one && call.given.is_own();
     let names = match call.entities.names.first() {
-        // what is in force everywhere is in force for what does not exist, too
-        Some(name) if !all && !exists(call, admin, kind, name).await? => {
+        Some(name) if looks && !exists(call, admin, kind, name).await? => {
             let one = singular(call.entities.kind());
             return out.line(format!("The {one} '{name}' doesn't exist."));
         }

@@ -80,6 +80,7 @@ pub(super) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             count: 0,
             signalled: None,
             progress: progress(options.max_messages),
+            is_own: given.is_own(),
         };
         begin(&consumer, &options.source, include).map_err(fatal)?;
         let mut ended = pin!(signalled());
@@ -163,6 +164,8 @@ struct Reader<'a> {
     /// The signal that came while something was being written.
     signalled: Option<u8>,
     progress: Option<Progress>,
+    /// Whether people read what is said, and not scripts that were written for Kafka's tool.
+    is_own: bool,
 }
 
 /// A bar where it is known how many records will come, and they do not go to the terminal.
@@ -202,8 +205,10 @@ impl Reader<'_> {
                 }
                 last = Instant::now();
             } else if limit.is_some_and(|limit| last.elapsed() >= limit) {
-                let name = exception::class_name(ResponseError::RequestTimedOut);
-                eprintln!("ERROR no record came in time ({name})");
+                if !self.is_own {
+                    let name = exception::class_name(ResponseError::RequestTimedOut);
+                    eprintln!("ERROR no record came in time ({name})");
+                }
                 return End::Done;
             }
         }

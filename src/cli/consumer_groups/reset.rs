@@ -201,7 +201,11 @@ impl OneGroup<'_> {
             return self.in_range(shifted(partitions, &committed, by)?).await;
         }
         if let Some(date) = given.value("to-datetime")? {
-            let at = times::date_time(date).map_err(Trouble::Failed)?;
+            let people = |why| match given.is_own() {
+                true => times::moment(date, now_ms()),
+                false => Err(why),
+            };
+            let at = times::date_time(date).or_else(people).map_err(Trouble::Failed)?;
             return self.at_time(partitions, at, out).await;
         }
         if let Some(duration) = given.value("by-duration")? {

@@ -111,6 +111,7 @@ pub(super) async fn alter(admin: &Admin, given: &Given, out: &mut Out) -> Result
     if names.is_empty() {
         return Ok(());
     }
+    given.confirm_change(&format!("Change the partitions of {}", names.join(", ")))?;
     let mut places: Vec<Option<Assignment>> = vec![None; names.len()];
     if !brokers.is_empty() {
         let described = admin.describe_topics(&names, i32::MAX).await?;
