@@ -155,9 +155,6 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
         }
     };
     drop(settings);
-    if let Some(path) = &arguments.port_file {
-        write_port_file(path, engine.listeners())?;
-    }
     match engine.admin().topics() {
         _ if is_new => tracing::info!("new data directory {data}"),
         Ok(topics) => {
@@ -179,6 +176,10 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
         begun.elapsed().as_millis()
     );
     logging::serves(true);
+    // It comes last: whoever waits for it may read the log at once.
+    if let Some(path) = &arguments.port_file {
+        write_port_file(path, engine.listeners())?;
+    }
     super::code_pages::give_back();
     tokio::select! {
         () = signals.first_then_end_at_interrupt() => {}
