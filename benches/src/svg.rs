@@ -154,7 +154,7 @@ pub(crate) struct Chart<'a> {
 /// compared are the series, not the rows.
 pub(crate) fn bars(chart: &Chart<'_>) -> String {
     const BAR: f64 = 14.0;
-    let (left, right, top) = (230.0, WIDTH - 100.0, 84.0);
+    let (left, right, top) = (230.0, WIDTH - 210.0, 84.0);
     let group = BAR * chart.series.len() as f64 + 12.0;
     let height = top + group * chart.rows.len() as f64 + 8.0;
     let mut out = open(height, chart.title);

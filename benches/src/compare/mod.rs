@@ -40,10 +40,10 @@ pub struct CompareOptions {
     /// Seconds that each row is measured [default: 5, short: 1.5]
     #[arg(long, value_name = "S")]
     pub seconds: Option<f64>,
-    /// Times that each row is measured on each broker; the least disturbed counts
+    /// Times that each row is measured on each broker; the median counts
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub rounds: usize,
-    /// Only rows whose label contains this
+    /// Only rows whose label contains this, or one of several texts with commas between
     #[arg(long, value_name = "TEXT")]
     pub only: Option<String>,
     /// Seconds to wait, at most, until the machine is quiet before a row [default: 20, short: 3]
@@ -142,7 +142,8 @@ impl CompareOptions {
         let extent = self.extent();
         let wanted = move |row: &Row| {
             let label = row.label(&extent);
-            let named = self.only.as_deref().is_none_or(|only| label.contains(only));
+            let names = |only: &str| only.split(',').any(|text| label.contains(text));
+            let named = self.only.as_deref().is_none_or(names);
             (row.short || !self.short) && (named || row.is_warm_up())
         };
         ROWS.iter().filter(move |row| wanted(row))

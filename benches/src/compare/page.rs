@@ -118,9 +118,7 @@ impl Page<'_> {
         };
         let rounds = match self.options.rounds {
             0 | 1 => "once".to_owned(),
-            more => format!(
-                "{more} times, of which the one counts that others and the host disturbed least"
-            ),
+            more => format!("{more} times, of which the median counts"),
         };
         _ = writeln!(
             out,

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::table::line;
+use super::table::{median, rounds};
 use crate::report::{count, digits, time};
 use crate::svg::{self, Bar, Chart};
 
@@ -141,7 +141,7 @@ fn draw(
     Some(Drawn { file, title, svg })
 }
 
-/// The bars of a row; none if no broker ran it.
+/// The bars of a row, each the median of its rounds with their range; none if no broker ran it.
 fn row(
     brokers: &[&str],
     lines: &[Value],
@@ -150,8 +150,16 @@ fn row(
     (pointer, shown): Shown,
 ) -> Option<svg::Row> {
     let bar = |broker: &&str| {
-        let value = line(lines, label, broker)?.pointer(pointer)?.as_f64()?;
-        Some(Bar { value, text: shown(value) })
+        let figure = |line: &Value| line.pointer(pointer)?.as_f64();
+        let rounds = rounds(lines, label, broker);
+        let value = figure(median(&rounds, figure)?)?;
+        let all = || rounds.iter().copied().filter_map(figure);
+        let (least, most) = (all().fold(value, f64::min), all().fold(value, f64::max));
+        let text = match least < most {
+            true => format!("{} ({} to {})", shown(value), shown(least), shown(most)),
+            false => shown(value),
+        };
+        Some(Bar { value, text })
     };
     let bars: Vec<Option<Bar>> = brokers.iter().map(bar).collect();
     bars.iter().any(Option::is_some).then(|| (words.to_owned(), bars))
@@ -169,7 +177,7 @@ mod tests {
         let plots = of_page("today", "note", &["a", "b"], &labels, &lines());
         let files: Vec<&str> = plots.iter().map(|plot| plot.file.as_str()).collect();
         assert_eq!(files, ["today-throughput.svg", "today-cpu.svg"], "no latency, nothing read");
-        assert!(plots[0].svg.contains("600/s") && plots[0].svg.contains("200/s"));
+        assert!(plots[0].svg.contains("600/s (300/s to 600/s)") && plots[0].svg.contains("200/s"));
         assert_eq!(plots[0].svg.matches("produce-1KBx16-p16-acks1").count(), 1);
     }
 

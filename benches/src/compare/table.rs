@@ -10,15 +10,28 @@ use super::matrix::{Extent, Floor, ROWS};
 use crate::report::{digits, sound};
 use crate::usage::disturbance;
 
-/// The line of a row that counts: where there are several, the one that others and the host
-/// disturbed least.
-pub(super) fn line<'a>(lines: &'a [Value], label: &str, broker: &str) -> Option<&'a Value> {
-    let of_row =
-        lines.iter().filter(|line| line["label"] == label && line["broker_name"] == broker);
-    of_row.min_by(|a, b| {
-        let failed = |line: &Value| line.get("error").is_some();
-        failed(a).cmp(&failed(b)).then(disturbance(a).total_cmp(&disturbance(b)))
-    })
+/// The lines of all rounds of a row.
+pub(super) fn rounds<'a>(lines: &'a [Value], label: &str, broker: &str) -> Vec<&'a Value> {
+    lines.iter().filter(|line| line["label"] == label && line["broker_name"] == broker).collect()
+}
+
+/// The round with the median of a figure, among those that have it. Of two in the middle it is the
+/// one that others and the host disturbed less.
+pub(super) fn median<'a>(
+    rounds: &[&'a Value],
+    figure: impl Fn(&Value) -> Option<f64>,
+) -> Option<&'a Value> {
+    let mut all: Vec<_> = rounds.iter().filter_map(|line| Some((figure(line)?, *line))).collect();
+    all.sort_by(|a, b| a.0.total_cmp(&b.0));
+    let middle = all.get(all.len().checked_sub(1)? / 2..=all.len() / 2)?;
+    middle.iter().map(|(_, line)| *line).min_by(|a, b| disturbance(a).total_cmp(&disturbance(b)))
+}
+
+/// The line of a row that counts: the one of median speed; a failed one only if all have failed.
+fn line<'a>(lines: &'a [Value], label: &str, broker: &str) -> Option<&'a Value> {
+    let rounds = rounds(lines, label, broker);
+    let speed = |line: &Value| line.get("error").is_none().then(|| speed(line).unwrap_or(0.0));
+    median(&rounds, speed).or(rounds.first().copied())
 }
 
 /// The labels that a table has, in their order, and their floors.

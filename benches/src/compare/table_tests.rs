@@ -6,7 +6,7 @@ use super::super::page::tests::{extent, lines};
 use super::*;
 
 #[test]
-fn the_least_disturbed_round_counts_and_more_is_better() {
+fn of_two_rounds_the_less_disturbed_counts_and_more_is_better() {
     let table = table(&extent(), &["a", "b"], &lines());
     let row = table.lines().nth(2).unwrap();
     assert!(row.contains("600 msg/s") && !row.contains("300 msg/s"), "{row}");
@@ -79,4 +79,12 @@ fn a_server_without_batches_is_compared_by_message() {
 fn a_fixed_rate_is_judged_by_its_latency() {
     let at = |p99: u64| json!({"behind_reqs": 0, "msgs_per_s": 1.0, "lat_us": {"p99": p99}});
     assert!(speed(&at(500)).unwrap() > speed(&at(1000)).unwrap());
+}
+
+#[test]
+fn of_five_rounds_the_median_counts() {
+    let round = |rate: u32| json!({"label": "row", "broker_name": "a", "msgs_per_s": rate});
+    let mut lines = [900, 10, 40, 30, 20].map(round).to_vec();
+    lines.push(json!({"label": "row", "broker_name": "a", "error": "no answer"}));
+    assert_eq!(line(&lines, "row", "a"), Some(&round(30)));
 }
