@@ -24,6 +24,8 @@ use crate::trace::Trace;
 const SPELL: Duration = Duration::from_secs(3);
 /// How many times as long a slow disk takes.
 const SLOW: u32 = 100;
+/// How wrong a clock is at most. A broker that is an hour behind refuses records, as Kafka does.
+const SKEW_MS: i64 = 30 * 60 * 1_000;
 /// How often a start may fail before the run is given up.
 const STARTS: u32 = 60;
 
@@ -206,6 +208,10 @@ impl Machine {
                 let spell = SPELL * u32::try_from(random() % 4 + 1).unwrap_or(1) / 2;
                 self.world.pause(&self.clock, spell);
                 tokio::time::sleep(spell).await;
+                Ok(())
+            }
+            Fault::Clock => {
+                self.world.skew(&self.clock, random().cast_signed() % SKEW_MS);
                 Ok(())
             }
             Fault::Cut => {

@@ -40,6 +40,8 @@ pub enum Fault {
     NewDisks,
     /// Nothing gets through between two machines for a few seconds, or only in one direction.
     Cut,
+    /// The machine's time of day is set wrong, by up to half an hour either way.
+    Clock,
 }
 
 impl Fault {
@@ -55,7 +57,7 @@ impl Fault {
 }
 
 /// All of them, with their names.
-pub const FAULTS: [(&str, Fault); 14] = [
+pub const FAULTS: [(&str, Fault); 15] = [
     ("kill", Fault::Kill),
     ("power", Fault::Power),
     ("restart", Fault::Restart),
@@ -70,6 +72,7 @@ pub const FAULTS: [(&str, Fault); 14] = [
     ("pause", Fault::Pause),
     ("cut", Fault::Cut),
     ("new-disks", Fault::NewDisks),
+    ("clock", Fault::Clock),
 ];
 
 impl fmt::Display for Fault {

@@ -18,6 +18,8 @@ pub(crate) struct Shape {
     checkpoint_ms: u64,
     /// Whether a record is synced before it is acknowledged.
     syncs: bool,
+    /// Over how many connections a broker follows another.
+    fetchers: u8,
 }
 
 impl Shape {
@@ -29,7 +31,7 @@ impl Shape {
         let checkpoint_ms = [100, 60_000][dice.usize(..2)];
         let losses = plan.iter().filter(|event| event.fault.loses()).count();
         let syncs = losses > usize::from(machines > 1);
-        Self { pace_ms, retention, checkpoint_ms, syncs }
+        Self { pace_ms, retention, checkpoint_ms, syncs, fetchers: [1, 1, 1, 3][dice.usize(..4)] }
     }
 
     /// Small segments, so that there are many, and settings that let things happen within a minute.
@@ -68,6 +70,7 @@ impl Shape {
                 ("default.replication.factor", machines.min(3).to_string()),
                 ("offsets.topic.replication.factor", machines.min(3).to_string()),
                 ("min.insync.replicas", "2".to_owned()),
+                ("num.replica.fetchers", self.fetchers.to_string()),
             ]);
         }
         if let Some(bytes) = self.retention {

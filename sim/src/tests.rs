@@ -36,3 +36,24 @@ fn three_brokers_hold_whatever_happens_to_them() {
         holds(seed, &Options { machines: 3, ..all.clone() });
     }
 }
+
+/// Three brokers suffer nothing but this, again and again.
+fn three_hold_under(fault: Fault) {
+    let outcome = holds(1, &Options { machines: 3, ..options(&[fault]) });
+    assert!(outcome.plan.len() > 2, "{:?}", outcome.plan);
+}
+
+#[test]
+fn wrong_clocks_lose_nothing() {
+    three_hold_under(Fault::Clock);
+}
+
+#[test]
+fn cuts_in_one_direction_or_both_lose_nothing() {
+    three_hold_under(Fault::Cut);
+}
+
+#[test]
+fn full_disks_lose_nothing() {
+    three_hold_under(Fault::FullDisk);
+}

@@ -32,7 +32,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "N", default_value = "1", value_parser = brokers)]
     brokers: u8,
     /// What goes wrong: all, none, or some of kill, power, restart, reset, silence, slow-disk,
-    /// full-disk, broken-disk, rot, gap, dirs, pause and cut, with commas between
+    /// full-disk, broken-disk, rot, gap, dirs, pause, cut, new-disks and clock, with commas between
     #[arg(long, value_name = "LIST", default_value = "all")]
     faults: Faults,
     /// Write the log lines of the brokers to standard error, from this level on, with the simulated
@@ -188,5 +188,11 @@ fn failure(broken: &Outcome, arguments: &Arguments) -> String {
     }
     let Arguments { minutes, brokers, .. } = arguments;
     text += &format!("again: ottla sim --seed {} --minutes {minutes}", broken.seed);
+    let Faults(faults) = &arguments.faults;
+    if *faults != FAULTS.map(|(_, fault)| fault) {
+        let names: Vec<_> = faults.iter().map(Fault::to_string).collect();
+        let list = if names.is_empty() { "none".to_owned() } else { names.join(",") };
+        text += &format!(" --faults {list}");
+    }
     text + &if *brokers > 1 { format!(" --brokers {brokers}\n") } else { "\n".to_owned() }
 }

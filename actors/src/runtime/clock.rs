@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -131,6 +131,13 @@ impl Clock {
         }
     }
 
+    /// From now on its time of day is wrong by so much.
+    pub(super) fn skew(&self, by_ms: i64) {
+        if let Some(held) = &self.0 {
+            held.skew_ms.store(by_ms, Ordering::Relaxed);
+        }
+    }
+
     /// How many times as long blocking work takes.
     pub(super) fn slowness(&self) -> u32 {
         self.0.as_ref().map_or(1, |held| held.slowness.load(Ordering::Relaxed))
@@ -240,6 +247,8 @@ impl Pace {
 struct Held {
     pace: Pace,
     advanced_ms: AtomicU64,
+    /// How far the time of day is ahead of the truth.
+    skew_ms: AtomicI64,
     machine: u8,
     halted: Mutex<Option<tokio::time::Instant>>,
     slowness: AtomicU32,
@@ -267,6 +276,7 @@ impl Held {
         Self {
             pace,
             advanced_ms: AtomicU64::new(0),
+            skew_ms: AtomicI64::new(0),
             machine: 0,
             halted: Mutex::default(),
             slowness: AtomicU32::new(1),
@@ -276,7 +286,8 @@ impl Held {
     }
 
     fn now(&self) -> Tick {
-        self.pace.now().plus_ms(self.advanced_ms.load(Ordering::Acquire))
+        let now = self.pace.now().plus_ms(self.advanced_ms.load(Ordering::Acquire));
+        Tick { wall_ms: now.wall_ms + self.skew_ms.load(Ordering::Relaxed), ..now }
     }
 
     fn monotonic_ms(&self) -> u64 {

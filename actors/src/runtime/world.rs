@@ -96,6 +96,11 @@ impl SimulatedWorld {
         clock.halt(duration);
     }
 
+    /// From now on the time of day on the machine of `clock` is ahead by so much, or behind.
+    pub fn skew(&self, clock: &Clock, by_ms: i64) {
+        clock.skew(by_ms);
+    }
+
     /// From now on blocking work takes `times` as long on the machine of `clock`: its disk is slow,
     /// or well again.
     pub fn slow_work(&self, clock: &Clock, times: u32) {
