@@ -38,6 +38,7 @@ const HEADINGS: [(&str, &[&str]); 6] = [
             "metadata-quorum",
             "reassign-partitions",
             "leader-election",
+            "replica-verification",
             "verifiable-consumer",
             "verifiable-producer",
         ],

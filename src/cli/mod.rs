@@ -49,6 +49,7 @@ mod produce;
 mod producer_perf_test;
 mod producing;
 mod reassign_partitions;
+mod replica_verification;
 mod server_start;
 mod server_stop;
 mod settings;

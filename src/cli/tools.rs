@@ -6,8 +6,8 @@ use super::{
     broker_api_versions, cluster, configs, console_consumer, console_producer, consume,
     consumer_groups, consumer_perf_test, delete_records, dump_log, e2e_latency, get_offsets,
     groups, leader_election, log_dirs, metadata_quorum, produce, producer_perf_test,
-    reassign_partitions, server_start, server_stop, topics, trim, verifiable_consumer,
-    verifiable_producer,
+    reassign_partitions, replica_verification, server_start, server_stop, topics, trim,
+    verifiable_consumer, verifiable_producer,
 };
 
 /// Every command that `ottla NAME`, `kafka-NAME` and `kafka-NAME.sh` run.
@@ -28,6 +28,7 @@ pub(super) const TOOLS: &[Tool] = &[
     metadata_quorum::TOOL,
     producer_perf_test::TOOL,
     reassign_partitions::TOOL,
+    replica_verification::TOOL,
     server_start::TOOL,
     server_stop::TOOL,
     topics::TOOL,

@@ -15,6 +15,7 @@ mod offsets;
 mod placement;
 mod quotas;
 mod records;
+mod replicas;
 mod topics;
 
 use std::cell::RefCell;
@@ -41,6 +42,7 @@ pub use groups::GroupFilter;
 pub use log_dirs::{LogDirDescription, ReplicaInfo};
 pub use offsets::{ListedOffset, OffsetSpec};
 pub use quotas::{QuotaMatch, Quotas, ScramUser};
+pub use replicas::ReplicaRecords;
 pub use topics::{NewPartitions, NewTopic};
 
 /// Calls of one admin client that are under way at once; whoever has more to ask waits.
