@@ -319,7 +319,9 @@ impl Broker {
         if let Some(metrics) = &self.metrics {
             metrics.enter(Phase::Stopping);
         }
-        self.node.controller.leave().await;
+        if self.node.settings.controlled_shutdown_enable {
+            self.node.controller.leave().await;
+        }
         if let Some(server) = &self.server {
             server.stop(DRAIN_MS).await;
         }

@@ -35,8 +35,8 @@ use crate::runtime::{Cores, monotonic_ms, new_id, sleep, timeout};
 /// Messages on their way to one node; whoever has more to say waits.
 pub(super) const QUEUE: usize = 64;
 
-/// A broker that was not heard for so long has gone, and knows by then that others may think so.
-pub(super) const SILENCE_MS: u64 = 2_000;
+/// A broker that was not heard for so long knows that others may take it for dead.
+const SILENCE_MS: u64 = 2_000;
 
 /// How soon a node looks again whether it knows the metadata.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
@@ -128,6 +128,12 @@ impl Cluster {
     pub(crate) async fn begins(&self) -> bool {
         let others = self.settings.voters.iter().filter(|voter| voter.id != self.speaker.me.0);
         founding::all_begin(others.collect(), &self.speaker).await
+    }
+
+    /// After how long a silent broker has gone. Never before it knows that itself, whatever each
+    /// node's settings say.
+    pub(super) fn session_ms(&self) -> u64 {
+        self.settings.session_timeout_ms.unwrap_or(0).max(SILENCE_MS)
     }
 
     /// How this node reaches the others.
@@ -337,6 +343,21 @@ impl Cluster {
         self.voter.load().as_ref().map_or_else(Vec::new, |voter| voter.members().voters())
     }
 
+    /// Says so if the settings name other voters than the metadata, which decides.
+    pub(super) fn compare_voters(&self) {
+        let voters = self.voters();
+        let listed = self.settings.voters.iter().map(|voter| BrokerId(voter.id));
+        // This node may be about to get its vote.
+        let is_other = |id: &BrokerId| *id != self.speaker.me;
+        if listed.len() > 0 && listed.filter(is_other).ne(voters.iter().copied().filter(is_other)) {
+            let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            tracing::warn!(
+                voters,
+                "controller.quorum.voters differs from the cluster's voters, which stay in force"
+            );
+        }
+    }
+
     /// Whether this node leads the quorum.
     pub(crate) fn leads(&self) -> bool {
         let leader = self.voter.load().as_ref().and_then(|voter| voter.leader());
@@ -363,14 +384,9 @@ impl Cluster {
     }
 
     /// The brokers of `image` that have died since `since_ms`, as their machines say, or that were
-    /// not heard for `limit_ms`.
-    pub(crate) fn gone(
-        &self,
-        image: &MetadataImage,
-        since_ms: u64,
-        limit_ms: u64,
-    ) -> Vec<BrokerId> {
-        let now_ms = monotonic_ms();
+    /// not heard for a whole session.
+    pub(crate) fn gone(&self, image: &MetadataImage, since_ms: u64) -> Vec<BrokerId> {
+        let (now_ms, limit_ms) = (monotonic_ms(), self.session_ms());
         let is_gone = |id: &BrokerId| {
             let contact = self.contacts.of(*id);
             let last_ms = contact.heard_ms.max(since_ms);

@@ -9,6 +9,7 @@ mod commands;
 pub(crate) mod config_entries;
 pub mod consensus;
 mod contacts;
+mod duties;
 mod elections;
 mod founding;
 mod handle;

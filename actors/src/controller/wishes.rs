@@ -13,7 +13,6 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::ControllerActor;
-use super::cluster::SILENCE_MS;
 use super::messages::{Command, Next, Registration};
 use super::moves::Move;
 use super::outputs::{Outcome, Waiter};
@@ -111,7 +110,7 @@ impl ControllerActor {
         let image = self.pipeline.tip();
         cluster.settle_members();
         cluster.look_for_late_visitors(image);
-        let gone = cluster.gone(image, since_ms, SILENCE_MS);
+        let gone = cluster.gone(image, since_ms);
         if gone.is_empty() {
             return;
         }

@@ -23,6 +23,8 @@ use crate::storage::{BeginEpoch, FollowLog};
 #[rtype(result = "()")]
 pub(crate) struct FollowerRead {
     pub(crate) replica: BrokerId,
+    /// The epoch of its registration; none before it has one.
+    pub(crate) broker_epoch: Option<i64>,
     pub(crate) request: ReadRequest,
     pub(crate) max_bytes: u32,
     pub(crate) reply: ReplyPort<ReadReply>,
@@ -43,6 +45,7 @@ pub(crate) struct FollowerWatch {
 #[rtype(result = "()")]
 pub(crate) struct FollowerHas {
     replica: BrokerId,
+    broker_epoch: Option<i64>,
     epoch: LeaderEpoch,
     end: Offset,
 }
@@ -52,6 +55,11 @@ pub(crate) struct FollowerHas {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LeaveBehind(pub(crate) u64);
+
+/// This broker's clock → partition, tell: a follower has stopped fetching.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct FollowerAbsent(pub(crate) BrokerId);
 
 /// This broker's clock → partition, tell: whether another broker may lead by now.
 #[derive(Message)]
@@ -146,12 +154,12 @@ impl Handler<FollowerRead> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: FollowerRead, ctx: &mut Context<Self>) {
-        let FollowerRead { replica, request, max_bytes, reply } = msg;
+        let FollowerRead { replica, broker_epoch, request, max_bytes, reply } = msg;
         let (me, epoch, end) = (ctx.address(), self.machine.leader_epoch(), request.fetch_offset);
         // only storage knows whether the follower's history is this log's
         let reply = ReplyPort::new(move |answer: ReadReply| {
             if answer.as_ref().is_ok_and(|read| read.diverging.is_none()) {
-                tell(&me, FollowerHas { replica, epoch, end });
+                tell(&me, FollowerHas { replica, broker_epoch, epoch, end });
             }
             reply.send(answer);
         });
@@ -167,8 +175,8 @@ impl Handler<FollowerHas> for PartitionActor {
             return;
         }
         self.machine.on_follower_asks(now(), msg.replica, msg.end, &mut self.out);
-        let change = self.machine.propose_in_sync(msg.replica);
-        self.propose(change);
+        let change = msg.broker_epoch.and_then(|_| self.machine.propose_in_sync(msg.replica));
+        self.propose(change, msg.broker_epoch);
         self.run(ctx);
     }
 }
@@ -180,7 +188,17 @@ impl Handler<LeaveBehind> for PartitionActor {
         // nobody lags for want of what nobody has
         self.begin_epoch(true);
         let change = self.machine.propose_without_lagging(now(), msg.0);
-        self.propose(change);
+        self.propose(change, None);
+        self.run(ctx);
+    }
+}
+
+impl Handler<FollowerAbsent> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: FollowerAbsent, ctx: &mut Context<Self>) {
+        let change = self.machine.propose_without_absent(msg.0);
+        self.propose(change, None);
         self.run(ctx);
     }
 }
@@ -262,7 +280,7 @@ impl Handler<LogFollowed> for PartitionActor {
 
 impl PartitionActor {
     /// Asks the controller for other in-sync replicas.
-    fn propose(&mut self, change: Option<InSync>) {
+    fn propose(&mut self, change: Option<InSync>, joining_epoch: Option<i64>) {
         let Some(change) = change else { return };
         let spec = self.cell.spec.load();
         let epoch = self.machine.leader_epoch();
@@ -273,6 +291,7 @@ impl PartitionActor {
             leader_epoch: epoch,
             from: change.from,
             to: change.to,
+            joining_epoch,
         };
         if !self.proposals.put(Proposal { partition, change }) {
             self.machine.on_proposal_answered(epoch, &mut self.out);

@@ -4,6 +4,7 @@
 //! comes back; the reply leaves when the machine says so. A fetch comes as [`messages::Read`] and
 //! is answered by the storage actor, or from here if there is nothing to read.
 
+mod follower_sessions;
 mod following;
 mod handlers;
 #[cfg(test)]
@@ -35,16 +36,16 @@ use crate::storage::{Attach, HighWatermark, LogId, Release, StorageActor};
 use messages::{AppendReply, OpenReply, Stop};
 
 pub(crate) use following::{
-    Doubt, FollowerRead, FollowerWatch, LeaveBehind, LogFollowed, Proposal, ProposalAnswered,
-    Proposals, Replicate, ReplicateReply, Standing, Step,
+    Doubt, FollowerAbsent, FollowerRead, FollowerWatch, LeaveBehind, LogFollowed, Proposal,
+    ProposalAnswered, Proposals, Replicate, ReplicateReply, Standing, Step,
 };
 
+pub(crate) use follower_sessions::OpenSession;
 pub use partitions::{Partitions, Refusable};
 pub use producer_ids::ProducerIds;
 pub(crate) use relocating::{LogLeft, ReadForCopy, Relocate, Relocated};
 pub(crate) use relocations::{FutureLog, Relocation, Relocations};
 pub use sessions::FetchSessionCache;
-pub(crate) use sessions::OpenSession;
 pub use spec::{PartitionSpec, TopicSpec};
 pub(crate) use traffic::{PartitionView, Totals};
 pub use wait::{FetchWait, FetchWatcher, Waited};

@@ -1,4 +1,4 @@
-//! Replica fetchers: one actor for each broker that leads partitions this one follows.
+//! Replica fetchers: `num.replica.fetchers` actors for each broker that this one follows.
 //!
 //! Which partitions those are follows from the metadata; `round.rs` fetches them.
 
@@ -16,9 +16,15 @@ use crate::node::Node;
 use crate::partition::PartitionSpec;
 use crate::runtime::{Child, Epitaph, LastResort};
 
+/// More fetchers from one leader would only be more connections.
+const MOST_LANES: u32 = 64;
+
 /// What the fetchers of one broker are to do; kept outside the actors, so that it outlives them.
 pub(crate) struct Fetchers {
-    leaders: BTreeMap<BrokerId, Arc<Orders>>,
+    sources: BTreeMap<Source, Arc<Orders>>,
+    /// How many fetch from each leader. It stays as it was at first: two of them must never bring
+    /// one partition the records of one epoch.
+    lanes: Option<u32>,
     /// How fast they may catch up, all together.
     throttle: Arc<Throttle>,
 }
@@ -26,11 +32,18 @@ pub(crate) struct Fetchers {
 impl Default for Fetchers {
     fn default() -> Self {
         let throttle = Arc::new(Throttle::new(Side::Follower));
-        Self { leaders: BTreeMap::new(), throttle }
+        Self { sources: BTreeMap::new(), lanes: None, throttle }
     }
 }
 
-/// The partitions that are followed from one leader.
+/// A leader, and which of the fetchers from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Source {
+    pub(super) leader: BrokerId,
+    pub(super) lane: u32,
+}
+
+/// The partitions that one fetcher follows.
 #[derive(Default)]
 pub(super) struct Orders {
     follow: Mutex<BTreeMap<TopicPartition, Order>>,
@@ -52,14 +65,16 @@ impl Fetchers {
     pub(super) fn update(&mut self, node: &Arc<Node>, spec: &PartitionSpec) {
         let (leader, epoch) = (spec.leadership.leader, spec.leadership.epoch);
         let follows = leader.0 >= 0 && leader != node.broker_id;
-        for (id, orders) in &self.leaders {
-            if !follows || *id != leader {
+        let wanted = || node.dynamic.load().num_replica_fetchers.unsigned_abs().min(MOST_LANES);
+        let source = Source { leader, lane: lane_of(spec, *self.lanes.get_or_insert_with(wanted)) };
+        for (known, orders) in &self.sources {
+            if !follows || *known != source {
                 orders.forget(&spec.partition);
             }
         }
         if follows {
-            let start = || start(node, leader, &self.throttle);
-            let orders = self.leaders.entry(leader).or_insert_with(start);
+            let start = || start(node, source, &self.throttle);
+            let orders = self.sources.entry(source).or_insert_with(start);
             let in_sync = spec.leadership.isr.contains(&node.broker_id);
             let order = Order { topic_id: spec.topic_id, epoch, in_sync };
             orders.follow(spec.partition.clone(), order);
@@ -68,19 +83,27 @@ impl Fetchers {
 
     /// This broker has no replica of a partition any more.
     pub(super) fn remove(&mut self, partition: &TopicPartition) {
-        self.leaders.values().for_each(|orders| orders.forget(partition));
+        self.sources.values().for_each(|orders| orders.forget(partition));
     }
 }
 
-fn start(node: &Arc<Node>, leader: BrokerId, throttle: &Arc<Throttle>) -> Arc<Orders> {
+/// Which of a leader's fetchers follows a partition. Leaders take turns among the partitions of a
+/// topic, so a remainder of the number would give all that one of them leads to the same.
+fn lane_of(spec: &PartitionSpec, lanes: u32) -> u32 {
+    let seed = spec.topic_id.as_u64_pair().1 ^ u64::from(spec.partition.partition.unsigned_abs());
+    fastrand::Rng::with_seed(seed).u32(..lanes)
+}
+
+fn start(node: &Arc<Node>, source: Source, throttle: &Arc<Throttle>) -> Arc<Orders> {
     let orders = Arc::new(Orders::default());
     let (node_of, orders_of) = (Arc::clone(node), Arc::clone(&orders));
     let throttle = Arc::clone(throttle);
-    let core = usize::try_from(leader.0).unwrap_or(0) % node.cores.count();
-    let name = format!("fetcher from broker {leader}");
+    let Source { leader, lane } = source;
+    let core = (leader.0.unsigned_abs() + lane) as usize % node.cores.count();
+    let name = format!("fetcher {lane} from broker {leader}");
     let child = Child::new(name, core, LastResort::KeepTrying, move |_, epitaph| ReplicaFetcher {
         node: Arc::clone(&node_of),
-        leader,
+        source,
         orders: Arc::clone(&orders_of),
         throttle: Arc::clone(&throttle),
         _epitaph: epitaph,
@@ -120,13 +143,13 @@ impl Orders {
     }
 }
 
-/// Follows what one other broker leads.
+/// Follows what one other broker leads, or its share of that.
 ///
 /// Lives on a core that follows from the leader's id, owned by the guardian. It takes no messages:
 /// what it is to follow lies in its [`Orders`].
 struct ReplicaFetcher {
     node: Arc<Node>,
-    leader: BrokerId,
+    source: Source,
     orders: Arc<Orders>,
     throttle: Arc<Throttle>,
     _epitaph: Epitaph,
@@ -137,7 +160,7 @@ impl Actor for ReplicaFetcher {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let (orders, throttle) = (Arc::clone(&self.orders), Arc::clone(&self.throttle));
-        let round = Round::new(Arc::clone(&self.node), self.leader, orders, throttle);
+        let round = Round::new(Arc::clone(&self.node), self.source, orders, throttle);
         ctx.spawn(round.run().into_actor(self));
     }
 }

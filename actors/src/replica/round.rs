@@ -20,12 +20,10 @@ use kafka_protocol::messages::{
     BrokerId as WireId, FetchRequest, FetchResponse, ListOffsetsRequest, TopicName as WireName,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_core::base::{
-    BrokerId, HashMap, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition,
-};
+use ottla_core::base::{HashMap, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
 use ottla_core::partition::Refusal;
 
-use super::fetcher::{Order, Orders};
+use super::fetcher::{Order, Orders, Source};
 use super::throttle::{Limit, Throttle};
 use crate::client::{ClientError, Connection};
 use crate::node::Node;
@@ -70,7 +68,7 @@ struct Session {
 /// Fetches, round by round.
 pub(super) struct Round {
     node: Arc<Node>,
-    leader: BrokerId,
+    source: Source,
     orders: Arc<Orders>,
     followed: BTreeMap<TopicPartition, Followed>,
     /// Those whose standing is not known.
@@ -88,13 +86,13 @@ pub(super) struct Round {
 impl Round {
     pub(super) fn new(
         node: Arc<Node>,
-        leader: BrokerId,
+        source: Source,
         orders: Arc<Orders>,
         throttle: Arc<Throttle>,
     ) -> Self {
         let mut round = Self {
             node,
-            leader,
+            source,
             followed: BTreeMap::new(),
             unknown: BTreeSet::new(),
             behind: BTreeSet::new(),
@@ -142,7 +140,7 @@ impl Round {
     fn say(&mut self, error: Option<&ClientError>) {
         let text = error.map(ToString::to_string).unwrap_or_default();
         if text != self.said {
-            let leader = self.leader;
+            let leader = self.source.leader;
             match error {
                 Some(error) => tracing::warn!(%leader, %error, "cannot follow a broker"),
                 None => tracing::info!(%leader, "follows a broker again"),
@@ -252,11 +250,14 @@ impl Round {
         }
         let settings = &self.node.settings;
         let mut wait_ms = settings.replica_fetch_wait_max_ms.max(0);
-        if !self.unknown.is_empty() {
-            // they are looked at again soon
+        let broker_epoch = self.broker_epoch();
+        if !self.unknown.is_empty() || broker_epoch.is_none() {
+            // There will soon be more to say.
             wait_ms = wait_ms.min(AGAIN_MS as i32);
         }
-        let state = ReplicaState::default().with_replica_id(WireId(self.node.broker_id.0));
+        let state = ReplicaState::default()
+            .with_replica_id(WireId(self.node.broker_id.0))
+            .with_replica_epoch(broker_epoch.unwrap_or(-1));
         let mut unsaid = std::mem::take(&mut self.session.unsaid);
         if let Some(pause) = self.hold_back(&mut unsaid) {
             wait_ms = wait_ms.min(i32::try_from(pause.as_millis()).unwrap_or(i32::MAX));
@@ -287,6 +288,14 @@ impl Round {
         };
         self.hand_out(answer).await?;
         Ok(true)
+    }
+
+    /// The epoch under which this process is registered. Before it takes part, the metadata may
+    /// still tell of the process before it, which may have had more.
+    fn broker_epoch(&self) -> Option<i64> {
+        self.node.controller.cluster().filter(|cluster| cluster.takes_part())?;
+        let image = self.node.image.load();
+        image.broker(self.node.broker_id).filter(|me| !me.fenced).map(|me| me.epoch)
     }
 
     /// Takes out what has to wait, as more was copied than may be: for how long. What is not named
@@ -340,11 +349,14 @@ impl Round {
     async fn connect(&self) -> Result<Connection, ClientError> {
         let image = self.node.image.load_full();
         let listener = &self.node.settings.inter_broker_listener_name;
-        let endpoint = image.broker(self.leader).and_then(|broker| broker.endpoint(listener));
+        let endpoint =
+            image.broker(self.source.leader).and_then(|broker| broker.endpoint(listener));
         let endpoint = endpoint.ok_or(ClientError::Disconnected)?;
         let place = (endpoint.host.as_str(), endpoint.port);
         let cluster = self.node.controller.cluster().ok_or(ClientError::Disconnected)?;
-        let opened = Connection::make(cluster.transport(), place, "ottla-replica", CONNECT);
+        // The leader keeps one session for each name.
+        let name = format!("ottla-replica-{}", self.source.lane);
+        let opened = Connection::make(cluster.transport(), place, &name, CONNECT);
         timeout(CONNECT, opened).await.unwrap_or(Err(ClientError::TimedOut))
     }
 

@@ -106,6 +106,7 @@ settings! {
         min_insync_replicas: i32 = "min.insync.replicas",
         num_partitions: i32 = "num.partitions",
         num_recovery_threads_per_data_dir: i32 = "num.recovery.threads.per.data.dir",
+        num_replica_fetchers: i32 = "num.replica.fetchers",
         offset_metadata_max_bytes: i32 = "offset.metadata.max.bytes",
         offsets_commit_timeout_ms: i32 = "offsets.commit.timeout.ms",
         offsets_load_buffer_size: i32 = "offsets.load.buffer.size",

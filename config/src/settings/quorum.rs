@@ -6,6 +6,7 @@ use crate::values::Values;
 
 const VOTERS: &str = "controller.quorum.voters";
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
+const SESSION: &str = "broker.session.timeout.ms";
 
 /// How this node finds the controllers, and whether it is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct QuorumSettings {
     pub advertised: Option<(String, u16)>,
     /// What controllers call that listener.
     pub name: String,
+    /// `broker.session.timeout.ms`, where somebody has set it.
+    pub session_timeout_ms: Option<u64>,
 }
 
 /// One node of `controller.quorum.voters`.
@@ -126,7 +129,9 @@ impl QuorumSettings {
         let name = names.and_then(|names| names.into_iter().next());
         let name = name.map_or_else(|| "CONTROLLER".to_owned(), |name| name.to_ascii_uppercase());
         let advertised = advertised.map(|one| (one.host.clone(), one.port));
-        Ok(Some(Self { voters, bootstrap, listener, advertised, name }))
+        let session: i32 = values.read(SESSION)?;
+        let session_timeout_ms = values.given(SESSION).and_then(|_| session.try_into().ok());
+        Ok(Some(Self { voters, bootstrap, listener, advertised, name, session_timeout_ms }))
     }
 
     /// Whether this node is a controller.

@@ -54,19 +54,18 @@ pub(super) static KEYS: &[&[Definition]] = &[
             .at_least(0)
             .internal()
             .noted("no effect; a start takes as long as its logs need."),
-    ],
-    noted!(
-        ONE_BROKER,
         key(
             "broker.heartbeat.interval.ms",
             Kind::Int,
-            "How often a broker reports to the controller."
+            "How often a broker reports to the controller.",
         )
-        .default("2000"),
+        .default("2000")
+        .noted("no effect; brokers are heard ten times a second."),
         key(
             "broker.session.timeout.ms",
             Kind::Int,
-            "How long the controller waits for a broker's report before it counts as gone.",
+            "How long a broker may be silent before others take over its partitions. Unless it is \
+             set to more: 2000.",
         )
         .default("9000"),
         key(
@@ -75,6 +74,9 @@ pub(super) static KEYS: &[&[Definition]] = &[
             "Whether a broker hands over leadership before it stops.",
         )
         .default("true"),
+    ],
+    noted!(
+        ONE_BROKER,
         key(
             "controller.socket.timeout.ms",
             Kind::Int,

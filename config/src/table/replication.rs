@@ -60,14 +60,19 @@ pub(super) static KEYS: &[&[Definition]] = &[
             "Which replica consumers read from: the leader, or with RackAwareReplicaSelector one \
              in their own rack (client.rack).",
         ),
+        key(
+            "num.replica.fetchers",
+            Kind::Int,
+            "Over how many connections a broker fetches from each leader, 64 at most. A change \
+             counts from the next start.",
+        )
+        .default("1")
+        .at_least(1)
+        .high()
+        .cluster_wide(),
     ],
     noted!(
         ONE_BROKER,
-        key("num.replica.fetchers", Kind::Int, "How many threads fetch from each leader.")
-            .default("1")
-            .at_least(1)
-            .high()
-            .cluster_wide(),
         key(
             "replica.fetch.backoff.ms",
             Kind::Int,

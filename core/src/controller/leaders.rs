@@ -164,6 +164,9 @@ pub struct InSyncChange {
     pub from: Vec<BrokerId>,
     /// What they shall be.
     pub to: Vec<BrokerId>,
+    /// The broker epoch with which the one that joins has fetched (KIP-903). If it has registered
+    /// again since, it may have come back with less.
+    pub joining_epoch: Option<i64>,
 }
 
 /// `leader` wants other in-sync replicas for partitions that it leads. What has changed meanwhile
@@ -181,7 +184,9 @@ pub fn change_in_sync(
             .and_then(|topic| topic.partitions.get(usize::try_from(change.partition).ok()?));
         let Some(partition) = found else { continue };
         let may_join = |id: &BrokerId| {
-            partition.isr.contains(id) || (partition.replicas.contains(id) && image.is_alive(*id))
+            let is_the_same = image.broker(*id).map(|it| it.epoch) == change.joining_epoch;
+            partition.isr.contains(id)
+                || (partition.replicas.contains(id) && image.is_alive(*id) && is_the_same)
         };
         let holds = partition.leader == leader
             && partition.leader_epoch == change.leader_epoch

@@ -75,30 +75,42 @@ fn when_all_have_gone_at_once_the_first_to_return_goes_on_alone() {
     assert_eq!(in_sync(&first), [vec![1], vec![1], vec![1], vec![3]]);
 }
 
+fn epoch_of(image: &MetadataImage, id: i32) -> Option<i64> {
+    image.broker(BrokerId(id)).map(|broker| broker.epoch)
+}
+
 #[test]
 fn only_the_leader_changes_who_is_in_sync_and_only_from_what_is_so() {
     let image = three();
     let image = after(&image, &brokers_gone(&image, &[BrokerId(3)]));
     let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
+    let back = after(&image, &[broker(3, None)]);
     let change = |from: &[i32], to: &[i32]| InSyncChange {
         topic_id: TOPIC,
         partition: 0,
         leader_epoch: LeaderEpoch(0),
         from: ids(from),
         to: ids(to),
+        joining_epoch: epoch_of(&back, 3),
     };
     let joins = change(&[1, 2], &[1, 2, 3]);
     assert!(
         change_in_sync(&image, BrokerId(1), std::slice::from_ref(&joins)).is_empty(),
         "3 is not there"
     );
-    let back = after(&image, &[broker(3, None)]);
     assert!(
         change_in_sync(&back, BrokerId(2), std::slice::from_ref(&joins)).is_empty(),
         "2 does not lead"
     );
     let stale = change(&[1, 2, 3], &[1, 2, 3]);
     assert!(change_in_sync(&back, BrokerId(1), &[stale]).is_empty());
+    let again =
+        RegisterBrokerRecord { broker_id: BrokerId(3), broker_epoch: 77, ..Default::default() };
+    let again = after(&back, &[MetadataRecord::RegisterBroker(again)]);
+    assert!(
+        change_in_sync(&again, BrokerId(1), std::slice::from_ref(&joins)).is_empty(),
+        "3 has started again since it fetched"
+    );
     let joined = after(&back, &change_in_sync(&back, BrokerId(1), &[joins]));
     assert_eq!((&in_sync(&joined)[0], leaders(&joined)[0]), (&vec![1, 2, 3], (1, 0)));
     let left = change_in_sync(&joined, BrokerId(1), &[change(&[1, 2, 3], &[1, 3])]);
@@ -116,7 +128,14 @@ fn leaders_go_home_when_those_are_in_sync() {
     let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
     let (topic_id, partition, leader_epoch) = (TOPIC, 2, LeaderEpoch(1));
     let (from, to) = (ids(&[1, 2]), ids(&[1, 2, 3]));
-    let change = InSyncChange { topic_id, partition, leader_epoch, from, to };
+    let change = InSyncChange {
+        topic_id,
+        partition,
+        leader_epoch,
+        from,
+        to,
+        joining_epoch: epoch_of(&back, 3),
+    };
     let synced = after(&back, &change_in_sync(&back, BrokerId(1), &[change]));
     let home = after(&synced, &prefer_leaders(&synced));
     assert_eq!(leaders(&home), [(1, 0), (2, 0), (3, 2), (3, 2)]);
@@ -166,6 +185,7 @@ fn who_has_everything_may_lead_though_it_is_not_in_sync() {
         leader_epoch: LeaderEpoch(0),
         from: vec![BrokerId(1)],
         to: to.iter().copied().map(BrokerId).collect(),
+        joining_epoch: epoch_of(&back, 2),
     };
     let again = after(&back, &change_in_sync(&back, BrokerId(1), &[change(&[1, 2])]));
     assert_eq!((in_sync(&again)[0].clone(), eligible(&again)), (vec![1, 2], vec![]));

@@ -33,6 +33,7 @@ fn partition(image: &MetadataImage) -> PartitionImage {
 fn in_sync(image: &MetadataImage, to: &[i32]) -> MetadataImage {
     let partition = partition(image);
     let change = InSyncChange {
+        joining_epoch: to.last().and_then(|id| image.broker(BrokerId(*id))).map(|it| it.epoch),
         topic_id: TOPIC,
         partition: 0,
         leader_epoch: partition.leader_epoch,

@@ -550,7 +550,7 @@ impl<A, W> PartitionMachine<A, W> {
     }
 
     /// Kafka's `effectiveMinIsr`: one replica cannot be asked for more than itself.
-    fn min_in_sync(&self) -> usize {
+    pub(super) fn min_in_sync(&self) -> usize {
         self.rules.min_insync_replicas.min(self.leadership.replicas.len())
     }
 

@@ -141,6 +141,20 @@ impl<A, W> PartitionMachine<A, W> {
         Some(InSync { from, to })
     }
 
+    /// The follower `id` has stopped fetching. If records wait for it, and the others are enough to
+    /// commit them: the in-sync replicas to propose. None while a proposal is under way.
+    pub fn propose_without_absent(&mut self, id: BrokerId) -> Option<InSync> {
+        let is_spare = self.leadership.isr.contains(&id) && self.in_sync() > self.min_in_sync();
+        let leading = self.role.leading().filter(|leading| !leading.has_proposed())?;
+        if !is_spare || !leading.waits_for(id, self.bounds.log_end) {
+            return None;
+        }
+        leading.proposes(Some(Vec::new()));
+        let from = self.leadership.isr.clone();
+        let to = from.iter().copied().filter(|other| *other != id).collect();
+        Some(InSync { from, to })
+    }
+
     /// The controller has answered what was proposed in `epoch`. If it agreed, the new leadership
     /// is known here already.
     pub fn on_proposal_answered(&mut self, epoch: LeaderEpoch, out: &mut Vec<Output<A, W>>) {

@@ -204,3 +204,15 @@ fn the_end_is_told_once_a_new_leader_knows_what_is_committed() {
     assert_eq!(machine.check_end(), Ok(()), "what is new was never told");
     assert_eq!(opened(leadership(1, 3, &IDS[..1]), 1).check_end(), Ok(()));
 }
+
+#[test]
+fn a_follower_that_stopped_fetching_leaves_if_that_lets_records_be_committed() {
+    for (least, left) in [(2, Some(IDS[..2].to_vec())), (3, None)] {
+        let mut machine = opened(leadership(1, 3, &IDS), least);
+        assert_eq!(machine.propose_without_absent(IDS[2]), None, "it has yet to find this leader");
+        machine.on_follower_asks(Tick::at(1_000), IDS[2], Offset(10), &mut Vec::new());
+        assert_eq!(machine.propose_without_absent(IDS[2]), None, "nothing waits for it");
+        append(&mut machine, 12);
+        assert_eq!(machine.propose_without_absent(IDS[2]).map(|change| change.to), left);
+    }
+}

@@ -111,6 +111,11 @@ impl Leading {
         in_sync.filter(|id| lags(id)).collect()
     }
 
+    /// Whether a follower has fetched from this leader, and lacks something before `log_end`.
+    pub(super) fn waits_for(&self, id: BrokerId, log_end: Offset) -> bool {
+        self.followers.get(&id).is_some_and(|known| known.asked.0 > 0 && known.end < log_end)
+    }
+
     /// Forgets followers that are no replicas any more.
     pub(super) fn keep(&mut self, replicas: &[BrokerId]) {
         self.followers.retain(|id, _| replicas.contains(id));

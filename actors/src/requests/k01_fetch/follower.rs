@@ -32,7 +32,9 @@ pub(super) async fn serve(
     replica: BrokerId,
 ) {
     let node = Arc::clone(&request.node);
-    let mut open = match node.fetch_sessions.open(replica, asked) {
+    let sessions = &node.fetch_sessions.followers;
+    let fetcher = request.header.client_id.as_deref().unwrap_or_default();
+    let mut open = match sessions.open((replica, fetcher), asked) {
         Ok(open) => open,
         Err(error) => return refuse(request, error),
     };
@@ -44,7 +46,7 @@ pub(super) async fn serve(
     let tells_soon = may_differ(&node);
     let mut pause_ms = 1;
     loop {
-        if !node.fetch_sessions.is_current(&open) {
+        if !sessions.is_current(&open) {
             return refuse(request, SessionError::NotFound);
         }
         for (number, watcher) in open.news.take() {
@@ -74,7 +76,10 @@ pub(super) async fn serve(
             pause_ms *= 2;
         }
         match timeout(Duration::from_millis(wait_ms), is_over).await {
-            Some(true) => break,
+            Some(true) => {
+                open.hung_up = true;
+                break;
+            }
             None if wait_ms == left_ms => break,
             Some(false) | None => {}
         }
@@ -83,7 +88,7 @@ pub(super) async fn serve(
     let answer = FetchAnswer { session_id: open.id, partitions, ..FetchAnswer::default() };
     let segments = answer.encode(version, request.header.correlation_id);
     // the next request may be here before this returns
-    node.fetch_sessions.give_back(open);
+    sessions.give_back(open);
     request.reply.send(segments);
 }
 

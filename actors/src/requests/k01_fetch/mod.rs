@@ -56,6 +56,8 @@ struct Limits {
     isolation: Isolation,
     /// The broker that asks, if it is one: a follower reads up to the end of the log.
     replica: Option<BrokerId>,
+    /// The epoch of that broker's registration, if it has one.
+    broker_epoch: Option<i64>,
     /// Whether the consumer may be served by a broker that does not lead.
     reads_copies: bool,
 }
@@ -110,6 +112,7 @@ fn limits(request: &Request, body: &FetchRequest) -> Limits {
             None => Isolation::from_wire(body.isolation_level),
         },
         replica,
+        broker_epoch: Some(body.replica_state.replica_epoch).filter(|epoch| *epoch >= 0),
         reads_copies: request.header.version >= COPIES,
     }
 }

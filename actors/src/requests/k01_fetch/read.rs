@@ -160,7 +160,8 @@ impl<'a> Reading<'a> {
             let max_bytes = max_bytes.min(self.limits.max_bytes);
             match self.limits.replica {
                 Some(replica) => {
-                    let read = FollowerRead { replica, request, max_bytes, reply };
+                    let broker_epoch = self.limits.broker_epoch;
+                    let read = FollowerRead { replica, broker_epoch, request, max_bytes, reply };
                     targets::deliver(self.node, target, read);
                 }
                 None => {
