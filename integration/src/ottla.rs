@@ -16,6 +16,8 @@ use crate::{binary, broker};
 const START_LIMIT: Duration = Duration::from_secs(30);
 /// The longest a stop may take before the test gives up.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
+/// Where a broker says that it serves.
+const PORT_FILE: &str = "port";
 
 /// How the broker is started.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +51,16 @@ impl OttlaOptions {
     pub fn env(mut self, key: &str, value: impl ToString) -> Self {
         self.environment.push((key.to_owned(), value.to_string()));
         self
+    }
+
+    /// Starts a broker that may never serve, with its files in `dir`.
+    pub fn spawn(&self, dir: &Path) -> ChildProcess {
+        spawn(self, dir, 0)
+    }
+
+    /// What a property was set to last.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.overrides.iter().rfind(|(known, _)| known == key).map(|(_, value)| value.as_str())
     }
 
     /// Starts the broker and waits until it serves.
@@ -87,6 +99,11 @@ impl OttlaProcess {
     /// `127.0.0.1:port`, for clients.
     pub fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.port)
+    }
+
+    /// How it was started.
+    pub fn options(&self) -> &OttlaOptions {
+        &self.options
     }
 
     /// The port of the listener.
@@ -171,9 +188,8 @@ impl OttlaProcess {
     }
 }
 
-#[track_caller]
-fn launch(options: &OttlaOptions, dir: &Path, port: u16) -> (ChildProcess, u16, Duration) {
-    let port_file = dir.join("port");
+fn spawn(options: &OttlaOptions, dir: &Path, port: u16) -> ChildProcess {
+    let port_file = dir.join(PORT_FILE);
     let _ = fs::remove_file(&port_file);
     let mut command = match options.wrapper.split_first() {
         Some((program, rest)) => {
@@ -196,10 +212,15 @@ fn launch(options: &OttlaOptions, dir: &Path, port: u16) -> (ChildProcess, u16, 
     }
     command.current_dir(dir);
     command.envs(options.environment.iter().map(|(key, value)| (key, value)));
+    ChildProcess::start("ottla", &mut command, &dir.join("ottla.log")).expect("the binary runs")
+}
 
-    let started = Instant::now();
-    let mut child = ChildProcess::start("ottla", &mut command, &dir.join("ottla.log"))
-        .expect("the binary runs");
+#[track_caller]
+fn launch(options: &OttlaOptions, dir: &Path, port: u16) -> (ChildProcess, u16, Duration) {
+    // Building the program is no part of its start.
+    binary::ottla();
+    let (started, port_file) = (Instant::now(), dir.join(PORT_FILE));
+    let mut child = spawn(options, dir, port);
     let found = poll_until(START_LIMIT, || {
         if let Some(status) = child.ended() {
             panic!("the broker ended at start with {status}:\n{}", child.tail());

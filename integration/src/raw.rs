@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::indexmap::IndexMap;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
-    RequestHeader, ResponseHeader, TopicName,
+    IncrementalAlterConfigsRequest, RequestHeader, ResponseHeader, TopicName,
     create_topics_request::{CreatableTopic, CreateTopicsRequest},
     fetch_request::{FetchPartition, FetchRequest, FetchTopic},
     init_producer_id_request::InitProducerIdRequest,
@@ -140,6 +143,19 @@ impl RawClient {
             return Err(invalid(format!("no producer id: error {}", response.error_code)));
         }
         Ok(Producer { id: response.producer_id.0, epoch: response.producer_epoch, sequence: 0 })
+    }
+
+    /// Changes a setting of a topic; the error code.
+    pub fn set_for_topic(&mut self, topic: &str, key: &str, value: &str) -> io::Result<i16> {
+        let setting =
+            AlterableConfig::default().with_name(name(key).0).with_value(Some(name(value).0));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(2)
+            .with_resource_name(name(topic).0)
+            .with_configs(vec![setting]);
+        let answer =
+            self.ask(1, &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]))?;
+        answer.responses.first().map(|it| it.error_code).ok_or_else(|| invalid("no topic"))
     }
 
     /// Sends one batch to one partition and does not wait.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::ops::Range;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 /// What each partition is sent in one phase.
-const LINES: u32 = 400;
+pub(crate) const LINES: u32 = 400;
 
 /// kcat, sending each line that it is given, with all replicas' agreement.
 fn producer(cluster: &OttlaCluster, topic: &str) -> Child {
@@ -25,7 +26,12 @@ fn producer(cluster: &OttlaCluster, topic: &str) -> Child {
 /// are acknowledged. Each time it is another kcat: one ends as soon as each broker that it knows
 /// has been down, also one after the other.
 #[expect(clippy::disallowed_methods, reason = "lines come at a pace, whatever happens")]
-fn send(cluster: &mut OttlaCluster, topic: &str, from: u32, event: impl FnOnce(&mut OttlaCluster)) {
+pub(crate) fn send(
+    cluster: &mut OttlaCluster,
+    topic: &str,
+    from: u32,
+    event: impl FnOnce(&mut OttlaCluster),
+) {
     let mut kcat = producer(cluster, topic);
     let mut input = kcat.stdin.take().expect("a pipe");
     let mut event = Some(event);
@@ -57,6 +63,18 @@ fn read(cluster: &OttlaCluster, topic: &str) -> BTreeMap<u32, Vec<u32>> {
     found
 }
 
+/// A topic has these lines and no others: each once, and in order.
+#[track_caller]
+pub(crate) fn assert_has(cluster: &OttlaCluster, topic: &str, lines: Range<u32>) {
+    let sent = |key| (key, lines.clone().filter(|line| line % 7 == key).collect());
+    assert_eq!(read(cluster, topic), (0..7).map(sent).collect());
+}
+
+/// Three replicas, of which two must have a record.
+pub(crate) fn replicated() -> OttlaOptions {
+    OttlaOptions::default().set("default.replication.factor", 3).set("min.insync.replicas", 2)
+}
+
 #[test]
 fn a_client_goes_on_while_brokers_die_and_come_back() {
     let options = OttlaOptions::default()
@@ -82,10 +100,7 @@ fn a_client_goes_on_while_brokers_die_and_come_back() {
         cluster.wait_in_sync(topic, 3);
     }
 
-    for (key, values) in read(&cluster, topic) {
-        let sent: Vec<u32> = (0..5 * LINES).filter(|line| line % 7 == key).collect();
-        assert_eq!(values, sent, "key {key}: each record once, and in order");
-    }
+    assert_has(&cluster, topic, 0..5 * LINES);
 }
 
 /// The power fails everywhere, and takes what no disk had yet. Nothing may be written as long as
@@ -120,17 +135,14 @@ fn a_topic_whose_end_went_with_the_power_takes_new_records() {
     let lost = || cluster.partitions(topic).iter().any(|it| it.1.len() < 3).then_some(());
     assert!(poll_until(2 * lag, lost).is_none(), "a replica fell behind: there is nothing to get");
     send(&mut cluster, topic, LINES, |_| {});
-    let found: usize = read(&cluster, topic).into_values().map(|values| values.len()).sum();
-    assert_eq!(found, LINES as usize);
+    assert_has(&cluster, topic, LINES..2 * LINES);
 }
 
 /// What the metadata says last is known to the first broker alone, as the second has lost its disk.
 /// The others must wait for it, and then copy what was lost.
 #[test]
 fn a_voter_without_its_disk_decides_nothing_alone() {
-    let options =
-        OttlaOptions::default().set("default.replication.factor", 3).set("min.insync.replicas", 2);
-    let mut cluster = OttlaCluster::start(3, &options);
+    let mut cluster = OttlaCluster::start(3, &replicated());
     cluster.node(3).kill();
     let topic = "late";
     send(&mut cluster, topic, 0, |_| {});
@@ -139,8 +151,7 @@ fn a_voter_without_its_disk_decides_nothing_alone() {
     std::fs::remove_dir_all(&lost).expect("its data");
     cluster.start_late(&[2, 3], &[1], Duration::from_secs(4));
     cluster.wait_in_sync(topic, 3);
-    let found: usize = read(&cluster, topic).into_values().map(|values| values.len()).sum();
-    assert_eq!(found, LINES as usize);
+    assert_has(&cluster, topic, 0..LINES);
     // nothing is missing to it at the next start either
     cluster.node(2).restart();
     cluster.wait_in_sync(topic, 3);
@@ -149,9 +160,7 @@ fn a_voter_without_its_disk_decides_nothing_alone() {
 /// Two voters without their disks are most of three: they wait for the one that has the metadata.
 #[test]
 fn voters_without_their_disks_begin_no_other_cluster() {
-    let options =
-        OttlaOptions::default().set("default.replication.factor", 3).set("min.insync.replicas", 2);
-    let mut cluster = OttlaCluster::start(3, &options);
+    let mut cluster = OttlaCluster::start(3, &replicated());
     let topic = "kept";
     send(&mut cluster, topic, 0, |_| {});
     cluster.wait_in_sync(topic, 3);
@@ -161,8 +170,7 @@ fn voters_without_their_disks_begin_no_other_cluster() {
     }
     cluster.start_late(&[2, 3], &[1], Duration::from_secs(3));
     cluster.wait_in_sync(topic, 3);
-    let found: usize = read(&cluster, topic).into_values().map(|values| values.len()).sum();
-    assert_eq!(found, LINES as usize);
+    assert_has(&cluster, topic, 0..LINES);
 }
 
 /// Kafka's own command moves a partition, and all records go along.
@@ -191,8 +199,7 @@ fn a_partition_moves_to_other_brokers() {
         "{:?}",
         cluster.partitions(topic)
     );
-    let found: usize = read(&cluster, topic).into_values().map(|values| values.len()).sum();
-    assert_eq!(found, LINES as usize);
+    assert_has(&cluster, topic, 0..LINES);
 }
 
 #[test]
@@ -218,7 +225,7 @@ fn a_cluster_for_trying_things_out_starts_and_stops() {
 }
 
 /// What `ottla` prints, called with these words.
-fn ottla(words: &[&str]) -> String {
+pub(crate) fn ottla(words: &[&str]) -> String {
     let called = Command::new(binary::ottla()).args(words).output().expect("ottla runs");
     let error = String::from_utf8_lossy(&called.stderr);
     assert!(called.status.success(), "{words:?}: {error}");
@@ -262,8 +269,7 @@ fn a_single_broker_grows_into_a_cluster_and_outlives_itself() {
     cluster.start_again(&[2, 3, 4]);
     cluster.wait_in_sync(topic, 2);
     send(&mut cluster, topic, LINES, |_| {});
-    let found: usize = read(&cluster, topic).into_values().map(|values| values.len()).sum();
-    assert_eq!(found, 2 * LINES as usize);
+    assert_has(&cluster, topic, 0..2 * LINES);
 }
 
 /// A consumer that says its rack is sent to the copy there, and misses nothing.

@@ -1,0 +1,163 @@
+//! Mistakes and accidents around a cluster: none costs a record, and a line says what happened.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kafka_protocol::messages::EnvelopeRequest;
+use ottla_integration::raw::{RawClient, batch};
+use ottla_integration::{OttlaCluster, OttlaOptions, poll_until, wait_for};
+use rustix::process::Signal;
+
+use crate::cluster::{LINES, assert_has, ottla, replicated, send};
+
+const TOPIC: &str = "kept";
+const LIMIT: Duration = Duration::from_secs(60);
+const VOTERS: &str = "controller.quorum.voters";
+
+/// Three brokers that all have some records.
+fn filled(options: &OttlaOptions) -> OttlaCluster {
+    let mut cluster = OttlaCluster::start(3, options);
+    send(&mut cluster, TOPIC, 0, |_| {});
+    cluster.wait_in_sync(TOPIC, 3);
+    cluster
+}
+
+#[track_caller]
+fn assert_goes_on(cluster: &mut OttlaCluster) {
+    send(cluster, TOPIC, LINES, |_| {});
+    assert_has(cluster, TOPIC, 0..2 * LINES);
+}
+
+#[track_caller]
+fn wait_for_line(text: &str, mut log: impl FnMut() -> String) {
+    assert!(poll_until(LIMIT, || log().find(text)).is_some(), "no {text:?} in:\n{}", log());
+}
+
+fn cluster_id(data: &Path) -> String {
+    let meta = std::fs::read_to_string(data.join("meta.properties")).expect("a data directory");
+    meta.lines().find_map(|line| line.strip_prefix("cluster.id=")).expect("an id").to_owned()
+}
+
+#[test]
+fn a_second_node_with_one_id_is_refused() {
+    let mut cluster = filled(&replicated());
+    let dir = tempfile::tempdir().expect("a directory");
+    let elsewhere = "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
+    let mut twin = cluster.node(2).options().clone().set("listeners", elsewhere).spawn(dir.path());
+    assert!(!twin.wait_end(LIMIT).success());
+    wait_for_line("another node with this id runs", || twin.output());
+    assert_goes_on(&mut cluster);
+    cluster.wait_in_sync(TOPIC, 3);
+}
+
+#[test]
+fn a_node_of_another_cluster_is_kept_out() {
+    let mut other = OttlaCluster::start(3, &replicated());
+    (1..=3).for_each(|id| other.node(id).kill());
+    let mut cluster = filled(&replicated());
+    cluster.node(3).kill();
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = cluster.node(3).options().clone().data_dir(other.node(3).data_dir());
+    let stranger = options.spawn(dir.path());
+    wait_for_line("belongs to another cluster", || stranger.output());
+    wait_for_line("belongs to another cluster", || cluster.node(1).log() + &cluster.node(2).log());
+    cluster.wait_in_sync(TOPIC, 2);
+    assert_goes_on(&mut cluster);
+}
+
+/// The metadata says who votes: a node whose file names itself alone begins no cluster of its own.
+#[test]
+fn a_voter_list_that_differs_splits_nothing() {
+    let mut cluster = filled(&replicated());
+    cluster.node(3).stop();
+    let data = cluster.node(3).data_dir();
+    let options = cluster.node(3).options().clone().data_dir(data);
+    let own = options.get(VOTERS).and_then(|all| all.rsplit(',').next()).expect("a voter");
+    let mistaken = options.clone().set(VOTERS, own).start();
+    wait_for_line("controller.quorum.voters differs", || mistaken.log());
+    assert_goes_on(&mut cluster);
+    cluster.wait_in_sync(TOPIC, 3);
+}
+
+/// Its leader has none of its records any more, and the metadata that it lacks is in a snapshot.
+#[test]
+fn a_node_that_was_away_for_long_catches_up() {
+    let mut cluster = filled(&replicated());
+    cluster.node(3).stop();
+    assert_goes_on(&mut cluster);
+    let (bootstrap, end) = (cluster.node(1).bootstrap(), (2 * LINES).to_string());
+    ottla(&["trim", TOPIC, "--offset", &end, "--yes", "--bootstrap-server", &bootstrap]);
+    let mut client = RawClient::connect(cluster.node(1).port()).expect("it listens");
+    for change in 0..2_200 {
+        let value = (1_000_000_000 + change).to_string();
+        assert_eq!(client.set_for_topic(TOPIC, "retention.ms", &value).expect("an answer"), 0);
+    }
+    send(&mut cluster, TOPIC, 2 * LINES, |_| {});
+    cluster.node(3).start_again();
+    cluster.wait_in_sync(TOPIC, 3);
+    wait_for_line("begun anew: the leader has nothing before", || cluster.node(3).log());
+    ottla(&["replica-verification", "--once", "--bootstrap-server", &bootstrap]);
+    assert_has(&cluster, TOPIC, 2 * LINES..3 * LINES);
+}
+
+#[test]
+fn peers_that_send_garbage_or_promise_huge_frames_hold_nobody_up() {
+    let mut cluster = filled(&replicated());
+    let voters = cluster.node(1).options().get(VOTERS).expect("voters").to_owned();
+    let id = cluster_id(&cluster.node(1).data_dir());
+    let mut open = Vec::new();
+    for port in voters.split(',').filter_map(|voter| voter.rsplit(':').next()?.parse().ok()) {
+        let mut peer = RawClient::connect(port).expect("it listens");
+        let nonsense = EnvelopeRequest::default()
+            .with_request_principal(Some(id.clone().into()))
+            .with_request_data(vec![0xff; 100].into());
+        assert_ne!(peer.ask(0, &nonsense).expect("an answer").error_code, 0);
+        peer.send_frame(&[0xff; 100]).expect("sent");
+        assert!(peer.receive_frame().is_err(), "the connection is closed");
+        for _ in 0..8 {
+            let mut peer = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+            let begun = [&(99_u32 << 20).to_be_bytes()[..], &[0, 58, 0, 0], &[0; 1_000]].concat();
+            peer.write_all(&begun).expect("sent");
+            open.push(peer);
+        }
+    }
+    wait_for_line("connection closed", || cluster.node(1).log());
+    // The voters still have to agree on something.
+    let leader = cluster.partitions(TOPIC)[0].0;
+    cluster.node(leader).kill();
+    assert_goes_on(&mut cluster);
+}
+
+/// Pauses the leader until another one leads; who it was.
+fn pause_leader(cluster: &mut OttlaCluster) -> u64 {
+    let leader = cluster.partitions(TOPIC)[0].0;
+    cluster.node(leader).signal(Signal::STOP);
+    let another = || cluster.partitions(TOPIC).into_iter().find(|it| ![0, leader].contains(&it.0));
+    wait_for("another leader", LIMIT, another);
+    leader
+}
+
+#[test]
+fn a_paused_leader_that_wakes_acknowledges_nothing() {
+    let mut cluster = filled(&replicated());
+    let paused = pause_leader(&mut cluster);
+    let mut client = RawClient::connect(cluster.node(paused).port()).expect("the kernel listens");
+    client.send_batch(TOPIC, 0, -1, batch(None, &[Bytes::from("late")])).expect("sent");
+    send(&mut cluster, TOPIC, LINES, |cluster| cluster.node(paused).signal(Signal::CONT));
+    assert_ne!(client.produced().expect("an answer").error, 0);
+    wait_for_line("took this broker for dead", || cluster.node(paused).log());
+    cluster.wait_in_sync(TOPIC, 3);
+    assert_has(&cluster, TOPIC, 0..2 * LINES);
+    ottla(&["replica-verification", "--once", "--bootstrap-server", &cluster.bootstrap()]);
+}
+
+#[test]
+fn a_silent_broker_keeps_its_partitions_for_the_session_that_was_set() {
+    let mut cluster = filled(&replicated().set("broker.session.timeout.ms", 9_000));
+    let begun = Instant::now();
+    pause_leader(&mut cluster);
+    assert!(begun.elapsed() > Duration::from_secs(7), "after {:?}", begun.elapsed());
+}
