@@ -34,6 +34,8 @@ fn build() -> PathBuf {
     let profile = profile_dir();
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(workspace_dir()).args(["build", "--quiet", "--workspace", "--bin", "ottla"]);
+    // With a test among the targets, libraries have the features that `cargo test` built them with.
+    cargo.args(["--test", "released_program"]);
     cargo.arg("--target-dir").arg(target_dir());
     if profile.ends_with("release") {
         cargo.arg("--release");
