@@ -23,8 +23,7 @@ pub(super) const TOOL: Tool = Tool {
 fn spec() -> Spec {
     Spec::joptsimple()
         .example("--describe --topic-list orders --bootstrap-server localhost:9092")
-        .examples(&["", "orders", "--output json"])
-        .word("topic-list", "TOPIC")
+        .examples(&["", "--output json"])
         .bootstrap()
         .required()
         .flag("describe", "Print directories, their partitions and sizes as JSON.")

@@ -80,7 +80,6 @@ pub(super) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             count: 0,
             signalled: None,
             progress: progress(options.max_messages),
-            is_own: given.is_own(),
         };
         begin(&consumer, &options.source, include).map_err(fatal)?;
         let mut ended = pin!(signalled());
@@ -164,8 +163,6 @@ struct Reader<'a> {
     /// The signal that came while something was being written.
     signalled: Option<u8>,
     progress: Option<Progress>,
-    /// Whether people read what is said, and not scripts that were written for Kafka's tool.
-    is_own: bool,
 }
 
 /// A bar where it is known how many records will come, and they do not go to the terminal.
@@ -205,10 +202,8 @@ impl Reader<'_> {
                 }
                 last = Instant::now();
             } else if limit.is_some_and(|limit| last.elapsed() >= limit) {
-                if !self.is_own {
-                    let name = exception::class_name(ResponseError::RequestTimedOut);
-                    eprintln!("ERROR no record came in time ({name})");
-                }
+                let name = exception::class_name(ResponseError::RequestTimedOut);
+                eprintln!("ERROR no record came in time ({name})");
                 return End::Done;
             }
         }

@@ -43,16 +43,14 @@ pub(super) fn spec() -> Spec {
         .example("--create --topic orders --partitions 3 --bootstrap-server localhost:9092")
         .examples(&[
             "--list",
-            "orders",
+            "--describe --topic orders",
             "--alter --topic orders --partitions 6",
             "--delete --topic orders",
             "--describe --output json",
         ])
         .shown(&SHOWN)
-        .word("topic", "TOPIC")
         .usual(|given| match ACTIONS.iter().any(|action| given.has(action)) {
             true => Vec::new(),
-            false if given.has("topic") => vec![("describe", String::new())],
             false => vec![("list", String::new())],
         })
         .bootstrap()
