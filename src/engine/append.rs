@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::sync::Arc;
 
+use kafka_protocol::error::ResponseError;
 use ottla_actors::partition::messages::{Append, AppendReply};
 use ottla_actors::runtime::ReplyPort;
 use ottla_core::base::Offset;
@@ -129,15 +130,15 @@ impl Partition {
     }
 }
 
-/// The answer to an append that is on its way, and where it went.
-type Sent = (i32, oneshot::Receiver<AppendReply>);
+/// The answer to an append that is on its way, where it went, and its bytes.
+type Sent = (i32, usize, oneshot::Receiver<AppendReply>);
 
 async fn append(
     topic: &Topic,
     partition: Option<i32>,
     batch: Batch,
 ) -> Result<Appended, EngineError> {
-    let (index, mut receiver) = send(topic, partition, batch).await?;
+    let (index, bytes, mut receiver) = send(topic, partition, batch).await?;
     let (acks, _) = topic.acks_and_timeout();
     let answer = match acks {
         Acks::None => match receiver.try_recv() {
@@ -146,7 +147,10 @@ async fn append(
         },
         Acks::Leader | Acks::All => receiver.await.map_err(|_| EngineError::Stopped)?,
     };
-    let info = answer.map_err(|refused| refusal(topic, refused.into()))?;
+    let info = answer.map_err(|mut refused| {
+        refused.message = refused.message.or_else(|| explain(topic, index, bytes, refused.code));
+        refusal(topic, refused.into())
+    })?;
     if acks == Acks::None {
         return Ok(unknown(index));
     }
@@ -172,7 +176,8 @@ async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sen
     };
     let slots = Arc::clone(topic.in_flight());
     let slot = slots.acquire_owned().await.map_err(|_| EngineError::Stopped)?;
-    let memory = topic.shared().admit(records.size()).await?;
+    let bytes = records.size();
+    let memory = topic.shared().admit(bytes).await?;
     let (sender, receiver) = oneshot::channel();
     // the permits stay with the records, wherever the asker has gone
     let reply = ReplyPort::new(move |answer| {
@@ -184,7 +189,26 @@ async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sen
     let message = Append { records, acks: acks.code(), timeout_ms, origin, reply };
     topic.shared().deliver(&topic.at(index), message);
     drop(turn);
-    Ok((index, receiver))
+    Ok((index, bytes, receiver))
+}
+
+/// The numbers behind a refusal that has only a code on the wire.
+fn explain(topic: &Topic, index: i32, bytes: usize, code: ResponseError) -> Option<String> {
+    let name = topic.name();
+    match code {
+        ResponseError::MessageTooLarge => {
+            let spec = topic.shared().node().ok()?.partitions.spec(&topic.at(index))?;
+            let most = spec.records.validation.max_message_bytes;
+            (bytes > most)
+                .then(|| format!("{bytes} bytes are above max.message.bytes of {name}, {most}"))
+        }
+        ResponseError::UnknownTopicOrPartition => {
+            let count =
+                topic.partition_count().ok().filter(|count| !(0..*count).contains(&index))?;
+            Some(format!("{name} has no partition {index}, it has {count}"))
+        }
+        _ => None,
+    }
 }
 
 /// An answer that was lost with the engine says so: what may be tried again elsewhere has nowhere

@@ -504,7 +504,7 @@ async fn read_on(
         };
         let next = match read {
             Ok(read) => deliver(&partition, &subscriber, read).await,
-            Err(error) => recover(&partition, error, from).await,
+            Err(error) => recover(&partition, error, from).await.map_err(SubscriptionEnd::Failed),
         };
         match next {
             Ok(offset) => positions.lock().insert(key.clone(), offset),

@@ -25,6 +25,7 @@ mod log_dirs;
 mod member;
 mod read;
 mod shared;
+mod stream;
 mod subscribe;
 mod topic;
 
@@ -278,6 +279,12 @@ impl Drop for Engine {
     fn drop(&mut self) {
         self.shared.stop();
         let Some(running) = self.running.take() else { return };
+        if running.directory.is_none() {
+            tracing::warn!(
+                "an engine is dropped without stop().await: if the program ends now, the next \
+                 start has to recover its logs"
+            );
+        }
         // nothing may block here: the application's own arbiter sees to it
         if let Some(system) = actix::System::try_current() {
             system.arbiter().spawn(running.stop());

@@ -346,7 +346,9 @@ async fn next(
 ) -> Result<Offset, SubscriptionEnd> {
     let read = match partition.read_with(from, ReadOptions::wait(LONG_POLL)).await {
         Ok(read) => read,
-        Err(error) => return recover(partition, error, from).await,
+        Err(error) => {
+            return recover(partition, error, from).await.map_err(SubscriptionEnd::Failed);
+        }
     };
     deliver(partition, subscriber, read).await
 }
@@ -379,16 +381,16 @@ pub(super) async fn recover(
     partition: &Partition,
     error: EngineError,
     from: Offset,
-) -> Result<Offset, SubscriptionEnd> {
+) -> Result<Offset, EngineError> {
     if error.code() == kafka_protocol::error::ResponseError::OffsetOutOfRange {
-        let first = partition.earliest().await.map_err(SubscriptionEnd::Failed)?;
+        let first = partition.earliest().await?;
         // ahead of the log, it waits for the log to get there
         tokio::time::sleep(if first > from { Duration::ZERO } else { PAUSE }).await;
         return Ok(from.max(first));
     }
     let exists = partition.topic().partition_count().is_ok_and(|count| partition.index() < count);
     if !exists || !error.is_retriable() {
-        return Err(SubscriptionEnd::Failed(error));
+        return Err(error);
     }
     tokio::time::sleep(PAUSE).await;
     Ok(from)

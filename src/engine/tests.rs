@@ -555,3 +555,20 @@ fn engines_in_one_process_do_not_meet() {
         second.stop().await;
     });
 }
+
+#[test]
+fn refusals_have_their_numbers() {
+    with_engine(async |engine| {
+        let topic = engine.topic("x");
+        let large = topic.append(Batch::value(vec![0; 3_000_000])).await.expect_err("refused");
+        assert!(large.to_string().contains("above max.message.bytes of x, 1048588"), "{large}");
+        let none = topic.partition(9).append(Batch::value("v")).await.expect_err("refused");
+        assert!(none.to_string().starts_with("x has no partition 9, it has 1"), "{none}");
+    });
+}
+
+#[tokio::test]
+async fn a_start_outside_an_actix_system_says_what_to_do() {
+    let Err(error) = Engine::ephemeral().start().await else { panic!("it started") };
+    assert!(error.to_string().contains("#[actix::main]"), "{error}");
+}

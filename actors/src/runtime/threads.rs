@@ -20,6 +20,12 @@ pub(super) struct Threads {
 impl Threads {
     /// Starts `count` of them, at least one.
     pub(super) fn start(clock: &Clock, count: usize, pin: bool) -> io::Result<Self> {
+        if actix::System::try_current().is_none() {
+            return Err(io::Error::other(
+                "no actix system runs: start the engine inside #[actix::main], #[actix_web::main] \
+                 or actix::System::new().block_on",
+            ));
+        }
         let arbiters = (0..count.max(1)).map(|core| start_one(core, pin, clock));
         let arbiters = arbiters.collect::<io::Result<Vec<_>>>()?;
         let (arbiters, runtimes): (Vec<_>, _) = arbiters.into_iter().unzip();

@@ -1,0 +1,49 @@
+//! Records as a stream, for programs that pull them and have no actor to push them to.
+
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use ottla_core::base::Offset;
+
+use super::subscribe::{LONG_POLL, recover};
+use super::{EngineError, Partition, ReadOptions, Record};
+
+impl Partition {
+    /// The records from an offset on, and those that come later. Nothing is read ahead of what is
+    /// asked for but the rest of one read, and nothing is committed: whoever cannot deal with a
+    /// record now takes the next one later, and calls [`Group::commit`](super::Group::commit) when
+    /// it likes.
+    ///
+    /// An offset that retention has overtaken moves to the first record. The stream ends behind an
+    /// error that does not pass: the topic is deleted, or the engine stopped.
+    ///
+    /// ```
+    /// # use ottla::{Batch, Engine, Offset};
+    /// use futures_util::TryStreamExt;
+    ///
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # actix::System::new().block_on(async {
+    /// # let engine = Engine::ephemeral().without_listener().start().await?;
+    /// let orders = engine.topic("orders").partition(0);
+    /// let mut records = orders.stream(Offset(0));
+    /// orders.append(Batch::value("one espresso")).await?;
+    /// let record = records.try_next().await?.expect("it ends only behind an error");
+    /// assert_eq!(record.value.as_deref(), Some(&b"one espresso"[..]));
+    /// engine.stop().await;
+    /// assert!(records.try_next().await.is_err());
+    /// # Ok(())
+    /// # })
+    /// # }
+    /// ```
+    pub fn stream(&self, from: Offset) -> BoxStream<'static, Result<Record, EngineError>> {
+        let reads = stream::try_unfold((self.clone(), from), |(partition, from)| async move {
+            let (records, next) =
+                match partition.read_with(from, ReadOptions::wait(LONG_POLL)).await {
+                    Ok(read) => (read.records, read.next_offset),
+                    Err(error) => (Vec::new(), recover(&partition, error, from).await?),
+                };
+            Ok::<_, EngineError>(Some((stream::iter(records).map(Ok), (partition, next))))
+        });
+        let topic = self.topic().clone();
+        let begun = stream::once(async move { topic.ensure_exists().await.map(|()| reads) });
+        begun.try_flatten().try_flatten().boxed()
+    }
+}
