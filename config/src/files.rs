@@ -5,7 +5,7 @@ use std::path::Path;
 
 use encoding_rs::mem::decode_latin1;
 use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
-use java_properties::PropertiesIter;
+use java_properties::{LineContent, PropertiesIter};
 
 use crate::error::SettingError;
 
@@ -61,6 +61,17 @@ pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
         }
     }
     Ok(pairs)
+}
+
+/// The line of a property file that decides about `key`.
+pub(crate) fn line_of(path: &Path, key: &str) -> Option<usize> {
+    // What came through a pipe cannot be read again.
+    let saved = path.is_file().then(|| Saved::read(path))?.ok()?;
+    let text = saved.text();
+    let lines = PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8).map_while(Result::ok);
+    let own =
+        lines.filter(|line| matches!(line.content(), LineContent::KVPair(it, _) if it == key));
+    own.last().map(|line| line.line_number())
 }
 
 /// Whether one of these directories exists whose name has letters that can be read in several ways.

@@ -350,3 +350,10 @@ fn only_what_somebody_may_miss_is_a_warning() {
     assert_eq!(idle, ["process.roles", "transaction.state.log.min.isr"]);
     assert_eq!(loaded.notices.len(), 5, "{:?}", said(&loaded));
 }
+
+#[test]
+fn a_wrong_value_in_a_file_is_named_with_its_line() {
+    let file = "num.partitions=3\n\n# the later one counts\nnum.partitions=none\n";
+    let error = load(file, &[], &[]).expect_err("refused").to_string();
+    assert!(error.ends_with(", line 4)"), "{error}");
+}

@@ -17,8 +17,13 @@ fn scope(word: &str) -> Scope {
 }
 
 /// Where Ottla needs no value, or has a better one.
-const OWN_DEFAULTS: [&str; 4] =
-    ["controller.listener.names", "log.dir", "node.id", "process.roles"];
+const OWN_DEFAULTS: [&str; 5] = [
+    "broker.session.timeout.ms",
+    "controller.listener.names",
+    "log.dir",
+    "node.id",
+    "process.roles",
+];
 
 #[test]
 fn every_key_of_kafka_is_there_as_kafka_has_it() {

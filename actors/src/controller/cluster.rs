@@ -133,7 +133,7 @@ impl Cluster {
     /// After how long a silent broker has gone. Never before it knows that itself, whatever each
     /// node's settings say.
     pub(super) fn session_ms(&self) -> u64 {
-        self.settings.session_timeout_ms.unwrap_or(0).max(SILENCE_MS)
+        self.settings.session_timeout_ms.max(SILENCE_MS)
     }
 
     /// How this node reaches the others.
@@ -379,7 +379,9 @@ impl Cluster {
 
     /// How the quorum stands, if its leader can be reached.
     pub(crate) async fn standing(&self) -> Option<Standing> {
-        let voter = self.voter.load_full()?;
+        self.look();
+        // A leader that most voters have left does not step down by itself.
+        let voter = self.voter.load_full().filter(|_| self.is_in_touch())?;
         voter.ask_standing().await
     }
 

@@ -8,7 +8,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use crate::error::SettingError;
-use crate::files::read_settings;
+use crate::files::{line_of, read_settings};
 use crate::layers::Source;
 use crate::settings::{Settings, complete, definition_of, faults};
 use crate::values::{Layer, Values};
@@ -56,8 +56,12 @@ pub struct Beside {
 }
 
 impl LoadError {
-    fn of(error: SettingError, values: &Values) -> Self {
-        let place = error.key().and_then(|key| values.place(key));
+    fn of(error: SettingError, values: &Values, file: Option<&Path>) -> Self {
+        let place = error.key().and_then(|key| {
+            let (place, (_, layer)) = values.place(key).zip(values.given(key))?;
+            let line = file.filter(|_| layer == Layer::File).and_then(|file| line_of(file, key));
+            Some(line.map(|line| format!("{place}, line {line}")).unwrap_or(place))
+        });
         Self { place, ..error.into() }
     }
 }
@@ -123,7 +127,7 @@ impl Settings {
                     more.iter().chain([&error]).filter_map(SettingError::key).collect();
                 let hidden = Settings::of(at_fault.clone().without(&wrong)).err();
                 more.extend(hidden);
-                let told = |error| LoadError::of(error, &at_fault);
+                let told = |error| LoadError::of(error, &at_fault, sources.file.as_deref());
                 let (first, more) = (told(error), more.into_iter().map(told).collect());
                 Err(LoadError { beside: Box::new(Beside { more, notices }), ..first })
             }

@@ -22,8 +22,8 @@ pub struct QuorumSettings {
     pub advertised: Option<(String, u16)>,
     /// What controllers call that listener.
     pub name: String,
-    /// `broker.session.timeout.ms`, where somebody has set it.
-    pub session_timeout_ms: Option<u64>,
+    /// `broker.session.timeout.ms`
+    pub session_timeout_ms: u64,
 }
 
 /// One node of `controller.quorum.voters`.
@@ -130,7 +130,7 @@ impl QuorumSettings {
         let name = name.map_or_else(|| "CONTROLLER".to_owned(), |name| name.to_ascii_uppercase());
         let advertised = advertised.map(|one| (one.host.clone(), one.port));
         let session: i32 = values.read(SESSION)?;
-        let session_timeout_ms = values.given(SESSION).and_then(|_| session.try_into().ok());
+        let session_timeout_ms = session.try_into().unwrap_or(0);
         Ok(Some(Self { voters, bootstrap, listener, advertised, name, session_timeout_ms }))
     }
 

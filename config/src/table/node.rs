@@ -64,10 +64,10 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "broker.session.timeout.ms",
             Kind::Int,
-            "How long a broker may be silent before others take over its partitions. Unless it is \
-             set to more: 2000.",
+            "How long a broker may be silent before others take over its partitions. Less than \
+             2000 counts as 2000.",
         )
-        .default("9000"),
+        .default("2000"),
         key(
             "controlled.shutdown.enable",
             Kind::Boolean,
