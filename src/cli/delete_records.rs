@@ -5,10 +5,10 @@ use std::path::Path;
 
 use ottla_config::read_text;
 use ottla_core::base::{Offset, TopicPartition};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::kit::java::{hash_order, partition_hash};
-use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, counted, exception};
+use super::kit::{Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, exception};
 
 /// The command.
 pub(super) const TOOL: Tool = Tool {
@@ -34,26 +34,43 @@ fn spec() -> Spec {
         .required()
         .command_config()
         .yes()
+        .output()
 }
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     given.require(&["bootstrap-server", "offset-json-file"])?;
     let path = given.value("offset-json-file")?.unwrap_or_default();
+    let output = given.output()?;
     block_on(async {
         let admin = given.admin("command-config")?;
         let text = read_text(Path::new(path))
             .map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
         let before = read(&text).map_err(|why| Stop::error(format!("{path}: {why}")))?;
         given.confirm(&format!("Delete records of {}", counted(before.len(), "partition")))?;
-        out.line("Executing records delete operation")?;
+        if output == Output::Table {
+            out.line("Executing records delete operation")?;
+        }
         let deleted = admin.delete_records_of(&before).await?;
+        if deleted.values().any(Result::is_err) {
+            out.fail();
+        }
+        let rows = deleted.iter().map(|(at, result)| {
+            json!({
+                "topic": &*at.topic,
+                "partition": at.partition,
+                "lowWatermark": result.as_ref().ok().map(|low| low.0),
+                "error": result.as_ref().err().map(ToString::to_string),
+            })
+        });
+        if output.print(&rows.collect(), out)? {
+            return Ok(());
+        }
         out.line("Records delete operation completed:")?;
         let deleted: Vec<_> = deleted.into_iter().collect();
         for (at, result) in hash_order(deleted.len(), deleted, |(at, _)| partition_hash(at)) {
             match result {
                 Ok(low) => out.line(format!("partition: {at}\tlow_watermark: {}", low.0))?,
                 Err(error) => {
-                    out.fail();
                     let why = exception::thrown(&error);
                     out.line(format!("partition: {at}\terror: {why}"))?;
                 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ottla_config::read_text;
 use ottla_core::base::TopicPartition;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, exception};
 
@@ -44,6 +44,7 @@ fn spec() -> Spec {
         )
         .command_config()
         .old_name("admin.config", Kind::File, "command-config")
+        .output()
 }
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
@@ -62,7 +63,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         "UNCLEAN" => true,
         _ => return Err(given.usage("--election-type is preferred or unclean")),
     };
-    let partitions = which(given)?;
+    let (partitions, output) = (which(given)?, given.output()?);
     block_on(async {
         let config = if given.has("admin.config") { "admin.config" } else { "command-config" };
         let admin = given.admin(config)?;
@@ -76,6 +77,15 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
                 }
                 Err(refusal) => failed.push((at, refusal)),
             }
+        }
+        let outcome = match failed.len() {
+            0 => Ok(()),
+            count => Err(Stop::error(format!("{count} replica(s) could not be elected"))),
+        };
+        let errors = failed.iter().map(|(at, refusal)| (at.to_string(), refusal.to_string()));
+        let errors: Value = errors.collect();
+        if output.print(&json!({"elected": done, "unchanged": needless, "failed": errors}), out)? {
+            return outcome;
         }
         if !done.is_empty() {
             let done = done.join(", ");
@@ -92,10 +102,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             let text = "Error completing leader election";
             out.line(format!("{text} ({kind}) for partition: {at}: {why}"))?;
         }
-        match failed.len() {
-            0 => Ok(()),
-            count => Err(Stop::error(format!("{count} replica(s) could not be elected"))),
-        }
+        outcome
     })
 }
 

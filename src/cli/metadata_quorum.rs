@@ -10,7 +10,10 @@ use ottla_core::storage::base64_uuid;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::kit::{Given, Kind, Out, Properties, Spec, Stop, Tool, block_on, left, widest};
+use super::kit::{
+    Given, Kind, NO_QUORUM, Out, Properties, Spec, Stop, Tool, block_on, is_without_quorum, left,
+    widest,
+};
 
 /// The command.
 pub(super) const TOOL: Tool = Tool {
@@ -64,7 +67,11 @@ async fn describe(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<
         return Err(Stop::error("describe shows --status or --replication: say which"));
     }
     let admin = Admin::start(config)?;
-    let quorum = admin.describe_quorum().await?;
+    let quorum =
+        admin.describe_quorum().await.map_err(|error| match is_without_quorum(&error) {
+            true => Stop::error(NO_QUORUM),
+            false => error.into(),
+        })?;
     let partition = quorum.topics.first().and_then(|topic| topic.partitions.first());
     let partition = partition.ok_or_else(|| Stop::error("the answer says nothing"))?;
     let output = asked.output()?;

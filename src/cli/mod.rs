@@ -86,6 +86,8 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Start a broker; it runs until SIGTERM or Ctrl-C
+    #[command(after_help = "Examples:\n  ottla start --port 19092 --data /var/lib/ottla\n  \
+                            ottla start server.properties")]
     Start(start::Arguments),
     /// Say whether a broker runs on this machine; exit code 3 if none does
     Status(status::Arguments),
@@ -98,8 +100,12 @@ enum Command {
     /// Measure a broker with bench actors
     Bench(Box<bench::Arguments>),
     /// Check a data directory, a setting file or a running broker
+    #[command(after_help = "Examples:\n  ottla doctor --bootstrap-server localhost:9092\n  \
+                            ottla doctor --log-dirs data")]
     Doctor(doctor::Arguments),
     /// Show rates of topics, lag of groups and the busiest partitions
+    #[command(after_help = "Examples:\n  ottla top\n  \
+                            ottla top --once --output json")]
     Top(top::Arguments),
     /// Produce, consume and list as kcat does
     Cat(cat::Arguments),

@@ -75,6 +75,7 @@ fn spec() -> Spec {
         .value("timeout", Kind::Long, "ms", "How long to wait for log directories.")
         .command_config()
         .yes()
+        .output()
 }
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
@@ -83,6 +84,9 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         let all = ACTIONS.map(|name| format!("--{name}")).join(", ");
         return Err(given.usage(&format!("one of these says what to do: {all}")));
     };
+    if given.has("output") && *action != "list" {
+        return Err(given.usage("--output is for --list"));
+    }
     given.refuse_controllers()?;
     given.require(&["bootstrap-server"])?;
     match *action {
@@ -97,7 +101,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             "execute" => execute(&admin, given, out).await,
             "verify" => verify(&admin, given, out).await,
             "cancel" => cancel(&admin, given, out).await,
-            _ => list(&admin, out).await,
+            _ => list(&admin, given, out).await,
         }
     })
 }
@@ -385,9 +389,21 @@ async fn cancel(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop>
     }
 }
 
-async fn list(admin: &Admin, out: &mut Out) -> Result<(), Stop> {
+async fn list(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
     let mut moving = admin.all_reassignments().await?;
     moving.sort_by(|a, b| a.partition.cmp(&b.partition));
+    let rows = moving.iter().map(|it| {
+        json!({
+            "topic": &*it.partition.topic,
+            "partition": it.partition.partition,
+            "replicas": it.replicas,
+            "adding": it.adding,
+            "removing": it.removing,
+        })
+    });
+    if given.output()?.print(&rows.collect(), out)? {
+        return Ok(());
+    }
     if moving.is_empty() {
         return out.line("No partition reassignments found.");
     }

@@ -1,6 +1,6 @@
 //! `kafka-replica-verification`: whether all replicas of partitions hold the same records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
@@ -28,12 +28,12 @@ const PATIENCE: Duration = Duration::from_secs(10);
 fn spec() -> Spec {
     Spec::joptsimple()
         .example("--topics-include orders --time -2 --bootstrap-server localhost:9092")
-        .examples(&["--once", "orders --once"])
-        .word("topics-include", "TOPIC")
+        .examples(&["--once", "--topic orders --once"])
         .bootstrap()
         .required()
         .value("topics-include", Kind::Text, "regex", "Only topics with such a name.")
         .formerly("topic-white-list")
+        .formerly("topic")
         .value(
             "time",
             Kind::Long,
@@ -77,11 +77,14 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let millis = |name| given.number(name).map(|ms| Duration::from_millis(ms.unwrap_or(0)));
     let (pause, interval) = (millis("max-wait-ms")?, millis("report-interval-ms")?);
     let (once, max_bytes) = (given.has("once"), given.number("fetch-size")?.unwrap_or(0));
+    if max_bytes < 1 {
+        return Err(given.usage("--fetch-size is 1 at least"));
+    }
     let mut config = given.client("command-config")?;
     config.api_timeout = config.api_timeout.min(PATIENCE);
     let admin = Admin::start(config)?;
-    let mut partitions = choose(&admin, given).await?;
-    let (count, mut differences) = (partitions.len(), 0);
+    let mut partitions = choose(&admin, given, out).await?;
+    let (count, mut records, mut differences) = (partitions.len(), 0, 0);
     tell(out, "verification process is started")?;
     let (mut reported, mut moved) = (Instant::now(), Instant::now());
     loop {
@@ -105,6 +108,7 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
             if copies.len() == progress.replicas.len() {
                 let before = progress.next;
                 differences += compare(at, &copies, &mut progress.next, out)?;
+                records += usize::try_from(progress.next.0 - before.0).unwrap_or(0);
                 moved = if progress.next > before { Instant::now() } else { moved };
             }
         }
@@ -116,31 +120,46 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
             tokio::time::sleep(pause).await;
         }
     }
+    let (records, count) = (counted(records, "record"), counted(count, "partition"));
     match differences {
-        0 => tell(out, &format!("the replicas of {} are alike", counted(count, "partition"))),
+        0 => tell(out, &format!("{records} of {count} are alike")),
         _ => Err(Stop::error(format!("{} between replicas", counted(differences, "difference")))),
     }
 }
 
-/// The partitions that are asked for, each at its beginning.
-async fn choose(admin: &Admin, given: &Given) -> Result<Partitions, Stop> {
+/// The partitions that are asked for, each at its beginning. Brokers that are down are named and
+/// left out, and so is what has no second replica to compare with.
+async fn choose(admin: &Admin, given: &Given, out: &mut Out) -> Result<Partitions, Stop> {
     let from = match given.number("time")?.unwrap_or(if given.has("once") { -2 } else { -1 }) {
         -1 => OffsetSpec::Latest,
         -2 => OffsetSpec::Earliest,
         ms @ 0.. => OffsetSpec::At(ms),
         _ => return Err(given.usage("--time takes -1, -2 or milliseconds since 1970")),
     };
-    let filter = Filter::new(given.value("topics-include")?, false)?;
+    let pattern = given.value("topics-include")?;
+    let filter = Filter::new(pattern, false)?;
+    let running = admin.describe_cluster().await?.brokers;
+    let mut down = BTreeSet::new();
     let mut replicas = BTreeMap::new();
     for topic in admin.list_topics().await? {
         let Some(name) = topic.name.filter(|name| filter.allows(name)) else { continue };
         for partition in topic.partitions {
-            let ids: Vec<_> = partition.replica_nodes.iter().map(|id| BrokerId(id.0)).collect();
-            replicas.insert(TopicPartition::new(name.as_str(), partition.partition_index), ids);
+            let ids = partition.replica_nodes.iter().map(|id| BrokerId(id.0));
+            let (ids, gone): (Vec<_>, Vec<_>) =
+                ids.partition(|id| running.iter().any(|it| it.broker_id.0 == id.0));
+            down.extend(gone);
+            if ids.len() > 1 && partition.leader_id.0 >= 0 {
+                replicas.insert(TopicPartition::new(name.as_str(), partition.partition_index), ids);
+            }
         }
     }
+    for id in down {
+        eprintln!("WARN broker {id} is down: its replicas are not compared");
+        out.fail();
+    }
     if replicas.is_empty() {
-        return Err(Stop::error("no topic matches"));
+        let pattern = pattern.unwrap_or(".*");
+        return Err(Stop::error(format!("no topic with two running replicas matches '{pattern}'")));
     }
     let each = |spec| replicas.keys().map(|at| (at.clone(), spec)).collect();
     let mut starts = admin.offsets(&each(from)).await?;
@@ -187,7 +206,7 @@ async fn read(
 }
 
 /// Compares the batches that all replicas have brought, and moves `next` behind them; how many
-/// differences it has printed. Behind batches that end at different offsets nothing can be compared.
+/// differences it has printed. Batches that end at different offsets end the comparison.
 fn compare(
     at: &TopicPartition,
     copies: &Copies,

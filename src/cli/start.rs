@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -13,6 +14,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
 
 use super::kit::listed;
+use super::process::{Holder, Process};
 use super::settings::Surroundings;
 use super::{Failure, here, logging};
 
@@ -140,8 +142,8 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
         started = &mut starting => started.map_err(|error| {
             let is_about_data = matches!(error, StartError::LogDir(_)) && is_relative;
             let place = is_about_data.then(|| format!("data directory: {data}"));
-            let beside = place.into_iter().chain(arguments.blame(&error, &settings)).collect();
-            Failure::Start { error, beside }
+            let beside = [in_the_way(&error), place, arguments.blame(&error, &settings)];
+            Failure::Start { error, beside: beside.into_iter().flatten().collect() }
         })?,
         name = signals.next() => {
             // one that is nearly there closes its logs; the others may never come, and a recovery
@@ -189,6 +191,24 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
     engine.stop().await;
     tracing::info!("stopped");
     lost.map_or(Ok(()), |why| Err(Failure::Lost { why: why.to_string() }))
+}
+
+/// The process that has the data directory, or the other broker that has the port.
+fn in_the_way(error: &StartError) -> Option<String> {
+    let (pid, program) = match error {
+        StartError::Listen { listener, source } if source.kind() == ErrorKind::AddrInUse => {
+            let port = listener.rsplit(':').next()?.parse().ok()?;
+            let mut ours = Process::ids().filter_map(Process::of);
+            (ours.find(|it| it.ports().contains(&port))?.pid, "ottla".to_owned())
+        }
+        StartError::LogDir(StorageError::Locked { dir }) => match Holder::of(dir).ok()? {
+            Holder::Broker(broker) => (broker.pid, "ottla".to_owned()),
+            Holder::Other(pid, program) => (pid, program),
+            Holder::Nobody | Holder::Hidden => return None,
+        },
+        _ => return None,
+    };
+    Some(format!("it is process {pid}, {program}"))
 }
 
 /// The listeners of which nobody says how clients reach them.

@@ -73,7 +73,7 @@ impl ControllerActor {
             Some(_) => Pipeline::shared(Arc::clone(&image)),
             None => Pipeline::new(Arc::clone(&image)),
         };
-        tracing::info!(
+        tracing::debug!(
             offset = image.offset().0,
             topics = image.topic_count(),
             partitions = image.partition_count(),

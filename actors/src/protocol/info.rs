@@ -41,6 +41,8 @@ pub struct ConnectionInfo {
     pub software: OnceLock<ClientSoftware>,
     /// The next request is to wait for the answer to the one that has just begun.
     holds: AtomicBool,
+    /// The log has told of something that its client is refused for good.
+    warned: AtomicBool,
     /// When offsets were last set by hand on it.
     pub(crate) set_by_hand: SetByHand,
 }
@@ -53,10 +55,19 @@ impl ConnectionInfo {
         Self {
             id,
             peer,
+            warned: AtomicBool::new(false),
             listener,
             software: OnceLock::new(),
             holds: AtomicBool::new(false),
             set_by_hand: SetByHand::default(),
+        }
+    }
+
+    /// Logs why its client is refused for good, the first time: many clients do not tell their
+    /// programs, and some ask again and again.
+    pub(crate) fn warn_once(&self, why: std::fmt::Arguments<'_>) {
+        if !self.warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(address = %self.peer, "a client is refused: {why}");
         }
     }
 

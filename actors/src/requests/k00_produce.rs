@@ -242,6 +242,13 @@ fn answer_all(
             let partitions = partitions.map(|(asked, answer)| match answer {
                 Ok(info) => appended(asked.index, &info),
                 Err(refused) => {
+                    if refused.code == ResponseError::MessageTooLarge {
+                        let by_id = image.topic_by_id(topic.topic_id);
+                        let name = by_id.map_or(topic.name.as_str(), |it| &it.name);
+                        request.session.warn_once(format_args!(
+                            "its batch is above max.message.bytes of {name}"
+                        ));
+                    }
                     leaders.push(refused.leader);
                     failed(asked.index, refused, version)
                 }

@@ -75,9 +75,11 @@ pub(crate) fn handle(mut request: Request) {
                 };
                 let heard_ms = if *silent_ms < 0 { -1 } else { wall_ms - silent_ms };
                 match version >= TIMES {
-                    true => state
-                        .with_last_fetch_timestamp(heard_ms)
-                        .with_last_caught_up_timestamp(heard_ms),
+                    true => {
+                        state.with_last_fetch_timestamp(heard_ms).with_last_caught_up_timestamp(
+                            if *end < found.committed { -1 } else { heard_ms },
+                        )
+                    }
                     false => state,
                 }
             };

@@ -9,8 +9,9 @@ use crate::protocol::ConnectionInfo;
 pub(super) const REASON: &str = "this broker has no transactions: leave transactional.id unset \
     (in Kafka Streams set processing.guarantee to at_least_once)";
 
-/// The code that makes this client give up at once.
-pub(super) fn code(session: &ConnectionInfo) -> ResponseError {
+/// Logs the reason; the code that makes this client give up at once.
+pub(super) fn refuse(session: &ConnectionInfo) -> ResponseError {
+    session.warn_once(format_args!("{REASON}"));
     // librdkafka and what is built on it take no other code for an end; they show the reason too
     let librdkafka = session.software.get().is_some_and(|software| {
         software.name.contains("rdkafka") || software.version.contains("rdkafka")

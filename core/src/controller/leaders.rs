@@ -53,8 +53,8 @@ pub fn power_lost(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord
 }
 
 /// Log directories of a broker are `gone` for good; all that it had if none are named. Others lead
-/// instead of it, and it is in sync nowhere before it has copied everything. What it alone had whole
-/// is lost: another replica leads with what that has, though it may lack the end.
+/// instead of it, and it is in sync nowhere before it has copied everything. What it alone had
+/// whole is lost: another replica leads with what that has, though it may lack the end.
 #[must_use]
 pub fn logs_lost(
     image: &MetadataImage,

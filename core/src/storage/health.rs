@@ -101,7 +101,7 @@ impl DirHealth {
             tracing::error!(
                 dir = %self.dir.display(),
                 reason = %text,
-                "log directory goes offline: it refuses writes until it is opened again"
+                "log directory goes offline: it refuses writes until the broker is restarted"
             );
             *reason = Some(text);
         }

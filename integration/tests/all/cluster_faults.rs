@@ -3,12 +3,13 @@
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::messages::EnvelopeRequest;
 use ottla_integration::raw::{RawClient, batch};
-use ottla_integration::{OttlaCluster, OttlaOptions, poll_until, wait_for};
+use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until, wait_for};
 use rustix::process::Signal;
 
 use crate::cluster::{LINES, assert_has, ottla, replicated, send};
@@ -160,4 +161,33 @@ fn a_silent_broker_keeps_its_partitions_for_the_session_that_was_set() {
     let begun = Instant::now();
     pause_leader(&mut cluster);
     assert!(begun.elapsed() > Duration::from_secs(7), "after {:?}", begun.elapsed());
+}
+
+/// The one that is left led the quorum, and nobody has told it otherwise.
+#[test]
+fn commands_name_dead_brokers_and_a_lost_quorum() {
+    let mut cluster = filled(&replicated().set("num.partitions", 3));
+    let said = |words: &str, bootstrap: &str| {
+        let mut command = Command::new(binary::ottla());
+        command.args(words.split(' ')).args(["--bootstrap-server", bootstrap]);
+        let output = command.output().expect("it runs");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    let status = "metadata-quorum describe --status";
+    let leader: u64 = wait_for("a leader", LIMIT, || {
+        let table = said(status, &cluster.bootstrap());
+        table.lines().find_map(|line| line.strip_prefix("LeaderId:")?.trim().parse().ok())
+    });
+    let (left, first) = (cluster.node(leader).bootstrap(), leader % 3 + 1);
+    cluster.node(first).kill();
+    let down = format!("brokers down: {first} · 3 under-replicated");
+    wait_for_line(&down, || said("top --once", &left));
+    wait_for_line(&format!("broker {first} is down"), || {
+        said("replica-verification --once", &left)
+    });
+    wait_for_line(&format!("controller {first}: votes"), || said("doctor", &left));
+    cluster.node(first % 3 + 1).kill();
+    wait_for_line("most voters of the metadata quorum do not", || said(status, &left));
+    wait_for_line("most of the metadata quorum's voters", || said("doctor", &left));
+    wait_for_line("no quorum", || said("top --once", &left));
 }

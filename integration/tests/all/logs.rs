@@ -3,6 +3,7 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::records::produce;
 use ottla_integration::{BareClient, OttlaOptions, OttlaProcess, binary, wait_for};
 
@@ -113,4 +114,16 @@ fn levels_change_while_the_broker_runs() {
     tool(&broker, &["topics", "--create", "--topic", "loud"]);
     only_line(&broker, "topic=loud");
     broker.stop();
+}
+
+#[test]
+fn batches_that_are_too_large_are_logged_once_for_each_connection() {
+    let broker = OttlaOptions::default().set("message.max.bytes", 1_000).start();
+    let mut client = RawClient::connect(broker.port()).expect("it listens");
+    assert_eq!(client.create_topic("small", 1).expect("an answer"), 0);
+    for _ in 0..3 {
+        client.send_batch("small", 0, 1, batch(None, &[vec![0; 2_000].into()])).expect("sent");
+        assert_ne!(client.produced().expect("an answer").error, 0);
+    }
+    assert_eq!(broker.log().matches("above max.message.bytes of small").count(), 1);
 }

@@ -1,4 +1,4 @@
-//! The replicas of a partition are the same files, and `replica-verification` tells if they are not.
+//! The replicas of a partition are the same files, and `replica-verification` tells if not.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -75,9 +75,15 @@ fn a_replica_with_other_bytes_is_named() {
     let mut cluster = OttlaCluster::start(3, &replicated());
     send(&mut cluster, TOPIC, 0, |_| {});
     cluster.wait_in_sync(TOPIC, 3);
-    let words =
-        ["replica-verification", TOPIC, "--once", "--bootstrap-server", &cluster.bootstrap()];
-    assert!(ottla(&words).ends_with("the replicas of 1 partition are alike\n"));
+    let words = [
+        "replica-verification",
+        "--topic",
+        TOPIC,
+        "--once",
+        "--bootstrap-server",
+        &cluster.bootstrap(),
+    ];
+    assert!(ottla(&words).ends_with("400 records of 1 partition are alike\n"));
     let file = cluster.node(2).data_dir().join(format!("{TOPIC}-0/{:020}.log", 0));
     let mut bytes = fs::read(&file).expect("a segment");
     *bytes.last_mut().expect("a record") ^= 1;

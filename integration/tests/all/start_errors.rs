@@ -70,3 +70,15 @@ fn a_directory_that_cannot_be_used_is_blamed_on_its_own_key() {
     let error = refused(dir, &["--data", "file"], &[own]);
     assert!(error.ends_with("(log.dirs is set by --data)"), "{error}");
 }
+
+#[test]
+fn the_broker_that_is_in_the_way_is_named() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let first = ottla_integration::OttlaProcess::with_defaults();
+    let port = format!("listeners=PLAINTEXT://{}", first.bootstrap());
+    let data = format!("log.dirs={}", first.data_dir().display());
+    for taken in [port, data] {
+        let error = refused(dir.path(), &[], &["listeners=PLAINTEXT://127.0.0.1:0", &taken]);
+        assert!(error.contains(&format!("(it is process {}, ottla)", first.id())), "{error}");
+    }
+}

@@ -12,9 +12,7 @@ use kafka_protocol::messages::describe_quorum_response::{
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, DescribeQuorumRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use ottla_actors::client::admin::{
-    ConfigEntry, GroupFilter, LogDirDescription, Reassignment, ResourceKind,
-};
+use ottla_actors::client::admin::{ConfigEntry, LogDirDescription, Reassignment, ResourceKind};
 use ottla_actors::client::{Admin, ClientConfig, ClientError, Route};
 use ottla_config::Settings;
 use ottla_core::base::{BrokerId, host_and_port};
@@ -33,8 +31,6 @@ const CONNECT: Duration = Duration::from_secs(3);
 const ANSWER: Duration = Duration::from_secs(5);
 /// A controller that was not heard for so much longer than the others is reported.
 const SILENT_MS: i64 = 5_000;
-/// A rebalance that is still under way after this time is reported.
-const REBALANCE: Duration = Duration::from_secs(3);
 /// What helps where clients are sent to an address that they do not reach.
 const ADVERTISED: &str = "start it if it is down; if it runs, clients are sent to this address: \
                           correct advertised.listeners";
@@ -214,7 +210,7 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     }
     sections.push(topics);
     if can_decide {
-        sections.push(groups(admin).await?);
+        sections.push(super::groups::check(admin).await?);
     }
     Ok(())
 }
@@ -252,9 +248,12 @@ fn silent_voters(found: Option<&QuorumState>, section: &mut Section) {
     for voter in &found.current_voters {
         let id = voter.replica_id.0;
         // the leader does not hear itself
-        if id != found.leader_id.0 && heard(voter) >= 0 && newest - heard(voter) > SILENT_MS {
-            let seconds = (newest - heard(voter)) / 1_000;
-            let what = format!("votes on the metadata and was not heard for {seconds} s");
+        if id != found.leader_id.0 && newest - heard(voter) > SILENT_MS {
+            let since = match heard(voter) {
+                ..0 => "since the last election".to_owned(),
+                at_ms => format!("for {} s", (newest - at_ms) / 1_000),
+            };
+            let what = format!("votes on the metadata and was not heard {since}");
             let advice = "start it; or, if it will not come back, take its vote: `ottla \
                           metadata-quorum remove-controller`";
             section.add(Severity::Warning, format!("controller {id}"), what, advice);
@@ -420,32 +419,6 @@ fn new_topics(settings: &[ConfigEntry], brokers: usize, section: &mut Section) {
         let advice = "lower it, start the other brokers, or create topics with fewer replicas";
         section.add(Severity::Warning, "default.replication.factor", what, advice);
     }
-}
-
-/// Groups that do not get out of a rebalance.
-async fn groups(admin: &Admin) -> Result<Section, ClientError> {
-    let mut section = Section::new("groups");
-    let all = admin.list_groups().await?;
-    section.seen = format!("{} groups", all.len());
-    let before = rebalancing(admin).await?;
-    if before.is_empty() {
-        return Ok(section);
-    }
-    tokio::time::sleep(REBALANCE).await;
-    let now = rebalancing(admin).await?;
-    for group in before.intersection(&now) {
-        let what = format!("has been rebalancing for more than {} s", REBALANCE.as_secs());
-        let advice = "a member does not join again: look at max.poll.interval.ms and at its log";
-        section.add(Severity::Warning, group.as_str(), what, advice);
-    }
-    Ok(section)
-}
-
-async fn rebalancing(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
-    let states = vec!["PreparingRebalance".to_owned(), "CompletingRebalance".to_owned()];
-    let filter = GroupFilter { states, ..GroupFilter::default() };
-    let groups = admin.list_groups_with(&filter).await?;
-    Ok(groups.iter().map(|group| group.group_id.as_str().to_owned()).collect())
 }
 
 #[cfg(test)]

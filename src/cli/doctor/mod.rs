@@ -5,6 +5,7 @@
 
 mod broker;
 mod dirs;
+mod groups;
 mod report;
 mod settings;
 mod start;

@@ -94,7 +94,7 @@ pub(crate) use out::{Out, left, say, widest};
 pub(crate) use own::{Added, counted};
 pub(crate) use progress::{Progress, length_of_input};
 pub(crate) use properties::{Properties, invalid};
-pub(crate) use reach::{note, reach};
+pub(crate) use reach::{NO_QUORUM, is_without_quorum, note, reach};
 pub(crate) use runtime::{block_on, interrupted, signalled, warn_of_dead};
 pub(crate) use spec::{Kind, Spec};
 pub(crate) use stop::Stop;

@@ -6,8 +6,9 @@ use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use ottla_actors::client::{Admin, ClientConfig};
+use ottla_actors::client::{Admin, ClientConfig, ClientError};
 use ottla_core::base::host_and_port;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -53,6 +54,18 @@ pub(super) async fn explain() {
             eprintln!("WARN {}", told(broker, &why));
         }
     }
+    if admin.describe_quorum().await.is_err_and(|error| is_without_quorum(&error)) {
+        eprintln!("WARN {NO_QUORUM}");
+    }
+}
+
+/// What is said of a cluster that can agree on nothing.
+pub(crate) const NO_QUORUM: &str =
+    "most voters of the metadata quorum do not answer: start those that are down";
+
+/// Whether that is what a question about the quorum was answered with.
+pub(crate) fn is_without_quorum(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(ResponseError::NotLeaderOrFollower))
 }
 
 /// That nobody answers where a broker is said to be.

@@ -23,35 +23,34 @@ pub(super) struct Title<'a> {
 }
 
 impl Title<'_> {
-    fn lines(&self, view: &View) -> [String; 2] {
+    fn lines(&self, view: &View) -> [String; 3] {
         let first = format!(
-            "ottla top · {} · {} records/s in · {} records/s out · {} offline partitions",
+            "ottla top · {} · {} records/s in · {} records/s out",
             self.bootstrap,
             shown(view.produced),
             shown(view.consumed),
-            view.offline
         );
         let second = match (self.trouble, self.paused) {
             (Some(error), _) => format!("{error}; trying again"),
             (None, true) => "paused · space goes on · q quits".to_owned(),
             (None, false) => format!("every {} s · space pauses · q quits", self.interval),
         };
-        [first, second]
+        [first, view.health.words().unwrap_or_else(|| "all replicas in sync".to_owned()), second]
     }
 }
 
 /// Draws everything.
 pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
     let parts = Layout::vertical([
-        Constraint::Length(2),
+        Constraint::Length(3),
         Constraint::Fill(1),
         Constraint::Fill(1),
         Constraint::Fill(1),
     ]);
     let [head, topics, groups, partitions] = parts.areas(frame.area());
-    let [first, second] = title.lines(view);
+    let [first, health, second] = title.lines(view);
     let first = Line::styled(first, Style::new().add_modifier(Modifier::BOLD));
-    frame.render_widget(Paragraph::new(vec![first, Line::raw(second)]), head);
+    frame.render_widget(Paragraph::new(vec![first, Line::raw(health), Line::raw(second)]), head);
 
     let rows = view.topics.iter().map(|row| {
         let numbers = [row.partitions.to_string(), shown(row.produced), shown(row.consumed)];

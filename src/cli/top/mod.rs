@@ -6,7 +6,7 @@
 
 mod draw;
 mod rates;
-mod sample;
+pub(super) mod sample;
 mod terminal;
 
 use std::future::{Future, poll_fn};

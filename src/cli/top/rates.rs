@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use ottla_core::controller::is_internal_topic;
 use serde_json::{Value, json};
 
-use super::sample::Sample;
+use super::sample::{Health, Sample};
 
 /// What a topic does.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -49,7 +50,7 @@ pub(super) struct View {
     pub(super) seconds: f64,
     pub(super) produced: f64,
     pub(super) consumed: f64,
-    pub(super) offline: usize,
+    pub(super) health: Health,
     pub(super) topics: Vec<TopicRow>,
     pub(super) groups: Vec<GroupRow>,
     pub(super) partitions: Vec<PartitionRow>,
@@ -62,13 +63,17 @@ impl View {
         let rate = |records: i64| if seconds > 0.0 { float(records.max(0)) / seconds } else { 0.0 };
         let mut topics: BTreeMap<&str, TopicRow> = BTreeMap::new();
         let mut partitions = Vec::new();
-        for (at, end) in &now.ends {
-            let produced = before.ends.get(at).map_or(0.0, |known| rate(end - known));
+        for at in now.ends.keys().chain(&now.health.offline) {
             let row = topics
                 .entry(&at.topic)
                 .or_insert_with(|| TopicRow { name: at.topic.to_string(), ..TopicRow::default() });
             row.partitions += 1;
+            let Some(end) = now.ends.get(at) else { continue };
+            let produced = before.ends.get(at).map_or(0.0, |known| rate(end - known));
             row.produced += produced;
+            if is_internal_topic(&at.topic) {
+                continue;
+            }
             let (topic, number) = (at.topic.to_string(), at.partition);
             partitions.push(PartitionRow {
                 name: at.to_string(),
@@ -109,7 +114,7 @@ impl View {
             // from 0.0 on: the sum of nothing would be -0.0
             produced: topics.iter().fold(0.0, |sum, topic| sum + topic.produced),
             consumed: groups.iter().fold(0.0, |sum, group| sum + group.consumed),
-            offline: now.offline,
+            health: now.health.clone(),
             topics,
             groups,
             partitions,
@@ -119,11 +124,12 @@ impl View {
     /// The first rows of each table as text.
     pub(super) fn text(&self, rows: usize) -> String {
         let mut text = format!(
-            "{} records/s in, {} records/s out over {:.1} s, {} offline partitions\n\n",
+            "{} records/s in, {} records/s out over {:.1} s, {} offline partitions\n{}\n",
             shown(self.produced),
             shown(self.consumed),
             self.seconds,
-            self.offline
+            self.health.offline.len(),
+            self.health.words().map(|line| line + "\n").unwrap_or_default()
         );
         text.push_str(&format!(
             "{:<40} {:>10} {:>12} {:>12}\n",
@@ -185,7 +191,10 @@ impl View {
             "seconds": self.seconds,
             "producedPerSecond": self.produced,
             "consumedPerSecond": self.consumed,
-            "offlinePartitions": self.offline,
+            "offlinePartitions": self.health.offline.len(),
+            "underReplicatedPartitions": self.health.under_replicated,
+            "brokersDown": self.health.down,
+            "quorumLost": self.health.quorum_lost,
             "topics": topics.collect::<Vec<_>>(),
             "groups": groups.collect::<Vec<_>>(),
             "partitions": partitions.collect::<Vec<_>>(),
@@ -224,23 +233,8 @@ fn float(records: i64) -> f64 {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use ottla_core::base::{Offset, TopicPartition};
-
-    use super::super::sample::GroupSample;
+    use super::super::sample::example as sample;
     use super::*;
-
-    fn sample(at: Instant, ends: &[(i32, i64)], committed: &[(i32, i64)]) -> Sample {
-        let at_offset = |(index, offset): &(i32, i64)| (TopicPartition::new("t", *index), *offset);
-        let committed = committed.iter().map(at_offset);
-        let committed = committed.map(|(at, offset)| (at, Offset(offset))).collect();
-        let group = GroupSample { state: "Stable".to_owned(), committed };
-        Sample {
-            at,
-            ends: ends.iter().map(at_offset).collect(),
-            offline: 0,
-            groups: BTreeMap::from([("g".to_owned(), group)]),
-        }
-    }
 
     #[test]
     fn rates_are_differences_over_time() {

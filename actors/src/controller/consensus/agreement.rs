@@ -69,6 +69,11 @@ impl Agreement {
         }
     }
 
+    /// For how long a node has not followed this one; none if it never has.
+    pub(super) fn silent_ms(&self, node: BrokerId) -> Option<u64> {
+        self.0.lock().followed_ms.get(&node).map(|at_ms| monotonic_ms().saturating_sub(*at_ms))
+    }
+
     /// The leader returns a stamp and says that `committed` entries are; this node has `applied` so
     /// many. It counts only if those are all that it had been told of before.
     pub(super) fn returned(&self, stamp: Stamp, committed: u64, applied: u64) {

@@ -316,7 +316,9 @@ impl RaftConsensus {
         let state = |id: NodeId| {
             let known = others.get(&id).filter(|_| metrics.id != id);
             let upto = known.map_or(metrics.last_log_index, |upto| upto.map(|it| it.index));
-            (broker_id(id).0, end(upto), if upto == metrics.last_log_index { 0 } else { -1 })
+            let silent_ms =
+                if id == metrics.id { Some(0) } else { self.agreement.silent_ms(broker_id(id)) };
+            (broker_id(id).0, end(upto), silent_ms.map_or(-1, u64::cast_signed))
         };
         let members = metrics.membership_config.membership();
         let voters: BTreeSet<NodeId> = members.voter_ids().collect();
