@@ -70,8 +70,11 @@ fn take_proposals(node: &Arc<Node>) {
             }
             let Some(node) = weak.upgrade() else { return };
             let changes = all.iter().map(|proposal| proposal.change.clone()).collect();
-            // if it was too late, the partitions say so again
-            node.controller.wish(Wish::InSync(changes)).await;
+            // A proposal without an answer may have been written. Until that is known, its leader
+            // commits nothing without those who join: they may be elected.
+            if !node.controller.insist(Wish::InSync(changes)).await {
+                return;
+            }
             for Proposal { partition, change } in all {
                 if let Some(route) = node.partitions.route(&partition) {
                     tell(&route.addr, ProposalAnswered(change.leader_epoch));
@@ -218,4 +221,62 @@ fn every(node: &Arc<Node>, period: Duration, act: impl AsyncFn(Arc<Node>) + Send
         });
     };
     node.cores.run_on(CONTROL_CORE, run);
+}
+
+#[cfg(test)]
+mod tests {
+    use actix::{Actor, Context, Handler, System};
+    use ottla_config::Settings;
+    use ottla_core::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+    use ottla_core::controller::InSyncChange;
+    use tokio::sync::mpsc;
+
+    use super::super::wishes::Wished;
+    use super::*;
+    use crate::runtime::Clock;
+    use crate::test_kit::node_by;
+
+    /// A controller that leaves the answers to the test.
+    struct Controller(mpsc::Sender<Wished>);
+
+    impl Actor for Controller {
+        type Context = Context<Self>;
+    }
+
+    impl Handler<Wished> for Controller {
+        type Result = ();
+
+        fn handle(&mut self, wished: Wished, _: &mut Context<Self>) {
+            assert!(self.0.try_send(wished).is_ok(), "one is asked for at a time");
+        }
+    }
+
+    #[test]
+    fn a_proposal_stands_until_its_outcome_is_known() {
+        System::new().block_on(async {
+            let node = node_by(Clock::system(), 1, Settings::defaults());
+            let (sender, mut wishes) = mpsc::channel(1);
+            node.controller.direct_wishes_to(Controller(sender).start().recipient());
+            take_proposals(&node);
+            let change = InSyncChange {
+                topic_id: TopicId::nil(),
+                partition: 0,
+                leader_epoch: LeaderEpoch(0),
+                from: vec![BrokerId(1)],
+                to: vec![BrokerId(1), BrokerId(2)],
+                joining_epoch: Some(7),
+            };
+            let partition = TopicPartition::new("t", 0);
+            assert!(
+                node.partitions.proposals().put(Proposal { partition, change: change.clone() })
+            );
+            for answer in [Some(false), None, Some(true)] {
+                let asked = timeout(Duration::from_secs(30), wishes.recv()).await.flatten();
+                let Wished { wish, done } = asked.expect("it is asked for again");
+                assert!(matches!(wish, Wish::InSync(all) if all == [change.clone()]));
+                done.send(answer);
+            }
+            node.cores.stop().await;
+        });
+    }
 }

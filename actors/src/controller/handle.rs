@@ -102,7 +102,8 @@ impl ControllerHandle {
         self.wishes.store(Some(Arc::new(wishes)));
     }
 
-    /// Has a wish of this broker's own carried out; false if it must be asked for again.
+    /// Has a wish of this broker's own carried out; false if it must be asked for again. That does
+    /// not mean that nothing was written: the answer may have been lost.
     pub(crate) async fn wish(&self, wish: Wish) -> bool {
         let (done, answer) = ReplyPort::oneshot();
         if let Some(wishes) = &*self.wishes.load() {
@@ -111,18 +112,22 @@ impl ControllerHandle {
         answer.await == Some(true)
     }
 
-    /// Asks for a wish until it is carried out, or this broker cannot go on.
-    pub(crate) async fn insist(&self, wish: Wish) {
-        while !self.wish(wish.clone()).await && self.lost.why().is_none() {
+    /// Asks for a wish until it is carried out; false if this broker cannot go on.
+    pub(crate) async fn insist(&self, wish: Wish) -> bool {
+        while !self.wish(wish.clone()).await {
+            if self.lost.why().is_some() {
+                return false;
+            }
             sleep(ASK_AGAIN).await;
         }
+        true
     }
 
     /// Lets others lead what this broker leads, before it stops.
     pub(crate) async fn leave(&self) {
         let Some(cluster) = self.cluster() else { return };
         cluster.take_part(false);
-        if timeout(LEAVE, self.insist(Wish::Leave)).await.is_none() {
+        if timeout(LEAVE, self.insist(Wish::Leave)).await != Some(true) {
             tracing::warn!("this broker stops without the cluster's knowledge");
         }
     }

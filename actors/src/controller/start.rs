@@ -6,6 +6,7 @@ use std::sync::Arc;
 use actix::Addr;
 use arc_swap::ArcSwapOption;
 use ottla_config::SecurityProtocol;
+use ottla_core::base::Bug;
 use ottla_core::controller::{
     BrokerEndpoint, CLUSTER_METADATA, MetadataImage, RegisterBrokerRecord, TakenIn,
 };
@@ -99,21 +100,27 @@ pub async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<(), Contr
     };
     guardian.start(child.publish(publish));
     let clean = node.storage.dirs().iter().all(|dir| dir.log_dir().was_clean());
-    // before anybody follows this broker, or waits for what it had
-    if cluster_is_there && (node.begun_anew || !node.gone.is_empty()) {
-        let gone = Some(node.gone.clone()).filter(|_| !node.begun_anew);
-        node.controller.insist(Wish::LogsLost(gone)).await;
-    }
-    if !lost.is_empty() {
-        node.controller.insist(Wish::PowerLost).await;
-        lost.iter().for_each(|dir| dir.log_dir().keep_loss_secret(false));
-    }
+    // What a second node with this id lacks, the broker has not lost.
     if let Some(cluster) = node.controller.cluster()
         && cluster.is_registered_elsewhere().await
     {
         return Err(ControllerError::Unavailable);
     }
+    // before anybody follows this broker, or waits for what it had
+    let lost_logs = cluster_is_there
+        && (node.begun_anew || !node.gone.is_empty())
+        && !Bug::LostDiskLeads.is_planted();
+    if lost_logs {
+        let gone = Some(node.gone.clone()).filter(|_| !node.begun_anew);
+        node.controller.insist(Wish::LogsLost(gone)).await;
+    } else if !lost.is_empty() {
+        node.controller.insist(Wish::PowerLost).await;
+    }
     node.controller.register_broker(registration(node), !clean).await?;
+    // Until the registration, what the process before this one fetched could still get it in sync.
+    if (lost_logs || !lost.is_empty()) && node.controller.insist(Wish::PowerLost).await {
+        lost.iter().for_each(|dir| dir.log_dir().keep_loss_secret(false));
+    }
     if let Some(cluster) = node.controller.cluster() {
         cluster.take_part(serves(node));
         cluster.compare_voters();

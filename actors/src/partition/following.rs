@@ -145,7 +145,7 @@ impl Proposals {
         receiver
     }
 
-    fn put(&self, proposal: Proposal) -> bool {
+    pub(crate) fn put(&self, proposal: Proposal) -> bool {
         self.0.lock().as_ref().is_some_and(|taker| taker.send(proposal).is_ok())
     }
 }

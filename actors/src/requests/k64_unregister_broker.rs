@@ -21,7 +21,9 @@ pub(crate) fn handle(mut request: Request) {
             Ok(()) => {
                 let forgotten = request.node.controller.insist(Wish::Forget(broker));
                 let forgotten = timeout(asked_within(UNSAID_MS), forgotten).await;
-                forgotten.ok_or_else(|| Refusal::bare(ResponseError::RequestTimedOut))
+                (forgotten == Some(true))
+                    .then_some(())
+                    .ok_or_else(|| Refusal::bare(ResponseError::RequestTimedOut))
             }
             refused => refused,
         };
