@@ -85,7 +85,9 @@ impl History {
     pub(crate) fn see(&mut self, partition: Partition, offset: i64, value: Bytes) {
         let wrong = match self.seen.entry((partition, offset)) {
             Entry::Occupied(before) if *before.get() == value => return,
-            Entry::Occupied(before) => format!("was {:?} and is {value:?}", before.get()),
+            Entry::Occupied(before) => {
+                format!("was {:?} and is {:?}", RecordId::of(before.get()), RecordId::of(&value))
+            }
             Entry::Vacant(_) if RecordId::of(&value).is_none() => {
                 format!("holds what nobody wrote: {value:?}")
             }

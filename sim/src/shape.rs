@@ -1,7 +1,9 @@
 //! What kind of broker and clients a seed has.
 
+use std::time::Duration;
+
 use crate::net::{Place, host};
-use crate::plan::Event;
+use crate::plan::{Event, Fault};
 
 /// Where brokers listen for clients, and for each other's controllers.
 pub(crate) const CLIENTS: u16 = 9092;
@@ -22,6 +24,17 @@ pub(crate) struct Shape {
     fetchers: u8,
 }
 
+/// Whether one machine loses power while the disk of another is broken, or has yet to be caught up
+/// with. A record is promised two copies, so only a sync can save it then.
+fn two_copies_suffer(plan: &[Event]) -> bool {
+    const NEAR: Duration = Duration::from_secs(10);
+    let all = |fault| plan.iter().filter(move |event| event.fault == fault);
+    all(Fault::Power).any(|power| {
+        all(Fault::BrokenDisk)
+            .any(|disk| disk.machine != power.machine && disk.at.abs_diff(power.at) < NEAR)
+    })
+}
+
 impl Shape {
     /// Where power is lost, only what is synced is stored: by the broker, or by one of the others.
     pub(crate) fn draw(seed: u64, plan: &[Event], machines: u8) -> Self {
@@ -30,7 +43,7 @@ impl Shape {
         let retention = (dice.u8(..4) == 0).then(|| dice.u64(20_000..60_000));
         let checkpoint_ms = [100, 60_000][dice.usize(..2)];
         let losses = plan.iter().filter(|event| event.fault.loses()).count();
-        let syncs = losses > usize::from(machines > 1);
+        let syncs = losses > usize::from(machines > 1) || two_copies_suffer(plan);
         Self { pace_ms, retention, checkpoint_ms, syncs, fetchers: [1, 1, 1, 3][dice.usize(..4)] }
     }
 

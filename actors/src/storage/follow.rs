@@ -189,7 +189,11 @@ impl Slot {
     fn standing(&self) -> Standing {
         Standing {
             end: self.log.log().log_end_offset(),
-            last_epoch: self.log.last_epoch().unwrap_or(LeaderEpoch::NONE),
+            last_epoch: self
+                .log
+                .last_epoch()
+                .filter(|_| !Bug::KeepsOtherHistory.is_planted())
+                .unwrap_or(LeaderEpoch::NONE),
         }
     }
 }

@@ -44,8 +44,8 @@ pub enum Bug {
     DeadCoordinator,
     /// A follower cuts its log where it knows that all is committed.
     CutToOwnMark,
-    /// A replica is in sync before it has all that its leader began with.
-    EarlyInSync,
+    /// A follower keeps records of a former leader that the new one does not have.
+    KeepsOtherHistory,
     /// A broker leads with new disks as if its records were on them.
     LostDiskLeads,
 }
@@ -72,7 +72,7 @@ impl Bug {
         Self::EarlyEnd,
         Self::DeadCoordinator,
         Self::CutToOwnMark,
-        Self::EarlyInSync,
+        Self::KeepsOtherHistory,
         Self::LostDiskLeads,
     ];
 

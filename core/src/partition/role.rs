@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Leadership;
-use crate::base::{BrokerId, Bug, Offset};
+use crate::base::{BrokerId, Offset};
 
 /// Appends above the high watermark whose bytes are known one by one.
 const MOST_UNCOMMITTED: usize = 1_024;
@@ -139,9 +139,7 @@ impl Leading {
         leadership: &Leadership,
         committed: Offset,
     ) -> bool {
-        let began_at = self.began_at.unwrap_or(Offset(i64::MAX));
-        let needed =
-            if Bug::EarlyInSync.is_planted() { committed } else { began_at.max(committed) };
+        let needed = self.began_at.unwrap_or(Offset(i64::MAX)).max(committed);
         leadership.replicas.contains(&id)
             && !leadership.isr.contains(&id)
             && self.followers.get(&id).is_some_and(|known| known.end >= needed)
