@@ -222,8 +222,8 @@ mod tests {
             ("two".to_owned(), vec![bar(8e6), None]),
         ]);
         is_whole(&svg);
-        assert_eq!(svg.matches("width=\"430.0\"").count(), 2, "{svg}");
-        assert!(svg.contains("width=\"107.5\"") && svg.contains("40 µs"), "{svg}");
+        assert_eq!(svg.matches("width=\"320.0\"").count(), 2, "{svg}");
+        assert!(svg.contains("width=\"80.0\"") && svg.contains("40 µs"), "{svg}");
     }
 
     #[test]

@@ -36,6 +36,7 @@ fn the_engine_comes_without_what_only_the_program_needs() {
     let tree = String::from_utf8_lossy(&tree.stdout);
     let has = |name: &&str| tree.lines().any(|line| line.starts_with(name));
     assert!(has(&"ottla-actors"), "{tree}");
-    let unwanted = ["clap", "indicatif", "mimalloc", "ottla-benches", "ottla-sim", "ratatui"];
+    // The crate clap itself comes with openraft.
+    let unwanted = ["clap_", "indicatif", "mimalloc", "ottla-benches", "ottla-sim", "ratatui"];
     assert_eq!(unwanted.into_iter().find(has), None);
 }

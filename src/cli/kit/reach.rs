@@ -35,20 +35,9 @@ pub(super) async fn explain() {
     config.api_timeout = LIMIT;
     config.request_timeout = LIMIT;
     config.connect_timeout = LIMIT;
-    let addresses = config.bootstrap.clone();
     let Ok(admin) = Admin::start(config) else { return };
-    let Ok(cluster) = admin.describe_cluster().await else {
-        // whoever cannot be reached at all is named by the command itself
-        for address in addresses {
-            if reach(&address).await.is_ok() {
-                eprintln!(
-                    "WARN {address} takes connections and does not answer: a broker there is \
-                     starting, or waits for the other controllers of its cluster; its log says so"
-                );
-            }
-        }
-        return;
-    };
+    // whoever cannot be reached at all is named by the command itself
+    let Ok(cluster) = admin.describe_cluster().await else { return };
     for broker in &cluster.brokers {
         if let Err(why) = reach(&host_and_port(&broker.host, broker.port)).await {
             eprintln!("WARN {}", told(broker, &why));
