@@ -30,6 +30,13 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 #[test]
+fn a_cluster_forms_in_the_same_way_each_time() {
+    let options = Options { length: Duration::from_secs(1), faults: Vec::new(), machines: 3 };
+    let traces = [(); 8].map(|()| run(19_450, &options).trace);
+    assert_eq!(traces, [traces[0]; 8]);
+}
+
+#[test]
 fn three_brokers_hold_whatever_happens_to_them() {
     let all = options(&FAULTS.map(|(_, fault)| fault));
     for seed in 1..4 {

@@ -85,7 +85,7 @@ async fn open(all: &[Configured], settings: &Settings) -> Result<Bound, StartErr
         let socket = bind_one(configured, &options).await;
         let socket = socket.map_err(|error| unless_metrics(error, configured, settings))?;
         let address = socket.local_addr().map_err(|source| failed(configured, source))?;
-        listeners.push(Arc::new(describe(configured, address, settings).await));
+        listeners.push(Arc::new(describe(configured, address, settings, own_name()).await));
         sockets.push(socket);
     }
     Ok((sockets, listeners))
@@ -133,7 +133,9 @@ pub(super) async fn without_sockets(all: &[Configured], settings: &Settings) -> 
     for configured in all {
         let host = configured.host.parse().unwrap_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
         let address = SocketAddr::new(host, configured.port);
-        listeners.push(Arc::new(describe(configured, address, settings).await));
+        // A simulation looks up no name: that takes real time, on another thread.
+        let name = async { configured.host.clone() };
+        listeners.push(Arc::new(describe(configured, address, settings, name).await));
     }
     (Vec::new(), listeners)
 }
@@ -191,7 +193,13 @@ fn failed(configured: &Configured, source: io::Error) -> StartError {
     StartError::Listen { listener: configured.to_string(), source }
 }
 
-async fn describe(configured: &Configured, bound: SocketAddr, settings: &Settings) -> Listener {
+/// `name` is what clients are told where no host is advertised.
+async fn describe(
+    configured: &Configured,
+    bound: SocketAddr,
+    settings: &Settings,
+    name: impl Future<Output = String>,
+) -> Listener {
     let advertised = settings.advertised_listeners.iter().find(|a| a.name == configured.name);
     let host = advertised.map_or("", |advertised| advertised.host.as_str());
     let port = advertised.map_or(0, |advertised| advertised.port);
@@ -199,7 +207,7 @@ async fn describe(configured: &Configured, bound: SocketAddr, settings: &Setting
         name: configured.name.clone(),
         protocol: configured.protocol,
         bound,
-        advertised_host: if host.is_empty() { own_name().await } else { host.to_owned() },
+        advertised_host: if host.is_empty() { name.await } else { host.to_owned() },
         advertised_port: if port == 0 { bound.port() } else { port },
         max_connections: usize::try_from(configured.max_connections).unwrap_or(usize::MAX),
     }
