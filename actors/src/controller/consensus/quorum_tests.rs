@@ -72,6 +72,10 @@ impl Cluster {
 
     /// Starts a node; it catches up when it can.
     async fn open(&self, id: BrokerId) {
+        self.open_as(id, Quorum::of).await;
+    }
+
+    async fn open_as(&self, id: BrokerId, quorum: fn(Vec<BrokerId>, Arc<dyn Peers>) -> Quorum) {
         let disk: Arc<dyn Disk> = Arc::new(self.disks[&id].clone());
         let settings = RaftSettings {
             node: id,
@@ -83,7 +87,7 @@ impl Cluster {
         let peers = Arc::new(Wire { from: id, wires: Arc::clone(&self.wires) });
         let (sender, mut committed) = mpsc::channel(8);
         actix_rt::spawn(async move { while committed.recv().await.is_some() {} });
-        let quorum = Quorum::of(VOTERS.to_vec(), peers);
+        let quorum = quorum(VOTERS.to_vec(), peers);
         let node = RaftConsensus::open(settings, quorum, sender, now()).await.expect("it opens");
         if node.may_begin() {
             node.begin().await.expect("it begins");
@@ -251,4 +255,32 @@ fn all_nodes_write_and_none_overlooks_what_another_wrote() {
             assert_eq!(all.len(), count, "seed {seed}: a block was given out twice");
         });
     }
+}
+
+#[test]
+fn a_deposed_leader_and_a_voter_without_its_disk_are_no_majority() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.agree("first").await;
+        let leads = |id: &BrokerId| cluster.node(*id).is_some_and(|it| it.leader() == Some(*id));
+        let old = VOTERS.into_iter().find(leads).expect("a leader");
+        *cluster.wires.cut_off.lock() = Some(old);
+        cluster.agree("kept").await;
+        let new = VOTERS.into_iter().filter(leads).find(|id| *id != old).expect("another");
+        let emptied = VOTERS.into_iter().find(|id| ![old, new].contains(id)).expect("a third");
+        // Started again, a leader has forgotten how far its followers were.
+        for id in VOTERS {
+            cluster.kill(id, Survival::Written).await;
+        }
+        cluster.disks.insert(emptied, CrashDisk::new());
+        *cluster.wires.cut_off.lock() = None;
+        cluster.open(old).await;
+        cluster.open_as(emptied, Quorum::joined).await;
+        let deposed = cluster.node(old).expect("it runs");
+        assert!(!propose(&deposed, "instead").await);
+        assert_eq!(deposed.leader(), Some(old), "nobody has told it");
+        cluster.open(new).await;
+        cluster.agree("last").await;
+        assert!(cluster.same_image().await.topic("kept").is_some());
+    });
 }

@@ -225,6 +225,7 @@ impl RaftConsensus {
     /// # Errors
     /// The node has stopped.
     pub async fn begin(&self) -> Result<(), ConsensusError> {
+        self.votes.has_caught_up();
         // each says the same, so it does not matter who is heard first
         let voters: BTreeSet<_> = self.votes.listed().iter().copied().map(node_id).collect();
         match self.raft.initialize(voters).await {
@@ -368,13 +369,17 @@ impl RaftConsensus {
             match request.map_err(|Malformed| io::ErrorKind::InvalidData)? {
                 Request::Vote(asked) => Ok(votes.answer(asked).await?.encode()),
                 Request::Append(asked, stamp) => {
+                    votes.check_leader(&asked.vote).await?;
                     let committed = asked.leader_commit.map_or(0, |id| id.index + 1);
                     let answer = raft.append_entries(asked).await.map_err(stopped)?;
                     if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
                         let applied = raft.metrics().borrow().last_applied;
                         let applied = applied.map_or(0, |id| id.index + 1);
                         agreement.returned(stamp, committed, applied);
-                        votes.has_heard();
+                        // Without a list of voters it could never vote if this leader went.
+                        if applied >= committed || votes.listed().is_empty() {
+                            votes.has_caught_up();
+                        }
                     }
                     Ok((answer, agreement.stamp()).encode())
                 }
@@ -382,6 +387,7 @@ impl RaftConsensus {
                 Request::Part { node, part } => Ok(members.give_part(node, part).await.encode()),
                 Request::Write { base, records } => Ok(writer.write(base, records).await.encode()),
                 Request::Snapshot(asked) => {
+                    votes.check_leader(&asked.vote).await?;
                     let taken: PieceTaken = match raft.install_snapshot(asked).await {
                         Ok(taken) => Ok(taken),
                         Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(it))) => {

@@ -1,10 +1,9 @@
-//! How a voter of the quorum answers who wants to lead it.
+//! How a voter of the quorum answers who wants to lead it, or says that it does.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::error::Fatal;
 use openraft::raft::{VoteRequest, VoteResponse};
@@ -14,7 +13,7 @@ use ottla_core::base::BrokerId;
 use super::ConsensusError;
 use super::network::Peers;
 use super::types::{NodeId, TypeConfig, broker_id, node_id};
-use super::wire::{Answer, Request};
+use super::wire::{Answer, Request, Standing};
 use crate::runtime::now;
 
 /// So many epochs are gone through at once to get ahead of a candidate.
@@ -29,6 +28,8 @@ pub(super) struct Votes {
     listed: Arc<[BrokerId]>,
     /// Whether this node may have forgotten whom it voted for, and what was agreed on.
     forgot: Arc<AtomicBool>,
+    /// The epoch of the last leader of which it has made sure meanwhile.
+    checked: Arc<AtomicU64>,
     /// Whether they have agreed on something before this node had any metadata.
     is_older: Arc<AtomicBool>,
 }
@@ -41,7 +42,7 @@ impl Votes {
         (forgot, is_older): (bool, bool),
     ) -> Self {
         let (forgot, is_older) = (Arc::new(forgot.into()), Arc::new(is_older.into()));
-        Self { raft, peers, listed: listed.into(), forgot, is_older }
+        Self { raft, peers, listed: listed.into(), forgot, checked: Arc::default(), is_older }
     }
 
     /// The voters that the settings name.
@@ -59,8 +60,8 @@ impl Votes {
         self.is_older.store(true, Ordering::Relaxed);
     }
 
-    /// A leader has told this node what there is: from now on it remembers.
-    pub(super) fn has_heard(&self) {
+    /// This node has all that was agreed on: from now on it remembers.
+    pub(super) fn has_caught_up(&self) {
         self.forgot.store(false, Ordering::Relaxed);
     }
 
@@ -108,20 +109,58 @@ impl Votes {
     /// only then may a node vote that has lost its metadata. What it had agreed on may be known to
     /// one of them alone, and it may have voted in this epoch.
     async fn has_all(&self, candidate: &VoteRequest<NodeId>) -> bool {
-        let me = broker_id(self.raft.metrics().borrow().id);
-        let who = candidate.vote.leader_id().voted_for().map(broker_id);
-        let others = self.listed.iter().filter(|voter| **voter != me && Some(**voter) != who);
-        // nobody votes in epoch 0: the answer tells what they have
-        let look = VoteRequest { vote: Vote::new(0, node_id(me)), last_log_id: None };
-        let look = Request::Vote(look).encode(now().wall_ms);
-        let asked = others.map(|voter| self.peers.ask(*voter, look.clone()));
-        let answers = join_all(asked).await;
-        let is_behind = |answer: io::Result<Bytes>| {
-            let told = answer.ok().and_then(|it| VoteResponse::<NodeId>::decode(&it).ok());
+        let is_behind = |told: Option<VoteResponse<NodeId>>| {
             told.is_some_and(|it| {
                 it.last_log_id <= candidate.last_log_id && it.vote <= candidate.vote
             })
         };
-        !self.listed.is_empty() && answers.into_iter().all(is_behind)
+        !self.listed.is_empty() && self.ask_others(&candidate.vote).await.into_iter().all(is_behind)
+    }
+
+    /// Whether this node may take entries from who leads by `vote`. Without its metadata it does
+    /// not know whether it has helped to elect another one since: with the deposed leader it would
+    /// be a majority that overwrites what is committed.
+    ///
+    /// # Errors
+    /// That cannot be ruled out now.
+    pub(super) async fn check_leader(&self, vote: &Vote<NodeId>) -> io::Result<()> {
+        let term = vote.leader_id().get_term();
+        let may_err = self.forgot.load(Ordering::Relaxed) && self.listed.contains(&self.me());
+        if !may_err || term == self.checked.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let others = self.ask_others(vote).await.into_iter();
+        let unsure =
+            others.filter(|it| it.as_ref().is_none_or(|it| it.vote.leader_id().get_term() > term));
+        // A later leader had so many votes beside that of this node.
+        if unsure.count() < self.listed.len() / 2 || self.is_learner_of(vote).await {
+            self.checked.store(term, Ordering::Relaxed);
+            return Ok(());
+        }
+        Err(io::ErrorKind::NotConnected.into())
+    }
+
+    /// Whether who leads by `vote` does not count on this node yet, as when a cluster grows.
+    async fn is_learner_of(&self, vote: &Vote<NodeId>) -> bool {
+        let Some(leader) = vote.leader_id().voted_for().map(broker_id) else { return false };
+        let told = self.ask::<Standing>(leader, Request::Standing).await;
+        told.is_some_and(|it| it.observers.iter().any(|(id, ..)| *id == self.me().0))
+    }
+
+    /// What each listed voter has, but this node and the one of `vote`; none if it does not say.
+    async fn ask_others(&self, vote: &Vote<NodeId>) -> Vec<Option<VoteResponse<NodeId>>> {
+        let (me, who) = (self.me(), vote.leader_id().voted_for().map(broker_id));
+        let others = self.listed.iter().filter(|voter| **voter != me && Some(**voter) != who);
+        // Nobody votes in epoch 0: the answer only tells.
+        let look = || VoteRequest { vote: Vote::new(0, node_id(me)), last_log_id: None };
+        join_all(others.map(|voter| self.ask(*voter, Request::Vote(look())))).await
+    }
+
+    async fn ask<T: Answer>(&self, voter: BrokerId, request: Request) -> Option<T> {
+        T::decode(&self.peers.ask(voter, request.encode(now().wall_ms)).await.ok()?).ok()
+    }
+
+    fn me(&self) -> BrokerId {
+        broker_id(self.raft.metrics().borrow().id)
     }
 }
