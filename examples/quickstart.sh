@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Build the broker, start it, and let a stock Kafka client (kafka-python, from PyPI) use it: create a topic, produce,
+# Unpack or build the broker, start it, and let a stock Kafka client (kafka-python, from PyPI) use it: create a topic, produce,
 # consume in a group, kill -9 the broker, start it again on the same directory, and read everything once more.
 #   examples/quickstart.sh            cleans up when it is done
 #   examples/quickstart.sh --keep     leaves the broker running on port 9092 until ctrl-C
@@ -9,9 +9,20 @@ port=0
 [ "${1:-}" = --keep ] && port=9092
 target=${CARGO_TARGET_DIR:-target}
 
-command -v cargo >/dev/null || { echo "quickstart: install Rust first (rustup)" >&2; exit 1; }
 command -v python3 >/dev/null || { echo "quickstart: install python3 and python3-venv" >&2; exit 1; }
-cargo build --release --locked --bin ottla
+# An archive of release/build saves the build, here or where that puts it.
+archive=$(ls -t {.,"$target/dist"}/ottla-*-"$(uname -m)"-linux.tar.gz 2>/dev/null | head -1 || true)
+if [ -n "$archive" ]; then
+  echo "--- the program of $archive"
+  mkdir -p "$target/quickstart"
+  tar -xzf "$archive" -C "$target/quickstart" --strip-components=1
+  ottla=$target/quickstart/ottla
+else
+  command -v cargo >/dev/null || { echo "quickstart: install Rust first (rustup)" >&2; exit 1; }
+  echo "--- building takes 5 to 6 minutes on two cores, the first time"
+  cargo build --profile quick --locked --bin ottla
+  ottla=$target/quick/ottla
+fi
 venv=$target/quickstart-venv
 if [ ! -x "$venv/bin/python" ] || ! "$venv/bin/python" -c 'import kafka' 2>/dev/null; then
   python3 -m venv "$venv"
@@ -28,9 +39,8 @@ stop() {
 trap stop EXIT
 start() {
   rm -f "$work/port"
-  "$target/release/ottla" start --port-file "$work/port" \
-    --override "listeners=PLAINTEXT://127.0.0.1:$port" --override "log.dirs=$work/data" \
-    --override group.initial.rebalance.delay.ms=0 &
+  "$ottla" start --port-file "$work/port" \
+    --override "listeners=PLAINTEXT://127.0.0.1:$port" --override "log.dirs=$work/data" &
   broker=$!
   until [ -s "$work/port" ]; do
     kill -0 "$broker" 2>/dev/null || { echo "quickstart: the broker ended" >&2; exit 1; }
