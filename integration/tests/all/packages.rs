@@ -37,6 +37,14 @@ fn the_engine_comes_without_what_only_the_program_needs() {
     let has = |name: &&str| tree.lines().any(|line| line.starts_with(name));
     assert!(has(&"ottla-actors"), "{tree}");
     // The crate clap itself comes with openraft.
-    let unwanted = ["clap_", "indicatif", "mimalloc", "ottla-benches", "ottla-sim", "ratatui"];
+    let unwanted = [
+        "clap_complete",
+        "clap_mangen",
+        "indicatif",
+        "mimalloc",
+        "ottla-benches",
+        "ottla-sim",
+        "ratatui",
+    ];
     assert_eq!(unwanted.into_iter().find(has), None);
 }
