@@ -64,3 +64,9 @@ fn cuts_in_one_direction_or_both_lose_nothing() {
 fn full_disks_lose_nothing() {
     three_hold_under(Fault::FullDisk);
 }
+
+#[test]
+fn a_coordinator_whose_metadata_disk_broke_tells_no_old_offsets() {
+    let all = options(&FAULTS.map(|(_, fault)| fault));
+    holds(40_373, &Options { length: Duration::from_secs(30), machines: 3, ..all });
+}

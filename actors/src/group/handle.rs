@@ -142,8 +142,10 @@ impl GroupsHandle {
         request: Request,
         done: impl FnOnce(Response) + Send + 'static,
     ) {
-        // who was taken for dead without knowing it does not know what others have stored since
-        if node.controller.cluster().is_some_and(|cluster| !cluster.is_in_touch()) {
+        // A broker that may have been taken for dead, or that cannot go on, does not know what
+        // others have stored since.
+        let is_lost = || node.guardian.lost().why().is_some();
+        if node.controller.cluster().is_some_and(|cluster| !cluster.is_in_touch() || is_lost()) {
             return done(request.refusal(ResponseError::NotCoordinator));
         }
         let image = node.image.load();
