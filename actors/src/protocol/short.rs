@@ -9,6 +9,10 @@ use super::Segment;
 /// Replies up to this size are copied. A file range takes a call of its own to send, which costs
 /// more than to read so little; and one piece of memory can be sent by the thread that answers.
 const SHORT: usize = 8 * 1024;
+/// A reply with many ranges, as a follower of many partitions gets, may have so much for each.
+const FOR_EACH_RANGE: usize = 2 * 1024;
+/// No longer one is copied: a client that does not read keeps it in memory.
+const MOST: usize = 64 * 1024;
 
 /// Makes a short reply one piece of memory. Where a file cannot be read the reply stays as it is:
 /// who sends it meets the same error, and closes the connection.
@@ -17,7 +21,8 @@ pub(super) fn copy_short(segments: &mut Vec<Segment>) {
         return;
     }
     let length = segments.iter().map(Segment::len).fold(0, usize::saturating_add);
-    if length <= SHORT
+    let ranges = segments.iter().filter(|segment| matches!(segment, Segment::File(_))).count();
+    if length <= (ranges * FOR_EACH_RANGE).clamp(SHORT, MOST)
         && let Ok(whole) = copied(segments, length)
     {
         segments.clear();
