@@ -1,6 +1,6 @@
 //! `ottla config`: every setting in force, and the layer it comes from.
 
-use std::io;
+use std::io::{self, IsTerminal};
 
 use ottla_config::{Definition, Kind, Layer, Settings, Standing, definition_of, definitions};
 
@@ -57,7 +57,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let mut rows = rows(&loaded.settings);
     rows.retain(|row| !arguments.changed || row.layer != Layer::Default);
     print(&match arguments.output {
-        Output::Text => text(&rows, arguments.all),
+        Output::Text => text(&rows, arguments.all, io::stdout().is_terminal()),
         Output::Json => json(&rows, arguments.all),
         Output::Markdown => super::settings_page::page(),
     })
@@ -94,7 +94,8 @@ fn row(settings: &Settings, key: &str) -> Row {
     Row { key: key.to_owned(), value, layer: settings.layer(key), definition }
 }
 
-fn text(rows: &[Row], all: bool) -> String {
+/// A person is also told what has no effect; scripts get lines that end with the layer.
+fn text(rows: &[Row], all: bool, for_person: bool) -> String {
     let mut out = String::new();
     for row in rows {
         let value = row.value.as_deref().unwrap_or("null");
@@ -107,7 +108,9 @@ fn text(rows: &[Row], all: bool) -> String {
                 out.push_str(&format!("# {said}\n"));
             }
         }
-        out.push_str(&format!("{}={value}\t({})\n", row.key, row.layer.name()));
+        let is_idle = row.definition.is_none_or(|it| matches!(it.standing, Standing::Noted(_)));
+        let mark = if for_person && is_idle { " no effect" } else { "" };
+        out.push_str(&format!("{}={value}\t({}){mark}\n", row.key, row.layer.name()));
         if all {
             out.push('\n');
         }
@@ -145,4 +148,18 @@ fn json_row(row: &Row, all: bool) -> String {
 /// `text` as a JSON string.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_person_is_told_what_has_no_effect() {
+        let rows =
+            ["num.partitions", "background.threads"].map(|key| row(&Settings::defaults(), key));
+        let plain = "num.partitions=1\t(default)\nbackground.threads=10\t(default)";
+        assert_eq!(text(&rows, false, false), format!("{plain}\n"));
+        assert_eq!(text(&rows, false, true), format!("{plain} no effect\n"));
+    }
 }

@@ -13,7 +13,7 @@ use super::kit::{Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, 
 /// The command.
 pub(super) const TOOL: Tool = Tool {
     name: "delete-records",
-    about: "Delete records of partitions down to an offset",
+    about: "Delete records down to the offsets in a file; without one, use trim",
     spec,
     run,
 };

@@ -2,7 +2,7 @@
 //! `ottla consumer-groups`.
 
 use super::consumer_groups;
-use super::kit::{Added, Given, Out, Spec, Stop, Tool};
+use super::kit::{Added, Given, Out, Spec, Stop, Tool, exception};
 
 /// The command.
 pub(super) const TOOL: Tool = Tool {
@@ -37,6 +37,7 @@ fn usual(given: &Given) -> Added {
 }
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    exception::leave_names_out();
     match consumer_groups::asks_for_action(given) {
         true => consumer_groups::run(given, out),
         false => consumer_groups::summarise(given, out),

@@ -1,15 +1,11 @@
 //! `ottla produce TOPIC`: `ottla console-producer` for every day. A line is sent at once.
 
 use super::console_producer;
-use super::kit::{Added, Given, Kind, Spec, Tool};
+use super::kit::{Added, Given, Kind, Out, Spec, Stop, Tool, exception};
 
 /// The command.
-pub(super) const TOOL: Tool = Tool {
-    name: "produce",
-    about: "Send each line of standard input to a topic",
-    spec,
-    run: console_producer::run,
-};
+pub(super) const TOOL: Tool =
+    Tool { name: "produce", about: "Send each line of standard input to a topic", spec, run };
 
 /// How long a line waits for others, in milliseconds: Kafka's tool lets it wait a second.
 const LINGER: &str = "5";
@@ -48,4 +44,9 @@ fn usual(given: &Given) -> Added {
         added.push(("reader-property", format!("key.separator={separator}")));
     }
     added
+}
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    exception::leave_names_out();
+    console_producer::run(given, out)
 }

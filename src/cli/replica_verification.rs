@@ -9,8 +9,9 @@ use ottla_actors::client::Admin;
 use ottla_actors::client::admin::{OffsetSpec, ReplicaRecords};
 use ottla_core::base::{BrokerId, Offset, TopicPartition};
 use ottla_core::record::{BatchIter, verify_crc};
+use serde_json::json;
 
-use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, counted, times};
+use super::kit::{Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, times};
 use super::producing::now_ms;
 use super::topics::filter::Filter;
 
@@ -51,6 +52,7 @@ fn spec() -> Spec {
         .ours()
         .command_config()
         .ours()
+        .output()
 }
 
 /// How far a partition has been compared.
@@ -80,12 +82,19 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
     if max_bytes < 1 {
         return Err(given.usage("--fetch-size is 1 at least"));
     }
+    let output = given.output()?;
+    if output != Output::Table && !once {
+        return Err(given.usage("--output needs --once"));
+    }
     let mut config = given.client("command-config")?;
     config.api_timeout = config.api_timeout.min(PATIENCE);
     let admin = Admin::start(config)?;
     let mut partitions = choose(&admin, given, out).await?;
     let (count, mut records, mut differences) = (partitions.len(), 0, 0);
-    tell(out, "verification process is started")?;
+    let out = &mut Findings { out, output, kept: Vec::new() };
+    if output == Output::Table {
+        out.tell("verification process is started")?;
+    }
     let (mut reported, mut moved) = (Instant::now(), Instant::now());
     loop {
         partitions.retain(|_, it| !once || it.next < it.end);
@@ -112,7 +121,7 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
                 moved = if progress.next > before { Instant::now() } else { moved };
             }
         }
-        if reported.elapsed() > interval {
+        if reported.elapsed() > interval && output == Output::Table {
             report(&partitions, count, out)?;
             reported = Instant::now();
         }
@@ -120,9 +129,13 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
             tokio::time::sleep(pause).await;
         }
     }
+    output.print(
+        &json!({"partitions": count, "records": records, "differences": out.kept}),
+        out.out,
+    )?;
     let (records, count) = (counted(records, "record"), counted(count, "partition"));
     match differences {
-        0 => tell(out, &format!("{records} of {count} are alike")),
+        0 => out.tell(&format!("{records} of {count} are alike")),
         _ => Err(Stop::error(format!("{} between replicas", counted(differences, "difference")))),
     }
 }
@@ -211,7 +224,7 @@ fn compare(
     at: &TopicPartition,
     copies: &Copies,
     next: &mut Offset,
-    out: &mut Out,
+    out: &mut Findings<'_>,
 ) -> Result<usize, Stop> {
     let mut logs: Vec<_> =
         copies.iter().map(|(id, it)| (id, BatchIter::new(&it.batches))).collect();
@@ -226,8 +239,10 @@ fn compare(
             if its_offset != offset {
                 let of = |id, offset| format!("replica {id}'s offset {offset}");
                 let (one, other) = (of(one, offset), of(other, its_offset));
-                tell(out, &format!("partition {at}: {one} doesn't match {other}"))?;
-                return Err(Stop::error(format!("the replicas of {at} have different histories")));
+                out.tell(&format!("partition {at}: {one} doesn't match {other}"))?;
+                let why =
+                    format!("the replicas of {at} have different histories from offset {next} on");
+                return Err(Stop::error(why));
             }
             let how = if verify_crc(batch.bytes).is_err() {
                 format!("replica {other} is damaged")
@@ -236,7 +251,7 @@ fn compare(
             } else {
                 continue;
             };
-            tell(out, &format!("partition {at} has unmatched checksum at offset {offset}; {how}"))?;
+            out.tell(&format!("partition {at} has unmatched checksum at offset {offset}; {how}"))?;
             differences += 1;
         }
         *next = first.header.next_offset();
@@ -244,18 +259,34 @@ fn compare(
 }
 
 /// Prints where most is committed that has not been found in all replicas yet.
-fn report(partitions: &Partitions, count: usize, out: &mut Out) -> Result<(), Stop> {
+fn report(partitions: &Partitions, count: usize, out: &mut Findings<'_>) -> Result<(), Stop> {
     let lags = partitions.iter().map(|(at, it)| (it.end.0 - it.next.0, at, it));
     let Some((lag, at, progress)) = lags.max_by_key(|it| it.0) else { return Ok(()) };
     if let Some(why) = &progress.trouble {
         eprintln!("WARN {at}: {why}");
     }
     let place = format!("partition {at} at offset {}", progress.next);
-    tell(out, &format!("max lag is {lag} for {place} among {count} partitions"))
+    out.tell(&format!("max lag is {lag} for {place} among {count} partitions"))
 }
 
-/// Prints a line with the time, at once: the command runs until it is interrupted.
-fn tell(out: &mut Out, text: &str) -> Result<(), Stop> {
-    out.line(format!("{}: {text}", times::date("yyyy-MM-dd HH:mm:ss,SSS", now_ms())))?;
-    Ok(out.flush()?)
+/// Where what is found goes.
+struct Findings<'a> {
+    out: &'a mut Out,
+    output: Output,
+    /// The first lines, for the result in JSON or YAML.
+    kept: Vec<String>,
+}
+
+impl Findings<'_> {
+    /// Prints a line with the time, at once: the command may run until it is interrupted.
+    fn tell(&mut self, text: &str) -> Result<(), Stop> {
+        const MOST_KEPT: usize = 10_000;
+        if self.output == Output::Table {
+            let time = times::date("yyyy-MM-dd HH:mm:ss,SSS", now_ms());
+            self.out.line(format!("{time}: {text}"))?;
+        } else if self.kept.len() < MOST_KEPT {
+            self.kept.push(text.to_owned());
+        }
+        Ok(self.out.flush()?)
+    }
 }

@@ -84,15 +84,16 @@ impl Notice {
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            // A container image that many have used made topics of it.
+            Self::Unknown { key, layer: Layer::Environment, .. } if key == "create.topics" => f
+                .write_str(
+                    "KAFKA_CREATE_TOPICS has no effect; create topics with ottla topics --create",
+                ),
             Self::Unknown { key, layer, like } => {
                 let place = layer.name();
                 write!(f, "setting {key} ({place}): there is no such key, it has no effect")?;
                 match like {
                     Some(like) => write!(f, "; did you mean {like}?"),
-                    // a container image that many have used made topics of it
-                    None if key == "create.topics" => {
-                        write!(f, "; create topics with ottla topics --create")
-                    }
                     None => Ok(()),
                 }
             }

@@ -92,4 +92,8 @@ fn a_replica_with_other_bytes_is_named() {
     let said = String::from_utf8_lossy(&found.stdout);
     assert!(said.contains("at offset 399; replica 2 is damaged"), "{found:?}");
     assert_eq!(found.status.code(), Some(1));
+    let found = Command::new(binary::ottla()).args(words).args(["--output", "json"]).output();
+    let found: serde_json::Value =
+        serde_json::from_slice(&found.expect("it runs").stdout).expect("JSON");
+    assert_eq!(found["differences"].as_array().map(Vec::len), Some(1), "{found}");
 }

@@ -86,6 +86,9 @@ impl Call<'_> {
             }
             None => quotas::alter(self, admin, &add, &delete).await?,
         }
+        if self.given.is_own() {
+            eprintln!("Changed {settings} of {whose} on {}.", self.given.place());
+        }
         let on = self.given.on_context();
         match self.name() {
             "" => out

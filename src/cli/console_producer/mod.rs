@@ -77,10 +77,8 @@ impl Shared {
         };
         let topic = &self.topic;
         let [key, value] = sizes.map(size);
-        let Failed { class, message } = Failed::new(error);
-        eprintln!(
-            "ERROR not written to {topic}: key: {key}, value: {value}, because {message} ({class})"
-        );
+        let why = Failed::new(error);
+        eprintln!("ERROR not written to {topic}: key: {key}, value: {value}, because {why}");
     }
 }
 
@@ -126,10 +124,7 @@ impl Sender {
         };
         match sent {
             Ok(_) => Ok(()),
-            Err(error) => {
-                let Failed { class, message } = Failed::new(&error);
-                Err(Stop::error(format!("{message} ({class})")))
-            }
+            Err(error) => Err(Stop::error(Failed::new(&error))),
         }
     }
 

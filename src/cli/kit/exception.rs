@@ -1,9 +1,19 @@
 //! Errors by the names of Kafka's exceptions, which scripts look for in the output of its tools.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use kafka_protocol::error::ResponseError;
 use ottla_actors::client::ClientError;
 use ottla_actors::client::admin::Refusal;
 use ottla_core::wire::reason;
+
+/// Whether messages end with the name.
+static IS_NAMED: AtomicBool = AtomicBool::new(true);
+
+/// Leaves the names out from now on, for a command that no script of Kafka's time calls.
+pub(crate) fn leave_names_out() {
+    IS_NAMED.store(false, Ordering::Relaxed);
+}
 
 /// What went wrong, and its name.
 pub(crate) fn thrown(error: &ClientError) -> String {
@@ -28,7 +38,15 @@ pub(crate) fn explained(error: ResponseError) -> String {
 
 /// A message with the name of an error.
 pub(crate) fn named(error: ResponseError, message: &str) -> String {
-    format!("{message} ({})", class_name(error))
+    with_class(message, &class_name(error))
+}
+
+/// A message with the name of a class.
+pub(crate) fn with_class(message: &str, class: &str) -> String {
+    match IS_NAMED.load(Ordering::Relaxed) {
+        true => format!("{message} ({class})"),
+        false => message.to_owned(),
+    }
 }
 
 /// The full name of the class of the exception for an error.

@@ -139,7 +139,7 @@ impl Counted {
     }
 
     fn fail(&self, failed: &Failed) {
-        eprintln!("{} ({})", failed.message, failed.class);
+        eprintln!("{failed}");
         self.counts.lock().failed += 1;
     }
 

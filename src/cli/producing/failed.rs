@@ -1,5 +1,7 @@
 //! A record that was not written, with the name that Kafka's producer has for the error.
 
+use std::fmt;
+
 use ottla_actors::client::ProduceError;
 
 use crate::cli::kit::exception;
@@ -27,6 +29,12 @@ impl Failed {
             ProduceError::Closed => "org.apache.kafka.common.KafkaException".to_owned(),
         };
         Self { class, message: error.to_string() }
+    }
+}
+
+impl fmt::Display for Failed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&exception::with_class(&self.message, &self.class))
     }
 }
 

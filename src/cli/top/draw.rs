@@ -63,7 +63,13 @@ pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
         cells(&row.name, &numbers)
     });
     let titles = ["group", "state", "lag", "out/s", "done in"];
-    table(frame, groups, "groups", &titles, rows.collect());
+    table(
+        frame,
+        groups,
+        "groups · who reads: ottla groups GROUP --members",
+        &titles,
+        rows.collect(),
+    );
     let rows = view
         .partitions
         .iter()

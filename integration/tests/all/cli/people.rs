@@ -117,8 +117,13 @@ fn every_day_takes_few_words() {
     assert_eq!(groups.as_array().map(Vec::len), Some(1), "{groups}");
     assert_eq!((&groups[0]["group"], &groups[0]["lag"]), (&"bar".into(), &1.into()));
     assert!(place.out("groups bar", "").contains("LOG-END-OFFSET"));
-    assert_eq!(place.run("groups nosuch", "").status.code(), Some(1));
-    assert_eq!(place.run("consumer-groups --describe --group nosuch", "").status.code(), Some(1));
+    for (words, is_named) in
+        [("groups nosuch", false), ("consumer-groups --describe --group nosuch", true)]
+    {
+        let failed = place.run(words, "");
+        assert_eq!(failed.status.code(), Some(1));
+        assert_eq!(format!("{failed:?}").contains("Exception"), is_named, "{failed:?}");
+    }
 
     let sizes = place.json("log-dirs");
     let orders = sizes.as_array().into_iter().flatten().find(|row| row["topic"] == "orders");
