@@ -137,7 +137,8 @@ fn open_blocking(
         return Err(StartError::LogDir(error));
     }
     let all_there = dirs.len() == settings.log_dirs.len();
-    let begun_anew = settings.quorum.is_some() && seen.metadata.is_none() && all_there;
+    let is_new = seen.metadata.as_ref().is_none_or(|it| it.is_joining);
+    let begun_anew = settings.quorum.is_some() && is_new && all_there;
     if !settings.log_dirs.contains(&plan.metadata_dir) {
         let made = disk.create_dir_all(&plan.metadata_dir);
         made.map_err(|source| {

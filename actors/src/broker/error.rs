@@ -63,7 +63,7 @@ impl fmt::Display for StartError {
             }
             Self::LogDir(source) => source.fmt(f),
             Self::Controller(source) => {
-                write!(f, "cannot start the controller: {source}; a log line above says why")
+                write!(f, "cannot start the controller: {source}")
             }
             Self::Interrupted => f.write_str("a part of the start died; its log line says why"),
             Self::UnknownHost { listener, source } => {

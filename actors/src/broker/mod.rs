@@ -212,7 +212,7 @@ impl Broker {
             let twin = node.controller.cluster().and_then(|cluster| cluster.registered_at());
             return Err(match twin {
                 Some(place) => has_twin(&node, &controller::twin_runs(place)),
-                None => StartError::Controller(error),
+                None => without_controller(&node, error),
             });
         }
         let server = bound.map(|bound| serve(&node, bound, wires.as_deref()));
@@ -347,6 +347,16 @@ async fn find_cluster(
         None => controller::find_cluster(quorum, settings.node_id, transport).await,
     };
     Ok(dirs::Found { seen, joined })
+}
+
+/// The error of a start whose controller failed, with the cause where that is known.
+fn without_controller(node: &Node, error: controller::ControllerError) -> StartError {
+    let Some(why) = node.controller.failure() else {
+        return StartError::Controller(error);
+    };
+    let (path, source) = (node.metadata_dir.clone(), std::io::Error::other(why.to_string()));
+    let action = "start the controller in";
+    StartError::LogDir(ottla_core::storage::StorageError::Io { action, path, source })
 }
 
 fn has_twin(node: &Node, reason: &str) -> StartError {

@@ -26,11 +26,13 @@ use super::consensus::{
 };
 use super::contacts::Contacts;
 use super::founding::{self, Introduction};
+use super::start::CONTROL_CORE;
 use super::visits::{Visit, Visitors};
 use super::way::{Asked, CONNECT, Speaker, Way};
 use crate::client::Transport;
+use crate::node::Node;
 use crate::protocol::Listener;
-use crate::runtime::{Cores, monotonic_ms, new_id, sleep, timeout};
+use crate::runtime::{Cores, Lost, monotonic_ms, new_id, sleep, timeout};
 
 /// Messages on their way to one node; whoever has more to say waits.
 pub(super) const QUEUE: usize = 64;
@@ -43,6 +45,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// After a death it may take so long until others lead.
 const SETTLE_MS: u64 = 1_500;
+
+/// A client that is slower than this to notice a death loses little by another second.
+const JUST_GONE_MS: u64 = 5_000;
 
 /// What keeps a broker from taking part although it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,8 +69,9 @@ pub(crate) struct Cluster {
     remembered: Option<Arc<MetadataImage>>,
     /// The voters that something was said to.
     ways: Mutex<BTreeMap<BrokerId, (Voter, mpsc::Sender<Asked>)>>,
-    /// Where connections live.
-    place: (Weak<Cores>, usize),
+    /// Connections live on the control core.
+    cores: Weak<Cores>,
+    lost: Lost,
     pub(super) contacts: Arc<Contacts>,
     pub(super) visitors: Visitors,
     /// This node's part in the quorum, while it has one.
@@ -86,22 +92,21 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// The cluster `id` as `settings` describe it, for node `me`, with what that has `remembered`;
-    /// connections live on a core.
+    /// The cluster of `node` as `settings` describe it, with what that has `remembered`.
     pub(crate) fn new(
-        (me, id): (BrokerId, &Arc<str>),
+        node: &Node,
         (settings, remembered): (&QuorumSettings, Option<Arc<MetadataImage>>),
-        (cores, core): (&Arc<Cores>, usize),
         (transport, listener): (Arc<dyn Transport>, Option<Arc<Listener>>),
     ) -> Arc<Self> {
-        let (incarnation, cluster) = (new_id(), Arc::clone(id));
+        let (me, incarnation, cluster) = (node.broker_id, new_id(), Arc::clone(&node.cluster_id));
         Arc::new(Self {
             speaker: Speaker { me, incarnation, cluster, transport },
             settings: settings.clone(),
             listener,
             remembered,
             ways: Mutex::default(),
-            place: (Arc::downgrade(cores), core),
+            cores: Arc::downgrade(&node.cores),
+            lost: node.guardian.lost().clone(),
             contacts: Arc::default(),
             visitors: Visitors::default(),
             voter: ArcSwapOption::empty(),
@@ -217,8 +222,7 @@ impl Cluster {
         }
         let (sender, asked) = mpsc::channel(QUEUE);
         let way = Way::to(address.clone(), self.speaker.clone(), Arc::clone(&self.contacts));
-        let (cores, core) = &self.place;
-        cores.upgrade()?.run_on(*core, move || drop(actix_rt::spawn(way.run(asked))));
+        self.cores.upgrade()?.run_on(CONTROL_CORE, move || drop(actix_rt::spawn(way.run(asked))));
         ways.insert(id, (address, sender.clone()));
         Some(sender)
     }
@@ -286,8 +290,12 @@ impl Cluster {
         if Bug::DeadCoordinator.is_planted() {
             return true;
         }
-        let silent_ms = monotonic_ms().saturating_sub(self.agreed_ms.load(Ordering::Relaxed));
-        silent_ms < SILENCE_MS && !self.is_hindered()
+        self.hears_voters() && !self.is_hindered() && self.lost.why().is_none()
+    }
+
+    /// Whether most voters have lately agreed with the metadata here.
+    pub(super) fn hears_voters(&self) -> bool {
+        monotonic_ms().saturating_sub(self.agreed_ms.load(Ordering::Relaxed)) < SILENCE_MS
     }
 
     /// Where another process runs with this node's id, if one does.
@@ -396,6 +404,18 @@ impl Cluster {
         };
         let alive = image.brokers().map(|broker| broker.id).filter(|id| image.is_alive(*id));
         alive.filter(|id| *id != self.speaker.me && is_gone(id)).collect()
+    }
+
+    /// A fetcher has lost its connection to a broker, or has one again. A node that does not lead
+    /// the quorum may have no other by which to notice a death.
+    pub(crate) fn set_connected(&self, broker: BrokerId, is_connected: bool) {
+        if is_connected { self.contacts.found(broker) } else { self.contacts.lost(broker) }
+    }
+
+    /// Whether a broker has gone so lately that clients may still take it for a leader.
+    pub(crate) fn has_just_gone(&self, broker: BrokerId) -> bool {
+        let fenced_ms = self.contacts.of(broker).fenced_ms;
+        fenced_ms.is_some_and(|ms| monotonic_ms().saturating_sub(ms) < JUST_GONE_MS)
     }
 
     /// Whether a broker seems to have died just now, of which `image` does not know yet.

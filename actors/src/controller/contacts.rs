@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use ottla_core::base::BrokerId;
+use ottla_core::controller::MetadataImage;
 use parking_lot::Mutex;
 
 use crate::runtime::monotonic_ms;
@@ -20,6 +21,8 @@ pub(super) struct Contact {
     pub(super) refused_ms: u64,
     /// When its connection ended, unless there is another.
     pub(super) lost_ms: Option<u64>,
+    /// When the metadata here began to say that it has gone, unless it is back.
+    pub(super) fenced_ms: Option<u64>,
 }
 
 impl Contacts {
@@ -31,6 +34,22 @@ impl Contacts {
 
     pub(super) fn lost(&self, node: BrokerId) {
         self.0.lock().entry(node).or_default().lost_ms = Some(monotonic_ms());
+    }
+
+    pub(super) fn found(&self, node: BrokerId) {
+        self.0.lock().entry(node).or_default().lost_ms = None;
+    }
+
+    /// The metadata has changed. What it says of a broker settles the loss of its connection.
+    pub(super) fn on_image(&self, before: &MetadataImage, after: &MetadataImage) {
+        for broker in after.brokers() {
+            let Some(was) = before.broker(broker.id) else { continue };
+            if (was.epoch, was.fenced) != (broker.epoch, broker.fenced) {
+                let mut contacts = self.0.lock();
+                let contact = contacts.entry(broker.id).or_default();
+                (contact.lost_ms, contact.fenced_ms) = (None, broker.fenced.then(monotonic_ms));
+            }
+        }
     }
 
     pub(super) fn failed(&self, node: BrokerId, error: &io::Error) {

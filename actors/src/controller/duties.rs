@@ -127,7 +127,7 @@ fn doubt_in_silence(node: &Arc<Node>) {
         }
         if is_in_touch {
             tracing::info!("most voters of the metadata quorum are heard again");
-        } else {
+        } else if !cluster.hears_voters() {
             tracing::warn!(
                 "most voters of the metadata quorum are not heard: until they are, nothing is \
                  written here to partitions that have replicas elsewhere, and groups do not work"

@@ -77,6 +77,7 @@ pub struct ControllerHandle {
     wishes: Arc<ArcSwapOption<Recipient<Wished>>>,
     cluster: Arc<OnceLock<Arc<Cluster>>>,
     lost: Lost,
+    failure: Arc<OnceLock<Arc<str>>>,
 }
 
 impl ControllerHandle {
@@ -95,6 +96,16 @@ impl ControllerHandle {
     /// The others that decide, if there are any.
     pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.get()
+    }
+
+    /// The metadata log cannot be used. The first reason stays: later ones follow from it.
+    pub(super) fn note_failure(&self, why: &dyn fmt::Display) {
+        self.failure.get_or_init(|| why.to_string().into());
+    }
+
+    /// Why the controller has not started, if that is known.
+    pub(crate) fn failure(&self) -> Option<Arc<str>> {
+        self.failure.get().cloned().or_else(|| self.lost.why())
     }
 
     /// From here on wishes go to `wishes`.

@@ -16,8 +16,11 @@ impl Handler<Command> for ControllerActor {
 impl StreamHandler<Next> for ControllerActor {
     fn handle(&mut self, next: Next, ctx: &mut Context<Self>) {
         self.pipeline.arrived(&next.0.image);
-        self.return_if_fenced(&next, ctx);
+        self.return_if_fenced(&next.0.image, ctx);
         let Next(committed) = next;
+        if let Some(cluster) = &self.cluster {
+            cluster.contacts.on_image(&self.given, &committed.image);
+        }
         if let Some(delta) = committed.delta.as_ref().filter(|_| self.cluster.is_some()) {
             let leader = self.consensus.as_ref().and_then(|consensus| consensus.leader());
             let leads = leader == Some(self.context.broker);

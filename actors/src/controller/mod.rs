@@ -119,6 +119,10 @@ pub struct ControllerActor {
     looked_ms: u64,
     /// Since when no decision was in time.
     late_since_ms: Option<u64>,
+    /// Whether this broker is registering again, after others took it for dead.
+    returning: bool,
+    /// Is told why the metadata log cannot be opened.
+    handle: Option<ControllerHandle>,
 }
 
 impl ControllerActor {
@@ -142,13 +146,15 @@ impl ControllerActor {
             leads_since_ms: None,
             looked_ms: 0,
             late_since_ms: None,
+            returning: false,
+            handle: None,
         }
     }
 
-    /// As [`new`](Self::new), for one of several controllers.
-    fn in_cluster(context: ControllerContext, cluster: Arc<Cluster>, epitaph: Epitaph) -> Self {
+    /// As [`new`](Self::new), for the controller behind `handle`, which may be one of several.
+    fn behind(handle: &ControllerHandle, context: ControllerContext, epitaph: Epitaph) -> Self {
         let mut one = Self::new(context, epitaph);
-        one.cluster = Some(cluster);
+        (one.cluster, one.handle) = (handle.cluster().cloned(), Some(handle.clone()));
         one
     }
 
@@ -171,6 +177,9 @@ impl Actor for ControllerActor {
             }
             Err(error) => {
                 tracing::error!(%error, "the controller could not start");
+                if let Some(handle) = &controller.handle {
+                    handle.note_failure(&error);
+                }
                 // what is damaged stays so; anything else may be had a little later
                 let health = &controller.context.raft.env.health;
                 let damaged =

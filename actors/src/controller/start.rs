@@ -81,18 +81,13 @@ pub async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<(), Contr
             }
         }),
     };
-    let (handle, cluster) = (node.controller.clone(), node.controller.cluster().cloned());
+    let (handle, own) = (node.controller.clone(), node.controller.clone());
     let mut lost = node.storage.dirs().to_vec();
-    let cluster_is_there = cluster.is_some();
+    let cluster_is_there = handle.cluster().is_some();
     lost.retain(|dir| cluster_is_there && dir.log_dir().lost_power());
     lost.iter().for_each(|dir| dir.log_dir().keep_loss_secret(true));
     let child = Child::new("controller", CONTROL_CORE, LastResort::EndBroker, move |_, epitaph| {
-        match &cluster {
-            Some(cluster) => {
-                ControllerActor::in_cluster(context.clone(), Arc::clone(cluster), epitaph)
-            }
-            None => ControllerActor::new(context.clone(), epitaph),
-        }
+        ControllerActor::behind(&own, context.clone(), epitaph)
     });
     let publish = move |route: Route<ControllerActor>| {
         handle.direct_to(Some(route.addr.as_ref().clone().recipient()));
@@ -122,6 +117,12 @@ pub async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<(), Contr
         lost.iter().for_each(|dir| dir.log_dir().keep_loss_secret(false));
     }
     if let Some(cluster) = node.controller.cluster() {
+        // With the mark, the next start would declare lost what this broker gets from now on.
+        let voter = cluster.voter.load_full().ok_or(ControllerError::Unavailable)?;
+        voter.has_joined().map_err(|error| {
+            node.controller.note_failure(&error);
+            ControllerError::StorageFailed
+        })?;
         cluster.take_part(serves(node));
         cluster.compare_voters();
         duties::begin(node);
@@ -143,8 +144,7 @@ pub(crate) fn join_cluster(
     listener: Option<Arc<Listener>>,
 ) {
     if let Some(quorum) = &node.settings.quorum {
-        let (who, cores) = ((node.broker_id, &node.cluster_id), (&node.cores, CONTROL_CORE));
-        let cluster = Cluster::new(who, (quorum, remembered), cores, (transport, listener));
+        let cluster = Cluster::new(node, (quorum, remembered), (transport, listener));
         let weak = Arc::downgrade(&cluster);
         node.controller.join(cluster);
         node.cores.run_on(CONTROL_CORE, move || drop(actix::spawn(Cluster::attend(weak))));
@@ -248,7 +248,7 @@ async fn directory_failed(node: &Node, directory: Uuid) {
         let dirs = dirs.collect::<Vec<_>>().join(", ");
         return node.guardian.lost().report(&format!("all log directories have failed: {dirs}"));
     }
-    let metadata = &node.settings.metadata_log_dir;
+    let metadata = &node.metadata_dir;
     if node.storage.dir(directory).is_some_and(|dir| dir.log_dir().path() == metadata.as_path()) {
         let dir = absolute(metadata);
         let why = format!("the log directory with the metadata has failed: {dir}");

@@ -1,19 +1,21 @@
 //! What the controller decides without a client: who has gone, who is in sync, who leaves.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use ottla_core::base::{BrokerId, TopicId};
 use ottla_core::controller::{
-    InSyncChange, RegisterBrokerRecord, assign_directories, brokers_gone, change_in_sync,
-    logs_lost, power_lost, prefer_leaders, step_back, step_back_for_clients, unregister_broker,
+    InSyncChange, MetadataImage, RegisterBrokerRecord, assign_directories, brokers_gone,
+    change_in_sync, logs_lost, power_lost, prefer_leaders, step_back, step_back_for_clients,
+    unregister_broker,
 };
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::ControllerActor;
-use super::messages::{Command, Next, Registration};
+use super::messages::{Command, Registration};
 use super::moves::Move;
 use super::outputs::{Outcome, Waiter};
 use crate::runtime::{ReplyPort, monotonic_ms, run_interval};
@@ -127,9 +129,9 @@ impl ControllerActor {
     }
 
     /// A broker that others took for dead, and that is not, makes itself known again.
-    pub(super) fn return_if_fenced(&mut self, next: &Next, ctx: &mut Context<Self>) {
+    pub(super) fn return_if_fenced(&mut self, image: &MetadataImage, ctx: &mut Context<Self>) {
         let takes_part = self.cluster.as_ref().is_some_and(|cluster| cluster.takes_part());
-        let me = next.0.image.broker(self.context.broker);
+        let me = image.broker(self.context.broker).filter(|_| !self.returning);
         let Some(fenced) = me.filter(|broker| takes_part && broker.fenced) else { return };
         tracing::warn!("the cluster took this broker for dead: it makes itself known again");
         let record = RegisterBrokerRecord { fenced: false, ..fenced.registration() };
@@ -137,6 +139,13 @@ impl ControllerActor {
         let (reply, answer) = oneshot::channel();
         self.decide(Command::RegisterBroker(registration, reply), ctx);
         // as long as somebody waits, it is decided until it holds
-        ctx.spawn(answer.into_actor(self).map(|_, _, _| ()));
+        self.returning = true;
+        ctx.spawn(answer.into_actor(self).map(|answer, this, ctx| {
+            this.returning = false;
+            // It may have been taken for dead once more meanwhile.
+            if matches!(answer, Ok(Ok(()))) {
+                this.return_if_fenced(&Arc::clone(&this.given), ctx);
+            }
+        }));
     }
 }

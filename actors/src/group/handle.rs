@@ -142,10 +142,8 @@ impl GroupsHandle {
         request: Request,
         done: impl FnOnce(Response) + Send + 'static,
     ) {
-        // A broker that may have been taken for dead, or that cannot go on, does not know what
-        // others have stored since.
-        let is_lost = || node.guardian.lost().why().is_some();
-        if node.controller.cluster().is_some_and(|cluster| !cluster.is_in_touch() || is_lost()) {
+        // A broker that may have been taken for dead does not know what others have stored since.
+        if node.controller.cluster().is_some_and(|cluster| !cluster.is_in_touch()) {
             return done(request.refusal(ResponseError::NotCoordinator));
         }
         let image = node.image.load();

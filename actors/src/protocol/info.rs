@@ -48,6 +48,12 @@ pub struct ConnectionInfo {
 }
 
 impl ConnectionInfo {
+    /// Whether the client says that it is librdkafka, or is built on it.
+    pub(crate) fn is_librdkafka(&self) -> bool {
+        let software = self.software.get();
+        software.is_some_and(|it| it.name.contains("rdkafka") || it.version.contains("rdkafka"))
+    }
+
     /// What is known of a connection that was just accepted.
     #[must_use]
     pub fn new(peer: SocketAddr, listener: Arc<Listener>) -> Self {

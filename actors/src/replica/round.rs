@@ -121,13 +121,22 @@ impl Round {
             match fetched {
                 Ok(true) => {}
                 Ok(false) => self.rest().await,
-                Err(_) => {
-                    self.connection = None;
+                Err(error) => {
+                    let has_ended = self.connection.take().is_some_and(|it| it.is_closed());
+                    if has_ended && !matches!(error, ClientError::TimedOut) {
+                        self.set_connected(false);
+                    }
                     // everything is said anew
                     self.session.epoch = 0;
                     self.rest().await;
                 }
             }
+        }
+    }
+
+    fn set_connected(&self, is_connected: bool) {
+        if let Some(cluster) = self.node.controller.cluster() {
+            cluster.set_connected(self.source.leader, is_connected);
         }
     }
 
@@ -338,10 +347,9 @@ impl Round {
     }
 
     async fn connected(&mut self) -> Result<&Connection, ClientError> {
-        let open = self.connection.take().filter(|connection| !connection.is_closed());
-        let open = match open {
+        let open = match self.connection.take_if(|connection| !connection.is_closed()) {
             Some(open) => open,
-            None => self.connect().await?,
+            None => self.connect().await.inspect(|_| self.set_connected(true))?,
         };
         Ok(self.connection.insert(open))
     }

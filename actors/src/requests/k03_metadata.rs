@@ -181,8 +181,12 @@ fn answer(request: &Request, body: &MetadataRequest) -> MetadataResponse {
         true => ALL_CLUSTER_OPERATIONS,
         false => OPERATIONS_OMITTED,
     };
+    // librdkafka forgets the new leader of a partition if the old one vanishes from the list in the
+    // same answer, and asks again only a second later.
+    let seeks_leaders = body.topics.as_ref().is_some_and(|topics| !topics.is_empty());
+    let with_just_gone = seeks_leaders && request.session.is_librdkafka();
     MetadataResponse::default()
-        .with_brokers(view.brokers())
+        .with_brokers(view.brokers(with_just_gone))
         .with_cluster_id(Some(StrBytes::from_string(request.node.cluster_id.to_string())))
         .with_controller_id(WireBroker(view.controller().0))
         .with_topics(topics)
@@ -207,9 +211,13 @@ fn text(s: &str) -> StrBytes {
 }
 
 impl View<'_> {
-    fn brokers(&self) -> Vec<MetadataResponseBroker> {
-        let alive = self.image.brokers().filter(|broker| !broker.fenced);
-        alive
+    fn brokers(&self, with_just_gone: bool) -> Vec<MetadataResponseBroker> {
+        let cluster = self.node.controller.cluster().filter(|_| with_just_gone);
+        self.image
+            .brokers()
+            .filter(|broker| {
+                !broker.fenced || cluster.is_some_and(|it| it.has_just_gone(broker.id))
+            })
             .filter_map(|broker| {
                 let endpoint = broker.endpoint(self.listener)?;
                 let broker = MetadataResponseBroker::default()

@@ -13,10 +13,7 @@ pub(super) const REASON: &str = "this broker has no transactions: leave transact
 pub(super) fn refuse(session: &ConnectionInfo) -> ResponseError {
     session.warn_once(format_args!("{REASON}"));
     // librdkafka and what is built on it take no other code for an end; they show the reason too
-    let librdkafka = session.software.get().is_some_and(|software| {
-        software.name.contains("rdkafka") || software.version.contains("rdkafka")
-    });
-    if librdkafka {
+    if session.is_librdkafka() {
         ResponseError::TransactionalIdAuthorizationFailed
     } else {
         ResponseError::UnsupportedVersion

@@ -74,7 +74,7 @@ pub use log::{
     LookFound, LookJob, OpenLog, Recovery, RecoveryProgress, ReserveJob, Retired, TimestampHit,
     WriteBackJob,
 };
-pub use metadata::{MetadataFault, MetadataSeen, read_metadata, shed_covered};
+pub use metadata::{JoiningMark, MetadataFault, MetadataSeen, read_metadata, shed_covered};
 pub use partition_log::{
     AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LogRead,
     OffsetQuery, PartitionLog, PartitionLogRules, Replicated,

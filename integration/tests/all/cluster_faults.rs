@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kafka_protocol::messages::EnvelopeRequest;
 use ottla_integration::raw::{RawClient, batch};
-use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until, wait_for};
+use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until, tools, wait_for};
 use rustix::process::Signal;
 
 use crate::cluster::{LINES, assert_has, ottla, replicated, send};
@@ -190,4 +190,39 @@ fn commands_name_dead_brokers_and_a_lost_quorum() {
     wait_for_line("most voters of the metadata quorum do not", || said(status, &left));
     wait_for_line("most of the metadata quorum's voters", || said("doctor", &left));
     wait_for_line("no quorum", || said("top --once", &left));
+}
+
+#[test]
+fn a_node_with_a_new_disk_that_is_killed_while_it_joins_gets_everything() {
+    let mut cluster = filled(&replicated());
+    (2..=3).for_each(|id| cluster.node(id).kill());
+    let data = cluster.node(3).data_dir();
+    std::fs::remove_dir_all(&data).expect("its data");
+    // Without the second voter it gets no further than to open its metadata log.
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut joining = cluster.node(3).options().clone().data_dir(&data).spawn(dir.path());
+    let log = data.join("__cluster_metadata-0/00000000000000000000.log");
+    assert!(poll_until(LIMIT, || log.exists().then_some(())).is_some(), "{}", joining.output());
+    joining.kill();
+    cluster.start_again(&[2, 3]);
+    cluster.wait_in_sync(TOPIC, 3);
+    assert_goes_on(&mut cluster);
+    assert!(data.join(format!("{TOPIC}-0")).is_dir(), "{}", cluster.node(3).log());
+}
+
+#[test]
+fn librdkafka_hears_of_new_leaders_before_the_old_one_leaves_the_list() {
+    let mut cluster = filled(&replicated());
+    let address = cluster.node(1).bootstrap();
+    let listed = |words: &[&str]| {
+        let mut kcat = tools::kcat().expect("kcat is there");
+        let told = kcat.args(["-b", &address, "-L"]).args(words).output().expect("kcat runs");
+        String::from_utf8_lossy(&told.stdout).into_owned()
+    };
+    cluster.node(3).kill();
+    let moved = |told: &String| told.contains("leader") && !told.contains("leader 3");
+    let told = poll_until(LIMIT, || Some(listed(&["-t", TOPIC])).filter(moved)).expect("moved");
+    assert!(told.contains("broker 3 at"), "{told}");
+    assert!(listed(&[]).contains("2 brokers"));
+    wait_for_line("2 brokers", || listed(&["-t", TOPIC]));
 }

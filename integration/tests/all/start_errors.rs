@@ -82,3 +82,14 @@ fn the_broker_that_is_in_the_way_is_named() {
         assert!(error.contains(&format!("(it is process {}, ottla)", first.id())), "{error}");
     }
 }
+
+#[test]
+fn the_last_line_says_why_the_controller_does_not_start() {
+    let mut broker = ottla_integration::OttlaProcess::with_defaults();
+    broker.stop();
+    let data = broker.data_dir();
+    fs::write(data.join("__cluster_metadata-0/quorum-state"), "no vote").expect("written");
+    let dirs = format!("log.dirs={}", data.display());
+    let error = refused(&data, &[], &["listeners=PLAINTEXT://127.0.0.1:0", &dirs]);
+    assert!(error.lines().last().is_some_and(|line| line.contains("quorum-state")), "{error}");
+}

@@ -284,3 +284,30 @@ fn a_deposed_leader_and_a_voter_without_its_disk_are_no_majority() {
         assert!(cluster.same_image().await.topic("kept").is_some());
     });
 }
+
+#[test]
+fn a_voter_without_its_disk_elects_nobody_after_a_restart_before_it_has_joined() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.agree("first").await;
+        let leads = |id: &BrokerId| cluster.node(*id).is_some_and(|it| it.leader() == Some(*id));
+        let (leader, others): (Vec<_>, Vec<_>) = VOTERS.into_iter().partition(leads);
+        let (leader, emptied) = (leader[0], others[0]);
+        cluster.kill(emptied, Survival::Written).await;
+        cluster.disks.insert(emptied, CrashDisk::new());
+        cluster.open_as(emptied, Quorum::joined).await;
+        cluster.agree("second").await;
+        cluster.same_image().await;
+        // Started again, it cannot tell whether it had got all that it once agreed to.
+        cluster.kill(leader, Survival::Written).await;
+        cluster.kill(emptied, Survival::Written).await;
+        cluster.open(emptied).await;
+        sleep(Duration::from_secs(10)).await;
+        for id in others {
+            assert_ne!(cluster.node(id).expect("it runs").leader(), Some(id));
+        }
+        cluster.open(leader).await;
+        cluster.agree("last").await;
+        assert_eq!(cluster.same_image().await.topic_count(), 3);
+    });
+}

@@ -14,7 +14,7 @@ use openraft::raft::{AppendEntriesResponse, ClientWriteResponse};
 use openraft::{Config, EmptyNode, LogId, Raft, RaftMetrics, SnapshotPolicy};
 use ottla_core::base::{BrokerId, Offset, Tick};
 use ottla_core::controller::{MetadataImage, MetadataRecord};
-use ottla_core::storage::LogEnv;
+use ottla_core::storage::{Disk, JoiningMark, LogEnv};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::agreement::Agreement;
@@ -100,6 +100,8 @@ pub struct RaftConsensus {
     writer: Writer,
     agreement: Agreement,
     votes: Votes,
+    joining: JoiningMark,
+    disk: Arc<dyn Disk>,
 }
 
 /// A node that has just started, with the state that its log held.
@@ -185,8 +187,12 @@ impl RaftConsensus {
             None => Ok(()),
         });
         made.map_err(|e| io_error("create", &settings.dir, e))?;
+        let (joining, is_among_listed) = (JoiningMark::of(&settings.dir), quorum.voters.len() > 1);
+        if is_among_listed || quorum.is_older {
+            joining.set_if_new(&*disk)?;
+        }
         let dir = settings.dir.clone();
-        let snapshots = Snapshots { disk, dir, lease: lease.clone() };
+        let snapshots = Snapshots { disk: Arc::clone(&disk), dir, lease: lease.clone() };
         let newest = snapshots.newest()?;
         let log = LogStore::open(
             settings.env.clone(),
@@ -197,7 +203,7 @@ impl RaftConsensus {
         )?;
         lease.check(&settings, log.entries())?;
         let machine = StateMachine::open(snapshots, committed)?;
-        let pristine = log.is_pristine();
+        let forgot = log.is_pristine() || is_among_listed && joining.is_set(&*disk)?;
         let config = Arc::new(config(&settings, &quorum.voters));
         let node = node_id(settings.node);
         let (agreement, peers) = (Agreement::new(), Arc::clone(&quorum.peers));
@@ -206,11 +212,11 @@ impl RaftConsensus {
         let raft = raft.map_err(|_| ConsensusError::Stopped)?;
         let newest = machine.newest();
         let Quorum { voters, peers, is_older } = quorum;
-        let votes = Votes::new(raft.clone(), (Arc::clone(&peers), voters), (pristine, is_older));
+        let votes = Votes::new(raft.clone(), (Arc::clone(&peers), voters), (forgot, is_older));
         let writer =
             Writer { raft: raft.clone(), newest: newest.clone(), peers, pen: Arc::default() };
         let members = Members::of(raft.clone());
-        Ok(Self { raft, log, newest, members, writer, agreement, votes })
+        Ok(Self { raft, log, newest, members, writer, agreement, votes, joining, disk })
     }
 
     /// Whether this node has no metadata, and knows of no cluster that it could have it from.
@@ -223,9 +229,9 @@ impl RaftConsensus {
     /// has one: those who have lost theirs would otherwise form a majority of their own.
     ///
     /// # Errors
-    /// The node has stopped.
+    /// The node has stopped, or its directory cannot be written.
     pub async fn begin(&self) -> Result<(), ConsensusError> {
-        self.votes.has_caught_up();
+        self.has_joined()?;
         // each says the same, so it does not matter who is heard first
         let voters: BTreeSet<_> = self.votes.listed().iter().copied().map(node_id).collect();
         match self.raft.initialize(voters).await {
@@ -235,6 +241,13 @@ impl RaftConsensus {
                 Err(ConsensusError::Stopped)
             }
         }
+    }
+
+    /// The cluster counts on nothing that this node has lost, now and after a restart.
+    pub(crate) fn has_joined(&self) -> Result<(), ConsensusError> {
+        self.joining.clear(&*self.disk)?;
+        self.votes.has_caught_up();
+        Ok(())
     }
 
     /// Leaves the log to those who have one.
@@ -339,8 +352,8 @@ impl RaftConsensus {
         if own.leader >= 0 {
             return Some(own);
         }
-        let asked = self.writer.peers.ask(leader, Request::Standing.encode(now().wall_ms)).await;
-        Standing::decode(&asked.ok()?).ok().filter(|found| found.leader >= 0)
+        let told: Standing = self.votes.ask(leader, Request::Standing).await?;
+        (told.leader >= 0).then_some(told)
     }
 
     /// Gives a node another part.
@@ -371,13 +384,17 @@ impl RaftConsensus {
                 Request::Append(asked, stamp) => {
                     votes.check_leader(&asked.vote).await?;
                     let committed = asked.leader_commit.map_or(0, |id| id.index + 1);
+                    // A leader knows all that is committed once an entry of its own is.
+                    let epoch = asked.vote.leader_id().get_term();
+                    let has_committed =
+                        asked.leader_commit.is_some_and(|id| id.leader_id.term == epoch);
                     let answer = raft.append_entries(asked).await.map_err(stopped)?;
                     if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
                         let applied = raft.metrics().borrow().last_applied;
                         let applied = applied.map_or(0, |id| id.index + 1);
                         agreement.returned(stamp, committed, applied);
                         // Without a list of voters it could never vote if this leader went.
-                        if applied >= committed || votes.listed().is_empty() {
+                        if has_committed && applied >= committed || votes.listed().is_empty() {
                             votes.has_caught_up();
                         }
                     }

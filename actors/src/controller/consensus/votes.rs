@@ -30,19 +30,24 @@ pub(super) struct Votes {
     forgot: Arc<AtomicBool>,
     /// The epoch of the last leader of which it has made sure meanwhile.
     checked: Arc<AtomicU64>,
+    /// The epoch of the last leader of which it could not.
+    refused: Arc<AtomicU64>,
     /// Whether they have agreed on something before this node had any metadata.
     is_older: Arc<AtomicBool>,
 }
 
 impl Votes {
-    /// Of a node among the `listed` ones; `forgot` if it has neither a log nor a vote.
+    /// Of a node among the `listed` ones; `forgot` if it may have lost its metadata.
     pub(super) fn new(
         raft: Raft<TypeConfig>,
         (peers, listed): (Arc<dyn Peers>, Vec<BrokerId>),
         (forgot, is_older): (bool, bool),
     ) -> Self {
+        // With a part of the log it could win by its own vote, which it must not trust.
+        raft.runtime_config().elect(!forgot || listed.len() < 2);
+        let (checked, refused) = (Arc::default(), Arc::default());
         let (forgot, is_older) = (Arc::new(forgot.into()), Arc::new(is_older.into()));
-        Self { raft, peers, listed: listed.into(), forgot, checked: Arc::default(), is_older }
+        Self { raft, peers, listed: listed.into(), forgot, checked, refused, is_older }
     }
 
     /// The voters that the settings name.
@@ -63,6 +68,7 @@ impl Votes {
     /// This node has all that was agreed on: from now on it remembers.
     pub(super) fn has_caught_up(&self) {
         self.forgot.store(false, Ordering::Relaxed);
+        self.raft.runtime_config().elect(true);
     }
 
     /// Answers a candidate.
@@ -125,7 +131,8 @@ impl Votes {
     /// That cannot be ruled out now.
     pub(super) async fn check_leader(&self, vote: &Vote<NodeId>) -> io::Result<()> {
         let term = vote.leader_id().get_term();
-        let may_err = self.forgot.load(Ordering::Relaxed) && self.listed.contains(&self.me());
+        let can_ask = self.listed.len() > 1 && self.listed.contains(&self.me());
+        let may_err = self.forgot.load(Ordering::Relaxed) && can_ask;
         if !may_err || term == self.checked.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -136,6 +143,12 @@ impl Votes {
         if unsure.count() < self.listed.len() / 2 || self.is_learner_of(vote).await {
             self.checked.store(term, Ordering::Relaxed);
             return Ok(());
+        }
+        if self.refused.swap(term, Ordering::Relaxed) != term {
+            tracing::warn!(
+                "this voter has no metadata of its own, and follows no leader until the other \
+                 voters confirm it: start those that are down"
+            );
         }
         Err(io::ErrorKind::NotConnected.into())
     }
@@ -156,7 +169,8 @@ impl Votes {
         join_all(others.map(|voter| self.ask(*voter, Request::Vote(look())))).await
     }
 
-    async fn ask<T: Answer>(&self, voter: BrokerId, request: Request) -> Option<T> {
+    /// What another node answers, if it does.
+    pub(super) async fn ask<T: Answer>(&self, voter: BrokerId, request: Request) -> Option<T> {
         T::decode(&self.peers.ask(voter, request.encode(now().wall_ms)).await.ok()?).ok()
     }
 

@@ -4,6 +4,7 @@
 //! else is wrong is damage: nothing here cuts it off. Entries that a snapshot holds as well are not
 //! needed; [`shed_covered`] takes them away where they are damaged, before the log is opened.
 
+mod joining;
 mod pieces;
 mod read;
 mod shed;
@@ -17,6 +18,7 @@ use super::{Problem, StorageError};
 use crate::base::TopicId;
 use crate::controller::MetadataImage;
 
+pub use joining::JoiningMark;
 pub use read::read_metadata;
 pub use shed::shed_covered;
 
@@ -27,6 +29,8 @@ pub struct MetadataSeen {
     pub image: MetadataImage,
     /// Whether it has lost all entries: there is a vote, which comes after the first of them.
     pub is_empty: bool,
+    /// Whether it has the [`JoiningMark`].
+    pub is_joining: bool,
     /// Topics whose deletion it tells of.
     #[expect(clippy::disallowed_types, reason = "programs of users name this type")]
     pub deleted: std::collections::HashSet<TopicId>,

@@ -82,7 +82,8 @@ pub fn read_metadata(
     was_closed: bool,
 ) -> Result<Option<MetadataSeen>, StorageError> {
     let Some(files) = Files::list(disk, dir)? else { return Ok(None) };
-    Ok(Some(scan(disk, &files, was_closed)?.finish(&files)))
+    let is_joining = super::JoiningMark::of(dir).is_set(disk)?;
+    Ok(Some(MetadataSeen { is_joining, ..scan(disk, &files, was_closed)?.finish(&files) }))
 }
 
 /// What is wrong with a metadata log that a crash may have torn, if anything.

@@ -80,7 +80,7 @@ impl PartitionLog {
     pub fn check_room(&self) -> Result<(), StorageError> {
         let health = self.log.health();
         let is_own = is_internal_topic(&self.log.partition().topic);
-        if is_own { health.check() } else { health.check_room() }
+        if is_own && !health.is_full() { health.check() } else { health.check_room() }
     }
 
     /// Where the first batch that came begins, if this log is empty and was to begin in the middle

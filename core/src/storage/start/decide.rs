@@ -71,7 +71,10 @@ pub fn decide(asked: &Asked, seen: &Seen) -> Result<Plan, StartRefusal> {
     };
     sort_logs(asked, seen, &mut plan)?;
     if let Some(metadata) = metadata {
-        lost::find(asked, seen, metadata, &mut plan)?;
+        // A node that has yet to join has never had the logs that its metadata speaks of.
+        if !metadata.is_joining {
+            lost::find(asked, seen, metadata, &mut plan)?;
+        }
         // a new one knows how to begin
         plan.renew_metadata |= metadata.is_empty;
     }
