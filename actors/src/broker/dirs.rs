@@ -112,6 +112,7 @@ fn open_blocking(
     // nodes that start together need no other sign that they belong together than their settings
     let several = settings.quorum.as_ref().filter(|quorum| quorum.voters.len() > 1);
     let common = several.map(|quorum| base64_uuid(common_id(quorum)));
+    let joins = joined.is_some() || seen.metadata.as_ref().is_some_and(|it| it.is_joining);
     let cluster_id = known.or(joined).or(common).unwrap_or_else(|| base64_uuid(fresh_id()));
     let owner = Owner { node_id: settings.node_id, cluster_id: cluster_id.clone() };
     let mut dirs = Vec::new();
@@ -127,6 +128,11 @@ fn open_blocking(
             }
             // without its metadata a broker knows nothing
             Err(error) if *path == plan.metadata_dir => return Err(StartError::LogDir(error)),
+            // It tells the cluster once which logs it has lost, and they may lie here.
+            Err(error) if joins => {
+                tracing::error!("a node that joins a cluster needs all of its log directories");
+                return Err(StartError::LogDir(error));
+            }
             Err(error) => {
                 tracing::error!(dir = %path.display(), %error, "log directory is offline");
                 failed = Some(error);
@@ -197,7 +203,9 @@ fn carry_out(
         let unique = fresh_id().simple().to_string();
         let to = home.join(format!("{}.{unique}-stray", names::METADATA_LOG_DIR));
         rename(disk, &from, &to)?;
-        tracing::warn!(to = %to.display(), "the metadata log was set aside and is begun anew");
+        let fault = seen.metadata.as_ref().and_then(|metadata| metadata.fault.as_ref());
+        let why = fault.map_or("it had no entry yet".to_owned(), ToString::to_string);
+        tracing::warn!(to = %to.display(), why, "the metadata log was set aside and is begun anew");
     }
     let aside = || plan.set_aside.iter().chain(&plan.give_up);
     for log in aside() {

@@ -117,21 +117,22 @@ fn replicated(node: &Node) -> impl Iterator<Item = Arc<Addr<PartitionActor>>> {
 
 /// From now on partitions take nothing more while the cluster may have given them to others.
 fn doubt_in_silence(node: &Arc<Node>) {
-    let was_in_touch = AtomicBool::new(true);
+    let (was_in_touch, heard) = (AtomicBool::new(true), AtomicBool::new(true));
     every(node, LOOK, async move |node| {
         let Some(cluster) = node.controller.cluster() else { return };
         cluster.look();
+        let hears = cluster.hears_voters();
+        match (heard.swap(hears, Ordering::Relaxed), hears) {
+            (false, true) => tracing::info!("most voters of the metadata quorum are heard again"),
+            (true, false) => tracing::warn!(
+                "most voters of the metadata quorum are not heard: until they are, nothing is \
+                 written here to partitions that have replicas elsewhere, and groups do not work"
+            ),
+            _ => {}
+        }
         let is_in_touch = cluster.is_in_touch();
         if was_in_touch.swap(is_in_touch, Ordering::Relaxed) == is_in_touch {
             return;
-        }
-        if is_in_touch {
-            tracing::info!("most voters of the metadata quorum are heard again");
-        } else if !cluster.hears_voters() {
-            tracing::warn!(
-                "most voters of the metadata quorum are not heard: until they are, nothing is \
-                 written here to partitions that have replicas elsewhere, and groups do not work"
-            );
         }
         for addr in replicated(&node) {
             tell(&addr, Doubt(!is_in_touch));

@@ -67,6 +67,17 @@ impl fmt::Display for ControllerError {
 
 impl std::error::Error for ControllerError {}
 
+/// Why the metadata log cannot be used, once that is known.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Failure(Arc<OnceLock<Arc<str>>>);
+
+impl Failure {
+    /// The first reason stays: later ones follow from it.
+    pub(super) fn note(&self, why: &dyn fmt::Display) {
+        self.0.get_or_init(|| why.to_string().into());
+    }
+}
+
 /// A handle on the controller that stays good while the guardian rebuilds its actor.
 ///
 /// Each method answers when the change is committed, visible in the node's image, and carried out
@@ -77,7 +88,7 @@ pub struct ControllerHandle {
     wishes: Arc<ArcSwapOption<Recipient<Wished>>>,
     cluster: Arc<OnceLock<Arc<Cluster>>>,
     lost: Lost,
-    failure: Arc<OnceLock<Arc<str>>>,
+    pub(super) failure: Failure,
 }
 
 impl ControllerHandle {
@@ -98,14 +109,9 @@ impl ControllerHandle {
         self.cluster.get()
     }
 
-    /// The metadata log cannot be used. The first reason stays: later ones follow from it.
-    pub(super) fn note_failure(&self, why: &dyn fmt::Display) {
-        self.failure.get_or_init(|| why.to_string().into());
-    }
-
     /// Why the controller has not started, if that is known.
     pub(crate) fn failure(&self) -> Option<Arc<str>> {
-        self.failure.get().cloned().or_else(|| self.lost.why())
+        self.failure.0.get().cloned().or_else(|| self.lost.why())
     }
 
     /// From here on wishes go to `wishes`.

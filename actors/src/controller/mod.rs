@@ -122,7 +122,7 @@ pub struct ControllerActor {
     /// Whether this broker is registering again, after others took it for dead.
     returning: bool,
     /// Is told why the metadata log cannot be opened.
-    handle: Option<ControllerHandle>,
+    failure: handle::Failure,
 }
 
 impl ControllerActor {
@@ -147,14 +147,14 @@ impl ControllerActor {
             looked_ms: 0,
             late_since_ms: None,
             returning: false,
-            handle: None,
+            failure: handle::Failure::default(),
         }
     }
 
     /// As [`new`](Self::new), for the controller behind `handle`, which may be one of several.
     fn behind(handle: &ControllerHandle, context: ControllerContext, epitaph: Epitaph) -> Self {
         let mut one = Self::new(context, epitaph);
-        (one.cluster, one.handle) = (handle.cluster().cloned(), Some(handle.clone()));
+        (one.cluster, one.failure) = (handle.cluster().cloned(), handle.failure.clone());
         one
     }
 
@@ -177,9 +177,7 @@ impl Actor for ControllerActor {
             }
             Err(error) => {
                 tracing::error!(%error, "the controller could not start");
-                if let Some(handle) = &controller.handle {
-                    handle.note_failure(&error);
-                }
+                controller.failure.note(&error);
                 // what is damaged stays so; anything else may be had a little later
                 let health = &controller.context.raft.env.health;
                 let damaged =

@@ -120,7 +120,7 @@ pub async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<(), Contr
         // With the mark, the next start would declare lost what this broker gets from now on.
         let voter = cluster.voter.load_full().ok_or(ControllerError::Unavailable)?;
         voter.has_joined().map_err(|error| {
-            node.controller.note_failure(&error);
+            node.controller.failure.note(&error);
             ControllerError::StorageFailed
         })?;
         cluster.take_part(serves(node));

@@ -14,6 +14,9 @@ use crate::runtime::{ReplyPort, now, tell};
 /// How soon a failed read is tried again: its partition is starting or being rebuilt.
 const RETRY: Duration = Duration::from_millis(100);
 
+/// For so many reads a partition may be unknown without a fault: its log is still being made.
+const QUIET_READS: u32 = 50;
+
 /// Of so many records and batches that are left out it is said why; the others are counted.
 const NAMED: u64 = 100;
 
@@ -24,6 +27,7 @@ pub(super) struct Loading {
     start: Option<Offset>,
     /// How many records and batches were left out.
     skipped: u64,
+    failed_reads: u32,
     /// It was said that the log cannot be read.
     complained: bool,
 }
@@ -84,7 +88,10 @@ impl GroupCoordinatorActor {
         // a partition that is being opened answers so
         if error != ResponseError::NotLeaderOrFollower {
             self.machine.on_log_read(false);
-            if !std::mem::replace(&mut self.loading.complained, true) {
+            self.loading.failed_reads = self.loading.failed_reads.saturating_add(1);
+            let is_early = error == ResponseError::UnknownTopicOrPartition
+                && self.loading.failed_reads <= QUIET_READS;
+            if !is_early && !std::mem::replace(&mut self.loading.complained, true) {
                 let partition = self.partition;
                 tracing::error!(partition, %from, %error, "groups cannot be loaded, trying again");
             }

@@ -201,13 +201,29 @@ fn a_node_with_a_new_disk_that_is_killed_while_it_joins_gets_everything() {
     // Without the second voter it gets no further than to open its metadata log.
     let dir = tempfile::tempdir().expect("a directory");
     let mut joining = cluster.node(3).options().clone().data_dir(&data).spawn(dir.path());
-    let log = data.join("__cluster_metadata-0/00000000000000000000.log");
-    assert!(poll_until(LIMIT, || log.exists().then_some(())).is_some(), "{}", joining.output());
+    let mark = data.join("__cluster_metadata-0/joining");
+    assert!(poll_until(LIMIT, || mark.exists().then_some(())).is_some(), "{}", joining.output());
     joining.kill();
     cluster.start_again(&[2, 3]);
     cluster.wait_in_sync(TOPIC, 3);
     assert_goes_on(&mut cluster);
     assert!(data.join(format!("{TOPIC}-0")).is_dir(), "{}", cluster.node(3).log());
+    assert!(!mark.exists());
+}
+
+#[test]
+fn a_node_with_a_new_disk_does_not_join_without_its_other_directory() {
+    let mut cluster = filled(&replicated());
+    cluster.node(3).kill();
+    let dir = tempfile::tempdir().expect("a directory");
+    let (new, broken) = (dir.path().join("new"), dir.path().join("broken"));
+    std::fs::write(&broken, "a file").expect("written");
+    let dirs = format!("{},{}", new.display(), broken.display());
+    let joining = cluster.node(3).options().clone().set("log.dirs", dirs).spawn(dir.path());
+    wait_for_line("needs all of its log directories", || joining.output());
+    drop(joining);
+    cluster.node(3).start_again();
+    assert_goes_on(&mut cluster);
 }
 
 #[test]

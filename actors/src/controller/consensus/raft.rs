@@ -231,7 +231,11 @@ impl RaftConsensus {
     /// # Errors
     /// The node has stopped, or its directory cannot be written.
     pub async fn begin(&self) -> Result<(), ConsensusError> {
-        self.has_joined()?;
+        match self.votes.listed() {
+            // It has set no mark, and is spared the sync.
+            [_] => self.votes.has_caught_up(),
+            _ => self.has_joined()?,
+        }
         // each says the same, so it does not matter who is heard first
         let voters: BTreeSet<_> = self.votes.listed().iter().copied().map(node_id).collect();
         match self.raft.initialize(voters).await {
@@ -294,6 +298,8 @@ impl RaftConsensus {
                 }
                 Ok(_) => tokio::time::sleep(Duration::from_millis(HEARTBEAT_MS)).await,
                 Err(WaitError::Timeout(..)) if !is_alone => {
+                    // Without metadata it knows only those of its settings.
+                    let voters = if voters.is_empty() { self.votes.listed() } else { &voters };
                     let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
                     let voters = voters.join(", ");
                     tracing::info!(voters, "waiting for most of the metadata quorum's voters");
