@@ -64,7 +64,8 @@ pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
 }
 
 /// The line of a property file that decides about `key`.
-pub(crate) fn line_of(path: &Path, key: &str) -> Option<usize> {
+#[must_use]
+pub fn line_of(path: &Path, key: &str) -> Option<usize> {
     // What came through a pipe cannot be read again.
     let saved = path.is_file().then(|| Saved::read(path))?.ok()?;
     let text = saved.text();

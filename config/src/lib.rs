@@ -21,7 +21,7 @@ pub use definition::{
     Definition, Importance, Kind, MayBeEmpty, Rule, Scope, Standing, Synonym, Update,
 };
 pub use error::SettingError;
-pub use files::{read_properties, read_text};
+pub use files::{line_of, read_properties, read_text};
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 pub use load::{Beside, LoadError, Loaded, Notice, Sources, closest};
 pub use log_level::{log_filter, log_level};

@@ -9,13 +9,14 @@ use super::{cluster_balance, cluster_dev, cluster_hosts};
 
 pub(super) const TOOL: Tool = Tool {
     name: "cluster",
-    about: "Show the cluster's id and endpoints, and forget brokers",
+    about: "Start, inspect and balance a cluster, and forget brokers",
     spec,
     run,
 };
 
 fn spec() -> Spec {
     let unregister = connection()
+        .example("--id 3")
         .value("id", Kind::Integer, "id", "The broker to forget.")
         .short("i")
         .required()
@@ -23,6 +24,7 @@ fn spec() -> Spec {
     let endpoints = connection()
         .flag("include-fenced-brokers", "Also those that the controller keeps from serving.");
     let balance = connection()
+        .examples(&["--replication-factor 3", "--execute --throttle 50000000"])
         .flag("execute", "Begin the moves. Without it they are only shown.")
         .ours()
         .value(
@@ -43,9 +45,10 @@ fn spec() -> Spec {
         .yes();
     Spec::argparse4j()
         .example("cluster-id --bootstrap-server localhost:9092")
+        .examples(&["dev 3", "balance", "start --hosts hosts.txt"])
         .command("cluster-id", "Print the cluster's id", connection())
         .command("unregister", "Forget a broker that will not come back", unregister)
-        .command("list-endpoints", "Print where brokers are reached", endpoints.output())
+        .command("list-endpoints", "Print where brokers are reached", endpoints)
         .command("balance", "Spread replicas and leaders over the brokers", balance)
         .command("start", "Start brokers on other machines, over ssh", cluster_hosts::spec())
         .command("stop", "Stop them", cluster_hosts::spec())
@@ -68,6 +71,7 @@ fn connection() -> Spec {
         .command_config()
         .short("c")
         .old_name("config", Kind::File, "command-config")
+        .output()
 }
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
@@ -85,13 +89,13 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         match command {
             "cluster-id" => {
                 let id = admin.describe_cluster().await?.cluster_id;
-                out.line(format!("Cluster ID: {id}"))
+                given.report(&json!({"clusterId": id.as_str()}), &format!("Cluster ID: {id}"), out)
             }
             "balance" => cluster_balance::run(&admin, given, out).await,
             "unregister" => {
                 let id = given.number("id")?.unwrap_or_default();
-                given.confirm_change(&format!("Forget broker {id}"))?;
-                unregister(&admin, id, out).await
+                given.confirm_change(&admin, &format!("Forget broker {id}")).await?;
+                unregister(&admin, given, id, out).await
             }
             _ => list_endpoints(&admin, given, out).await,
         }
@@ -103,7 +107,7 @@ fn client(given: &Given, out: &mut Out) -> Result<ClientConfig, Stop> {
     given.client(if given.has("config") { "config" } else { "command-config" })
 }
 
-async fn unregister(admin: &Admin, id: i32, out: &mut Out) -> Result<(), Stop> {
+async fn unregister(admin: &Admin, given: &Given, id: i32, out: &mut Out) -> Result<(), Stop> {
     match admin.unregister_broker(id).await {
         Err(ClientError::Unsupported { .. }) => {
             out.fail();
@@ -111,7 +115,8 @@ async fn unregister(admin: &Admin, id: i32, out: &mut Out) -> Result<(), Stop> {
         }
         done => {
             done??;
-            out.line(format!("Broker {id} is no longer registered."))
+            let done = format!("Broker {id} is no longer registered.");
+            given.report(&json!({"unregistered": id}), &done, out)
         }
     }
 }

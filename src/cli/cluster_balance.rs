@@ -10,7 +10,8 @@ use ottla_core::base::TopicPartition;
 use ottla_core::controller::is_internal_topic;
 
 use super::kit::{Given, Out, Stop, counted, left, widest};
-use super::reassign_partitions::begin;
+use super::log_dir_moves::Dirs;
+use super::reassign_partitions::{begin, print_plan, to_json};
 use super::spread::{Cluster, Placement, moves};
 use super::throttles;
 
@@ -55,6 +56,10 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
         after.into_iter().filter(|(at, replicas)| before.get(at) != Some(replicas)).collect();
     let mut whole = before.clone();
     whole.extend(targets.clone());
+    let mut current = before.clone();
+    current.retain(|at, _| targets.contains_key(at));
+    let [current, proposed] = [&current, &targets].map(|it| to_json(it, &Dirs::new()));
+    print_plan(given, [&current, &proposed], out)?;
     if targets.is_empty() {
         return out.line("Replicas and leaders are spread evenly: nothing is worth a move.");
     }
@@ -78,7 +83,7 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
         return out.line("\nNothing was moved: add --execute");
     }
     io::Write::flush(out)?;
-    given.confirm_change(&format!("Move {}", counted(targets.len(), "partition")))?;
+    given.confirm_change(admin, &format!("Move {}", counted(targets.len(), "partition"))).await?;
     out.line("")?;
     if let Some(rate) = rate {
         // before the first record is copied

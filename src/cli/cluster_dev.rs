@@ -22,6 +22,7 @@ const AWAY: Duration = Duration::from_secs(5);
 
 pub(super) fn spec() -> Spec {
     Spec::argparse4j()
+        .examples(&["3", "5 --port 19092"])
         .words(1)
         .value("port", Kind::Integer, "port", "Where the first broker listens; others follow.")
         .default("9092")

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use ottla_actors::client::{Admin, ClientConfig};
 use ottla_config::read_text;
+use serde_json::json;
 
 use super::kit::{Given, Kind, Out, Spec, Stop, block_on};
 
@@ -37,6 +38,8 @@ pub(super) fn spec() -> Spec {
         .default("ottla")
         .value("ssh", Kind::Text, "command", "What reaches a machine: COMMAND HOST SCRIPT.")
         .default("ssh")
+        .output()
+        .example("--hosts hosts.txt")
 }
 
 /// One machine of the file.
@@ -78,7 +81,8 @@ fn read(text: &str) -> Result<Vec<Host>, String> {
             match key {
                 "port" => {
                     let port = value.parse().ok().filter(|port| *port < u16::MAX);
-                    host.port = port.ok_or_else(|| format!("line {line}: {value} is no port"))?;
+                    host.port =
+                        port.ok_or_else(|| format!("line {line}: {value} is not a port"))?;
                 }
                 _ => host.settings.push((key.to_owned(), value.to_owned())),
             }
@@ -258,17 +262,16 @@ pub(super) fn run(command: &str, given: &Given, out: &mut Out) -> Result<(), Sto
             .map(|result| result.unwrap_or_else(|_| Err("this program failed".to_owned())))
             .collect()
     });
-    let mut failed = 0;
-    for (host, result) in hosts.iter().zip(&results) {
-        let (id, name) = (host.id, &host.name);
-        match result {
-            Ok(text) => out.line(format!("{id} {name}: {text}"))?,
-            Err(why) => {
-                failed += 1;
-                out.line(format!("{id} {name}: failed: {why}"))?;
-            }
-        }
-    }
+    let rows = hosts.iter().zip(&results).map(|(host, result)| {
+        let (state, error) = (result.as_ref().ok(), result.as_ref().err());
+        json!({"id": host.id, "host": host.name, "state": state, "error": error})
+    });
+    let lines = hosts.iter().zip(&results).map(|(Host { id, name, .. }, result)| match result {
+        Ok(text) => format!("{id} {name}: {text}"),
+        Err(why) => format!("{id} {name}: failed: {why}"),
+    });
+    given.report(&rows.collect(), &lines.collect::<Vec<_>>().join("\n"), out)?;
+    let failed = results.iter().filter(|result| result.is_err()).count();
     if failed > 0 {
         return Err(Stop::error(format!("{failed} of {} hosts failed", hosts.len())));
     }

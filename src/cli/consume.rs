@@ -1,5 +1,10 @@
 //! `ottla consume TOPIC`: `ottla console-consumer` for every day. It begins with the first record.
 
+use std::collections::BTreeMap;
+
+use ottla_actors::client::admin::OffsetSpec;
+use ottla_core::base::TopicPartition;
+
 use super::console_consumer;
 use super::kit::{self, Added, Given, Out, Spec, Stop, Tool, block_on};
 
@@ -49,12 +54,33 @@ fn spec() -> Spec {
         .usual(usual)
 }
 
-/// Whoever mistypes a topic would wait for ever, and the broker might make it.
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     if let Some(topic) = given.value("topic")? {
-        block_on(async { kit::topic(&given.admin("command-config")?, topic).await })?;
+        block_on(check_start(given, topic))?;
     }
     console_consumer::run(given, out)
+}
+
+/// Whoever mistypes a topic, partition or offset would wait for ever, and the broker might make
+/// the topic.
+async fn check_start(given: &Given, topic: &str) -> Result<(), Stop> {
+    let admin = given.admin("command-config")?;
+    let found = kit::topic(&admin, topic).await?;
+    let Some(index) = given.number::<i32>("partition")? else { return Ok(()) };
+    if found.partitions.iter().all(|it| it.partition_index != index) {
+        return Err(Stop::error(format!("{topic} has no partition {index}")));
+    }
+    let Some(Ok(wanted)) = given.value("offset")?.map(str::parse::<i64>) else { return Ok(()) };
+    let at = TopicPartition::new(topic, index);
+    let offset = async |spec| {
+        let found = admin.offsets(&BTreeMap::from([(at.clone(), spec)])).await?.remove(&at);
+        Ok::<_, Stop>(found.transpose()?.flatten().map_or(0, |found| found.offset.0))
+    };
+    let (start, end) = (offset(OffsetSpec::Earliest).await?, offset(OffsetSpec::Latest).await?);
+    if (start..=end).contains(&wanted) {
+        return Ok(());
+    }
+    Err(Stop::error(format!("{at} has no offset {wanted}: it begins at {start} and ends at {end}")))
 }
 
 fn usual(given: &Given) -> Added {

@@ -53,6 +53,7 @@ fn reporting(spec: Spec) -> Spec {
         .value("date-format", Kind::Text, "pattern", "How times are printed.")
         .default("yyyy-MM-dd HH:mm:ss:SSS")
         .flag("hide-header", "Print figures without the line that names them.")
+        .output()
 }
 
 /// One run.
@@ -202,8 +203,15 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         };
         let end_ms = now_ms();
         consumer.close().await;
+        let joined_ms = joining.lock().total_ms;
+        let result = serde_json::json!({
+            "records": read.records,
+            "bytes": read.bytes,
+            "elapsedMs": end_ms - begun_ms,
+            "rebalanceMs": joined_ms,
+        });
+        given.output()?.print(&result, out)?;
         if !run.detailed {
-            let joined_ms = joining.lock().total_ms;
             out.line(summary(&run.dates, begun_ms, end_ms, joined_ms, read))?;
         }
         Ok(())

@@ -7,7 +7,7 @@ use ottla_actors::client::{
 };
 use ottla_core::client::assignor::Assignor;
 
-use super::kit::{Properties, Stop, invalid};
+use super::kit::{Properties, Stop};
 
 /// Settings of Kafka's consumer that change nothing here.
 const UNDERSTOOD: [&str; 5] = [
@@ -40,12 +40,17 @@ pub(super) fn configure(
         Some("read_committed") => IsolationLevel::ReadCommitted,
         Some("read_uncommitted") => IsolationLevel::ReadUncommitted,
         Some(other) => {
-            return Err(invalid("isolation.level", other, "read_committed or read_uncommitted"));
+            return Err(properties.invalid(
+                "isolation.level",
+                other,
+                "read_committed or read_uncommitted",
+            ));
         }
     };
     if let Some(name) = properties.get("auto.offset.reset") {
-        fetching.reset = ResetPolicy::from_name(name)
-            .map_err(|_| invalid("auto.offset.reset", name, "earliest, latest or none"))?;
+        fetching.reset = ResetPolicy::from_name(name).map_err(|_| {
+            properties.invalid("auto.offset.reset", name, "earliest, latest or none")
+        })?;
     }
     if properties.flag("enable.auto.commit")? == Some(false) {
         config.auto_commit = None;
@@ -88,7 +93,7 @@ fn membership(group: &str, properties: &Properties) -> Result<MembershipConfig, 
                 "cooperativesticky" | "cooperative-sticky" => Ok(Assignor::CooperativeSticky),
                 _ => {
                     let known = "of range, roundrobin, sticky and cooperative-sticky";
-                    Err(invalid("partition.assignment.strategy", names, known))
+                    Err(properties.invalid("partition.assignment.strategy", names, known))
                 }
             }
         };

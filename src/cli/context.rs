@@ -52,7 +52,7 @@ enum Action {
 /// Reads, changes and writes the file of contexts.
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let mut contexts = Contexts::load().map_err(Failure::Context)?;
-    match &arguments.action {
+    let done = match &arguments.action {
         Action::Add { name, address, bootstrap_server, command_config, protected } => {
             let address = address.as_deref().or(bootstrap_server.as_deref()).unwrap_or_default();
             let context = Context {
@@ -61,20 +61,26 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
                 protected: *protected,
             };
             contexts.all.insert(name.clone(), context);
+            format!("Saved context {name} ({address}).")
         }
         Action::Use { name } => {
             known(&contexts, name)?;
             contexts.current = Some(name.clone());
+            format!("Commands now talk to {name}.")
         }
         Action::Remove { name } => {
             known(&contexts, name)?;
             contexts.all.remove(name);
             contexts.current = contexts.current.filter(|current| current != name);
+            format!("Removed context {name}.")
         }
         Action::List { output: Output::Table } => return print(&table(&contexts)),
         Action::List { output: Output::Json } => return print(&json(&contexts)),
-    }
-    contexts.save().map_err(Failure::Context)
+    };
+    contexts.save().map_err(Failure::Context)?;
+    // Scripts count on an empty standard output.
+    eprintln!("{done}");
+    Ok(())
 }
 
 /// The addresses as they are, if each has a port.
@@ -84,7 +90,7 @@ fn addresses(text: &str) -> Result<String, Failure> {
         !matches!(port, Some(Ok(_)))
     };
     match text.split(',').find(no_port) {
-        Some(bad) => Err(Failure::Context(format!("'{bad}' is no address: use host:port"))),
+        Some(bad) => Err(Failure::Context(format!("'{bad}' is not an address: use host:port"))),
         None => Ok(text.to_owned()),
     }
 }

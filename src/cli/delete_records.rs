@@ -1,14 +1,14 @@
 //! `kafka-delete-records`: deletes the records before an offset in each partition of a JSON file.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use ottla_config::read_text;
 use ottla_core::base::{Offset, TopicPartition};
 use serde_json::{Map, Value, json};
 
 use super::kit::java::{hash_order, partition_hash};
-use super::kit::{Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, exception};
+use super::kit::{
+    Given, JsonFile, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, exception,
+};
 
 /// The command.
 pub(super) const TOOL: Tool = Tool {
@@ -43,10 +43,10 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let output = given.output()?;
     block_on(async {
         let admin = given.admin("command-config")?;
-        let text = read_text(Path::new(path))
-            .map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
-        let before = read(&text).map_err(|why| Stop::error(format!("{path}: {why}")))?;
-        given.confirm(&format!("Delete records of {}", counted(before.len(), "partition")))?;
+        let before = read(&JsonFile::read(path)?)?;
+        given
+            .confirm(&admin, &format!("Delete records of {}", counted(before.len(), "partition")))
+            .await?;
         if output == Output::Table {
             out.line("Executing records delete operation")?;
         }
@@ -84,21 +84,12 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
 ///
 /// # Errors
 /// It is not of the form.
-fn read(text: &str) -> Result<BTreeMap<TopicPartition, Offset>, String> {
-    let value: Value =
-        serde_json::from_str(text).map_err(|error| format!("the file is no JSON: {error}"))?;
-    let file = object(&value)?;
-    let version = file.get("version").map_or(Ok(1), |version| number(version, "version"))?;
-    if version != 1 {
-        return Err(format!("\"version\" is 1, not {version}"));
+fn read(file: &JsonFile) -> Result<BTreeMap<TopicPartition, Offset>, Stop> {
+    if let Some(version) = file.get("version").filter(|version| **version != 1) {
+        return Err(file.error(format!("\"version\" is 1, not {version}")));
     }
-    let partitions = file.get("partitions").ok_or("\"partitions\" is missing")?;
-    let partitions = partitions
-        .as_array()
-        .ok_or_else(|| format!("\"partitions\" is a list [..], not {partitions}"))?;
     let mut before = BTreeMap::new();
-    let mut twice = Vec::new();
-    for entry in partitions {
+    file.entries("partitions", |entry| {
         let entry = object(entry)?;
         let topic = field(entry, "topic")?;
         let topic = topic.as_str().ok_or_else(|| format!("a topic is a text, not {topic}"))?;
@@ -107,17 +98,12 @@ fn read(text: &str) -> Result<BTreeMap<TopicPartition, Offset>, String> {
         let index = i32::try_from(wide).map_err(|_| wrong("partition", index))?;
         let offset = number(field(entry, "offset")?, "offset")?;
         let partition = TopicPartition::new(topic, index);
-        if before.insert(partition.clone(), Offset(offset)).is_some() {
-            twice.push(partition.to_string());
+        match before.insert(partition.clone(), Offset(offset)) {
+            Some(_) => Err(format!("the file has more than one offset for {partition}")),
+            None => Ok(()),
         }
-    }
-    if twice.is_empty() {
-        return Ok(before);
-    }
-    twice.sort_unstable();
-    twice.dedup();
-    let twice = twice.join(",");
-    Err(format!("the file has more than one offset for {twice}"))
+    })?;
+    Ok(before)
 }
 
 fn object(value: &Value) -> Result<&Map<String, Value>, String> {
@@ -140,6 +126,10 @@ fn wrong(what: &str, value: &Value) -> String {
 mod tests {
     use super::*;
 
+    fn read(text: &str) -> Result<BTreeMap<TopicPartition, Offset>, Stop> {
+        super::read(&JsonFile::parse("f", text.into())?)
+    }
+
     #[test]
     fn a_file_names_offsets_by_partition() {
         let text = r#"{"version":1,"partitions":[{"topic":"t","partition":1,"offset":-1}]}"#;
@@ -152,21 +142,24 @@ mod tests {
     fn wrong_files_are_refused() {
         let entry = r#"{"topic":"t","partition":1,"offset":1}"#;
         for (text, why) in [
-            ("[]", "braces {..} are missing around []"),
-            ("{\"version\":2,\"partitions\":[]}", "\"version\" is 1, not 2"),
-            ("{\"version\":1}", "\"partitions\" is missing"),
-            ("{\"partitions\":{}}", "\"partitions\" is a list [..], not {}"),
+            ("[]", "f: braces {..} are missing around []"),
+            ("{\"version\":2,\"partitions\":[]}", "f: \"version\" is 1, not 2"),
+            ("{\"version\":1}", "f: \"partitions\" is missing"),
+            ("{\"partitions\":{}}", "f: \"partitions\" is a list [..], not {}"),
             (
                 "{\"partitions\":[{\"topic\":\"t\",\"partition\":\"1\",\"offset\":1}]}",
-                "partition is a number, not \"1\"",
+                "f, line 1: partition is a number, not \"1\"",
             ),
-            ("{\"partitions\":[{\"topic\":\"t\",\"offset\":1}]}", "\"partition\" is missing"),
             (
-                &format!("{{\"partitions\":[{entry},{entry}]}}"),
-                "the file has more than one offset for t-1",
+                "{\"partitions\":[{\"topic\":\"t\",\"offset\":1}]}",
+                "f, line 1: \"partition\" is missing",
+            ),
+            (
+                &format!("{{\"partitions\":[\n{entry},\r\n{entry}]}}"),
+                "f, line 3: the file has more than one offset for t-1",
             ),
         ] {
-            assert_eq!(read(text), Err(why.to_owned()), "{text}");
+            assert_eq!(read(text), Err(Stop::error(why)), "{text}");
         }
     }
 }

@@ -9,6 +9,7 @@ use ottla_actors::client::{
 };
 use ottla_core::base::TopicPartition;
 use ottla_core::record::Header;
+use serde_json::{Value, json};
 
 use super::kit::{Given, Kind, Out, Properties, Spec, Stop, Tool, block_on};
 use super::producing::{configure, start};
@@ -54,6 +55,7 @@ fn spec() -> Spec {
     size(spec, "record-header-size", "bytes", "The size of a header's value; -1 for none.")
         .command_config()
         .optional()
+        .output()
 }
 
 /// One run.
@@ -129,7 +131,7 @@ impl Run {
         eprintln!("WARNING: words without options are the old form; see --help for the new one");
         let number = |text: &String| {
             text.parse().map_err(|_| {
-                Stop::error(format!("'{text}' is no number; the words are {POSITIONS}"))
+                Stop::error(format!("'{text}' is not a number; the words are {POSITIONS}"))
             })
         };
         Ok(Self {
@@ -191,7 +193,8 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         for partition in &partitions {
             consumer.position(partition).await.map_err(Stop::error)?;
         }
-        measure(&run, &producing, &consumer, out).await
+        let (figures, lines) = results(&mut measure(&run, &producing, &consumer, out).await?);
+        given.report(&figures, &lines.join("\n"), out)
     })
 }
 
@@ -221,7 +224,7 @@ async fn measure(
     config: &ProducerConfig,
     consumer: &Consumer,
     out: &mut Out,
-) -> Result<(), Stop> {
+) -> Result<Vec<Duration>, Stop> {
     let producer = start(config)?;
     let mut latencies = Vec::with_capacity(run.records.min(1 << 20));
     for number in 0..run.records {
@@ -242,10 +245,7 @@ async fn measure(
         latencies.push(elapsed);
     }
     producer.close(Duration::MAX).await;
-    for line in results(&mut latencies) {
-        out.line(line)?;
-    }
-    Ok(())
+    Ok(latencies)
 }
 
 /// Whether what came is what was sent.
@@ -274,20 +274,24 @@ fn check(sent: &NewRecord, found: &[ConsumerRecord]) -> Result<(), String> {
     }
 }
 
-/// The lines at the end.
+/// The result, as figures and as lines.
 #[expect(clippy::cast_precision_loss, reason = "a count of one run")]
-fn results(latencies: &mut [Duration]) -> [String; 2] {
+fn results(latencies: &mut [Duration]) -> (Value, [String; 2]) {
     let total: Duration = latencies.iter().sum();
     let average = total.as_secs_f64() * 1000.0 / latencies.len().max(1) as f64;
     latencies.sort_unstable();
-    let [p50, p99, p999] = [500, 990, 999].map(|part| {
+    let percentiles = [500, 990, 999].map(|part| {
         let at = latencies.len() * part / 1000;
-        latencies.get(at).map_or(0, Duration::as_millis)
+        latencies.get(at).copied().unwrap_or_default()
     });
-    [
+    let [p50, p99, p999] = percentiles.map(|latency| latency.as_secs_f64() * 1000.0);
+    let in_ms = json!({"mean": average, "p50": p50, "p99": p99, "p999": p999});
+    let [p50, p99, p999] = percentiles.map(|latency| latency.as_millis());
+    let lines = [
         format!("Avg latency: {average:.4} ms"),
         format!("Percentiles: 50th = {p50}, 99th = {p99}, 99.9th = {p999}"),
-    ]
+    ];
+    (json!({"records": latencies.len(), "latencyMs": in_ms}), lines)
 }
 
 #[cfg(test)]
@@ -328,6 +332,6 @@ mod tests {
     fn results_are_kafkas_lines() {
         let mut latencies: Vec<_> = (1..=4).map(Duration::from_millis).collect();
         let wanted = ["Avg latency: 2.5000 ms", "Percentiles: 50th = 3, 99th = 4, 99.9th = 4"];
-        assert_eq!(results(&mut latencies), wanted);
+        assert_eq!(results(&mut latencies).1, wanted);
     }
 }

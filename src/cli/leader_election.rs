@@ -1,13 +1,10 @@
 //! `kafka-leader-election`: gives partitions the leaders that they were placed with, or any that
 //! live.
 
-use std::path::Path;
-
-use ottla_config::read_text;
 use ottla_core::base::TopicPartition;
 use serde_json::{Value, json};
 
-use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, exception};
+use super::kit::{Given, JsonFile, Kind, Out, Spec, Stop, Tool, block_on, exception};
 
 /// The command.
 pub(super) const TOOL: Tool = Tool {
@@ -113,26 +110,19 @@ fn which(given: &Given) -> Result<Option<Vec<TopicPartition>>, Stop> {
         return Ok(Some(vec![TopicPartition::new(topic, partition)]));
     }
     let Some(path) = given.value("path-to-json-file")? else { return Ok(None) };
-    let text = read_text(Path::new(path))
-        .map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
-    read(&text).map(Some).map_err(|why| Stop::error(format!("{path}: {why}")))
+    read(&JsonFile::read(path)?).map(Some)
 }
 
-fn read(text: &str) -> Result<Vec<TopicPartition>, String> {
-    let value: Value =
-        serde_json::from_str(text).map_err(|error| format!("the file is no JSON: {error}"))?;
-    let partitions = value.get("partitions").and_then(Value::as_array);
-    let partitions = partitions.ok_or("\"partitions\" is missing, a list [..]")?;
+fn read(file: &JsonFile) -> Result<Vec<TopicPartition>, Stop> {
     let one = |entry: &Value| {
         let topic = entry.get("topic")?.as_str()?;
         let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
         Some(TopicPartition::new(topic, partition))
     };
-    let read = partitions.iter().map(|entry| {
+    file.entries("partitions", |entry| {
         let wanted = "{\"topic\": \"orders\", \"partition\": 1}";
         one(entry).ok_or_else(|| format!("a partition looks like {wanted}, not {entry}"))
-    });
-    read.collect()
+    })
 }
 
 #[cfg(test)]
@@ -141,6 +131,7 @@ mod tests {
 
     #[test]
     fn a_file_names_partitions() {
+        let read = |text: &str| read(&JsonFile::parse("f", text.into())?);
         let text = r#"{"partitions":[{"topic":"t","partition":1}]}"#;
         assert_eq!(read(text), Ok(vec![TopicPartition::new("t", 1)]));
         for wrong in ["", "{}", r#"{"partitions":[{"topic":"t"}]}"#] {

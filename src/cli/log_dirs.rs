@@ -48,7 +48,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         let admin = Admin::start(config)?;
         let brokers = parts(given.value("broker-list")?).map(|id| {
             id.parse::<i32>()
-                .map_err(|_| Stop::error(format!("--broker-list: '{id}' is no broker id")))
+                .map_err(|_| Stop::error(format!("--broker-list: '{id}' is not a broker id")))
         });
         let asked: BTreeSet<i32> = brokers.collect::<Result<_, _>>()?;
         let brokers = admin.describe_cluster().await?.brokers;

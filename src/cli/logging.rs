@@ -93,7 +93,7 @@ fn files(dir: PathBuf, count: usize, set: &str) -> Result<RollingFileAppender, F
 /// What a text means, and the filter for it; or why it is none.
 fn filter(text: &str) -> Result<(String, EnvFilter), String> {
     let meant = log_filter(text).map_err(|word| {
-        format!("'{word}' is no level: expected error, warn, info, debug, trace or off")
+        format!("'{word}' is not a level: expected error, warn, info, debug, trace or off")
     })?;
     let filter = EnvFilter::try_new(&meant).map_err(|error| error.to_string())?;
     Ok((meant, filter))

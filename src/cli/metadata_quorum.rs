@@ -7,7 +7,7 @@ use ottla_actors::client::messages::DescribeQuorumResponse;
 use ottla_actors::client::messages::describe_quorum_response::{PartitionData, ReplicaState};
 use ottla_actors::client::{Admin, ClientConfig};
 use ottla_core::storage::base64_uuid;
-use serde_json::Value;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::kit::{
@@ -45,8 +45,12 @@ fn spec() -> Spec {
         .group(1)
         .command_config()
         .command("describe", "Show the nodes that agree on the metadata", describe)
-        .command("add-controller", "Let a node vote; --command-config has its settings", id)
-        .command("remove-controller", "Stop a node from voting", remove)
+        .command(
+            "add-controller",
+            "Let a node vote; --command-config has its settings",
+            id.output(),
+        )
+        .command("remove-controller", "Stop a node from voting", remove.output())
 }
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
@@ -230,9 +234,9 @@ async fn add(
     let (verb, endpoints) =
         (if asked.has("dry-run") { "DRY RUN of adding" } else { "Added" }, endpoints.join(","));
     let directory = base64_uuid(directory);
-    out.line(format!(
-        "{verb} controller {id} with directory id {directory} and endpoints: {endpoints}"
-    ))
+    let done =
+        format!("{verb} controller {id} with directory id {directory} and endpoints: {endpoints}");
+    asked.report(&json!({"added": id, "executed": !asked.has("dry-run")}), &done, out)
 }
 
 /// The id in a log directory's `meta.properties`.
@@ -253,12 +257,13 @@ async fn remove(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<()
     let directory = match text {
         "" => Uuid::nil(),
         text => read_uuid(text).ok_or_else(|| {
-            Stop::error(format!("--controller-directory-id: '{text}' is no id of a directory"))
+            Stop::error(format!("--controller-directory-id: '{text}' is not an id of a directory"))
         })?,
     };
     if !asked.has("dry-run") {
         Admin::start(config)?.remove_voter(id, directory).await??;
     }
     let verb = if asked.has("dry-run") { "DRY RUN of removing " } else { "Removed " };
-    out.line(format!("{verb} KRaft controller {id} with directory id {}", base64_uuid(directory)))
+    let done = format!("{verb} KRaft controller {id} with directory id {}", base64_uuid(directory));
+    asked.report(&json!({"removed": id, "executed": !asked.has("dry-run")}), &done, out)
 }

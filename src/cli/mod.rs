@@ -90,12 +90,18 @@ enum Command {
                             ottla start server.properties")]
     Start(start::Arguments),
     /// Say whether a broker runs on this machine; exit code 3 if none does
+    #[command(after_help = "Examples:\n  ottla status --data /var/lib/ottla --output json")]
     Status(status::Arguments),
     /// Stop the broker that runs on this machine
+    #[command(after_help = "Examples:\n  ottla stop --data /var/lib/ottla")]
     Stop(stop::Arguments),
     /// Print the log of the broker that runs on this machine
+    #[command(after_help = "Examples:\n  ottla logs --follow\n  \
+                            ottla logs -n 100")]
     Logs(logs::Arguments),
     /// Print every setting in force, and which layer it comes from
+    #[command(after_help = "Examples:\n  ottla config --changed server.properties\n  \
+                            ottla config --all")]
     Config(config::Arguments),
     /// Measure a broker with bench actors
     Bench(Box<bench::Arguments>),
@@ -112,15 +118,19 @@ enum Command {
     /// Print a script that makes a shell complete the words of commands
     Completions(completions::CompletionArguments),
     /// Save the addresses of clusters under names
+    #[command(after_help = "Examples:\n  ottla context add prod a:9092,b:9092 --protected\n  \
+                            ottla context use prod")]
     Context(context::Arguments),
     /// Make links under the names of Kafka's scripts
+    #[command(after_help = "Examples:\n  ottla install-links ~/bin")]
     InstallLinks(install_links::Arguments),
     /// Write a manual page for each command
     Man(completions::ManArguments),
     /// Run brokers and clients in a simulated world, with faults from a seed
+    #[command(after_help = "Examples:\n  ottla sim --seeds 0..100 --brokers 3")]
     Sim(sim::Arguments),
     /// Print the version
-    Version,
+    Version(version::Arguments),
 }
 
 /// Runs the command that the command line asks for; `begun` is when the process started.
@@ -153,7 +163,7 @@ pub(crate) fn run(begun: Instant) -> ExitCode {
         }),
         Command::Man(arguments) => completions::man(&arguments).map(done),
         Command::Sim(arguments) => sim::run(&arguments),
-        Command::Version => version::run().map(done),
+        Command::Version(arguments) => version::run(&arguments).map(done),
     };
     ended(outcome)
 }
@@ -248,7 +258,7 @@ impl fmt::Display for Failure {
             Self::Reset(reason) => write!(f, "the settings could not be taken back: {reason}"),
             Self::Client(error) => error.fmt(f),
             Self::NoTerminal => f.write_str(
-                "standard output is no terminal: use --once or --output json, or run it in one",
+                "standard output is not a terminal: use --once or --output json, or run it in one",
             ),
             Self::Terminal(source) => write!(f, "the terminal cannot be used: {source}"),
             Self::Write { what, source } => write!(f, "cannot write {what}: {source}"),

@@ -1,6 +1,6 @@
 //! `ottla produce TOPIC`: `ottla console-producer` for every day. A line is sent at once.
 
-use super::console_producer;
+use super::console_producer::{self, Input};
 use super::kit::{Added, Given, Kind, Out, Spec, Stop, Tool, exception};
 
 /// The command.
@@ -48,5 +48,5 @@ fn usual(given: &Given) -> Added {
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     exception::leave_names_out();
-    console_producer::run(given, out)
+    console_producer::run(given, Input::Text(Vec::new()), out)
 }

@@ -1,16 +1,14 @@
 //! `kafka-reassign-partitions`: gives partitions other brokers, and replicas other log directories.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
 use ottla_actors::client::Admin;
 use ottla_actors::client::admin::{Reassignment, TopicDescription};
-use ottla_config::read_text;
 use ottla_core::base::TopicPartition;
 use serde_json::{Value, json};
 
-use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, counted, exception};
+use super::kit::{Given, JsonFile, Kind, Out, Spec, Stop, Tool, block_on, counted, exception};
 use super::log_dir_moves::{self, ANY, Dirs};
 use super::spread::{Cluster, Placement};
 use super::throttles;
@@ -84,9 +82,6 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         let all = ACTIONS.map(|name| format!("--{name}")).join(", ");
         return Err(given.usage(&format!("one of these says what to do: {all}")));
     };
-    if given.has("output") && *action != "list" {
-        return Err(given.usage("--output is for --list"));
-    }
     given.refuse_controllers()?;
     given.require(&["bootstrap-server"])?;
     match *action {
@@ -113,18 +108,10 @@ fn read_file<T>(
     (key, form): (&str, &str),
     read: impl Fn(&Value) -> Option<T>,
 ) -> Result<Vec<T>, Stop> {
-    let path = given.value(option)?.unwrap_or_default();
-    let wrong = |why: String| Stop::error(format!("{path}: {why}"));
-    let text = read_text(Path::new(path))
-        .map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
-    let file: Value = serde_json::from_str(&text)
-        .map_err(|error| wrong(format!("the file is no JSON: {error}")))?;
-    let entries = file.get(key).and_then(Value::as_array);
-    let entries = entries.ok_or_else(|| wrong(format!("\"{key}\" is missing, a list [..]")))?;
-    let all = entries.iter().map(|entry| {
-        read(entry).ok_or_else(|| wrong(format!("an entry looks like {form}, not {entry}")))
-    });
-    all.collect()
+    let file = JsonFile::read(given.value(option)?.unwrap_or_default())?;
+    file.entries(key, |entry| {
+        read(entry).ok_or_else(|| format!("an entry looks like {form}, not {entry}"))
+    })
 }
 
 /// The brokers that partitions are to have, and the log directories that were named for replicas.
@@ -204,7 +191,7 @@ fn topics_of(placement: &Placement) -> BTreeSet<String> {
 }
 
 /// A placement as the files of this command have it, with what is known of its directories.
-fn to_json(placement: &Placement, known: &Dirs) -> String {
+pub(super) fn to_json(placement: &Placement, known: &Dirs) -> String {
     let partitions = placement.iter().map(|(at, replicas)| {
         let dir = |id: &i32| known.get(&(*id, at.clone())).map_or(ANY, String::as_str);
         let dirs: Vec<_> = replicas.iter().map(dir).collect();
@@ -219,6 +206,13 @@ fn to_json(placement: &Placement, known: &Dirs) -> String {
     format!("{{\"version\":1,\"partitions\":[{partitions}]}}")
 }
 
+/// Prints the files of the current and the proposed placement as one document, if `--output` asks
+/// for one; whether it did.
+pub(super) fn print_plan(given: &Given, files: [&str; 2], out: &mut Out) -> Result<bool, Stop> {
+    let [current, proposed] = files.map(|file| file.parse::<Value>().map_err(Stop::error));
+    given.output()?.print(&json!({"current": current?, "proposed": proposed?}), out)
+}
+
 async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
     let read = |entry: &Value| Some(entry.get("topic")?.as_str()?.to_owned());
     let form = ("topics", r#"{"topic": "orders"}"#);
@@ -226,7 +220,7 @@ async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Sto
         read_file(given, "topics-to-move-json-file", form, read)?.into_iter().collect();
     let listed = given.value("broker-list")?.unwrap_or_default();
     let ids = listed.split(',').map(|id| {
-        let wrong = || Stop::error(format!("--broker-list: '{id}' is no broker id"));
+        let wrong = || Stop::error(format!("--broker-list: '{id}' is not a broker id"));
         id.trim().parse::<i32>().map_err(|_| wrong())
     });
     let ids: BTreeSet<i32> = ids.collect::<Result<_, _>>()?;
@@ -245,10 +239,13 @@ async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Sto
         let (count, brokers) = (replicas.len(), ids.len());
         return Err(Stop::error(format!("{at} has {count} replicas, more than {brokers} brokers")));
     }
-    out.line("Current partition replica assignment")?;
-    out.line(to_json(&before, &dirs_of(admin, &before).await?))?;
-    out.line("\nProposed partition reassignment configuration")?;
-    out.line(to_json(&cluster.spread(&before), &Dirs::new()))
+    let now = to_json(&before, &dirs_of(admin, &before).await?);
+    let then = to_json(&cluster.spread(&before), &Dirs::new());
+    if print_plan(given, [&now, &then], out)? {
+        return Ok(());
+    }
+    out.line(format!("Current partition replica assignment\n{now}"))?;
+    out.line(format!("\nProposed partition reassignment configuration\n{then}"))
 }
 
 /// Where the replicas of a placement lie.
@@ -272,10 +269,12 @@ async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop
     if let Some(at) = targets.keys().find(|at| !before.contains_key(at)) {
         return Err(Stop::error(format!("there is no partition {at}")));
     }
-    given.confirm_change(&format!("Move {}", counted(targets.len(), "partition")))?;
+    given.confirm_change(admin, &format!("Move {}", counted(targets.len(), "partition"))).await?;
     let now = to_json(&before, &dirs_of(admin, &before).await?);
-    out.line(format!("Current partition replica assignment\n\n{now}\n"))?;
-    out.line("Save this to use as the --reassignment-json-file option during rollback")?;
+    if !print_plan(given, [&now, &to_json(&targets, &dirs)], out)? {
+        out.line(format!("Current partition replica assignment\n\n{now}\n"))?;
+        out.line("Save this to use as the --reassignment-json-file option during rollback")?;
+    }
     if let Some(rate) = given.number::<i64>("throttle")?.filter(|rate| *rate >= 0) {
         // before the first record is copied
         throttles::set(admin, (&before, &targets), rate, out).await?;
@@ -351,6 +350,15 @@ async fn verify(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop>
         out.line(format!("Reassignment of partition {at} {state}"))?;
     }
     let is_copying = log_dir_moves::verify(admin, &dirs, out).await?;
+    let lie_in = log_dir_moves::current(admin, dirs.keys()).await?;
+    let misplaced = dirs.iter().filter(|(replica, dir)| lie_in.get(replica) != Some(dir));
+    let misplaced: BTreeSet<_> = misplaced.map(|((_, at), _)| at).collect();
+    let rows = targets.iter().map(|(at, wanted)| {
+        let (topic, replicas) = (&*at.topic, found.get(at));
+        let done = replicas == Some(wanted) && !moving.contains_key(at) && !misplaced.contains(at);
+        json!({"topic": topic, "partition": at.partition, "replicas": replicas, "done": done})
+    });
+    given.output()?.print(&rows.collect(), out)?;
     if moving.is_empty() && !is_copying && !given.has("preserve-throttles") {
         throttles::clear(admin, &topics_of(&targets), out).await?;
     }
@@ -380,6 +388,9 @@ async fn cancel(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop>
         out.line(format!("Successfully cancelled partition reassignment{s} for: {ended}"))?;
     }
     let stays = log_dir_moves::cancel(admin, &dirs, patience(given)?, out).await?;
+    let rows = ends.keys().map(|at| json!({"topic": &*at.topic, "partition": at.partition}));
+    let result = json!({"cancelled": rows.collect::<Vec<_>>(), "logDirMovesCancelled": stays});
+    given.output()?.print(&result, out)?;
     if ends.is_empty() && !stays {
         out.line("Nothing to cancel: these partitions are not on the move.")?;
     }

@@ -58,7 +58,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             counted(partitions.len(), "partition")
         );
         if count > 0 {
-            given.confirm(&format!("Delete {what}"))?;
+            given.confirm(&admin, &format!("Delete {what}")).await?;
         }
         let before = plan.iter().filter(|(_, (from, to))| from < to);
         let before: BTreeMap<_, _> =

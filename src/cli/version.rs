@@ -2,8 +2,21 @@
 
 use super::Failure;
 use super::config::print;
+use super::output::Output;
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(super) struct Arguments {
+    /// How it is printed
+    #[arg(long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
 
 /// Prints the version.
-pub(super) fn run() -> Result<(), Failure> {
-    print(&format!("ottla {}\n", env!("CARGO_PKG_VERSION")))
+pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let version = env!("CARGO_PKG_VERSION");
+    match arguments.output {
+        Output::Table => print(&format!("ottla {version}\n")),
+        Output::Json => print(&format!("{:#}\n", serde_json::json!({"version": version}))),
+    }
 }

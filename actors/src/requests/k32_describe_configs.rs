@@ -145,7 +145,7 @@ fn this_broker(node: &Node, name: &str) -> Result<(), Refusal> {
     match name.parse::<i32>() {
         Ok(id) if id == node.broker_id.0 => Ok(()),
         Ok(id) => invalid(format!("this is broker {}, not {id}", node.broker_id)),
-        Err(_) => invalid(format!("'{name}' is no broker id")),
+        Err(_) => invalid(format!("'{name}' is not a broker id")),
     }
 }
 

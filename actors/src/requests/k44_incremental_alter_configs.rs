@@ -91,7 +91,7 @@ fn alter_logger(
         }
         Err(_) => {
             let name = &resource.resource_name;
-            return Err(invalid(format!("'{name}' is no broker id")));
+            return Err(invalid(format!("'{name}' is not a broker id")));
         }
     }
     let levels = log_levels();
@@ -131,7 +131,7 @@ fn level_of(
         (SET, None) => {
             let value = value.unwrap_or_default();
             let text = format!(
-                "{value} is no log level of {name}: expected ERROR, WARN, INFO, DEBUG, TRACE or OFF"
+                "{value} is not a log level of {name}: expected ERROR, WARN, INFO, DEBUG, TRACE or OFF"
             );
             refuse(ResponseError::InvalidConfig, text)
         }

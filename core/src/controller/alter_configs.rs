@@ -154,7 +154,7 @@ fn check_name(world: &World<'_>, resource: &ConfigResource) -> Result<(), Refusa
         ResourceType::Broker if !name.is_empty() => match name.parse::<i32>() {
             Ok(id) if id == world.broker.0 => Ok(()),
             Ok(id) => invalid(format!("this is broker {}, not {id}", world.broker)),
-            Err(_) => invalid(format!("'{name}' is no broker id")),
+            Err(_) => invalid(format!("'{name}' is not a broker id")),
         },
         _ => Ok(()),
     }

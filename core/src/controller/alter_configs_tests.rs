@@ -107,7 +107,7 @@ fn refusals_have_a_reason() {
     assert_refused(incremental(32, "", &set), 42, "groups have no default for all: name one");
     assert_refused(incremental(16, "", &set), 42, "a subscription needs a name");
     assert_refused(incremental(4, "99", &set), 42, "this is broker 1, not 99");
-    assert_refused(incremental(4, "abc", &set), 42, "'abc' is no broker id");
+    assert_refused(incremental(4, "abc", &set), 42, "'abc' is not a broker id");
     assert_refused(incremental(3, "x", &set), 42, "Unknown resource type 3");
     assert_refused(incremental(8, "1", &set), 42, "Unknown resource type 8");
     assert_refused(

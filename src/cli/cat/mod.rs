@@ -57,10 +57,14 @@ Consuming:
   -e                 end at the end of every partition
   -f <format>        %t topic, %p partition, %o offset, %T timestamp, %k key, %K its length,
                      %s payload, %S its length, %R the same in 4 bytes, %h headers, %% percent
-  -J                 a JSON object for each message
+  -J, --output json  a JSON object for each message
   -s [key=|value=]<letters>  unpack: < > b B h H i I q Q c s $
   -Z                 print NULL for null
   -u                 write each message at once
+
+Examples:
+  ottla cat orders
+  ottla cat -C -t orders -o -10 -e -f '%o %s\\n'
 ";
 
 /// kcat's letters, taken as they are.

@@ -135,6 +135,12 @@ pub(super) fn parse(words: &[String]) -> Result<Options, Ends> {
         if word == "--help" {
             return Err(Ends::Help);
         }
+        if word == "--output=json"
+            || word == "--output" && words.next().is_some_and(|it| it == "json")
+        {
+            options.flag('J')?;
+            continue;
+        }
         let Some(letters) = word.strip_prefix('-').filter(|letters| !letters.is_empty()) else {
             options.words.push(word.clone());
             continue;

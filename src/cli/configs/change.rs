@@ -8,22 +8,27 @@ use super::super::kit::{Given, Properties, Stop};
 pub(super) type Added = BTreeMap<String, String>;
 
 /// What `--add-config` and `--add-config-file` say.
-pub(super) fn added(given: &Given) -> Result<Added, Stop> {
-    let mut added = Added::new();
-    if let Some(path) = given.value("add-config-file")? {
-        let file = Properties::file(path)?;
-        added.extend(file.iter().map(|(key, value)| (key.to_owned(), value.to_owned())));
-    }
+pub(super) fn added(given: &Given) -> Result<Properties, Stop> {
+    let file = given.value("add-config-file")?.map(Properties::file);
+    let mut added = file.transpose()?.unwrap_or_default();
     if let Some(text) = given.value("add-config")? {
-        added.extend(pairs(text)?);
+        pairs(text)?.iter().for_each(|(key, value)| added.set(key, value));
     }
     let allowed = |c: char| c.is_ascii_alphanumeric() || "$._-".contains(c);
-    match added.keys().find(|key| !key.chars().all(allowed)) {
-        Some(bad) => Err(Stop::error(format!(
-            "'{bad}' is no name of a setting: letters, digits and $ . _ - only"
-        ))),
-        None => Ok(added),
+    if let Some((bad, _)) = added.iter().find(|(key, _)| !key.chars().all(allowed)) {
+        let origin = added.origin(bad);
+        return Err(Stop::error(format!(
+            "'{bad}' is not the name of a setting: letters, digits and $ . _ - only{origin}"
+        )));
     }
+    Ok(added)
+}
+
+/// A broker's refusal, with the file and line of the first setting that it names.
+pub(super) fn with_origin(refusal: &str, added: &Properties) -> String {
+    let words = refusal.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
+    let origin = words.map(|word| added.origin(word)).find(|origin| !origin.is_empty());
+    format!("{refusal}{}", origin.unwrap_or_default())
 }
 
 /// `k1=v1,k2=[a,b]`: commas within brackets belong to a value.

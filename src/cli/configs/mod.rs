@@ -7,10 +7,11 @@ mod quotas;
 
 use ottla_actors::client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceKind};
 use ottla_actors::client::{Admin, ClientError};
+use serde_json::json;
 
 use super::kit::{Given, Out, Stop, Tool, block_on};
 
-use change::{added, deleted};
+use change::{Added, added, deleted, with_origin};
 use options::Entities;
 
 pub(super) const TOOL: Tool = Tool {
@@ -63,15 +64,20 @@ impl Call<'_> {
     }
 
     async fn alter(&self, admin: &Admin, out: &mut Out) -> Result<(), Stop> {
-        let add = match self.given.value("add-config-file")?.map(std::fs::metadata) {
+        let asked = match self.given.value("add-config-file")?.map(std::fs::metadata) {
             Some(Err(error)) => return Err(self.error(&error.to_string())),
             _ => added(self.given)?,
         };
+        let add: Added = asked.iter().map(|(key, value)| (key.into(), value.into())).collect();
         let delete = deleted(self.given);
         let kind = self.entities.kind();
         let settings: Vec<&str> = add.keys().chain(&delete).map(String::as_str).collect();
         let (settings, whose) = (settings.join(", "), self.whose());
-        self.given.confirm_change(&format!("Change {settings} of {whose}"))?;
+        self.given.confirm_change(admin, &format!("Change {settings} of {whose}")).await?;
+        // Values are left out, as they may be passwords.
+        let set: Vec<_> = add.keys().collect();
+        let result =
+            json!({"entityType": kind, "entityName": self.name(), "set": set, "deleted": delete});
         match resource(kind) {
             Some(resource) => {
                 if resource == ResourceKind::BrokerLogger {
@@ -82,19 +88,16 @@ impl Call<'_> {
                 changes.extend(delete.into_iter().map(ConfigChange::Delete));
                 let done = admin.alter_configs(resource, self.name(), &changes).await;
                 let done = done.map_err(|error| self.failed(&error))?;
-                done.map_err(|refusal| self.error(&refusal.to_string()))?;
+                done.map_err(|refusal| self.error(&with_origin(&refusal.to_string(), &asked)))?;
             }
             None => quotas::alter(self, admin, &add, &delete).await?,
         }
-        if self.given.is_own() {
-            eprintln!("Changed {settings} of {whose} on {}.", self.given.place());
-        }
         let on = self.given.on_context();
-        match self.name() {
-            "" => out
-                .line(format!("Completed updating default config for {kind} in the cluster{on}.")),
-            _ => out.line(format!("Completed updating config for {}{on}.", self.whose())),
-        }
+        let sentence = match self.name() {
+            "" => format!("Completed updating default config for {kind} in the cluster{on}."),
+            _ => format!("Completed updating config for {whose}{on}."),
+        };
+        self.given.report(&result, &sentence, out)
     }
 
     /// Whose settings they are: `topic orders`, or `all brokers`.

@@ -146,7 +146,7 @@ async fn complain(consumer: &Consumer, source: &Source) -> std::convert::Infalli
                 "WARN topic {topic} does not exist (UNKNOWN_TOPIC_OR_PARTITION); waiting for it"
             );
         } else if usize::try_from(wanted).is_ok_and(|wanted| wanted >= count) {
-            eprintln!("WARN topic {topic} has {count} partitions, from 0 on, so no {wanted}");
+            eprintln!("WARN topic {topic} has no partition {wanted}: its last is {}", count - 1);
         }
     }
     std::future::pending().await

@@ -7,7 +7,7 @@ use ottla_core::base::Offset;
 
 use super::format::Formatter;
 use crate::cli::consuming::configure;
-use crate::cli::kit::{Given, Kind, Out, Properties, Spec, Stop};
+use crate::cli::kit::{Given, Kind, Out, Output, Properties, Spec, Stop};
 
 /// Records of one poll.
 const POLL_RECORDS: usize = 5_000;
@@ -226,10 +226,8 @@ fn offset(given: &Given) -> Result<From, Stop> {
 
 fn formatter(given: &Given, out: &mut Out) -> Result<Formatter, Stop> {
     given.renamed(&[("property", "formatter-property")], out)?;
-    match given.value("output")? {
-        None | Some("text") => {}
-        Some("json") => return Ok(Formatter::Json),
-        Some(other) => return Err(given.usage(&format!("--output is text or json, not '{other}'"))),
+    if given.output()? == Output::Json {
+        return Ok(Formatter::Json);
     }
     let mut properties = match given.value("formatter-config")? {
         Some(path) => Properties::file(path)?,

@@ -4,6 +4,7 @@
 //! acknowledged by the broker or reported on standard error before the program ends, also when it
 //! ends by Ctrl-C or by a line that cannot be used.
 
+mod encoding;
 mod lines;
 mod options;
 mod rules;
@@ -20,6 +21,7 @@ use ottla_actors::client::{NewRecord, ProduceError, Producer, RecordMetadata};
 
 use super::kit::{Given, Out, Spec, Stop, Tool, block_on, interrupted};
 use super::producing::{Failed, start};
+pub(super) use encoding::Input;
 use rules::Rules;
 use source::{Piece, Source};
 
@@ -28,7 +30,7 @@ pub(super) const TOOL: Tool = Tool {
     name: "console-producer",
     about: "Send each line of standard input to a topic",
     spec,
-    run,
+    run: |given, out| run(given, Input::Bytes, out),
 };
 
 /// The exit code after Ctrl-C, as a shell reports SIGINT.
@@ -38,7 +40,7 @@ fn spec() -> Spec {
     options::spec()
 }
 
-pub(super) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(super) fn run(given: &Given, input: Input, out: &mut Out) -> Result<(), Stop> {
     options::check(given, out)?;
     let topic = given.value("topic")?.unwrap_or_default().to_owned();
     let rules = Rules::new(&options::reader(given)?).map_err(Stop::error)?;
@@ -48,7 +50,7 @@ pub(super) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         let producer = start(&config)?;
         let failed = AtomicU64::new(0);
         let sender = Sender { producer, shared: Arc::new(Shared { topic, failed }) };
-        let source = Source::start(rules);
+        let source = Source::start(rules, input);
         let read = tokio::select! {
             read = sender.send_all(source, sync) => read,
             () = interrupted() => Err(Stop::Exit(INTERRUPTED)),

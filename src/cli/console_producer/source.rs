@@ -7,6 +7,7 @@ use std::os::fd::AsFd;
 use ottla_actors::client::NewRecord;
 use tokio::sync::mpsc;
 
+use super::Input;
 use super::lines::Lines;
 use super::rules::Rules;
 use crate::cli::kit::{Progress, length_of_input};
@@ -32,12 +33,12 @@ pub(super) struct Source {
 
 impl Source {
     /// Begins to read.
-    pub(super) fn start(rules: Rules) -> Self {
+    pub(super) fn start(rules: Rules, input: Input) -> Self {
         let (to, pieces) = mpsc::channel(AHEAD);
         let asks = io::stdin().is_terminal() && io::stdout().is_terminal();
         let prompt = asks.then(|| io::stdout().as_fd().try_clone_to_owned().ok()).flatten();
         // it ends with the input, or with the process
-        std::thread::spawn(move || read(&rules, prompt.map(File::from), &to));
+        std::thread::spawn(move || read(&rules, input, prompt.map(File::from), &to));
         Self { pieces }
     }
 
@@ -47,33 +48,31 @@ impl Source {
     }
 }
 
-fn read(rules: &Rules, prompt: Option<File>, to: &mpsc::Sender<Piece>) {
-    let mut input = io::stdin().lock();
+fn read(rules: &Rules, mut input: Input, prompt: Option<File>, to: &mpsc::Sender<Piece>) {
+    let mut stdin = io::stdin().lock();
     let mut buffer = vec![0; BUFFER];
     let mut taken = Taken { rules, lines: Lines::default(), number: 0, prompt };
     let mut progress = Progress::of_bytes(length_of_input());
     taken.ask();
     loop {
-        let piece = match input.read(&mut buffer) {
-            Ok(0) => {
-                if let Some(piece) = taken.last() {
-                    // whoever sends may have stopped
-                    _ = to.blocking_send(piece);
-                }
-                return;
-            }
-            Ok(length) => {
-                if let Some(progress) = &mut progress {
-                    progress.add(length as u64);
-                }
-                taken.take(buffer.get(..length).unwrap_or_default())
-            }
+        let read = match stdin.read(&mut buffer) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => {
-                Piece::Failed(Vec::new(), format!("standard input cannot be read: {error}"))
+            read => read.map_err(|error| error.to_string()),
+        };
+        let is_end = read == Ok(0);
+        if let (Some(progress), Ok(length)) = (&mut progress, &read) {
+            progress.add(*length as u64);
+        }
+        let text = read.and_then(|length| input.decode(buffer.get(..length).unwrap_or_default()));
+        let piece = match text {
+            Ok(text) => taken.take(&text, is_end),
+            Err(why) => {
+                let line = taken.number + 1;
+                let error = format!("standard input cannot be read from line {line} on: {why}");
+                Piece::Failed(Vec::new(), error)
             }
         };
-        let ends = matches!(piece, Piece::Failed(..));
+        let ends = is_end || matches!(piece, Piece::Failed(..));
         if to.blocking_send(piece).is_err() || ends {
             return;
         }
@@ -90,15 +89,13 @@ struct Taken<'a> {
 }
 
 impl Taken<'_> {
-    fn take(&mut self, bytes: &[u8]) -> Piece {
+    fn take(&mut self, bytes: &[u8], is_end: bool) -> Piece {
         let mut found = Vec::new();
         self.lines.push(bytes, |line| found.push(line));
+        if is_end {
+            found.extend(self.lines.finish());
+        }
         self.records(found)
-    }
-
-    fn last(&mut self) -> Option<Piece> {
-        let last = self.lines.finish()?;
-        Some(self.records(vec![last]))
     }
 
     fn records(&mut self, lines: Vec<bytes::Bytes>) -> Piece {

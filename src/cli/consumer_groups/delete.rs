@@ -6,6 +6,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_actors::client::{Admin, ClientError};
 use ottla_core::base::TopicPartition;
 use ottla_core::wire::reason;
+use serde_json::json;
 
 use super::topics::{self, Scope};
 use super::{Trouble, chosen, error, leaving, print};
@@ -16,11 +17,11 @@ use crate::cli::kit::{Given, Out, exception};
 pub(super) async fn groups(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
     let (mut gone, mut kept) = (Vec::new(), Vec::new());
     let asked = chosen(given, admin).await?;
-    given.confirm(&format!("Delete groups {} with their offsets", asked.join(", ")))?;
+    given.confirm(admin, &format!("Delete groups {} with their offsets", asked.join(", "))).await?;
     let stay = leaving::wait(given, admin, &asked).await?;
     for group in hash_order(16, asked, |group| string_hash(group)) {
         match admin.delete_group(&group).await {
-            Ok(()) => gone.push(format!("'{group}'")),
+            Ok(()) => gone.push(group),
             Err(error) => match Trouble::of(&error) {
                 Trouble::Failed(why) => {
                     let who = stay.get(&group).map_or(String::new(), |who| format!("; {who}"));
@@ -30,12 +31,15 @@ pub(super) async fn groups(given: &Given, admin: &Admin, out: &mut Out) -> Resul
             },
         }
     }
-    let gone = gone.join(", ");
+    let failed = kept.iter().map(|(group, why)| json!({"group": group, "error": why}));
+    let result = json!({"deleted": gone, "failed": failed.collect::<Vec<_>>()});
+    let gone = gone.iter().map(|group| format!("'{group}'")).collect::<Vec<_>>().join(", ");
     if kept.is_empty() {
         let on = given.on_context();
-        out.line(format!("Deletion of requested consumer groups ({gone}) was successful{on}."))?;
-        return Ok(());
+        let done = format!("Deletion of requested consumer groups ({gone}) was successful{on}.");
+        return Ok(given.report(&result, &done, out)?);
     }
+    given.output()?.print(&result, out)?;
     error(out, "Deletion of some consumer groups failed:")?;
     for (group, why) in kept {
         out.line(format!("* Group '{group}' could not be deleted due to: {why}"))?;
@@ -73,7 +77,7 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
         }
     }
     let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
-    given.confirm(&format!("Delete what {group} has committed there"))?;
+    given.confirm(admin, &format!("Delete what {group} has committed there")).await?;
     let mut first = None;
     match admin.delete_group_offsets(group, &partitions).await {
         Ok(results) => {
@@ -95,7 +99,15 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
         Err(other) => return Err(Trouble::of(&other)),
     }
     headline(&format!("{group}{}", given.on_context()), first, out)?;
-    print::deleted(&lines(rows), out)?;
+    if rows.iter().any(|(.., error)| error.is_some()) {
+        out.fail();
+    }
+    let result = rows.iter().map(|(topic, index, error)| {
+        json!({"topic": topic, "partition": (*index >= 0).then_some(index), "error": error})
+    });
+    if !given.output()?.print(&result.collect(), out)? {
+        print::deleted(&lines(rows), out)?;
+    }
     Ok(())
 }
 

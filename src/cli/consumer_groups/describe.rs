@@ -75,7 +75,7 @@ pub(super) async fn described(
         let group = group.map_err(|refusal| Trouble::Failed(exception::refused(&refusal)))?;
         if !matches!(group.protocol_type.as_str(), "" | "consumer") {
             let kind = &group.protocol_type;
-            return Err(Trouble::Failed(format!("{id} is no group of consumers but of {kind}")));
+            return Err(Trouble::Failed(format!("{id} is not a group of consumers but of {kind}")));
         }
         described.push(group);
     }

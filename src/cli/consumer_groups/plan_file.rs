@@ -33,6 +33,12 @@ pub(super) fn read(text: &str, only: Option<&str>) -> Result<Plan, (usize, Strin
     Ok(plan)
 }
 
+/// The number of the first line that names a partition.
+pub(super) fn line_of(text: &str, partition: &TopicPartition) -> Option<usize> {
+    let named = |line| Some(without_group(cells(line).ok()?.last_chunk::<3>()?).ok()?.0);
+    text.split('\n').position(|line| named(line).as_ref() == Some(partition)).map(|at| at + 1)
+}
+
 /// One line: a group, a partition and its offset.
 fn row(line: &str, only: Option<&str>) -> Result<(String, NewOffset), String> {
     let cells = cells(line)?;
@@ -61,13 +67,13 @@ fn without_group(cells: &[String]) -> Result<NewOffset, String> {
     let [topic, partition, offset] = cells else {
         return Err(format!("{FORM}, not {}", cells.join(",")));
     };
-    let partition = number(partition, "partition")?;
-    Ok((TopicPartition::new(topic.as_str(), partition), number(offset, "offset")?))
+    let partition = number(partition, "a partition")?;
+    Ok((TopicPartition::new(topic.as_str(), partition), number(offset, "an offset")?))
 }
 
 fn number<T: FromStr + PartialOrd + Default>(cell: &str, what: &str) -> Result<T, String> {
     let number = cell.trim().parse().ok().filter(|number| *number >= T::default());
-    number.ok_or_else(|| format!("'{}' is no {what}: it is a whole number from 0 on", cell.trim()))
+    number.ok_or_else(|| format!("'{}' is not {what}: write a whole number from 0 on", cell.trim()))
 }
 
 /// The cells of a line. Those that a spreadsheet leaves empty behind the last column do not count.
@@ -176,15 +182,15 @@ mod tests {
     #[test]
     fn wrong_lines_are_named() {
         for (text, line, why) in [
-            ("t1,0,1\nt1,x,1\n", 2, "'x' is no partition"),
-            ("t,0,-1", 1, "'-1' is no offset"),
-            ("t,0,", 1, "'' is no offset"),
+            ("t1,0,1\nt1,x,1\n", 2, "'x' is not a partition"),
+            ("t,0,-1", 1, "'-1' is not an offset"),
+            ("t,0,", 1, "'' is not an offset"),
             ("t,0", 1, "not t,0"),
             ("t;0;25\r\n", 1, "not t;0;25"),
-            ("t,1E+01,1", 1, "'1E+01' is no partition"),
+            ("t,1E+01,1", 1, "'1E+01' is not a partition"),
             ("t,0,1\n\nt,1,1", 2, "write topic,partition,offset"),
             ("g,t,0,1,2\n", 1, "write topic"),
-            ("g,t,99999999999,1\n", 1, "is no partition"),
+            ("g,t,99999999999,1\n", 1, "is not a partition"),
             ("\"t,0,1\n", 1, "a quote is not closed"),
             ("", 1, "write topic"),
         ] {

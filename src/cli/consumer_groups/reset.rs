@@ -9,6 +9,7 @@ use ottla_actors::client::admin::OffsetSpec;
 use ottla_actors::client::{Admin, ClientError};
 use ottla_config::read_text;
 use ottla_core::base::{Offset, TopicPartition};
+use serde_json::json;
 
 use super::options::{Numbers, SCENARIOS};
 use super::plan_file::{self, Plan};
@@ -58,13 +59,23 @@ pub(super) async fn reset(
     // only now that nothing is wrong with any group
     if changes {
         let groups: Vec<&str> = plans.iter().map(|(group, _)| group.as_str()).collect();
-        given.confirm_change(&format!("Reset the offsets of {}", groups.join(", ")))?;
+        given.confirm_change(admin, &format!("Reset the offsets of {}", groups.join(", "))).await?;
         for (group, offsets) in &plans {
             commit(admin, group, offsets).await?;
         }
         if !given.on_context().is_empty() {
             eprintln!("offsets were reset{}", given.on_context());
         }
+    }
+    let rows = plans.iter().flat_map(|(group, offsets)| {
+        offsets.iter().map(move |(at, offset)| {
+            let (topic, partition) = (&*at.topic, at.partition);
+            json!({"group": group, "topic": topic, "partition": partition, "newOffset": offset})
+        })
+    });
+    let result = json!({"executed": changes, "offsets": rows.collect::<Vec<_>>()});
+    if given.output()?.print(&result, out)? {
+        return Ok(());
     }
     if given.has("export") {
         out.line(plan_file::write(&plans, !single))?;
@@ -73,16 +84,24 @@ pub(super) async fn reset(
     Ok(print::new_offsets(&plans, out)?)
 }
 
+/// The file of `--from-file`.
+struct PlanFile<'a> {
+    path: &'a str,
+    text: String,
+    plan: Plan,
+}
+
 /// What a file asks for, for each group.
-fn read_plan(path: &str, given: &Given) -> Result<Plan, Trouble> {
+fn read_plan<'a>(path: &'a str, given: &Given) -> Result<PlanFile<'a>, Trouble> {
     let text = read_text(Path::new(path))
         .map_err(|error| Trouble::Failed(format!("cannot read {path}: {error}")))?;
     let only = match given.values("group")[..] {
         [group] => Some(group),
         _ => None,
     };
-    plan_file::read(&text, only)
-        .map_err(|(line, why)| Trouble::Stop(Stop::error(format!("{path}, line {line}: {why}"))))
+    let plan = plan_file::read(&text, only)
+        .map_err(|(line, why)| Stop::error(format!("{path}, line {line}: {why}")))?;
+    Ok(PlanFile { path, text, plan })
 }
 
 async fn commit(admin: &Admin, group: &str, offsets: &[NewOffset]) -> Result<(), Trouble> {
@@ -104,7 +123,7 @@ struct OneGroup<'a> {
     numbers: &'a Numbers,
     admin: &'a Admin,
     group: &'a str,
-    file: Option<&'a Plan>,
+    file: Option<&'a PlanFile<'a>>,
 }
 
 /// A partition with the offset that somebody asks for, before the log has its say.
@@ -145,7 +164,7 @@ impl OneGroup<'_> {
         for (name, found) in
             hash_order(16, described.into_iter().collect(), |(name, _)| string_hash(name))
         {
-            let found = found.map_err(|error| Trouble::Failed(exception::explained(error)))?;
+            let found = found.map_err(|error| undescribed(&name, error))?;
             let each = found.iter().map(|(index, _)| TopicPartition::new(name.as_str(), *index));
             partitions.extend(each);
         }
@@ -158,8 +177,8 @@ impl OneGroup<'_> {
         let names = partitions.iter().map(|partition| &*partition.topic);
         let described = topics::describe(self.admin, names).await;
         let described = described.map_err(|error| Trouble::of(&error))?;
-        if let Some(error) = described.values().find_map(|found| found.as_ref().err()) {
-            return Err(Trouble::of(&ClientError::Refused(*error)));
+        for (name, found) in &described {
+            found.as_ref().map_err(|error| undescribed(name, *error))?;
         }
         let found = |partition: &TopicPartition| {
             let all = described.get(&*partition.topic)?.as_ref().ok()?;
@@ -212,8 +231,8 @@ impl OneGroup<'_> {
             let back = times::duration(duration).map_err(Trouble::Failed)?;
             return self.at_time(partitions, now_ms().saturating_sub(back), out).await;
         }
-        if let Some(plan) = self.file {
-            return self.planned_in(plan, out).await;
+        if let Some(file) = self.file {
+            return self.planned_in(&file.plan, out).await;
         }
         if given.has("to-current") {
             let committed = self.committed().await?;
@@ -286,7 +305,7 @@ impl OneGroup<'_> {
         let found = found.map_err(|error| Trouble::of(&error))?;
         let mut listed = BTreeMap::new();
         for (partition, result) in found {
-            let offset = result.map_err(|error| unlisted(&partition, &error))?;
+            let offset = result.map_err(|error| unlisted(&partition, &error, self.file))?;
             listed.insert(partition, offset.map(|found| found.offset.0));
         }
         Ok(listed)
@@ -321,12 +340,24 @@ impl OneGroup<'_> {
     }
 }
 
+/// Why a topic has no partitions.
+fn undescribed(topic: &str, error: ResponseError) -> Trouble {
+    Trouble::Failed(format!("{} (topic {topic})", exception::explained(error)))
+}
+
 /// Why a partition has no offset.
-fn unlisted(partition: &TopicPartition, error: &ClientError) -> Trouble {
+fn unlisted(
+    partition: &TopicPartition,
+    error: &ClientError,
+    file: Option<&PlanFile<'_>>,
+) -> Trouble {
     if *error != ClientError::Refused(ResponseError::UnknownTopicOrPartition) {
         return Trouble::of(error);
     }
-    let message = format!("{partition} does not exist");
+    let place = file.and_then(|file| {
+        Some(format!("{}, line {}: ", file.path, plan_file::line_of(&file.text, partition)?))
+    });
+    let message = format!("{}{partition} does not exist", place.unwrap_or_default());
     Trouble::Failed(exception::named(ResponseError::UnknownTopicOrPartition, &message))
 }
 

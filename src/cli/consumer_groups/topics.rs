@@ -69,7 +69,7 @@ pub(super) fn scope(text: &str) -> Result<Scope, Trouble> {
         return Err(Trouble::Usage(message));
     };
     let partitions = partitions.split(',').map(|index| {
-        let wrong = || format!("--topic '{text}': '{index}' is no partition");
+        let wrong = || format!("--topic '{text}': '{index}' is not a partition");
         let index: i32 = index.parse().map_err(|_| Trouble::Usage(wrong()))?;
         Ok(TopicPartition::new(topic, index))
     });
@@ -89,7 +89,7 @@ mod tests {
             Err(Trouble::Usage(message)) => message,
             other => panic!("{other:?}"),
         };
-        assert_eq!(wrong("t:x"), "--topic 't:x': 'x' is no partition");
+        assert_eq!(wrong("t:x"), "--topic 't:x': 'x' is not a partition");
         assert!(wrong("t:0:1").starts_with("--topic 't:0:1': write"));
         assert!(wrong("t:").starts_with("--topic 't:': write"));
     }

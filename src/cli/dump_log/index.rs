@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::error::DumpError;
 use super::log::timestamp_of;
+use super::printer::Printer;
 use super::segment::Segment;
 use super::{Options, absolute, base_offset};
 
@@ -148,20 +149,20 @@ pub(super) fn dump_offsets(
     path: &Path,
     options: &Options,
     faults: &mut Faults,
-    out: &mut dyn Write,
+    out: &mut Printer<'_>,
 ) -> Result<(), DumpError> {
     let base = base_offset(path)?;
     let mut log = Segment::open(&sibling(path, "log"), u64::MAX)?;
     let index = Index::read(path, base)?;
     let shown = path.display();
     if index.bytes.len() < OFFSET_ENTRY {
-        return Ok(writeln!(out, "{shown} is empty.")?);
+        return Ok(out.sentence(&format!("{shown} is empty."), "empty", &[])?);
     }
     if options.sanity_only {
         let last = index.offsets().next_back().map_or(base, |(offset, _)| offset);
         index.check_last("offset", last, base)?;
         index.check_length(OFFSET_ENTRY)?;
-        return Ok(writeln!(out, "{shown} passed sanity check.")?);
+        return passed(path, out);
     }
     let most = u64::try_from(options.max_message_size).unwrap_or(0);
     let mut found = BTreeMap::new();
@@ -185,13 +186,17 @@ pub(super) fn dump_offsets(
             }
         }
         if !options.verify_only {
-            writeln!(out, "offset: {offset} position: {position}")?;
+            out.entry("index", &[("offset", offset.into()), ("position", position.into())])?;
         }
     }
     if !found.is_empty() {
         faults.mismatches.push((absolute(path), found));
     }
     outcome
+}
+
+fn passed(path: &Path, out: &mut Printer<'_>) -> Result<(), DumpError> {
+    Ok(out.sentence(&format!("{} passed sanity check.", path.display()), "passed", &[])?)
 }
 
 fn no_batch(path: &Path, position: u64) -> DumpError {
@@ -203,7 +208,7 @@ pub(super) fn dump_times(
     path: &Path,
     options: &Options,
     faults: &mut Faults,
-    out: &mut dyn Write,
+    out: &mut Printer<'_>,
 ) -> Result<(), DumpError> {
     let base = base_offset(path)?;
     let mut log = Segment::open(&sibling(path, "log"), u64::MAX)?;
@@ -216,7 +221,7 @@ pub(super) fn dump_times(
             index.check_last("offset", offset, base)?;
         }
         index.check_length(TIME_ENTRY)?;
-        return Ok(writeln!(out, "{} passed sanity check.", path.display())?);
+        return passed(path, out);
     }
     let mut previous = NO_TIMESTAMP;
     for (at, (timestamp, offset)) in index.times().enumerate() {
@@ -235,7 +240,7 @@ pub(super) fn dump_times(
             }
         }
         if !options.verify_only {
-            writeln!(out, "timestamp: {timestamp} offset: {offset}")?;
+            out.entry("timeIndex", &[("timestamp", timestamp.into()), ("offset", offset.into())])?;
         }
         previous = timestamp;
     }

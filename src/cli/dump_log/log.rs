@@ -1,5 +1,6 @@
 //! Dumps segments: a line for each batch, and one for each record where that is asked for.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
@@ -8,6 +9,7 @@ use ottla_core::record::{BatchHeader, Record, TimestampType, verify_crc};
 
 use super::decoder::Decoder;
 use super::error::DumpError;
+use super::printer::{Field, Printer};
 use super::schema::{Schema, to_json};
 use super::schemas::{
     KRAFT_VERSION, KRAFT_VOTERS, LEADER_CHANGE, SNAPSHOT_FOOTER, SNAPSHOT_HEADER,
@@ -24,7 +26,7 @@ pub(super) fn dump(
     path: &Path,
     options: &Options,
     gaps: &mut Vec<(String, Gaps)>,
-    out: &mut dyn Write,
+    out: &mut Printer<'_>,
 ) -> Result<(), DumpError> {
     let decoder = options.decoder.decoder()?;
     starts(path, out)?;
@@ -64,64 +66,55 @@ pub(super) fn dump(
     let trailing = segment.end().saturating_sub(position);
     if trailing > 0 && options.max_bytes == i32::MAX {
         let name = path.file_name().unwrap_or_default().display();
-        writeln!(out, "Found {trailing} invalid bytes at the end of {name}")?;
+        let text = format!("Found {trailing} invalid bytes at the end of {name}");
+        out.sentence(&text, "invalid", &[("bytes", trailing.into())])?;
     }
     Ok(())
 }
 
-fn starts(path: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
+fn starts(path: &Path, out: &mut Printer<'_>) -> Result<(), DumpError> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let Some(stem) = name.strip_suffix(".checkpoint") else {
-        return Ok(writeln!(out, "Log starting offset: {}", base_offset(path)?)?);
+        let offset = base_offset(path)?;
+        let text = format!("Log starting offset: {offset}");
+        return Ok(out.sentence(&text, "segment", &[("baseOffset", offset.into())])?);
     };
     if stem == "bootstrap" {
-        return Ok(writeln!(out, "KRaft bootstrap snapshot")?);
+        return Ok(out.sentence("KRaft bootstrap snapshot", "snapshot", &[])?);
     }
     let parts = stem.split_once('-').and_then(|(offset, epoch)| {
         Some((offset.parse::<i64>().ok()?, epoch.parse::<i32>().ok()?))
     });
     let (offset, epoch) = parts.ok_or_else(|| DumpError::Name(path.to_owned()))?;
-    Ok(writeln!(out, "Snapshot end offset: {offset}, epoch: {epoch}")?)
+    let text = format!("Snapshot end offset: {offset}, epoch: {epoch}");
+    Ok(out.sentence(&text, "snapshot", &[("endOffset", offset.into()), ("epoch", epoch.into())])?)
 }
 
-fn write_batch(batch: &Found, position: u64, out: &mut dyn Write) -> Result<(), DumpError> {
+fn write_batch(batch: &Found, position: u64, out: &mut Printer<'_>) -> Result<(), DumpError> {
     let header = &batch.header;
     let codec = header.compression();
     let codec = codec.map_or("unknown", |codec| codec.name());
-    write!(
-        out,
-        "baseOffset: {} lastOffset: {} count: {} baseSequence: {} lastSequence: {} \
-         producerId: {} producerEpoch: {} partitionLeaderEpoch: {} isTransactional: {} \
-         isControl: {} deleteHorizonMs: {}",
-        header.base_offset.0,
-        header.last_offset().0,
-        header.records_count,
-        header.base_sequence,
-        header.last_sequence(),
-        header.producer_id.0,
-        header.producer_epoch.0,
-        header.partition_leader_epoch.0,
-        header.is_transactional(),
-        header.is_control(),
-        optional(header.delete_horizon_ms()),
-    )?;
-    writeln!(
-        out,
-        " position: {position} {}: {} size: {} magic: {} compresscodec: {codec} crc: {} \
-         isvalid: {}",
-        timestamp_name(header),
-        header.max_timestamp,
-        batch.bytes.len(),
-        header.magic,
-        header.crc,
-        verify_crc(&batch.bytes).is_ok(),
-    )?;
-    Ok(())
-}
-
-/// A number that may be missing, as Java prints it.
-pub(super) fn optional(number: Option<i64>) -> String {
-    number.map_or("OptionalLong.empty".to_owned(), |number| format!("OptionalLong[{number}]"))
+    let fields = [
+        ("baseOffset", header.base_offset.0.into()),
+        ("lastOffset", header.last_offset().0.into()),
+        ("count", header.records_count.into()),
+        ("baseSequence", header.base_sequence.into()),
+        ("lastSequence", header.last_sequence().into()),
+        ("producerId", header.producer_id.0.into()),
+        ("producerEpoch", header.producer_epoch.0.into()),
+        ("partitionLeaderEpoch", header.partition_leader_epoch.0.into()),
+        ("isTransactional", header.is_transactional().into()),
+        ("isControl", header.is_control().into()),
+        ("deleteHorizonMs", out.optional(header.delete_horizon_ms())),
+        ("position", position.into()),
+        (timestamp_name(header), header.max_timestamp.into()),
+        ("size", batch.bytes.len().into()),
+        ("magic", header.magic.into()),
+        ("compresscodec", codec.into()),
+        ("crc", header.crc.into()),
+        ("isvalid", verify_crc(&batch.bytes).is_ok().into()),
+    ];
+    Ok(out.entry("batch", &fields)?)
 }
 
 fn timestamp_name(header: &BatchHeader) -> &'static str {
@@ -151,7 +144,7 @@ impl Records<'_> {
         &mut self,
         batch: &Found,
         fault: impl FnOnce(ottla_core::record::RecordError) -> DumpError,
-        out: &mut dyn Write,
+        out: &mut Printer<'_>,
     ) -> Result<(), DumpError> {
         let records = match batch.records() {
             Ok(records) => records,
@@ -167,15 +160,40 @@ impl Records<'_> {
                 self.gaps.insert(self.last_offset, offset);
             }
             self.last_offset = offset;
+            if out.is_json {
+                out.entry("record", &self.fields(&batch.header, offset, &record)?)?;
+                continue;
+            }
             if !self.options.skip_metadata {
-                write_metadata(&batch.header, offset, &record, out)?;
+                write_metadata(&batch.header, offset, &record, out.to)?;
             }
             if self.options.print && !batch.header.is_control() {
-                self.write_contents(offset, &record, out)?;
+                self.write_contents(offset, &record, out.to)?;
             }
-            writeln!(out)?;
+            writeln!(out.to)?;
         }
         Ok(())
+    }
+
+    /// A record for programs.
+    fn fields(
+        &self,
+        header: &BatchHeader,
+        offset: i64,
+        record: &Record,
+    ) -> Result<Vec<Field>, DumpError> {
+        let mut fields = Vec::new();
+        if !self.options.skip_metadata {
+            fields.extend(numbers(header, offset, record).map(|(name, it)| (name, it.into())));
+            fields.push(("headerKeys", header_keys(record).into()));
+        }
+        if header.is_control() {
+            fields.push(("control", control(record).trim_start().into()));
+        } else if self.options.print {
+            let (key, payload) = self.decoder.parse(offset, record)?;
+            fields.extend([("key", key.into()), ("payload", payload.into())]);
+        }
+        Ok(fields)
     }
 
     fn write_contents(
@@ -203,27 +221,34 @@ fn write_metadata(
     record: &Record,
     out: &mut dyn Write,
 ) -> Result<(), DumpError> {
+    write!(out, "|")?;
+    for (name, number) in numbers(header, offset, record) {
+        write!(out, " {name}: {number}")?;
+    }
+    write!(out, " headerKeys: [{}]", header_keys(record).join(","))?;
+    if header.is_control() {
+        write!(out, "{}", control(record))?;
+    }
+    Ok(())
+}
+
+fn numbers(header: &BatchHeader, offset: i64, record: &Record) -> [(&'static str, i64); 5] {
     let size = |field: &Option<bytes::Bytes>| match field {
         Some(bytes) => i64::try_from(bytes.len()).unwrap_or(i64::MAX),
         None => -1,
     };
     let sequence = BatchHeader { last_offset_delta: record.offset_delta, ..*header };
-    let keys: Vec<_> =
-        record.headers.iter().map(|header| String::from_utf8_lossy(&header.key)).collect();
-    write!(
-        out,
-        "| offset: {offset} {}: {} keySize: {} valueSize: {} sequence: {} headerKeys: [{}]",
-        timestamp_name(header),
-        timestamp_of(header, record),
-        size(&record.key),
-        size(&record.value),
-        sequence.last_sequence(),
-        keys.join(","),
-    )?;
-    if header.is_control() {
-        write!(out, "{}", control(record))?;
-    }
-    Ok(())
+    [
+        ("offset", offset),
+        (timestamp_name(header), timestamp_of(header, record)),
+        ("keySize", size(&record.key)),
+        ("valueSize", size(&record.value)),
+        ("sequence", sequence.last_sequence().into()),
+    ]
+}
+
+fn header_keys(record: &Record) -> Vec<Cow<'_, str>> {
+    record.headers.iter().map(|header| String::from_utf8_lossy(&header.key)).collect()
 }
 
 /// What a control record says.

@@ -18,6 +18,7 @@ pub(in super::super) fn options() -> Options {
         max_message_size: 5 << 20,
         sanity_only: false,
         verify_only: false,
+        is_json: false,
     }
 }
 
@@ -112,4 +113,17 @@ fn what_is_no_batch_is_counted_or_ends_the_dump() {
     std::fs::write(&path, bad).expect("written");
     let [out, _] = dumped(&[path], &options());
     assert_eq!(out.matches("isvalid: false").count(), 1, "{out}");
+}
+
+#[test]
+fn every_line_is_an_object_for_programs() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let asked = Options { print: true, deep: true, is_json: true, ..options() };
+    let [out, _] = dumped(&[write_segment(dir.path())], &asked);
+    let lines: Vec<serde_json::Value> = out.lines().map(|it| it.parse().expect("JSON")).collect();
+    let kinds: Vec<_> = lines.iter().map(|line| &line["type"]).collect();
+    assert_eq!(kinds, ["file", "segment", "batch", "record", "record", "batch", "record"]);
+    assert!(lines[2]["isvalid"] == true && lines[2]["deleteHorizonMs"].is_null(), "{out}");
+    assert!(lines[3]["payload"] == "v" && lines[3]["headerKeys"][1] == "i", "{out}");
+    assert!(lines[4]["payload"].is_null() && lines[6]["offset"] == 5, "{out}");
 }

@@ -8,6 +8,7 @@ mod error;
 mod index;
 mod json;
 mod log;
+mod printer;
 mod schema;
 mod schemas;
 mod segment;
@@ -16,9 +17,10 @@ mod state;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::kit::{self, Given, Kind, Out, Spec, Stop, Tool};
+use super::kit::{self, Given, Kind, Out, Output, Spec, Stop, Tool};
 use decoder::{Class, Decoder};
 use error::DumpError;
+use printer::Printer;
 
 /// `ottla dump-log`, `kafka-dump-log`.
 pub(super) const TOOL: Tool = Tool {
@@ -54,6 +56,8 @@ fn spec() -> Spec {
         .default("2147483647")
         .value("max-message-size", Kind::Integer, "bytes", "The largest batch an index points at.")
         .default("5242880")
+        .value("output", Kind::Text, "text|json", "json: an object on each line.")
+        .ours()
 }
 
 impl Options {
@@ -84,6 +88,7 @@ impl Options {
             max_message_size: given.number("max-message-size")?.unwrap_or(5 << 20),
             sanity_only: given.has("index-sanity-check"),
             verify_only: given.has("verify-index-only"),
+            is_json: given.output()? == Output::Json,
         })
     }
 }
@@ -141,6 +146,8 @@ struct Options {
     sanity_only: bool,
     /// Check indexes without printing them.
     verify_only: bool,
+    /// Print a JSON object for each line.
+    is_json: bool,
 }
 
 /// Dumps files one after the other, then what is wrong with them.
@@ -152,8 +159,10 @@ fn dump(
 ) -> Result<(), DumpError> {
     let mut faults = index::Faults::default();
     let mut gaps = Vec::new();
+    let out = &mut Printer { to: out, is_json: options.is_json };
     for path in files {
-        writeln!(out, "Dumping {}", path.display())?;
+        let shown = path.to_string_lossy();
+        out.sentence(&format!("Dumping {shown}"), "file", &[("path", shown.into())])?;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let ending = name.rfind('.').and_then(|at| name.get(at + 1..));
         match ending {

@@ -7,7 +7,7 @@ use std::path::Path;
 use ottla_core::partition::decode_snapshot;
 
 use super::error::DumpError;
-use super::log::optional;
+use super::printer::Printer;
 
 /// Bytes of an entry of the index of aborted transactions.
 const ABORTED: usize = 34;
@@ -15,7 +15,7 @@ const ABORTED: usize = 34;
 /// Dumps a snapshot of producers. A damaged one is reported and passed over, as Kafka does.
 pub(super) fn dump_producers(
     path: &Path,
-    out: &mut dyn Write,
+    out: &mut Printer<'_>,
     err: &mut dyn Write,
 ) -> Result<(), DumpError> {
     let bytes = fs::read(path).map_err(DumpError::read(path))?;
@@ -24,34 +24,30 @@ pub(super) fn dump_producers(
         Err(error) => return Ok(writeln!(err, "{} is damaged: {error}", path.display())?),
     };
     for (id, state) in entries {
-        write!(
-            out,
-            "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {} \
-             lastTimestamp: {}",
-            id.0,
-            state.epoch().0,
-            state.coordinator_epoch,
-            optional(state.current_txn_first_offset.map(|offset| offset.0)),
-            state.last_timestamp,
-        )?;
+        let first = state.current_txn_first_offset.map(|offset| offset.0);
+        let mut fields = vec![
+            ("producerId", id.0.into()),
+            ("producerEpoch", state.epoch().0.into()),
+            ("coordinatorEpoch", state.coordinator_epoch.into()),
+            ("currentTxnFirstOffset", out.optional(first)),
+            ("lastTimestamp", state.last_timestamp.into()),
+        ];
         if let Some(batch) = state.last_batch() {
-            write!(
-                out,
-                " firstSequence: {} lastSequence: {} lastOffset: {} offsetDelta: {} timestamp: {}",
-                batch.first_sequence(),
-                batch.last_sequence,
-                batch.last_offset.0,
-                batch.offset_delta,
-                batch.timestamp,
-            )?;
+            fields.extend([
+                ("firstSequence", batch.first_sequence().into()),
+                ("lastSequence", batch.last_sequence.into()),
+                ("lastOffset", batch.last_offset.0.into()),
+                ("offsetDelta", batch.offset_delta.into()),
+                ("timestamp", batch.timestamp.into()),
+            ]);
         }
-        writeln!(out)?;
+        out.entry("producer", &fields)?;
     }
     Ok(())
 }
 
 /// Dumps an index of aborted transactions.
-pub(super) fn dump_aborted(path: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
+pub(super) fn dump_aborted(path: &Path, out: &mut Printer<'_>) -> Result<(), DumpError> {
     let bytes = fs::read(path).map_err(DumpError::read(path))?;
     for entry in bytes.chunks_exact(ABORTED) {
         let Some((version, rest)) = entry.split_first_chunk() else { break };
@@ -65,18 +61,21 @@ pub(super) fn dump_aborted(path: &Path, out: &mut dyn Write) -> Result<(), DumpE
         let numbers = rest.chunks_exact(8).filter_map(|chunk| chunk.first_chunk().copied());
         let numbers: Vec<i64> = numbers.map(i64::from_be_bytes).collect();
         let [producer, first, last, stable] = numbers[..] else { break };
-        writeln!(
-            out,
-            "version: {version} producerId: {producer} firstOffset: {first} lastOffset: {last} \
-             lastStableOffset: {stable}"
-        )?;
+        let fields = [
+            ("version", version.into()),
+            ("producerId", producer.into()),
+            ("firstOffset", first.into()),
+            ("lastOffset", last.into()),
+            ("lastStableOffset", stable.into()),
+        ];
+        out.entry("aborted", &fields)?;
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{dump_aborted, dump_producers};
+    use super::{Printer, dump_aborted, dump_producers};
 
     #[test]
     fn aborted_transactions_are_listed() {
@@ -92,7 +91,7 @@ mod tests {
         bytes.extend([0; 9]);
         std::fs::write(&path, bytes).expect("written");
         let mut out = Vec::new();
-        dump_aborted(&path, &mut out).expect("read");
+        dump_aborted(&path, &mut Printer { to: &mut out, is_json: false }).expect("read");
         let wanted = "version: 0 producerId: 7 firstOffset: 0 lastOffset: 3 lastStableOffset: 1\n\
                       version: 0 producerId: 7 firstOffset: 1 lastOffset: 4 lastStableOffset: 2\n";
         assert_eq!(String::from_utf8_lossy(&out), wanted);
@@ -104,7 +103,8 @@ mod tests {
         let path = dir.path().join("00000000000000000001.snapshot");
         std::fs::write(&path, [0, 9, 0, 0, 0, 0, 0, 0, 0, 0]).expect("written");
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        dump_producers(&path, &mut out, &mut err).expect("read");
+        dump_producers(&path, &mut Printer { to: &mut out, is_json: false }, &mut err)
+            .expect("read");
         assert!(out.is_empty());
         let err = String::from_utf8_lossy(&err);
         assert!(err.contains(&path.display().to_string()) && err.contains(" 9"), "{err}");

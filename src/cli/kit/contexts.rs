@@ -32,15 +32,6 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Whether one of these addresses, separated by commas, is one of its own.
-    fn is_at(&self, addresses: &str) -> bool {
-        let each = |text: &str| -> Vec<String> {
-            text.split(',').map(|one| one.trim().to_ascii_lowercase()).collect()
-        };
-        let own = each(&self.bootstrap_server);
-        each(addresses).iter().any(|address| own.contains(address))
-    }
-
     /// What its property file sets; nothing if it has none.
     ///
     /// # Errors
@@ -68,7 +59,7 @@ impl Contexts {
         let Some(path) = path() else { return Ok(Self::default()) };
         match ottla_config::read_text(&path) {
             Ok(text) => Self::parse(&text)
-                .ok_or_else(|| format!("{} is no file of contexts", path.display())),
+                .ok_or_else(|| format!("{} is not a file of contexts", path.display())),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(format!("cannot read {}: {error}", path.display())),
         }
@@ -126,16 +117,6 @@ fn path() -> Option<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let config = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
     Some(config.join("ottla/contexts.json"))
-}
-
-/// The name of the protected cluster that has one of these addresses.
-///
-/// # Errors
-/// The file cannot be read: then nobody knows what is protected.
-pub(super) fn protected(addresses: &str) -> Result<Option<String>, String> {
-    let mut all = Contexts::load()?.all.into_iter();
-    let found = all.find(|(_, context)| context.protected && context.is_at(addresses));
-    Ok(found.map(|(name, _)| name))
 }
 
 /// The context of this name, or without one the one in use, if one is; with what it is called.
@@ -199,9 +180,6 @@ mod tests {
         let bootstrap_server = "a:1,b:2".to_owned();
         let command_config = Some("/c".into());
         let context = Context { bootstrap_server, command_config, protected: true };
-        for (addresses, is_there) in [("B:2", true), ("x:9, a:1", true), ("a:2", false)] {
-            assert_eq!(context.is_at(addresses), is_there, "{addresses}");
-        }
         contexts.all.insert("one \"two\"".into(), context);
         contexts.current = Some("one \"two\"".into());
         assert_eq!(Contexts::parse(&contexts.text()), Some(contexts));

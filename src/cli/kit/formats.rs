@@ -1,8 +1,10 @@
 //! `--output`: the same result as a table, as JSON or as YAML.
 
+use std::io::Write;
+
 use serde_json::Value;
 
-use super::{Out, Stop};
+use super::{Given, Out, Stop};
 
 /// How a result is printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,31 +19,48 @@ pub(crate) enum Output {
 }
 
 impl Output {
-    /// # Errors
-    /// It is none of the formats.
-    pub(super) fn parse(text: Option<&str>) -> Result<Self, Stop> {
-        match text {
-            None | Some("table") => Ok(Self::Table),
-            Some("json") => Ok(Self::Json),
-            Some("yaml") => Ok(Self::Yaml),
-            Some(other) => {
-                Err(Stop::error(format!("unknown output '{other}': use table, json or yaml")))
-            }
-        }
-    }
-
     /// Prints `value` as JSON or YAML; whether it did, which it does not for a table.
     pub(crate) fn print(self, value: &Value, out: &mut Out) -> Result<bool, Stop> {
         match self {
             Self::Table => return Ok(false),
-            Self::Json => out.line(format!("{value:#}"))?,
+            Self::Json => writeln!(out, "{value:#}")?,
             Self::Yaml => {
                 let mut text = String::new();
                 yaml(value, 0, &mut text);
-                out.line(text.trim_end())?;
+                writeln!(out, "{}", text.trim_end())?;
             }
         }
         Ok(true)
+    }
+}
+
+impl Given {
+    /// Prints a result: as `value` if `--output` asks for that, else as `sentence`.
+    pub(crate) fn report(&self, value: &Value, sentence: &str, out: &mut Out) -> Result<(), Stop> {
+        if self.output()?.print(value, out)? { Ok(()) } else { out.line(sentence) }
+    }
+
+    /// What `--output` asks for, of the command or its subcommand.
+    ///
+    /// # Errors
+    /// The command has no such format.
+    pub(crate) fn output(&self) -> Result<Output, Stop> {
+        if let Some((_, inner)) = self.command() {
+            return inner.output();
+        }
+        let Some((option, asked)) = self.spec.option("output").zip(self.value("output")?) else {
+            return Ok(Output::Table);
+        };
+        let formats: Vec<_> = option.described.split('|').collect();
+        if !formats.contains(&asked) {
+            let formats = formats.join(", ");
+            return Err(Stop::error(format!("unknown output '{asked}': use one of {formats}")));
+        }
+        Ok(match asked {
+            "json" => Output::Json,
+            "yaml" => Output::Yaml,
+            _ => Output::Table,
+        })
     }
 }
 
@@ -104,12 +123,5 @@ mod tests {
             "topics:\n  - name: \"a\"\n    replicas:\n      - 1\n      - 2\n  - name: \"on\"\n\
              x: []\n"
         );
-    }
-
-    #[test]
-    fn only_three_formats_are_known() {
-        assert_eq!(Output::parse(None), Ok(Output::Table));
-        assert_eq!(Output::parse(Some("yaml")), Ok(Output::Yaml));
-        assert!(Output::parse(Some("xml")).is_err());
     }
 }

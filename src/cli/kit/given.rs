@@ -103,14 +103,6 @@ impl Given {
         self.command.as_ref().map(|(name, given)| (*name, &**given))
     }
 
-    /// The value of Ottla's `--output`.
-    ///
-    /// # Errors
-    /// It is none of the formats.
-    pub(crate) fn output(&self) -> Result<super::Output, Stop> {
-        super::Output::parse(self.value("output")?)
-    }
-
     /// A complaint about the command line: the message, and where the help is; exit code 1.
     pub(crate) fn usage(&self, message: &str) -> Stop {
         usage::complaint(&self.program, message)

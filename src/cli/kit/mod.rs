@@ -59,7 +59,8 @@
 //! - **Running** ([`block_on`], [`interrupted`]): one actix system on this thread. Ctrl-C ends the
 //!   process unless the command waits for `interrupted()`.
 //! - **Output** ([`Out`], [`left`], [`widest`], [`Output`]): buffered and flushed at the end; flush
-//!   it yourself where somebody waits for a line. Standard error: `eprintln!`.
+//!   it yourself where somebody waits for a line. With `--output json` only [`Output::print`] and
+//!   [`Given::report`] reach it. Standard error: `eprintln!`.
 //! - **Errors** ([`Stop`]): [`Stop::error`] is one message on standard error and exit code 1, never
 //!   a stack trace. Where Kafka's tool prints its error elsewhere, take [`Stop::reason`] and return
 //!   [`Stop::Exit`]. [`exception`] has the names of Kafka's errors. [`java`] has what the order of
@@ -73,11 +74,13 @@ mod formats;
 mod given;
 pub(crate) mod java;
 mod joptsimple;
+mod json_file;
 mod lookup;
 mod out;
 mod own;
 mod progress;
 mod properties;
+mod protection;
 mod reach;
 mod runtime;
 mod spec;
@@ -89,11 +92,12 @@ mod zookeeper;
 
 pub(crate) use formats::Output;
 pub(crate) use given::{Given, dashed};
+pub(crate) use json_file::JsonFile;
 pub(crate) use lookup::{absolute, listed, topic};
 pub(crate) use out::{Out, left, say, widest};
 pub(crate) use own::{Added, counted};
 pub(crate) use progress::{Progress, length_of_input};
-pub(crate) use properties::{Properties, invalid};
+pub(crate) use properties::Properties;
 pub(crate) use reach::{NO_QUORUM, is_without_quorum, note, reach};
 pub(crate) use runtime::{block_on, interrupted, signalled, warn_of_dead};
 pub(crate) use spec::{Kind, Spec};

@@ -15,11 +15,22 @@ pub(crate) struct Out {
     to: BufWriter<Stdout>,
     /// Whether something was printed that did not work.
     failed: bool,
+    /// Whether a program reads it, to which a sentence would be a syntax error.
+    is_reserved: bool,
 }
 
 impl Out {
     pub(crate) fn new() -> Self {
-        Self { to: BufWriter::with_capacity(BUFFER, io::stdout()), failed: false }
+        Self {
+            to: BufWriter::with_capacity(BUFFER, io::stdout()),
+            failed: false,
+            is_reserved: false,
+        }
+    }
+
+    /// From now on it holds JSON or YAML alone: [lines](Self::line) go to standard error.
+    pub(super) fn reserve(&mut self) {
+        self.is_reserved = true;
     }
 
     /// Something did not work and was said among the results, as Kafka's tools do, which end with 0
@@ -33,8 +44,13 @@ impl Out {
         self.failed
     }
 
-    /// Writes a line.
+    /// Writes a line for people.
     pub(crate) fn line(&mut self, text: impl AsRef<str>) -> Result<(), Stop> {
+        if self.is_reserved {
+            // The result does not depend on whether somebody reads this.
+            _ = writeln!(io::stderr(), "{}", text.as_ref().trim_matches('\n'));
+            return Ok(());
+        }
         self.to.write_all(text.as_ref().as_bytes())?;
         self.to.write_all(b"\n")?;
         Ok(())

@@ -6,10 +6,7 @@
 //! before it deletes something on a cluster that nobody named or that is protected, and its exit
 //! code tells whether all went well. What programs read of it is the same in both.
 
-use std::io::{self, IsTerminal, Write};
-
 use super::given::Given;
-use super::{Stop, contexts};
 
 /// How a program is called that serves people; usages begin so.
 const OWN: &str = "ottla ";
@@ -57,51 +54,6 @@ impl Given {
         match &self.origin {
             Origin::Context(_) if self.is_own() => format!(" on {}", self.place()),
             _ => String::new(),
-        }
-    }
-
-    /// Asks whether something is to be deleted, where a context chose the cluster and somebody can
-    /// answer. On a protected cluster, however it was named, it has to be answered, or `--yes` be
-    /// given.
-    ///
-    /// # Errors
-    /// It is not to be deleted, or nobody can say so.
-    pub(crate) fn confirm(&self, what: &str) -> Result<(), Stop> {
-        self.ask(what, matches!(self.origin, Origin::Context(_)), "deleted")
-    }
-
-    /// [`confirm`](Self::confirm) for what is overwritten: that is asked on a protected cluster
-    /// alone.
-    ///
-    /// # Errors
-    /// As `confirm`.
-    pub(crate) fn confirm_change(&self, what: &str) -> Result<(), Stop> {
-        self.ask(what, false, "changed")
-    }
-
-    fn ask(&self, what: &str, usually: bool, done: &str) -> Result<(), Stop> {
-        if !self.is_own() || self.has("yes") {
-            return Ok(());
-        }
-        let addresses = self.values("bootstrap-server").join(",");
-        let protected = contexts::protected(&addresses).map_err(Stop::error)?;
-        let somebody = io::stdin().is_terminal() && io::stderr().is_terminal();
-        let place = match protected {
-            None if usually && somebody => self.place(),
-            None => return Ok(()),
-            Some(name) if somebody => format!("{name} ({addresses}), which is protected"),
-            Some(name) => {
-                return Err(Stop::error(format!(
-                    "{name} ({addresses}) is protected, and nothing was {done}: --yes does it"
-                )));
-            }
-        };
-        write!(io::stderr(), "{what} on {place}? [y/N] ")?;
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer).map_err(Stop::error)?;
-        match answer.trim().to_ascii_lowercase().as_str() {
-            "y" | "yes" => Ok(()),
-            _ => Err(Stop::error(format!("nothing was {done}"))),
         }
     }
 }

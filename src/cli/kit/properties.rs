@@ -17,6 +17,8 @@ use super::Stop;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Properties {
     values: BTreeMap<String, String>,
+    /// The file that each value is from, if it is from one.
+    files: BTreeMap<String, String>,
     used: RefCell<BTreeSet<String>>,
 }
 
@@ -27,8 +29,9 @@ impl Properties {
     /// It cannot be read.
     pub(crate) fn file(path: &str) -> Result<Self, Stop> {
         let pairs = ottla_config::read_properties(Path::new(path));
-        let values = pairs.map_err(|error| Stop::error(error.to_string()))?.into_iter().collect();
-        Ok(Self { values, ..Self::default() })
+        let values: BTreeMap<_, _> = pairs.map_err(Stop::error)?.into_iter().collect();
+        let files = values.keys().map(|key| (key.clone(), path.to_owned())).collect();
+        Ok(Self { values, files, ..Self::default() })
     }
 
     /// Adds words of the form `key=value`; a word without `=` sets its key to nothing, as
@@ -42,12 +45,30 @@ impl Properties {
 
     /// Sets one.
     pub(crate) fn set(&mut self, key: &str, value: &str) {
+        self.files.remove(key);
         self.values.insert(key.to_owned(), value.to_owned());
     }
 
     /// Takes over what the other one has.
     pub(crate) fn extend(&mut self, other: Self) {
+        self.files.retain(|key, _| !other.values.contains_key(key));
+        self.files.extend(other.files);
         self.values.extend(other.values);
+    }
+
+    /// The end of a complaint about `key`: its file and line. Empty if it is not from a file.
+    pub(crate) fn origin(&self, key: &str) -> String {
+        let Some(file) = self.files.get(key) else { return String::new() };
+        match ottla_config::line_of(Path::new(file), key) {
+            Some(line) => format!(" (set in {file}, line {line})"),
+            None => format!(" (set in {file})"),
+        }
+    }
+
+    /// The complaint about the value of a setting, and what it has to be.
+    pub(crate) fn invalid(&self, key: &str, text: &str, wanted: &str) -> Stop {
+        let origin = self.origin(key);
+        Stop::error(format!("{key}={text} cannot be used: it has to be {wanted}{origin}"))
     }
 
     /// The text of a setting, which counts as used from now on.
@@ -68,7 +89,7 @@ impl Properties {
     /// It is no number.
     pub(crate) fn number<T: FromStr>(&self, key: &str) -> Result<Option<T>, Stop> {
         let Some(text) = self.get(key) else { return Ok(None) };
-        text.parse().map(Some).map_err(|_| invalid(key, text, "a number that fits"))
+        text.parse().map(Some).map_err(|_| self.invalid(key, text, "a number that fits"))
     }
 
     /// A setting that is `true` or `false`.
@@ -80,7 +101,7 @@ impl Properties {
             None => Ok(None),
             Some(text) if text.eq_ignore_ascii_case("true") => Ok(Some(true)),
             Some(text) if text.eq_ignore_ascii_case("false") => Ok(Some(false)),
-            Some(text) => Err(invalid(key, text, "true or false")),
+            Some(text) => Err(self.invalid(key, text, "true or false")),
         }
     }
 
@@ -147,7 +168,7 @@ impl Properties {
             Some("all" | "-1") => Acks::All,
             Some("1") => Acks::Leader,
             Some("0") => Acks::None,
-            Some(other) => return Err(invalid("acks", other, "all, 1 or 0")),
+            Some(other) => return Err(self.invalid("acks", other, "all, 1 or 0")),
         };
         self.into("buffer.memory", &mut config.buffer_memory)?;
         let batching = &mut config.batching;
@@ -162,7 +183,7 @@ impl Properties {
         self.into("max.block.ms", &mut batching.max_block_ms)?;
         if let Some(name) = self.get("compression.type") {
             batching.compression = Compression::from_name(name).ok_or_else(|| {
-                invalid("compression.type", name, "none, gzip, snappy, lz4 or zstd")
+                self.invalid("compression.type", name, "none, gzip, snappy, lz4 or zstd")
             })?;
             let level = format!("compression.{name}.level");
             batching.compression_level = self.number(&level)?.or(batching.compression_level);
@@ -191,9 +212,4 @@ impl Properties {
             eprintln!("WARN settings without effect here: {unused}");
         }
     }
-}
-
-/// The complaint about the value of a setting, and what it has to be.
-pub(crate) fn invalid(key: &str, text: &str, wanted: &str) -> Stop {
-    Stop::error(format!("{key}={text} cannot be used: it has to be {wanted}"))
 }

@@ -54,7 +54,7 @@ pub(crate) fn warn_of_dead(addresses: Vec<String>) {
                 if TcpStream::connect(address).await.is_ok() {
                     return;
                 }
-                eprintln!("WARN nobody answers at {address}; trying on");
+                eprintln!("WARN nobody answers at {address}; still trying");
             }
             tokio::time::sleep(AGAIN).await;
         }

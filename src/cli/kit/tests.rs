@@ -161,7 +161,7 @@ fn addresses_are_checked() {
     let bad = given("--bootstrap-server nowhere").expect("understood");
     assert_eq!(
         complaint(bad.client("none")),
-        "bootstrap.servers: 'nowhere' is no address; write host:port, as localhost:9092"
+        "bootstrap.servers: 'nowhere' is not an address; write host:port, as localhost:9092"
     );
 }
 

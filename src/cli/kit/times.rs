@@ -11,7 +11,7 @@ pub(crate) fn date_time(text: &str) -> Result<i64, String> {
         let zoned = time.contains(['+', '-', 'Z']);
         read_date_time(date, &if zoned { time.to_owned() } else { format!("{time}Z") })
     };
-    read().ok_or_else(|| format!("'{text}' is no date: write 2026-01-31T18:30:00.000"))
+    read().ok_or_else(|| format!("'{text}' is not a date: write 2026-01-31T18:30:00.000"))
 }
 
 /// Milliseconds since the epoch of a time as people write it: how long ago (`45s`, `30m`, `2h`,
@@ -32,7 +32,7 @@ pub(crate) fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
     // what is left out of a date is nothing
     let whole = ["", ".000", ":00.000", "T00:00:00.000"];
     let found = whole.iter().find_map(|rest| date_time(&format!("{text}{rest}")).ok());
-    found.ok_or_else(|| format!("'{text}' is no time: write 2h, 7d or 2026-01-31T18:30"))
+    found.ok_or_else(|| format!("'{text}' is not a time: write 2h, 7d or 2026-01-31T18:30"))
 }
 
 fn read_date_time(date: &str, time: &str) -> Option<i64> {
@@ -100,8 +100,9 @@ fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
 /// # Errors
 /// It is no such duration.
 pub(crate) fn duration(text: &str) -> Result<i64, String> {
-    read_duration(text)
-        .ok_or_else(|| format!("'{text}' is no duration: write PT2H for two hours, P1D for a day"))
+    read_duration(text).ok_or_else(|| {
+        format!("'{text}' is not a duration: write PT2H for two hours, P1D for a day")
+    })
 }
 
 fn read_duration(text: &str) -> Option<i64> {

@@ -9,7 +9,7 @@ use super::given::Given;
 use super::own::is_own;
 use super::properties::Properties;
 use super::spec::{Kind, Spec, Style};
-use super::{Out, Stop, argparse, contexts, joptsimple, reach, usage, zookeeper};
+use super::{Out, Output, Stop, argparse, contexts, joptsimple, reach, usage, zookeeper};
 
 /// What `--version` of Kafka's tools prints: the release whose tools these commands are.
 const KAFKA: &str = "4.3.0";
@@ -30,7 +30,13 @@ impl Tool {
     /// Runs the command: reads `words`, does what they ask for, and says what went wrong.
     pub(crate) fn main(&self, program: &str, words: &[String]) -> ExitCode {
         let mut out = Out::new();
-        let done = self.given(program, words).and_then(|given| (self.run)(&given, &mut out));
+        let done = self.given(program, words).and_then(|given| {
+            // An unknown format is refused before anything is changed.
+            if given.output()? != Output::Table {
+                out.reserve();
+            }
+            (self.run)(&given, &mut out)
+        });
         // what was printed before an error stands before it
         let flushed = out.flush().map_err(Stop::from);
         match done.and(flushed) {
@@ -186,7 +192,7 @@ impl Given {
                 let plain = plain.filter(|address| address.contains(':'));
                 let wanted = plain.unwrap_or("host:port, as localhost:9092");
                 Err(Stop::error(format!(
-                    "bootstrap.servers: '{bad}' is no address; write {wanted}"
+                    "bootstrap.servers: '{bad}' is not an address; write {wanted}"
                 )))
             }
             None => Ok(config),

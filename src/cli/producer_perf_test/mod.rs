@@ -58,7 +58,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             stop = counted.print(out) => return stop,
             () = interrupted() => return Err(Stop::Exit(INTERRUPTED)),
         }
-        counted.finish(out, metrics.then_some(client.as_str()))
+        counted.finish(given, out, metrics.then_some(client.as_str()))
     })
 }
 
@@ -161,7 +161,7 @@ impl Counted {
     }
 
     /// Prints what there is to say at the end; `metrics_of` names the client.
-    fn finish(&self, out: &mut Out, metrics_of: Option<&str>) -> Result<(), Stop> {
+    fn finish(&self, given: &Given, out: &mut Out, metrics_of: Option<&str>) -> Result<(), Stop> {
         self.print_lines(out)?;
         let now = now_ms();
         let mut counts = self.counts.lock();
@@ -169,6 +169,10 @@ impl Counted {
         if let Some(steady) = &mut counts.steady {
             out.line(steady.total(now))?;
         }
+        let steady = counts.steady.as_mut().map(|steady| steady.figures(now));
+        let all = counts.all.figures(now);
+        let result = serde_json::json!({"all": all, "steady": steady, "failed": counts.failed});
+        given.output()?.print(&result, out)?;
         if let Some(client) = metrics_of {
             for line in counts.metrics(client) {
                 out.line(line)?;

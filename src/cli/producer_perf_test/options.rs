@@ -33,6 +33,7 @@ pub(super) fn spec() -> Spec {
         .value("reporting-interval", Kind::Long, "ms", "How often a line is printed.")
         .default("5000")
         .flag("print-metrics", "Print what the producer counted, at the end.")
+        .output()
         .command_config()
         .value("command-property", Kind::Text, "key=value", PROPERTY)
         .many()

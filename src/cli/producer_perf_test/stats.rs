@@ -1,5 +1,7 @@
 //! What is counted during a run, and the lines that are printed about it.
 
+use serde_json::{Value, json};
+
 use crate::cli::producing::number;
 
 /// Latencies that are kept for the percentiles.
@@ -108,8 +110,7 @@ impl Stats {
     /// The line at the end.
     pub(super) fn total(&mut self, now_ms: i64) -> String {
         let [records, mib, latency] = self.all.rates(now_ms - self.started_ms);
-        self.latencies.sort_unstable();
-        let [p50, p95, p99, p999] = [0.5, 0.95, 0.99, 0.999].map(|part| self.percentile(part));
+        let [p50, p95, p99, p999] = self.percentiles();
         format!(
             "{}{} records sent, {} records/sec ({} MB/sec), {} ms avg latency, {} ms max \
              latency, {p50} ms 50th, {p95} ms 95th, {p99} ms 99th, {p999} ms 99.9th.",
@@ -120,6 +121,26 @@ impl Stats {
             number(latency, 2),
             number(f64::from(self.all.max_latency), 2),
         )
+    }
+
+    /// The figures of [`total`](Self::total), for programs.
+    pub(super) fn figures(&mut self, now_ms: i64) -> Value {
+        let [records, mib, mean] = self.all.rates(now_ms - self.started_ms);
+        let [p50, p95, p99, p999] = self.percentiles();
+        let max = self.all.max_latency;
+        json!({
+            "records": self.all.records,
+            "recordsPerSecond": records,
+            "mibPerSecond": mib,
+            "latencyMs": {
+                "mean": mean, "max": max, "p50": p50, "p95": p95, "p99": p99, "p999": p999,
+            },
+        })
+    }
+
+    fn percentiles(&mut self) -> [i32; 4] {
+        self.latencies.sort_unstable();
+        [0.5, 0.95, 0.99, 0.999].map(|part| self.percentile(part))
     }
 
     #[expect(

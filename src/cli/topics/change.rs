@@ -6,6 +6,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_actors::client::Admin;
 use ottla_actors::client::admin::{NewTopic, Refusal};
 use ottla_config::{Settings, validate_topic};
+use serde_json::json;
 
 use super::super::kit::{Given, Out, Stop, counted};
 use super::{Found, existing, existing_with_size};
@@ -30,11 +31,14 @@ pub(super) async fn create(admin: &Admin, given: &Given, out: &mut Out) -> Resul
     let name = topic.name.clone();
     let results = admin.create_topics(&[topic], false).await?;
     match first_refusal(results) {
-        None => out.line(format!("Created topic {name}{}.", given.on_context())),
+        None => {
+            let sentence = format!("Created topic {name}{}.", given.on_context());
+            given.report(&json!({"created": [name]}), &sentence, out)
+        }
         Some(refusal)
             if refusal.error == ResponseError::TopicAlreadyExists && given.has("if-not-exists") =>
         {
-            Ok(())
+            given.output()?.print(&json!({"created": []}), out).map(drop)
         }
         Some(refusal) => Err(refusal.into()),
     }
@@ -82,7 +86,7 @@ fn assignment(given: &Given) -> Result<Assignment, Stop> {
         let mut twice: Vec<String> = Vec::new();
         for word in partition.split(':').map(str::trim) {
             let id = word.parse().map_err(|_| {
-                Stop::error(format!("--replica-assignment: '{word}' is no broker id"))
+                Stop::error(format!("--replica-assignment: '{word}' is not a broker id"))
             })?;
             if brokers.contains(&id) && !twice.contains(&id.to_string()) {
                 twice.push(id.to_string());
@@ -108,10 +112,11 @@ pub(super) async fn alter(admin: &Admin, given: &Given, out: &mut Out) -> Result
     let count = given.number::<i32>("partitions")?.unwrap_or_default();
     let brokers = assignment(given)?;
     let names = existing(admin, given).await?;
+    let result = json!({"altered": names, "partitions": count});
     if names.is_empty() {
-        return Ok(());
+        return given.output()?.print(&result, out).map(drop);
     }
-    given.confirm_change(&format!("Change the partitions of {}", names.join(", ")))?;
+    given.confirm_change(admin, &format!("Change the partitions of {}", names.join(", "))).await?;
     let mut places: Vec<Option<Assignment>> = vec![None; names.len()];
     if !brokers.is_empty() {
         let described = admin.describe_topics(&names, i32::MAX).await?;
@@ -127,7 +132,7 @@ pub(super) async fn alter(admin: &Admin, given: &Given, out: &mut Out) -> Result
         .map(|(name, place)| (name.as_str(), count, place.as_deref()))
         .collect();
     refused(admin.place_partitions(&counts).await?)?;
-    if given.is_own() {
+    if !given.output()?.print(&result, out)? && given.is_own() {
         let now = counted(usize::try_from(count).unwrap_or(0), "partition");
         let names = names.join(", ");
         out.line(format!("Altered topic {names}: {now} on {}.", given.place()))?;
@@ -138,16 +143,16 @@ pub(super) async fn alter(admin: &Admin, given: &Given, out: &mut Out) -> Result
 pub(super) async fn delete(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
     let found = existing_with_size(admin, given).await?;
     if found.is_empty() {
-        return Ok(());
+        return given.output()?.print(&json!({"deleted": []}), out).map(drop);
     }
     let named = |(name, size): &Found| format!("topic {name} ({})", counted(*size, "partition"));
     let all: Vec<String> = found.iter().map(named).collect();
-    given.confirm(&format!("Delete {}", all.join(", ")))?;
+    given.confirm(admin, &format!("Delete {}", all.join(", "))).await?;
     let names: Vec<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
     let results = admin.delete_topics(&names).await?;
-    if given.is_own() {
-        let done = |topic: &&Found| results.iter().any(|(name, it)| *name == topic.0 && it.is_ok());
-        for topic in found.iter().filter(done) {
+    let deleted: Vec<_> = results.iter().filter(|(_, it)| it.is_ok()).map(|it| &it.0).collect();
+    if !given.output()?.print(&json!({"deleted": deleted}), out)? && given.is_own() {
+        for topic in found.iter().filter(|(name, _)| deleted.contains(&name)) {
             out.line(format!("Deleted {} on {}.", named(topic), given.place()))?;
         }
     }
@@ -188,7 +193,7 @@ mod tests {
             assignment(&given).map_err(|stop| stop.message().unwrap_or_default().to_owned())
         };
         assert_eq!(said("1:2,2:3"), Ok(vec![vec![1, 2], vec![2, 3]]));
-        assert_eq!(said("1,a"), Err("--replica-assignment: 'a' is no broker id".into()));
+        assert_eq!(said("1,a"), Err("--replica-assignment: 'a' is not a broker id".into()));
         assert!(said("1:2,1").is_err_and(|said| said.starts_with("partition 1 would be on 1 ")));
         assert_eq!(said("1:1"), Err("partition 0 would be on broker 1 twice".into()));
     }

@@ -114,7 +114,7 @@ async fn described(admin: &Admin, given: &Given) -> Result<Vec<TopicDescription>
 /// A topic's id as Kafka writes it.
 fn parse_id(text: &str) -> Result<Uuid, Stop> {
     parse_base64_uuid(text.trim_end_matches('='))
-        .ok_or_else(|| Stop::error(format!("'{text}' is no topic id: --describe prints them")))
+        .ok_or_else(|| Stop::error(format!("'{text}' is not a topic id: --describe prints them")))
 }
 
 /// Broker ids, separated by commas.

@@ -37,7 +37,7 @@ impl Filter {
         let Some(pattern) = pattern else { return Ok(Self { words: None, exclude_internal }) };
         let pattern = pattern.trim().replace(',', "|").replace(' ', "");
         let pattern = pattern.trim_matches(['"', '\'']);
-        let invalid = |_| Stop::error(format!("{pattern} is no regular expression"));
+        let invalid = |_| Stop::error(format!("{pattern} is not a regular expression"));
         // as a whole: a part may be right where the whole is not
         whole(pattern).map_err(invalid)?;
         let word = |word: &str| {
@@ -126,7 +126,7 @@ mod tests {
         for bad in ["[", "a(b,c", "a,b)"] {
             let said = Filter::new(Some(bad), false).expect_err("no pattern");
             let bad = bad.replace(',', "|");
-            assert_eq!(said.message(), Some(&*format!("{bad} is no regular expression")));
+            assert_eq!(said.message(), Some(&*format!("{bad} is not a regular expression")));
         }
     }
 

@@ -7,7 +7,7 @@ mod options;
 
 use ottla_actors::client::Admin;
 
-use super::kit::{Given, Out, Output, Stop, Tool, block_on};
+use super::kit::{Given, Out, Stop, Tool, block_on};
 
 use filter::Filter;
 
@@ -36,10 +36,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         }
     });
     // Kafka's tool prints what went wrong from here on to standard output
-    let is_table = given.output().is_ok_and(|output| output == Output::Table);
     match done.as_ref().map_err(Stop::reason) {
-        // whoever asked for JSON reads nothing else there
-        Err(Some(_)) if given.is_own() && !is_table => done,
         Err(Some(message)) => {
             out.line(format!("Error while executing topic command : {message}"))?;
             Err(Stop::Exit(1))

@@ -110,7 +110,7 @@ fn top_prints_for_scripts_and_wants_a_terminal_otherwise() {
     let json: serde_json::Value = serde_json::from_str(&json.out).expect("JSON");
     assert_eq!(json["partitions"][0]["end"], 3);
     let piped = ottla("top", &args(&[]), "");
-    assert!(piped.exit == 1 && piped.err.contains("is no terminal"), "{piped:?}");
+    assert!(piped.exit == 1 && piped.err.contains("is not a terminal"), "{piped:?}");
     let dead = ottla("top", &words(&["--once", "--bootstrap-server", "127.0.0.1:1"]), "");
     assert!(dead.exit == 1 && dead.err.contains("127.0.0.1:1"), "{dead:?}");
 }

@@ -2,70 +2,13 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
-use ottla_integration::{OttlaOptions, OttlaProcess, binary};
+use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, binary};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// A broker that a context names.
-struct Place {
-    broker: OttlaProcess,
-    dir: tempfile::TempDir,
-}
-
-impl Place {
-    fn new() -> Self {
-        let options = OttlaOptions::default().set("group.initial.rebalance.delay.ms", 0);
-        let place = Self {
-            broker: options.start(),
-            dir: tempfile::tempdir().expect("a temporary directory"),
-        };
-        let add = format!("context add prod --bootstrap-server {}", place.broker.bootstrap());
-        assert!(place.run(&add, "").status.success());
-        assert!(place.run("context use prod", "").status.success());
-        place
-    }
-
-    fn run(&self, words: &str, stdin: &str) -> Output {
-        run(self.dir.path(), words, stdin)
-    }
-
-    /// Standard output of a call that must succeed.
-    #[track_caller]
-    fn out(&self, words: &str, stdin: &str) -> String {
-        let done = self.run(words, stdin);
-        assert!(done.status.success(), "{words}: {done:?}");
-        text(&done.stdout)
-    }
-
-    #[track_caller]
-    fn json(&self, words: &str) -> Value {
-        serde_json::from_str(&self.out(&format!("{words} --output json"), "")).expect("JSON")
-    }
-
-    /// How sentences name the cluster.
-    fn named(&self) -> String {
-        format!("on prod ({}).\n", self.broker.bootstrap())
-    }
-}
-
-fn run(dir: &Path, words: &str, stdin: &str) -> Output {
-    let mut command = Command::new(binary::ottla());
-    command.args(words.split(' ')).env("XDG_CONFIG_HOME", dir).stdin(Stdio::piped());
-    let mut child =
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs");
-    let mut input = child.stdin.take().expect("a pipe");
-    // whoever does not read to the end has closed the pipe
-    let _ = input.write_all(stdin.as_bytes());
-    drop(input);
-    child.wait_with_output().expect("an end")
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
+use super::place::{Place, run, text};
 
 #[test]
 fn help_is_what_was_asked_for_and_a_slip_takes_two_lines() {
@@ -254,4 +197,57 @@ fn a_group_is_deleted_right_after_its_consumers_have_ended() {
     member.wait().expect("an end");
     let deleted = delete.wait_with_output().expect("an end");
     assert!(deleted.status.success(), "{deleted:?}");
+}
+
+#[test]
+fn a_cluster_is_protected_at_each_of_its_brokers_and_by_each_name() {
+    let mut cluster = OttlaCluster::start(3, &OttlaOptions::default());
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let run = |words: String| run(dir.path(), &words, "");
+    let port = cluster.node(1).port();
+    assert!(run(format!("context add prod localhost:{port} --protected")).status.success());
+    assert!(
+        run("topics --create --topic a --replication-factor 3 --context prod".into())
+            .status
+            .success()
+    );
+    cluster.wait_in_sync("a", 3);
+    let delete = |address: String| {
+        text(&run(format!("groups g --delete --bootstrap-server {address}")).stderr)
+    };
+    for id in 1..=2 {
+        assert!(delete(cluster.node(id).bootstrap()).contains("is protected"), "broker {id}");
+    }
+    let other = OttlaProcess::with_defaults();
+    assert!(!delete(other.bootstrap()).contains("is protected"));
+}
+
+#[test]
+fn nobody_waits_for_a_partition_or_offset_that_does_not_exist() {
+    let place = Place::new();
+    place.out("produce t", "\u{feff}one\r\ntwo");
+    assert_eq!(place.out("consume t --partition 0 --offset 0 --max-messages 2", ""), "one\ntwo\n");
+    assert_eq!(place.refused("consume t --partition 1"), "t has no partition 1\n");
+    let said = place.refused("consume t --partition 0 --offset 3");
+    assert_eq!(said, "t-0 has no offset 3: it begins at 0 and ends at 2\n");
+}
+
+#[test]
+fn a_complaint_about_a_file_names_line_and_value() {
+    let place = Place::new();
+    place.out("topics --create --topic t", "");
+    let entry = "{\"partitions\": [\n{\"topic\": \"t\", \"partition\": \"bad\"}]}";
+    for (words, content) in [
+        ("configs --alter --topic t --add-config-file", "flush.ms=5\nretention.ms=bad"),
+        ("configs --alter --topic t --add-config-file", "flush.ms=5\nbad.key=1"),
+        ("topics --command-config", "# comment\nrequest.timeout.ms=bad"),
+        ("groups g --reset-offsets --execute --from-file", "t,0,0\nbad,0,0"),
+        ("delete-records --offset-json-file", entry),
+        ("reassign-partitions --execute --reassignment-json-file", entry),
+        ("leader-election --election-type preferred --path-to-json-file", entry),
+    ] {
+        place.write("saved", content);
+        let said = place.refused(&format!("{words} saved"));
+        assert!(said.contains("saved, line 2") && said.contains("bad"), "{words}: {said}");
+    }
 }

@@ -1,0 +1,68 @@
+//! With `--output json`, standard output is JSON and nothing else, whatever a command does.
+
+use serde_json::{Value, json};
+
+use super::place::{Place, text};
+
+#[test]
+fn changes_have_a_result() {
+    let place = Place::new();
+    // The name draws a warning.
+    assert_eq!(place.json("topics --create --topic a.b"), json!({"created": ["a.b"]}));
+    assert_eq!(place.json("topics --create --topic a.b --if-not-exists"), json!({"created": []}));
+    place.out("produce a.b", "1\n2\n");
+    let reset = "groups g --reset-offsets --topic a.b --to-datetime 2999-01-01T00:00:00.000";
+    place.write("plan", r#"{"partitions": [{"topic": "a.b", "partition": 0, "replicas": [1]}]}"#);
+    place.write("topics", r#"{"topics": [{"topic": "a.b"}]}"#);
+    let moves =
+        |action: &str| format!("reassign-partitions {action} --reassignment-json-file plan");
+    let generate =
+        "reassign-partitions --generate --topics-to-move-json-file topics --broker-list 1";
+    for (words, pointer, wanted) in [
+        (reset, "/executed", json!(false)),
+        (&format!("{reset} --execute"), "/offsets/0/newOffset", json!(2)),
+        ("groups g --delete", "/deleted", json!(["g"])),
+        (&format!("{reset} --execute"), "/executed", json!(true)),
+        ("groups g --delete-offsets --topic a.b", "/0/error", json!(null)),
+        ("configs --alter --topic a.b --add-config flush.ms=5", "/set", json!(["flush.ms"])),
+        (generate, "/proposed/partitions/0/replicas", json!([1])),
+        (&moves("--execute"), "/current/partitions/0/topic", json!("a.b")),
+        (&moves("--verify"), "/0/done", json!(true)),
+        (&moves("--cancel"), "/cancelled", json!([])),
+        ("cluster balance", "/proposed/partitions", json!([])),
+        ("metadata-quorum remove-controller -i 4 --dry-run", "/removed", json!(4)),
+        ("topics --alter --topic a.b --partitions 2", "/altered", json!(["a.b"])),
+        ("topics --delete --topic a.b", "/deleted", json!(["a.b"])),
+    ] {
+        let result = place.json(words);
+        assert_eq!(result.pointer(pointer), Some(&wanted), "{words}: {result}");
+    }
+}
+
+#[test]
+fn measurements_and_questions_have_a_result() {
+    let place = Place::new();
+    let load = "--topic t --num-records 20";
+    let sent = place.json(&format!("producer-perf-test {load} --throughput -1 --record-size 10"));
+    assert!(sent["all"]["records"] == 20 && sent["failed"] == 0, "{sent}");
+    assert_eq!(place.json(&format!("consumer-perf-test {load}"))["bytes"], 200);
+    let timed = place.json(&format!("e2e-latency {load} --producer-acks 1 --record-size 10"));
+    assert!(timed["latencyMs"]["p50"].as_f64() > Some(0.0), "{timed}");
+    assert!(place.json("cluster cluster-id")["clusterId"].is_string());
+    assert!(place.json("version")["version"].is_string());
+    assert_eq!(place.json("cat -L -t t")["topics"][0]["topic"], "t");
+}
+
+#[test]
+fn errors_go_to_standard_error_and_an_unknown_format_changes_nothing() {
+    let place = Place::new();
+    for words in ["groups nosuch", "groups nosuch --delete", "topics --delete --topic nosuch"] {
+        let failed = place.run(&format!("{words} --output json"), "");
+        assert_eq!(failed.status.code(), Some(1), "{failed:?}");
+        assert!(text(&failed.stderr).contains("nosuch"), "{failed:?}");
+        let is_json = text(&failed.stdout).parse::<Value>().is_ok();
+        assert!(is_json || failed.stdout.is_empty(), "{failed:?}");
+    }
+    assert!(place.refused("topics --create --topic t --output xml").contains("'xml'"));
+    assert_eq!(place.json("topics --exclude-internal"), json!([]));
+}

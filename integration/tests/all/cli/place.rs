@@ -1,0 +1,83 @@
+//! Runs `ottla NAME` with a broker and a context of its own.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+use ottla_integration::{OttlaOptions, OttlaProcess, binary};
+use serde_json::Value;
+
+/// A broker that a context names.
+pub(super) struct Place {
+    pub(super) broker: OttlaProcess,
+    pub(super) dir: tempfile::TempDir,
+}
+
+impl Place {
+    pub(super) fn new() -> Self {
+        let options = OttlaOptions::default().set("group.initial.rebalance.delay.ms", 0);
+        let place = Self {
+            broker: options.start(),
+            dir: tempfile::tempdir().expect("a temporary directory"),
+        };
+        let add = format!("context add prod --bootstrap-server {}", place.broker.bootstrap());
+        assert!(place.run(&add, "").status.success());
+        assert!(place.run("context use prod", "").status.success());
+        place
+    }
+
+    pub(super) fn run(&self, words: &str, stdin: &str) -> Output {
+        run(self.dir.path(), words, stdin)
+    }
+
+    /// Standard output of a call that must succeed.
+    #[track_caller]
+    pub(super) fn out(&self, words: &str, stdin: &str) -> String {
+        let done = self.run(words, stdin);
+        assert!(done.status.success(), "{words}: {done:?}");
+        text(&done.stdout)
+    }
+
+    #[track_caller]
+    pub(super) fn json(&self, words: &str) -> Value {
+        serde_json::from_str(&self.out(&format!("{words} --output json"), "")).expect("JSON")
+    }
+
+    /// Standard output and standard error of a call that must fail.
+    #[track_caller]
+    pub(super) fn refused(&self, words: &str) -> String {
+        let done = self.run(words, "");
+        assert_eq!(done.status.code(), Some(1), "{words}: {done:?}");
+        text(&done.stdout) + &text(&done.stderr)
+    }
+
+    /// Writes a file where commands run.
+    pub(super) fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.dir.path().join(name), text).expect("written");
+    }
+
+    /// How sentences name the cluster.
+    pub(super) fn named(&self) -> String {
+        format!("on prod ({}).\n", self.broker.bootstrap())
+    }
+}
+
+pub(super) fn run(dir: &Path, words: &str, stdin: &str) -> Output {
+    let mut command = Command::new(binary::ottla());
+    command
+        .args(words.split(' '))
+        .env("XDG_CONFIG_HOME", dir)
+        .current_dir(dir)
+        .stdin(Stdio::piped());
+    let mut child =
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs");
+    let mut input = child.stdin.take().expect("a pipe");
+    // whoever does not read to the end has closed the pipe
+    let _ = input.write_all(stdin.as_bytes());
+    drop(input);
+    child.wait_with_output().expect("an end")
+}
+
+pub(super) fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
