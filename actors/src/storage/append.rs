@@ -67,11 +67,12 @@ impl StorageActor {
         if lends {
             return self.lend(id, Errand::Write);
         }
+        let work = self.dir.pace().begin(now);
         let written = slot.write(now, &mut self.outcomes);
         if let (false, Some(me)) = (slot.inbox.is_empty(), &self.me) {
             tell(me, WriteOut(id));
         }
-        self.dir.pace().took(now);
+        self.dir.pace().end(work);
         self.written(id, written);
     }
 

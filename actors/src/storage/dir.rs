@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::StorageActor;
-use super::lending::{Loans, Pace};
+use super::lending::Loans;
+use super::pace::Pace;
 use super::write_back::Dirty;
 use crate::partition::PartitionActor;
 use crate::partition::messages::LogLost;
@@ -41,12 +42,12 @@ impl StorageDir {
     /// With as many bytes as `dirty` written that the disk does not have, logs wait for it.
     pub(super) fn new(log_dir: Arc<LogDir>, cores: usize, dirty: u64) -> Arc<Self> {
         Arc::new(Self {
+            pace: Pace::of(Arc::clone(&log_dir.env().disk)),
             log_dir,
             actors: (0..cores).map(|_| ArcSwapOption::empty()).collect(),
             attached: (0..cores).map(|_| Mutex::default()).collect(),
             opened: Mutex::default(),
             left: Mutex::default(),
-            pace: Pace::default(),
             dirty: Dirty::new(dirty),
             loans: Loans::default(),
             told: AtomicBool::new(false),

@@ -105,8 +105,9 @@ impl StorageActor {
         if waits || lends {
             return self.lend(id, Errand::Follow);
         }
+        let work = self.dir.pace().begin(now);
         let followed = slot.follow(self.dir.log_dir());
-        self.dir.pace().took(now);
+        self.dir.pace().end(work);
         self.followed(id, followed);
     }
 

@@ -9,7 +9,6 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use actix::Addr;
 use ottla_core::base::{HashSet, Offset, Tick, TopicPartition};
@@ -23,36 +22,7 @@ use super::messages::{HighWatermark, Job, LogId, LogSize};
 use super::slot::Slot;
 use super::{StorageActor, StorageDir};
 use crate::partition::PartitionActor;
-use crate::runtime::{monotonic_ms, now};
-
-/// A disk that lets a core wait for so many milliseconds is slow.
-const SLOW_MS: u64 = 8;
-
-/// It is taken for slow until it has not been for so many milliseconds.
-const CALM_MS: u64 = 1_000;
-
-/// How fast a directory's disk takes what is written, as its storage actors meet it.
-#[derive(Default)]
-pub(super) struct Pace {
-    slow_until_ms: AtomicU64,
-}
-
-impl Pace {
-    /// Some work with files, begun at `since`, is done.
-    pub(super) fn took(&self, since: Tick) {
-        let now_ms = monotonic_ms();
-        if now_ms.saturating_sub(since.monotonic_ms) >= SLOW_MS {
-            let before = self.slow_until_ms.swap(now_ms + CALM_MS, Ordering::Relaxed);
-            if before < now_ms {
-                tracing::debug!("the disk is slow: helper threads wait for it");
-            }
-        }
-    }
-
-    fn is_slow(&self, now: Tick) -> bool {
-        now.monotonic_ms < self.slow_until_ms.load(Ordering::Relaxed)
-    }
-}
+use crate::runtime::now;
 
 /// The logs that helpers have. One whose storage actor has panicked may still be written to: it is
 /// not opened again before that has ended.
@@ -166,13 +136,14 @@ impl Loan {
     /// Runs on the helper.
     pub(super) fn run(mut self) -> (Self, Done) {
         let begun = now();
+        let work = self.claim.dir.pace().begin(begun);
         let done = without_patience(|| match self.errand {
             Errand::Write => Done::Written(self.slot.write_all(&mut Vec::new())),
             Errand::Retain => Done::Retained(self.slot.retain(begun)),
             Errand::Follow => Done::Followed(self.slot.follow(self.claim.dir.log_dir())),
             Errand::Leave => Done::Left(self.slot.leave(&self.claim.dir)),
         });
-        self.claim.dir.pace().took(begun);
+        self.claim.dir.pace().end(work);
         (self, done)
     }
 }

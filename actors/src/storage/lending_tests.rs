@@ -9,11 +9,11 @@ use ottla_core::base::{Offset, TopicPartition};
 use ottla_core::partition::Refusal;
 use ottla_core::storage::LogConfig;
 
-use super::SLOW_MS;
 use crate::partition::testing::{Rig, batch, spec, until};
 use crate::runtime::tell;
 use crate::storage::StorageOptions;
 use crate::storage::messages::{ListLogs, PanicNow};
+use crate::storage::pace::SLOW_MS;
 use crate::storage::slow_disk::SlowDisk;
 
 const NEIGHBOURS: i32 = 4;

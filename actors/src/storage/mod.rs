@@ -18,6 +18,7 @@ mod lending;
 mod lifecycle;
 mod listing;
 pub mod messages;
+mod pace;
 mod set;
 mod slot;
 #[cfg(test)]

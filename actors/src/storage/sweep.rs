@@ -132,8 +132,9 @@ impl StorageActor {
             return self.lend(id, Errand::Retain);
         }
         let Some(slot) = self.slots.get_mut(id) else { return };
+        let work = self.dir.pace().begin(now);
         let retained = slot.retain(now);
-        self.dir.pace().took(now);
+        self.dir.pace().end(work);
         self.retained(id, retained);
     }
 

@@ -122,6 +122,12 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
         u64::MAX
     }
 
+    /// How often the calling thread has slept so far, if that is known. It sleeps when it waits for
+    /// a disk, but not when it waits for a processor.
+    fn thread_sleeps(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether there is a file or directory of that name.
     fn exists(&self, path: &Path) -> io::Result<bool> {
         Ok(self.stat(path)?.is_some())

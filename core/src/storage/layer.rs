@@ -209,6 +209,10 @@ impl<T: DiskLayer> Disk for T {
     fn dirty_allowance(&self) -> u64 {
         DiskLayer::dirty_allowance(self)
     }
+
+    fn thread_sleeps(&self) -> Option<u64> {
+        self.below().thread_sleeps()
+    }
 }
 
 #[derive(Debug)]

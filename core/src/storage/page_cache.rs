@@ -1,6 +1,6 @@
-//! What was written and is only in the system's memory yet: how much that may be, and how the disk
-//! gets it.
-#![expect(unsafe_code, reason = "no safe wrapper has sync_file_range; argued at the block")]
+//! What was written and is only in the system's memory yet: how much that may be, how the disk
+//! gets it, and whether a writer has had to wait.
+#![expect(unsafe_code, reason = "no safe wrapper has these calls; argued at each block")]
 
 use std::fs;
 use std::io;
@@ -67,6 +67,17 @@ pub(super) fn write_back(file: BorrowedFd<'_>, from: u64, len: u64) -> io::Resul
         }
     }
     Ok(())
+}
+
+/// The voluntary context switches of this thread.
+pub(super) fn thread_sleeps() -> Option<u64> {
+    // SAFETY: `rusage` holds numbers only, so zeros are valid, and the call writes nowhere else.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        (libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage) == 0).then_some(usage)
+    };
+    // A sandbox that does not count them says 0 for ever.
+    u64::try_from(usage?.ru_nvcsw).ok().filter(|count| *count > 0)
 }
 
 #[cfg(test)]

@@ -161,6 +161,10 @@ impl Disk for RealDisk {
         page_cache::allowance()
     }
 
+    fn thread_sleeps(&self) -> Option<u64> {
+        page_cache::thread_sleeps()
+    }
+
     fn stat(&self, path: &Path) -> io::Result<Option<FileStat>> {
         let metadata = match fs::metadata(path) {
             Ok(metadata) => metadata,
