@@ -59,7 +59,9 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
     let mut current = before.clone();
     current.retain(|at, _| targets.contains_key(at));
     let [current, proposed] = [&current, &targets].map(|it| to_json(it, &Dirs::new()));
-    print_plan(given, [&current, &proposed], out)?;
+    if targets.is_empty() || !given.has("execute") {
+        print_plan(given, [&current, &proposed], false, out)?;
+    }
     if targets.is_empty() {
         return out.line("Replicas and leaders are spread evenly: nothing is worth a move.");
     }
@@ -91,6 +93,7 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
     }
     // replicas that are missing change their number
     let begun = begin(admin, &targets, false, out).await;
+    print_plan(given, [&current, &proposed], begun.is_ok(), out)?;
     if rate.is_none() {
         begun?;
         return out.line("`ottla reassign-partitions --list` prints what still moves");

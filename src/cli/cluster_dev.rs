@@ -126,6 +126,7 @@ impl Broker {
             format!("default.replication.factor={replicas}"),
             format!("offsets.topic.replication.factor={replicas}"),
             format!("min.insync.replicas={}", replicas.min(2)),
+            "group.initial.rebalance.delay.ms=0".to_owned(),
         ];
         // one alone needs nobody's consent
         match self.count {

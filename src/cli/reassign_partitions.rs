@@ -8,7 +8,9 @@ use ottla_actors::client::admin::{Reassignment, TopicDescription};
 use ottla_core::base::TopicPartition;
 use serde_json::{Value, json};
 
-use super::kit::{Given, JsonFile, Kind, Out, Spec, Stop, Tool, block_on, counted, exception};
+use super::kit::{
+    Given, JsonFile, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, exception,
+};
 use super::log_dir_moves::{self, ANY, Dirs};
 use super::spread::{Cluster, Placement};
 use super::throttles;
@@ -208,9 +210,15 @@ pub(super) fn to_json(placement: &Placement, known: &Dirs) -> String {
 
 /// Prints the files of the current and the proposed placement as one document, if `--output` asks
 /// for one; whether it did.
-pub(super) fn print_plan(given: &Given, files: [&str; 2], out: &mut Out) -> Result<bool, Stop> {
+pub(super) fn print_plan(
+    given: &Given,
+    files: [&str; 2],
+    executed: bool,
+    out: &mut Out,
+) -> Result<bool, Stop> {
     let [current, proposed] = files.map(|file| file.parse::<Value>().map_err(Stop::error));
-    given.output()?.print(&json!({"current": current?, "proposed": proposed?}), out)
+    let plan = json!({"current": current?, "proposed": proposed?, "executed": executed});
+    given.output()?.print(&plan, out)
 }
 
 async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
@@ -241,7 +249,7 @@ async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Sto
     }
     let now = to_json(&before, &dirs_of(admin, &before).await?);
     let then = to_json(&cluster.spread(&before), &Dirs::new());
-    if print_plan(given, [&now, &then], out)? {
+    if print_plan(given, [&now, &then], false, out)? {
         return Ok(());
     }
     out.line(format!("Current partition replica assignment\n{now}"))?;
@@ -271,7 +279,7 @@ async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop
     }
     given.confirm_change(admin, &format!("Move {}", counted(targets.len(), "partition"))).await?;
     let now = to_json(&before, &dirs_of(admin, &before).await?);
-    if !print_plan(given, [&now, &to_json(&targets, &dirs)], out)? {
+    if given.output()? == Output::Table {
         out.line(format!("Current partition replica assignment\n\n{now}\n"))?;
         out.line("Save this to use as the --reassignment-json-file option during rollback")?;
     }
@@ -285,11 +293,15 @@ async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop
         let brokers = dirs.keys().map(|(broker, _)| *broker).collect();
         throttles::set_for_dirs(admin, &brokers, rate, out).await?;
     }
-    begin(admin, &targets, given.has("disallow-replication-factor-change"), out).await?;
-    match dirs.is_empty() {
-        true => Ok(()),
-        false => log_dir_moves::begin(admin, dirs, patience(given)?, out).await,
+    let then = to_json(&targets, &dirs);
+    let keeps_count = given.has("disallow-replication-factor-change");
+    let mut begun = begin(admin, &targets, keeps_count, out).await;
+    if begun.is_ok() && !dirs.is_empty() {
+        begun = log_dir_moves::begin(admin, dirs, patience(given)?, out).await;
     }
+    // Some may have begun where others were refused, so the way back is printed in any case.
+    print_plan(given, [&now, &then], begun.is_ok(), out)?;
+    begun
 }
 
 /// Begins moves, and says which have begun.

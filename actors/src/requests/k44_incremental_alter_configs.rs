@@ -131,7 +131,8 @@ fn level_of(
         (SET, None) => {
             let value = value.unwrap_or_default();
             let text = format!(
-                "{value} is not a log level of {name}: expected ERROR, WARN, INFO, DEBUG, TRACE or OFF"
+                "{value} is not a log level of {name}: expected ERROR, WARN, INFO, DEBUG, TRACE \
+                 or OFF"
             );
             refuse(ResponseError::InvalidConfig, text)
         }

@@ -219,7 +219,8 @@ fn a_node_with_a_new_disk_does_not_join_without_its_other_directory() {
     let (new, broken) = (dir.path().join("new"), dir.path().join("broken"));
     std::fs::write(&broken, "a file").expect("written");
     let dirs = format!("{},{}", new.display(), broken.display());
-    let joining = cluster.node(3).options().clone().set("log.dirs", dirs).spawn(dir.path());
+    let options = cluster.node(3).options().clone().set("log.dirs", dirs);
+    let joining = options.set("metadata.log.dir", new.display()).spawn(dir.path());
     wait_for_line("needs all of its log directories", || joining.output());
     drop(joining);
     cluster.node(3).start_again();

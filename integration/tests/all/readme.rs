@@ -103,7 +103,8 @@ fn is_true(page: &str) {
             // on another port than the page's, so that commands need to be told
             let at = started.bootstrap();
             let told = format!("ottla context add {TOLD} --bootstrap-server {at}");
-            assert_eq!(shown(&format!("{told} && ottla context use {TOLD}"), dir.path()), "");
+            let said = format!("Saved context {TOLD} ({at}).\nCommands now talk to {TOLD}.\n");
+            assert_eq!(shown(&format!("{told} && ottla context use {TOLD}"), dir.path()), said);
             broker = Some(started);
             continue;
         }

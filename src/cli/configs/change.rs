@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_config::{closest, topic_definitions};
+
 use super::super::kit::{Given, Properties, Stop};
 
 /// Settings by name.
@@ -79,6 +81,15 @@ fn pair(piece: &str) -> Option<(String, String)> {
 /// What `--delete-config` says.
 pub(super) fn deleted(given: &Given) -> Vec<String> {
     given.values("delete-config").into_iter().map(|key| key.trim().to_owned()).collect()
+}
+
+/// Brokers delete an unknown setting of a topic without a word, and the one that was meant stays.
+pub(super) fn warn_of_unknown(deleted: &[String]) {
+    let known = || topic_definitions().iter().map(|key| key.name);
+    for key in deleted.iter().filter(|key| known().all(|name| name != *key)) {
+        let like = closest(key, known()).map(|name| format!("; did you mean {name}?"));
+        eprintln!("WARN topics have no setting {key}{}", like.unwrap_or_default());
+    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::kit::{Given, Out, Stop, Tool, block_on};
 
-use change::{Added, added, deleted, with_origin};
+use change::{Added, added, deleted, warn_of_unknown, with_origin};
 use options::Entities;
 
 pub(super) const TOOL: Tool = Tool {
@@ -82,6 +82,9 @@ impl Call<'_> {
             Some(resource) => {
                 if resource == ResourceKind::BrokerLogger {
                     self.known_loggers(admin, add.keys().chain(&delete)).await?;
+                }
+                if self.given.is_own() && resource == ResourceKind::Topic {
+                    warn_of_unknown(&delete);
                 }
                 let mut changes: Vec<ConfigChange> =
                     add.into_iter().map(|(key, value)| ConfigChange::Set(key, value)).collect();

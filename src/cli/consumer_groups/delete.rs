@@ -63,6 +63,7 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
     }
     // each with the number of the partition, -1 where there is none, and what became of it
     let mut rows: Vec<(String, i32, Option<String>)> = Vec::new();
+    let mut first = None;
     let described = topics::describe(admin, names.iter().map(String::as_str)).await;
     for (name, found) in described.map_err(|error| Trouble::of(&error))? {
         match found {
@@ -72,13 +73,14 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
                 partitions.extend(each);
             }
             Err(error) => {
+                // Kafka's tool calls that a success.
+                first = first.or(given.is_own().then_some(error));
                 rows.push((name, -1, Some(exception::explained(error))));
             }
         }
     }
     let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
     given.confirm(admin, &format!("Delete what {group} has committed there")).await?;
-    let mut first = None;
     match admin.delete_group_offsets(group, &partitions).await {
         Ok(results) => {
             for (partition, result) in results {
@@ -99,9 +101,6 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
         Err(other) => return Err(Trouble::of(&other)),
     }
     headline(&format!("{group}{}", given.on_context()), first, out)?;
-    if rows.iter().any(|(.., error)| error.is_some()) {
-        out.fail();
-    }
     let result = rows.iter().map(|(topic, index, error)| {
         json!({"topic": topic, "partition": (*index >= 0).then_some(index), "error": error})
     });

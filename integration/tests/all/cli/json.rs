@@ -66,3 +66,16 @@ fn errors_go_to_standard_error_and_an_unknown_format_changes_nothing() {
     assert!(place.refused("topics --create --topic t --output xml").contains("'xml'"));
     assert_eq!(place.json("topics --exclude-internal"), json!([]));
 }
+
+#[test]
+fn what_was_not_done_is_not_called_a_success() {
+    let place = Place::new();
+    place.out("topics --create --topic t", "");
+    place.write("plan", r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [9]}]}"#);
+    let moves = "reassign-partitions --execute --reassignment-json-file plan --output json";
+    assert!(place.refused(moves).contains(r#""executed": false"#));
+    place.out("groups g --reset-offsets --topic t --to-earliest --execute", "");
+    assert!(!place.refused("groups g --delete-offsets --topic nosuch").contains("succeeded"));
+    let slip = place.run("configs --alter --topic t --delete-config retension.ms", "");
+    assert!(text(&slip.stderr).contains("did you mean retention.ms?"), "{slip:?}");
+}
