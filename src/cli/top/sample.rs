@@ -114,8 +114,6 @@ async fn groups(
         (id, GroupSample { state, committed })
     });
     let mut groups: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
-    // Whoever reads without a group of their own leaves an empty one behind, for a while.
-    groups.retain(|_, group| group.state != "Empty" || !group.committed.is_empty());
     let unread = |group: &GroupSample| -> Vec<&TopicPartition> {
         let topics: BTreeSet<_> = group.committed.keys().map(|at| &at.topic).collect();
         ends.keys()
