@@ -1,9 +1,6 @@
 //! `ottla consume TOPIC`: `ottla console-consumer` for every day. It begins with the first record.
 
-use std::collections::BTreeMap;
-
 use ottla_actors::client::admin::OffsetSpec;
-use ottla_core::base::TopicPartition;
 
 use super::console_consumer;
 use super::kit::{self, Added, Given, Out, Spec, Stop, Tool, block_on};
@@ -65,16 +62,12 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
 /// the topic.
 async fn check_start(given: &Given, topic: &str) -> Result<(), Stop> {
     let admin = given.admin("command-config")?;
-    let found = kit::topic(&admin, topic).await?;
-    let Some(index) = given.number::<i32>("partition")? else { return Ok(()) };
-    if found.partitions.iter().all(|it| it.partition_index != index) {
-        return Err(Stop::error(format!("{topic} has no partition {index}")));
-    }
+    let only = given.number("partition")?;
+    let partitions = kit::partitions(&admin, topic, only).await?;
+    let Some(at) = only.and(partitions.first()) else { return Ok(()) };
     let Some(Ok(wanted)) = given.value("offset")?.map(str::parse::<i64>) else { return Ok(()) };
-    let at = TopicPartition::new(topic, index);
     let offset = async |spec| {
-        let found = admin.offsets(&BTreeMap::from([(at.clone(), spec)])).await?.remove(&at);
-        Ok::<_, Stop>(found.transpose()?.flatten().map_or(0, |found| found.offset.0))
+        Ok::<_, Stop>(kit::offsets(&admin, &partitions, spec).await?.remove(at).unwrap_or(0))
     };
     let (start, end) = (offset(OffsetSpec::Earliest).await?, offset(OffsetSpec::Latest).await?);
     if (start..=end).contains(&wanted) {

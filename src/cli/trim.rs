@@ -49,7 +49,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let output = given.output()?;
     block_on(async {
         let admin = given.admin("command-config")?;
-        let partitions = partitions(&admin, topic, given.number("partition")?).await?;
+        let partitions = kit::partitions(&admin, topic, given.number("partition")?).await?;
         let plan = plan(&admin, &partitions, offset, time).await?;
         let count = plan.values().map(|(from, to)| to - from).sum::<i64>();
         let what = format!(
@@ -77,24 +77,6 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// The partitions of the topic, or the one that is asked for.
-async fn partitions(
-    admin: &Admin,
-    topic: &str,
-    only: Option<i32>,
-) -> Result<Vec<TopicPartition>, Stop> {
-    let found = kit::topic(admin, topic).await?;
-    let all = found.partitions.iter().map(|partition| partition.partition_index);
-    let all: Vec<_> = all
-        .filter(|index| only.is_none_or(|only| only == *index))
-        .map(|index| TopicPartition::new(topic, index))
-        .collect();
-    match (all.is_empty(), only) {
-        (true, Some(only)) => Err(Stop::error(format!("{topic} has no partition {only}"))),
-        _ => Ok(all),
-    }
-}
-
 /// Where each partition begins, and where it is to begin.
 async fn plan(
     admin: &Admin,
@@ -102,14 +84,14 @@ async fn plan(
     offset: Option<i64>,
     time: Option<i64>,
 ) -> Result<BTreeMap<TopicPartition, (i64, i64)>, Stop> {
-    let starts = offsets(admin, partitions, OffsetSpec::Earliest).await?;
-    let ends = offsets(admin, partitions, OffsetSpec::Latest).await?;
+    let starts = kit::offsets(admin, partitions, OffsetSpec::Earliest).await?;
+    let ends = kit::offsets(admin, partitions, OffsetSpec::Latest).await?;
     let last = ends.values().copied().max().unwrap_or(0);
     if let Some(offset) = offset.filter(|offset| *offset > last) {
         return Err(Stop::error(format!("there is no offset {offset}: the records end at {last}")));
     }
     let since = match time {
-        Some(time) => offsets(admin, partitions, OffsetSpec::At(time)).await?,
+        Some(time) => kit::offsets(admin, partitions, OffsetSpec::At(time)).await?,
         None => BTreeMap::new(),
     };
     let places = partitions.iter().map(|at| {
@@ -120,18 +102,4 @@ async fn plan(
         (at.clone(), (start, wanted.clamp(start, end.max(start))))
     });
     Ok(places.collect())
-}
-
-async fn offsets(
-    admin: &Admin,
-    partitions: &[TopicPartition],
-    which: OffsetSpec,
-) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
-    let wanted = partitions.iter().map(|at| (at.clone(), which)).collect();
-    let mut offsets = BTreeMap::new();
-    for (at, found) in admin.offsets(&wanted).await? {
-        let found = found.map_err(|error| Stop::error(format!("{at}: {error}")))?;
-        offsets.extend(found.map(|found| (at, found.offset.0)));
-    }
-    Ok(offsets)
 }

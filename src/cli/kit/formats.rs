@@ -111,6 +111,7 @@ fn plain(key: &str) -> String {
 mod tests {
     use serde_json::json;
 
+    use super::super::{Spec, argparse};
     use super::*;
 
     #[test]
@@ -123,5 +124,13 @@ mod tests {
             "topics:\n  - name: \"a\"\n    replicas:\n      - 1\n      - 2\n  - name: \"on\"\n\
              x: []\n"
         );
+    }
+
+    #[test]
+    fn only_three_formats_are_known() {
+        let output = |words| argparse::parse_str(words, Spec::argparse4j().output())?.output();
+        assert_eq!(output(""), Ok(Output::Table));
+        assert_eq!(output("--output yaml"), Ok(Output::Yaml));
+        assert!(output("--output xml").is_err());
     }
 }

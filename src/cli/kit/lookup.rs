@@ -1,9 +1,12 @@
-//! Names and paths as people write them: the topic that is meant, and where a path leads.
+//! Names and paths as people write them: the partitions that are meant, and where a path leads.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_actors::client::Admin;
+use ottla_actors::client::admin::OffsetSpec;
+use ottla_core::base::TopicPartition;
 
 use super::Stop;
 
@@ -11,10 +14,43 @@ use super::Stop;
 ///
 /// # Errors
 /// There is none, or nobody answered.
-pub(crate) async fn topic(admin: &Admin, name: &str) -> Result<MetadataResponseTopic, Stop> {
+async fn topic(admin: &Admin, name: &str) -> Result<MetadataResponseTopic, Stop> {
     let all = admin.list_topics().await?;
     let found = all.into_iter().find(|it| it.name.as_ref().is_some_and(|it| **it == *name));
     found.ok_or_else(|| Stop::error(format!("there is no topic {name}")))
+}
+
+/// The partitions of the topic, or the one that is asked for.
+pub(crate) async fn partitions(
+    admin: &Admin,
+    topic: &str,
+    only: Option<i32>,
+) -> Result<Vec<TopicPartition>, Stop> {
+    let found = self::topic(admin, topic).await?;
+    let all = found.partitions.iter().map(|partition| partition.partition_index);
+    let all: Vec<_> = all
+        .filter(|index| only.is_none_or(|only| only == *index))
+        .map(|index| TopicPartition::new(topic, index))
+        .collect();
+    match (all.is_empty(), only) {
+        (true, Some(only)) => Err(Stop::error(format!("{topic} has no partition {only}"))),
+        _ => Ok(all),
+    }
+}
+
+/// The offset that `which` names in each partition that has one.
+pub(crate) async fn offsets(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+    which: OffsetSpec,
+) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
+    let wanted = partitions.iter().map(|at| (at.clone(), which)).collect();
+    let mut offsets = BTreeMap::new();
+    for (at, found) in admin.offsets(&wanted).await? {
+        let found = found.map_err(|error| Stop::error(format!("{at}: {error}")))?;
+        offsets.extend(found.map(|found| (at, found.offset.0)));
+    }
+    Ok(offsets)
 }
 
 /// The path from the root on, as Java's `getAbsolutePath` gives it: links stay as they are.

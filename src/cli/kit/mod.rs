@@ -93,7 +93,7 @@ mod zookeeper;
 pub(crate) use formats::Output;
 pub(crate) use given::{Given, dashed};
 pub(crate) use json_file::JsonFile;
-pub(crate) use lookup::{absolute, listed, topic};
+pub(crate) use lookup::{absolute, listed, offsets, partitions};
 pub(crate) use out::{Out, left, say, widest};
 pub(crate) use own::{Added, counted};
 pub(crate) use progress::{Progress, length_of_input};
