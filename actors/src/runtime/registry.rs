@@ -1,11 +1,12 @@
 //! Who answers for a key: addresses, published by the guardian and read by every core.
 
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::{Actor, Addr};
 use dashmap::DashMap;
+use foldhash::fast::FixedState;
 use ottla_core::base::Hashes;
 
 /// Counts the incarnations of an actor: grows by one each time its guardian starts it.
@@ -45,11 +46,12 @@ pub struct Route<A: Actor> {
 }
 
 /// Routes by key. A holder that finds its route dead looks up again.
-pub struct Registry<K: Eq + Hash, A: Actor>(DashMap<K, Arc<Route<A>>, Hashes>);
+pub struct Registry<K: Eq + Hash, A: Actor>(DashMap<K, Arc<Route<A>>, FixedState>);
 
 impl<K: Eq + Hash, A: Actor> Default for Registry<K, A> {
     fn default() -> Self {
-        Self(DashMap::default())
+        // Every request looks a route up, so the hash is a quick one; its seed is the broker's.
+        Self(DashMap::with_hasher(FixedState::with_seed(Hashes::default().hash_one(0))))
     }
 }
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 const SHARDS: usize = 256;
 
-type Hasher = std::hash::BuildHasherDefault<std::hash::DefaultHasher>;
+/// Every request looks a topic up, so it is a quick one.
+type Hasher = foldhash::quality::FixedState;
 
 #[expect(clippy::disallowed_types, reason = "this hasher gives the same order in each run")]
 type HashMap<K, V> = std::collections::HashMap<K, V, Hasher>;
@@ -27,7 +28,8 @@ impl<K, V> Default for SharedMap<K, V> {
 
 impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
     fn shard<Q: Hash + ?Sized>(key: &Q) -> usize {
-        (Hasher::default().hash_one(key) as usize) % SHARDS
+        // The shard itself uses the lowest and the highest bits.
+        (Hasher::default().hash_one(key) >> 32) as usize % SHARDS
     }
 
     /// The value of `key`.

@@ -1,4 +1,7 @@
 //! One record as it lies in a section, before anything is shared or copied.
+//!
+//! Every record of every batch passes here. All steps are inlined, so that the slices stay in
+//! registers and no record is built that nobody reads: left to itself, the compiler calls them.
 
 use super::{RecordError, varint};
 
@@ -37,7 +40,7 @@ impl ExactSizeIterator for RawHeaders<'_> {}
 
 /// Takes one record off the front of a section, strictly: every length lies within the record, and
 /// the fields fill it.
-#[inline]
+#[inline(always)]
 pub(super) fn take_record<'a>(section: &mut &'a [u8]) -> Result<RawRecord<'a>, RecordError> {
     let length = varint::take_i32(section)?;
     let mut body = take(section, length)?;
@@ -55,7 +58,7 @@ pub(super) fn take_record<'a>(section: &mut &'a [u8]) -> Result<RawRecord<'a>, R
     Ok(RawRecord { attributes, timestamp_delta, offset_delta, key, value, headers })
 }
 
-#[inline]
+#[inline(always)]
 fn take<'a>(bytes: &mut &'a [u8], length: i32) -> Result<&'a [u8], RecordError> {
     let wrong = RecordError::RecordLength(i64::from(length));
     let length = usize::try_from(length).map_err(|_| wrong)?;
@@ -64,7 +67,7 @@ fn take<'a>(bytes: &mut &'a [u8], length: i32) -> Result<&'a [u8], RecordError> 
     Ok(head)
 }
 
-#[inline]
+#[inline(always)]
 fn take_nullable<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordError> {
     match varint::take_i32(bytes)? {
         -1 => Ok(None),
@@ -77,17 +80,24 @@ fn take_header<'a>(bytes: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>),
     Ok((take(bytes, length)?, take_nullable(bytes)?))
 }
 
-#[inline]
+#[inline(always)]
 fn take_headers<'a>(bytes: &mut &'a [u8]) -> Result<RawHeaders<'a>, RecordError> {
     let count = varint::take_i32(bytes)?;
     let wrong = RecordError::RecordLength(i64::from(count));
     let left = usize::try_from(count).map_err(|_| wrong)?;
     let start = *bytes;
-    // a header takes two bytes or more, so the loop ends with the record
-    for _ in 0..left {
-        take_header(bytes)?;
+    if left > 0 {
+        *bytes = behind_headers(start, left)?;
     }
     Ok(RawHeaders { left, bytes: start })
+}
+
+fn behind_headers(mut bytes: &[u8], count: usize) -> Result<&[u8], RecordError> {
+    // a header takes two bytes or more, so the loop ends with the record
+    for _ in 0..count {
+        take_header(&mut bytes)?;
+    }
+    Ok(bytes)
 }
 
 /// Walks the records of a section without sharing any: exactly `expected` of them, no bytes behind.

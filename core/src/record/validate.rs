@@ -294,7 +294,8 @@ fn check_batch(
 /// What a walk over the records finds.
 struct Survey<'r> {
     rules: &'r ValidationRules,
-    now: i64,
+    /// The earliest and the latest time that a record may have.
+    allowed: (i64, i64),
     base_timestamp: i64,
     /// The batch's own time, where the producer claims to be a broker.
     append_time: Option<i64>,
@@ -313,7 +314,10 @@ impl<'r> Survey<'r> {
         };
         Self {
             rules,
-            now,
+            allowed: (
+                now.saturating_sub(rules.timestamp_before_max_ms),
+                now.saturating_add(rules.timestamp_after_max_ms),
+            ),
             base_timestamp: header.base_timestamp,
             append_time,
             index: 0,
@@ -329,6 +333,7 @@ impl<'r> Survey<'r> {
         if self.faulty.total() == 0 { Ok(self) } else { Err(InvalidRecords::Records(self.faulty)) }
     }
 
+    #[inline(always)]
     fn record(&mut self, record: &RawRecord<'_>) {
         let index = self.index;
         self.index += 1;
@@ -341,7 +346,10 @@ impl<'r> Survey<'r> {
         } else if self.rules.timestamp_type == TimestampType::CreateTime
             && timestamp != NO_TIMESTAMP
         {
-            if let Some(fault) = self.out_of_range(index, record.offset_delta, timestamp) {
+            let (earliest, latest) = self.allowed;
+            if timestamp < earliest || timestamp > latest {
+                let offset = i64::from(record.offset_delta);
+                let fault = InvalidRecord::Timestamp { index, offset, timestamp, earliest, latest };
                 self.faulty.note(fault);
             }
         } else if self.append_time.is_some() {
@@ -353,19 +361,6 @@ impl<'r> Survey<'r> {
                 value: record.value.map_or(0, <[u8]>::len),
             });
         }
-    }
-
-    fn out_of_range(&self, index: i32, offset: i32, timestamp: i64) -> Option<InvalidRecord> {
-        let earliest = self.now.saturating_sub(self.rules.timestamp_before_max_ms);
-        let latest = self.now.saturating_add(self.rules.timestamp_after_max_ms);
-        let offset = i64::from(offset);
-        (timestamp < earliest || timestamp > latest).then_some(InvalidRecord::Timestamp {
-            index,
-            offset,
-            timestamp,
-            earliest,
-            latest,
-        })
     }
 }
 

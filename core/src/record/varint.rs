@@ -3,7 +3,7 @@
 use super::RecordError;
 
 /// Takes an unsigned varint of at most 32 bits off the front of `bytes`.
-#[inline]
+#[inline(always)]
 pub(crate) fn take_unsigned(bytes: &mut &[u8]) -> Result<u32, RecordError> {
     // nearly all are of one or two bytes
     match **bytes {
@@ -15,54 +15,51 @@ pub(crate) fn take_unsigned(bytes: &mut &[u8]) -> Result<u32, RecordError> {
             *bytes = rest;
             Ok(u32::from(low & 0x7f) | u32::from(high) << 7)
         }
-        _ => take_long(bytes),
+        _ => {
+            let (value, rest) = split_long(bytes, 5)?;
+            *bytes = rest;
+            // the fifth byte has room for four bits only; Java drops the rest as well
+            Ok(value as u32)
+        }
     }
 }
 
-fn take_long(bytes: &mut &[u8]) -> Result<u32, RecordError> {
-    let mut value = 0u32;
-    for shift in (0..35).step_by(7) {
+/// A varint of at most `most` bytes, and what is behind it. The slice is passed by value: a
+/// reference would force the caller's out of its registers.
+fn split_long(mut bytes: &[u8], most: u32) -> Result<(u64, &[u8]), RecordError> {
+    let mut value = 0u64;
+    for shift in (0..7 * most).step_by(7) {
         let (&byte, rest) = bytes.split_first().ok_or(RecordError::Varint)?;
-        *bytes = rest;
-        // the fifth byte has room for four bits only; Java drops the rest as well
-        value |= u32::from(byte & 0x7f).wrapping_shl(shift);
+        bytes = rest;
+        value |= u64::from(byte & 0x7f).wrapping_shl(shift);
         if byte < 0x80 {
-            return Ok(value);
+            return Ok((value, rest));
         }
     }
     Err(RecordError::Varint)
 }
 
 /// Takes a signed varint of at most 32 bits.
-#[inline]
+#[inline(always)]
 pub(crate) fn take_i32(bytes: &mut &[u8]) -> Result<i32, RecordError> {
     let raw = take_unsigned(bytes)?;
     Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
 }
 
 /// Takes a signed varint of at most 64 bits.
-#[inline]
+#[inline(always)]
 pub(crate) fn take_i64(bytes: &mut &[u8]) -> Result<i64, RecordError> {
     match **bytes {
         [one, ref rest @ ..] if one < 0x80 => {
             *bytes = rest;
             Ok(i64::from(one >> 1) ^ -i64::from(one & 1))
         }
-        _ => take_long_i64(bytes),
-    }
-}
-
-fn take_long_i64(bytes: &mut &[u8]) -> Result<i64, RecordError> {
-    let mut raw = 0u64;
-    for shift in (0..70).step_by(7) {
-        let (&byte, rest) = bytes.split_first().ok_or(RecordError::Varint)?;
-        *bytes = rest;
-        raw |= u64::from(byte & 0x7f).wrapping_shl(shift);
-        if byte < 0x80 {
-            return Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed());
+        _ => {
+            let (raw, rest) = split_long(bytes, 10)?;
+            *bytes = rest;
+            Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
         }
     }
-    Err(RecordError::Varint)
 }
 
 /// Appends a signed varint; one of 32 bits looks the same as one of 64.

@@ -28,11 +28,12 @@ proptest! {
 
     #[test]
     fn noise_reads_the_same_byte_by_byte(noise in prop::collection::vec(any::<u8>(), 0..12)) {
-        let (mut fast, mut slow) = (&noise[..], &noise[..]);
-        prop_assert_eq!(take_unsigned(&mut fast), take_long(&mut slow));
-        prop_assert_eq!(fast.len(), slow.len());
-        let (mut fast, mut slow) = (&noise[..], &noise[..]);
-        prop_assert_eq!(take_i64(&mut fast), take_long_i64(&mut slow));
-        prop_assert_eq!(fast.len(), slow.len());
+        let mut rest = &noise[..];
+        let fast = take_unsigned(&mut rest).map(|value| (value, rest));
+        prop_assert_eq!(fast, split_long(&noise, 5).map(|(raw, rest)| (raw as u32, rest)));
+        let mut rest = &noise[..];
+        let fast = take_i64(&mut rest).map(|value| (value, rest));
+        let signed = |raw: u64| (raw >> 1).cast_signed() ^ -(raw & 1).cast_signed();
+        prop_assert_eq!(fast, split_long(&noise, 10).map(|(raw, rest)| (signed(raw), rest)));
     }
 }
