@@ -2,9 +2,9 @@
 
 use kafka_protocol::messages::{
     AddRaftVoterResponse, AlterConfigsResponse, AlterPartitionReassignmentsResponse,
-    AlterReplicaLogDirsResponse, ApiVersionsResponse, CreatePartitionsResponse,
-    CreateTopicsResponse, DeleteGroupsResponse, DeleteRecordsResponse, DeleteTopicsResponse,
-    DescribeClusterResponse, DescribeConfigsResponse, DescribeGroupsResponse,
+    AlterReplicaLogDirsResponse, ApiVersionsResponse, ConsumerGroupHeartbeatResponse,
+    CreatePartitionsResponse, CreateTopicsResponse, DeleteGroupsResponse, DeleteRecordsResponse,
+    DeleteTopicsResponse, DescribeClusterResponse, DescribeConfigsResponse, DescribeGroupsResponse,
     DescribeLogDirsResponse, DescribeProducersResponse, DescribeQuorumResponse,
     DescribeTopicPartitionsResponse, ElectLeadersResponse, EnvelopeResponse,
     FindCoordinatorResponse, HeartbeatResponse, IncrementalAlterConfigsResponse,
@@ -48,6 +48,7 @@ codes! {
     AlterPartitionReassignmentsResponse: [error_code] [responses partitions error_code];
     AlterReplicaLogDirsResponse: [results partitions error_code];
     ApiVersionsResponse: [error_code];
+    ConsumerGroupHeartbeatResponse: [error_code];
     CreatePartitionsResponse: [results error_code];
     CreateTopicsResponse: [topics error_code];
     DeleteGroupsResponse: [results error_code];

@@ -34,7 +34,7 @@ pub(crate) fn handle(mut request: Request) {
         drop(request.session.software.set(software));
     }
     let served = served_at(&request.node, &request.listener);
-    let keys = advertised(served).map(row).collect();
+    let keys = advertised(served, &request.session).map(row).collect();
     request.respond(&ApiVersionsResponse::default().with_api_keys(keys));
 }
 

@@ -41,6 +41,7 @@ mod k58_envelope;
 mod k60_describe_cluster;
 mod k61_describe_producers;
 mod k64_unregister_broker;
+mod k68_consumer_group_heartbeat;
 mod k74_list_config_resources;
 mod k75_describe_topic_partitions;
 mod k80_add_raft_voter;

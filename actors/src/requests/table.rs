@@ -13,11 +13,12 @@ use super::{
     k33_alter_configs, k34_alter_replica_log_dirs, k35_describe_log_dirs, k37_create_partitions,
     k42_delete_groups, k43_elect_leaders, k44_incremental_alter_configs, k45_alter_reassignments,
     k46_list_reassignments, k47_offset_delete, k55_describe_quorum, k58_envelope,
-    k60_describe_cluster, k61_describe_producers, k64_unregister_broker, k74_list_config_resources,
-    k75_describe_topic_partitions, k80_add_raft_voter, k81_remove_raft_voter,
+    k60_describe_cluster, k61_describe_producers, k64_unregister_broker,
+    k68_consumer_group_heartbeat, k74_list_config_resources, k75_describe_topic_partitions,
+    k80_add_raft_voter, k81_remove_raft_voter,
 };
 use crate::node::Node;
-use crate::protocol::Listener;
+use crate::protocol::{ConnectionInfo, Listener};
 
 /// When the next request of the same connection may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +81,7 @@ static TABLE: &[Entry] = &[
     Entry(ApiKey::DescribeCluster, Stage::One, k60_describe_cluster::handle),
     Entry(ApiKey::DescribeProducers, Stage::One, k61_describe_producers::handle),
     Entry(ApiKey::UnregisterBroker, Stage::One, k64_unregister_broker::handle),
+    Entry(ApiKey::ConsumerGroupHeartbeat, Stage::One, k68_consumer_group_heartbeat::handle),
     Entry(ApiKey::ListConfigResources, Stage::One, k74_list_config_resources::handle),
     Entry(ApiKey::DescribeTopicPartitions, Stage::One, k75_describe_topic_partitions::handle),
     Entry(ApiKey::AddRaftVoter, Stage::One, k80_add_raft_voter::handle),
@@ -100,9 +102,19 @@ pub(crate) fn served_at(node: &Node, listener: &Listener) -> &'static [Entry] {
     }
 }
 
-/// Every API among these that clients can use, with its versions.
-pub(crate) fn advertised(served: &'static [Entry]) -> impl Iterator<Item = &'static Api> {
-    served.iter().filter_map(|row| Api::find(row.0))
+/// Every API among these that a client is offered, with its versions.
+pub(crate) fn advertised(
+    served: &'static [Entry],
+    client: &ConnectionInfo,
+) -> impl Iterator<Item = &'static Api> {
+    let find = if client.is_librdkafka() { answered } else { Api::find };
+    served.iter().filter_map(move |row| find(row.0))
+}
+
+/// The versions in which a request is answered, be it with a refusal.
+fn answered(key: ApiKey) -> Option<&'static Api> {
+    let refused = &k68_consumer_group_heartbeat::API;
+    if key == refused.key { Some(refused) } else { Api::find(key) }
 }
 
 fn entry(served: &'static [Entry], key: ApiKey) -> Option<&'static Entry> {
@@ -124,7 +136,7 @@ pub(crate) fn dispatch(
     let (key, version) = (header.api_key, header.version);
     let row = entry(served, key).ok_or(RequestError::NotServed(key))?;
     // what no client uses has one version
-    let serves = Api::find(key).map_or(version == 0, |api| api.serves(version));
+    let serves = answered(key).map_or(version == 0, |api| api.serves(version));
     if !serves && key != ApiKey::ApiVersions {
         return Err(RequestError::UnsupportedVersion(key, version));
     }
@@ -138,6 +150,6 @@ mod tests {
     #[test]
     fn the_table_is_in_order_and_every_row_has_its_versions() {
         assert!(TABLE.windows(2).all(|two| (two[0].0 as i16) < two[1].0 as i16));
-        assert!(TABLE.iter().all(|row| Api::find(row.0).is_some()));
+        assert!(TABLE.iter().all(|row| answered(row.0).is_some()));
     }
 }

@@ -138,4 +138,22 @@ def transact(_):
         return {"refused": str(error)}
 
 
-serve({"create": create, "produce": produce, "read": read, "member": member, "transact": transact})
+def new_protocol(_: dict[str, object]) -> dict[str, str]:
+    """What a consumer is told that asks for the group protocol of KIP-848."""
+    client = Consumer({**BASE, "group.id": "new", "group.protocol": "consumer"})
+    client.subscribe(["orders"])
+    try:
+        message = client.poll(60)
+        return {"refused": str(message.error()) if message else ""}
+    except KafkaException as error:
+        return {"refused": str(error)}
+
+
+serve({
+    "create": create,
+    "produce": produce,
+    "read": read,
+    "member": member,
+    "transact": transact,
+    "new_protocol": new_protocol,
+})

@@ -1,10 +1,10 @@
-//! Transactional clients are told at once that there are no transactions, and why.
+//! Clients asking for transactions or the new group protocol are told at once that there are none.
 
 use std::process::Command;
 use std::time::Duration;
 
 use ottla_integration::tools::{Java, Node, Python, or_skip};
-use ottla_integration::{Broker, ClientProgram};
+use ottla_integration::{Broker, ClientProgram, OttlaProcess};
 use serde_json::json;
 
 /// Far below the minute for which clients ask again when they are told to; their own start counts.
@@ -32,6 +32,19 @@ fn librdkafka_shows_the_reason() {
     if let Some(python) = or_skip(Python::fetch()) {
         is_refused("confluent", python.program("confluent.py"), "this broker has no transactions");
     }
+}
+
+#[test]
+fn librdkafka_and_the_log_tell_that_the_new_group_protocol_is_refused() {
+    let Some(python) = or_skip(Python::fetch()) else { return };
+    let broker = OttlaProcess::with_defaults();
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let program = python.program("confluent.py");
+    let mut client = ClientProgram::start("confluent", program, &broker.bootstrap(), dir.path());
+    let answer = client.ask_within(&json!({"do": "new_protocol"}), AT_ONCE);
+    let refused = answer.last().and_then(|event| event["refused"].as_str()).unwrap_or_default();
+    assert!(refused.contains("ConsumerGroupHeartbeat"), "{refused:?}");
+    assert!(broker.log().contains("does not support group.protocol=consumer"), "{}", broker.log());
 }
 
 /// These show the name of the code alone.
