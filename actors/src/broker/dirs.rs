@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_config::{Layer, QuorumSettings, Settings};
-use ottla_core::base::{BrokerId, ProducerId, TopicPartition};
+use ottla_core::base::{BrokerId, Offset, ProducerId, TopicPartition};
 use ottla_core::controller::{MetadataImage, TakenIn};
 use ottla_core::storage::start::{
     Asked, Missing, Note, Plan, Seen, Unknown, decide, look, named, write_notes,
 };
-use ottla_core::storage::{Disk, LogDir, Owner, StorageError, base64_uuid, names, settle_moves};
+use ottla_core::storage::{
+    Disk, LogDir, MetadataSeen, Owner, StorageError, base64_uuid, names, settle_moves,
+};
 use uuid::Uuid;
 
 use super::StartError;
@@ -23,6 +25,8 @@ const PRODUCER_IDS: i64 = 1_000_000;
 /// Open log directories and the cluster they belong to.
 pub(super) struct Opened {
     pub(super) cluster_id: Arc<str>,
+    /// Whether that id only follows from the list of voters, who have yet to begin.
+    pub(super) is_provisional: bool,
     pub(super) dirs: Vec<LogDir>,
     /// The directory of the metadata log.
     pub(super) metadata_dir: PathBuf,
@@ -108,10 +112,22 @@ fn open_blocking(
     let asked = asked(settings);
     let seen = seen.map_or_else(|| look(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
     let plan = decide(&asked, &seen).map_err(|refusal| StartError::LogDir(refusal.into()))?;
-    let known = plan.cluster_id.clone().or_else(|| settings.ottla_cluster_id.clone());
+    let mut known = plan.cluster_id.clone().or_else(|| settings.ottla_cluster_id.clone());
     // nodes that start together need no other sign that they belong together than their settings
     let several = settings.quorum.as_ref().filter(|quorum| quorum.voters.len() > 1);
     let common = several.map(|quorum| base64_uuid(common_id(quorum)));
+    let is_provisional = settings.ottla_cluster_id.is_none()
+        && common.is_some()
+        && (known.is_none() || known == common)
+        && has_only_waited(&seen);
+    if is_provisional && joined.is_some() && joined != known {
+        // All at once, so that a crash leaves no directories of two clusters.
+        for dir in seen.dirs.iter().filter(|dir| dir.meta.is_some()) {
+            LogDir::disown(&**disk, &dir.path).map_err(StartError::LogDir)?;
+        }
+        known = None;
+    }
+    let is_provisional = is_provisional && joined.is_none();
     let joins = joined.is_some() || seen.metadata.as_ref().is_some_and(|it| it.is_joining);
     let cluster_id = known.or(joined).or(common).unwrap_or_else(|| base64_uuid(fresh_id()));
     let owner = Owner { node_id: settings.node_id, cluster_id: cluster_id.clone() };
@@ -158,7 +174,25 @@ fn open_blocking(
     let remembered = seen.metadata.map(|metadata| metadata.image).unwrap_or_default();
     let Plan { metadata_dir, gone, .. } = plan;
     let (cluster_id, remembered) = (cluster_id.into(), remembered.into());
-    Ok(Opened { cluster_id, dirs, metadata_dir, gone, begun_anew, taken_in, remembered })
+    Ok(Opened {
+        cluster_id,
+        is_provisional,
+        dirs,
+        metadata_dir,
+        gone,
+        begun_anew,
+        taken_in,
+        remembered,
+    })
+}
+
+/// Whether a node has no records and no metadata, and has never voted.
+fn has_only_waited(seen: &Seen) -> bool {
+    let is_blank = |metadata: &MetadataSeen| {
+        metadata.fault.is_none() && !metadata.is_empty && metadata.image.offset() < Offset::ZERO
+    };
+    seen.metadata.as_ref().is_none_or(is_blank)
+        && seen.dirs.iter().all(|dir| dir.partitions.is_empty() && dir.unusable.is_none())
 }
 
 /// An id that follows from who votes (FNV-1a).

@@ -105,6 +105,20 @@ impl Broker {
         manner: Manner,
         transport: Arc<dyn Transport>,
     ) -> Result<Self, StartError> {
+        loop {
+            let parts = (Arc::clone(&settings), Arc::clone(&disk), Arc::clone(&transport));
+            if let Some(broker) = Self::start_once(parts, manner.clone()).await? {
+                return Ok(broker);
+            }
+        }
+    }
+
+    /// None if it waited to begin a cluster with others, and one of them came with a cluster of its
+    /// own: then it has to start again, and join that.
+    async fn start_once(
+        (settings, disk, transport): (Arc<Settings>, Arc<dyn Disk>, Arc<dyn Transport>),
+        manner: Manner,
+    ) -> Result<Option<Self>, StartError> {
         // a port that is taken is said before anything else is touched
         let metrics = match listen::bind_metrics(&settings).await? {
             Some(socket) => {
@@ -150,7 +164,9 @@ impl Broker {
         }
         let manner = Manner { inside: false, on_current_arbiter: true, clock };
         let others = Others { found, controllers, transport, wires: Some(wires) };
-        Self::start_with(settings, disk, manner, (Some(listeners), None), Some(others)).await
+        let bound = (Some(listeners), None);
+        let started = Self::start_with(settings, disk, manner, bound, Some(others)).await?;
+        started.ok_or(StartError::Interrupted)
     }
 
     async fn start_with(
@@ -159,7 +175,7 @@ impl Broker {
         manner: Manner,
         (bound, metrics): (Option<listen::Bound>, Option<Metrics>),
         mut others: Option<Others>,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Option<Self>, StartError> {
         let begun = Instant::now();
         let Manner { on_current_arbiter, clock, .. } = manner;
         let places = Places::of(&settings, on_current_arbiter)?;
@@ -171,6 +187,7 @@ impl Broker {
         let opened = dirs::open_all(Arc::clone(&settings), Arc::clone(&disk), clock.clone(), found);
         let mut opened = opened.await?;
         let (taken_in, remembered) = (opened.taken_in.take(), Arc::clone(&opened.remembered));
+        let is_provisional = opened.is_provisional;
         let node = make_node(settings, disk, opened, files, places.start(clock)?);
         if let Some(metrics) = &metrics {
             metrics.watch(&node);
@@ -203,7 +220,23 @@ impl Broker {
             stop_cores(&node).await;
             return Err(has_twin(&node, &reason));
         }
-        if let Err(error) = controller::start(&node, taken_in).await {
+        let finds_older = async {
+            match node.controller.cluster().filter(|_| is_provisional) {
+                Some(cluster) => cluster.finds_older.notified().await,
+                None => std::future::pending().await,
+            }
+        };
+        let started = tokio::select! {
+            biased;
+            started = controller::start(&node, taken_in) => started,
+            () = finds_older => {
+                tracing::info!("one of the voters has a cluster already: this node joins it");
+                let ready_after = Duration::ZERO;
+                Self { node, server: None, controllers, metrics, ready_after }.kill().await;
+                return Ok(None);
+            }
+        };
+        if let Err(error) = started {
             stop_cores(&node).await;
             let mut dirs = node.storage.dirs().iter();
             if let Some(full) = dirs.find_map(|dir| dir.log_dir().health().no_start()) {
@@ -219,7 +252,7 @@ impl Broker {
         if let Some(metrics) = &metrics {
             metrics.serving(server.as_ref());
         }
-        Ok(Self { node, server, controllers, metrics, ready_after: begun.elapsed() })
+        Ok(Some(Self { node, server, controllers, metrics, ready_after: begun.elapsed() }))
     }
 
     /// The broker's node.
@@ -455,3 +488,7 @@ fn make_node(
 #[cfg(test)]
 #[path = "ends_tests.rs"]
 mod ends_tests;
+
+#[cfg(test)]
+#[path = "hang_tests.rs"]
+mod hang_tests;

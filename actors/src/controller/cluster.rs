@@ -7,8 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::sync::{Arc, Weak};
 use std::{fmt, io};
 
 use arc_swap::ArcSwapOption;
@@ -19,7 +18,7 @@ use ottla_config::{QuorumSettings, Voter};
 use ottla_core::base::{BrokerId, Bug};
 use ottla_core::controller::MetadataImage;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::consensus::{
     BoxFuture, Consensus, NotChanged, Part, Peers, Quorum, RaftConsensus, Standing,
@@ -27,21 +26,19 @@ use super::consensus::{
 use super::contacts::Contacts;
 use super::founding::{self, Introduction};
 use super::start::CONTROL_CORE;
+use super::twins::Identity;
 use super::visits::{Visit, Visitors};
-use super::way::{Asked, CONNECT, Speaker, Way};
+use super::way::{Asked, Speaker, Way};
 use crate::client::Transport;
 use crate::node::Node;
 use crate::protocol::Listener;
-use crate::runtime::{Cores, Lost, monotonic_ms, new_id, sleep, timeout};
+use crate::runtime::{Cores, Lost, monotonic_ms, new_id};
 
 /// Messages on their way to one node; whoever has more to say waits.
 pub(super) const QUEUE: usize = 64;
 
 /// A broker that was not heard for so long knows that others may take it for dead.
 const SILENCE_MS: u64 = 2_000;
-
-/// How soon a node looks again whether it knows the metadata.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// After a death it may take so long until others lead.
 const SETTLE_MS: u64 = 1_500;
@@ -71,7 +68,7 @@ pub(crate) struct Cluster {
     ways: Mutex<BTreeMap<BrokerId, (Voter, mpsc::Sender<Asked>)>>,
     /// Connections live on the control core.
     cores: Weak<Cores>,
-    lost: Lost,
+    pub(super) lost: Lost,
     pub(super) contacts: Arc<Contacts>,
     pub(super) visitors: Visitors,
     /// This node's part in the quorum, while it has one.
@@ -82,7 +79,11 @@ pub(crate) struct Cluster {
     takes_part: AtomicBool,
     /// When it was last known that the metadata here is today's.
     agreed_ms: AtomicU64,
-    registered_at: OnceLock<String>,
+    pub(super) identity: Identity,
+    /// A listed voter belongs to a cluster that has begun under another id.
+    pub(crate) finds_older: Notify,
+    /// Whether the log has said that a node of another cluster comes here.
+    has_met_stranger: AtomicBool,
 }
 
 impl fmt::Debug for Cluster {
@@ -113,7 +114,9 @@ impl Cluster {
             hindered: AtomicU8::new(0),
             takes_part: AtomicBool::new(false),
             agreed_ms: AtomicU64::new(0),
-            registered_at: OnceLock::new(),
+            identity: Identity::default(),
+            finds_older: Notify::new(),
+            has_met_stranger: AtomicBool::new(false),
         })
     }
 
@@ -132,7 +135,7 @@ impl Cluster {
     /// together, as none of them has one.
     pub(crate) async fn begins(&self) -> bool {
         let others = self.settings.voters.iter().filter(|voter| voter.id != self.speaker.me.0);
-        founding::all_begin(others.collect(), &self.speaker).await
+        founding::all_begin(others.collect(), &self.speaker, &self.finds_older).await
     }
 
     /// After how long a silent broker has gone. Never before it knows that itself, whatever each
@@ -249,6 +252,16 @@ impl Cluster {
             return Box::pin(async { EnvelopeResponse::default().with_response_data(data) });
         }
         if principal != self.speaker.cluster.as_bytes() {
+            // Listed voters call each other, and the way to one says it then.
+            let is_unlisted = self.settings.voters.is_empty();
+            if is_unlisted && !self.has_met_stranger.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    cluster = ?String::from_utf8_lossy(principal.get(..64).unwrap_or(principal)),
+                    "a node that belongs to another cluster takes this one for a member, and is \
+                     refused; {}",
+                    founding::HOW_TO_JOIN
+                );
+            }
             return refuse(ResponseError::InconsistentClusterId);
         }
         if **from == self.speaker.name() {
@@ -296,54 +309,6 @@ impl Cluster {
     /// Whether most voters have lately agreed with the metadata here.
     pub(super) fn hears_voters(&self) -> bool {
         monotonic_ms().saturating_sub(self.agreed_ms.load(Ordering::Relaxed)) < SILENCE_MS
-    }
-
-    /// Where another process runs with this node's id, if one does.
-    pub(crate) async fn twin(&self) -> Option<String> {
-        let me = self.speaker.me.0;
-        let Some(own) = self.settings.voters.iter().find(|voter| voter.id == me) else {
-            return self.has_double().await.then(|| "in this cluster".to_owned());
-        };
-        let Voter { host, port, .. } = own;
-        self.meets_twin(own)
-            .await
-            .then(|| format!("at {host}:{port}, where controller.quorum.voters has it"))
-    }
-
-    /// Whether another process with this node's id listens there for controllers.
-    async fn meets_twin(&self, place: &Voter) -> bool {
-        let mut way = Way::to(place.clone(), self.speaker.clone(), Arc::default());
-        let greeted = timeout(CONNECT, way.greet()).await;
-        let code = greeted.and_then(Result::ok).map(|(_, code)| code);
-        code == Some(ResponseError::DuplicateBrokerRegistration.code())
-    }
-
-    /// Waits until this node knows the metadata, and looks whether the broker that is known by its
-    /// id still runs elsewhere: this one must not take its place.
-    pub(super) async fn is_registered_elsewhere(&self) -> bool {
-        let voter = loop {
-            match self.voter.load_full().filter(|voter| voter.agreed_ms() > 0) {
-                Some(voter) => break voter,
-                None => sleep(LOOK_AGAIN).await,
-            }
-        };
-        let image = voter.newest();
-        let known = image.broker(self.speaker.me).filter(|broker| !broker.fenced);
-        let Some(told) = known.and_then(|broker| broker.endpoint(&self.settings.name)) else {
-            return false;
-        };
-        let place = Voter::new(self.speaker.me.0, told.host.clone(), told.port);
-        let is_there = self.meets_twin(&place).await;
-        if is_there {
-            let Voter { host, port, .. } = place;
-            drop(self.registered_at.set(format!("at {host}:{port}")));
-        }
-        is_there
-    }
-
-    /// Where another process runs as this broker, if that kept this one from starting.
-    pub(crate) fn registered_at(&self) -> Option<&str> {
-        self.registered_at.get().map(String::as_str)
     }
 
     /// Who agrees on the metadata.
@@ -434,5 +399,33 @@ impl Peers for Cluster {
             sent.map_err(|_| io::ErrorKind::NotConnected)?;
             answered.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_config::Settings;
+
+    use super::*;
+    use crate::client::Tcp;
+    use crate::runtime::Clock;
+    use crate::test_kit::node_by;
+
+    #[test]
+    fn a_broker_that_cannot_go_on_promises_nothing() {
+        actix::System::new().block_on(async {
+            let pairs = [
+                ("process.roles", "broker"),
+                ("controller.quorum.bootstrap.servers", "127.0.0.1:1"),
+            ];
+            let node = node_by(Clock::system(), 1, Settings::with(pairs).unwrap());
+            let quorum = node.settings.quorum.as_ref().unwrap();
+            let cluster = Cluster::new(&node, (quorum, None), (Arc::new(Tcp), None));
+            cluster.agreed_ms.store(u64::MAX, Ordering::Relaxed);
+            assert!(cluster.is_in_touch());
+            node.guardian.lost().report("its metadata disk has broken");
+            assert!(!cluster.is_in_touch());
+            node.cores.stop().await;
+        });
     }
 }

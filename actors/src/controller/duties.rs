@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 
 use super::Wish;
 use super::cluster::Hindrance;
+use super::founding::look_for_other_cluster;
 use super::start::{CONTROL_CORE, twin};
 use crate::node::Node;
 use crate::partition::{
@@ -41,11 +42,18 @@ pub(super) fn begin(node: &Arc<Node>) {
     step_back_from_full_disks(node);
     watch_cores(node);
     watch_for_twins(node);
+    watch_for_other_cluster(node);
     balance_leaders(node);
 }
 
 /// From now on this broker ends when another one has its id.
 fn watch_for_twins(node: &Arc<Node>) {
+    every(node, LOOK_AT_DISKS, async |node| {
+        let cluster = node.controller.cluster();
+        if let Some(cluster) = cluster.filter(|it| it.is_replaced_in(&node.image.load())) {
+            cluster.give_way();
+        }
+    });
     let quorum = node.settings.quorum.as_ref();
     // the others find those that are not listed by their visits
     if quorum.is_none_or(|quorum| quorum.voters.iter().all(|it| it.id != node.broker_id.0)) {
@@ -56,6 +64,12 @@ fn watch_for_twins(node: &Arc<Node>) {
             node.guardian.lost().report(&format!("node.id={}: {why}", node.broker_id));
         }
     });
+}
+
+/// Says once if this node is a cluster of its own although its settings lead to another.
+fn watch_for_other_cluster(node: &Arc<Node>) {
+    let Some(cluster) = node.controller.cluster().map(Arc::downgrade) else { return };
+    node.cores.run_on(CONTROL_CORE, move || drop(actix::spawn(look_for_other_cluster(cluster))));
 }
 
 /// From now on what leaders on this broker want their in-sync replicas to be is decided: all that

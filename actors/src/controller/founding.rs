@@ -7,7 +7,7 @@
 //! known, the first begins alone, and the others join it.
 
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,8 +17,10 @@ use kafka_protocol::messages::EnvelopeRequest;
 use ottla_config::{QuorumSettings, Voter};
 use ottla_core::base::fields::{FieldError, Reader, Writer};
 use ottla_core::base::host_and_port;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::cluster::Cluster;
 use super::way::{ANSWER, CONNECT, Speaker, mistake};
 use crate::client::{ClientError, Connection, Transport};
 use crate::runtime::{sleep, timeout};
@@ -32,6 +34,10 @@ const HESITATION: Duration = Duration::from_millis(1_000);
 
 /// How often a node says that it waits for controllers.
 const WAITING: Duration = Duration::from_secs(10);
+
+/// What helps a node that is in the wrong cluster.
+pub(super) const HOW_TO_JOIN: &str = "a node joins a cluster with empty log directories, if its \
+                                      settings name a controller of it that runs";
 
 /// What a node says about its cluster to one that belongs to none.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,8 +106,9 @@ impl Waiting {
     }
 }
 
-/// Returns when all of these voters are there: whether none of them has a metadata log.
-pub(super) async fn all_begin(others: Vec<&Voter>, speaker: &Speaker) -> bool {
+/// Returns when all of these voters are there: whether none of them has a metadata log. `older` is
+/// told of one that had a cluster before them, as a single broker that grows.
+pub(super) async fn all_begin(others: Vec<&Voter>, speaker: &Speaker, older: &Notify) -> bool {
     let places: Vec<_> = others.iter().map(|voter| (voter.host.as_str(), voter.port)).collect();
     let what = "a new cluster begins when all of its voters are there: waiting for them";
     let mut waiting = Waiting { what, said: None };
@@ -112,6 +119,9 @@ pub(super) async fn all_begin(others: Vec<&Voter>, speaker: &Speaker) -> bool {
         if met.iter().flatten().any(|met| met.has_begun && is_ours(met)) {
             return false;
         }
+        if met.iter().flatten().any(|met| met.has_begun) {
+            older.notify_one();
+        }
         if met.iter().all(|met| met.as_ref().is_ok_and(is_ours)) {
             return true;
         }
@@ -119,6 +129,28 @@ pub(super) async fn all_begin(others: Vec<&Voter>, speaker: &Speaker) -> bool {
             *other = Err(mistake(ResponseError::InconsistentClusterId.code()).unwrap_or_default());
         }
         waiting.pause(places.iter().copied().zip(&met)).await;
+    }
+}
+
+/// As long as a node is the only voter: warns if a controller of its settings has another cluster.
+pub(super) async fn look_for_other_cluster(cluster: Weak<Cluster>) {
+    while let Some(cluster) = cluster.upgrade().filter(|it| it.voters() == [it.speaker.me]) {
+        let (others, _) = others(&cluster.settings, cluster.speaker.me.0).await;
+        if others.is_empty() {
+            return;
+        }
+        for (host, port) in others {
+            let met = ask(cluster.transport(), host, port).await;
+            if met.is_ok_and(|met| met.has_begun && met.cluster != *cluster.speaker.cluster) {
+                let at = host_and_port(host, port);
+                return tracing::warn!(
+                    "the controller at {at} belongs to another cluster, and this node stays apart \
+                     from it; {HOW_TO_JOIN}"
+                );
+            }
+        }
+        drop(cluster);
+        sleep(WAITING).await;
     }
 }
 
@@ -132,12 +164,9 @@ async fn is_own(settings: &QuorumSettings, host: &str, port: u16) -> bool {
     found.map_or(true, |all| all.iter().any(|address| TcpListener::bind(address).is_ok()))
 }
 
-/// The cluster that node `me`, which has no metadata, is to join; none if it is to begin one.
-pub(crate) async fn find_cluster(
-    settings: &QuorumSettings,
-    me: i32,
-    transport: &Arc<dyn Transport>,
-) -> Option<String> {
+/// The controllers that the settings of node `me` name beside itself, and whether it may begin a
+/// cluster.
+async fn others(settings: &QuorumSettings, me: i32) -> (Vec<(&str, u16)>, bool) {
     let others = settings.voters.iter().filter(|voter| voter.id != me);
     let mut others: Vec<_> = others.map(|voter| (voter.host.as_str(), voter.port)).collect();
     let mut begins = settings.votes() && !settings.voters.is_empty();
@@ -147,6 +176,16 @@ pub(crate) async fn find_cluster(
             false => others.push((host, *port)),
         }
     }
+    (others, begins)
+}
+
+/// The cluster that node `me`, which has no metadata, is to join; none if it is to begin one.
+pub(crate) async fn find_cluster(
+    settings: &QuorumSettings,
+    me: i32,
+    transport: &Arc<dyn Transport>,
+) -> Option<String> {
+    let (others, begins) = others(settings, me).await;
     let what = "waiting for a controller to join its cluster";
     let mut waiting = Waiting { what, said: None };
     let begun = Instant::now();

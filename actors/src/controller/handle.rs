@@ -144,6 +144,9 @@ impl ControllerHandle {
     pub(crate) async fn leave(&self) {
         let Some(cluster) = self.cluster() else { return };
         cluster.take_part(false);
+        if cluster.has_given_way() {
+            return;
+        }
         if timeout(LEAVE, self.insist(Wish::Leave)).await != Some(true) {
             tracing::warn!("this broker stops without the cluster's knowledge");
         }

@@ -20,6 +20,7 @@ mod outputs;
 mod refusals;
 mod rules;
 mod start;
+mod twins;
 mod visits;
 mod way;
 mod wishes;

@@ -111,7 +111,9 @@ pub async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<(), Contr
     } else if !lost.is_empty() {
         node.controller.insist(Wish::PowerLost).await;
     }
-    node.controller.register_broker(registration(node), !clean).await?;
+    let registration = registration(node);
+    let incarnation = registration.incarnation_id;
+    node.controller.register_broker(registration, !clean).await?;
     // Until the registration, what the process before this one fetched could still get it in sync.
     if (lost_logs || !lost.is_empty()) && node.controller.insist(Wish::PowerLost).await {
         lost.iter().for_each(|dir| dir.log_dir().keep_loss_secret(false));
@@ -123,6 +125,7 @@ pub async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<(), Contr
             node.controller.failure.note(&error);
             ControllerError::StorageFailed
         })?;
+        cluster.has_registered(incarnation, &node.image.load());
         cluster.take_part(serves(node));
         cluster.compare_voters();
         duties::begin(node);
@@ -131,7 +134,22 @@ pub async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<(), Contr
         node.controller.take_in(found).await?;
     }
     watch_directories(node);
+    compare_min_in_sync(node);
     Ok(())
+}
+
+/// Says so if the settings promise another durability than is in force. A cluster keeps the value
+/// with which it began, as Kafka does: eligible replicas are only safe if all brokers use one.
+fn compare_min_in_sync(node: &Node) {
+    const KEY: &str = "min.insync.replicas";
+    let given = node.settings.min_insync_replicas;
+    let in_force = node.dynamic.load().min_insync_replicas;
+    if let Some(place) = node.settings.values().place(KEY).filter(|_| given != in_force) {
+        tracing::warn!(
+            "{KEY}={given} (set {place}) has no effect: the cluster's value is {in_force}; change \
+             it with `ottla configs --alter --broker-defaults --add-config {KEY}={given}`"
+        );
+    }
 }
 
 /// Lets `node` find the others of its cluster by `transport`, if its settings name any: by what it

@@ -277,7 +277,7 @@ impl Cluster {
 
     /// Visits the leader of the quorum while this node has to, as long as it lives.
     pub(super) async fn attend(cluster: Weak<Self>) {
-        let (mut next, mut turn, mut has_voted) = (None, 0, false);
+        let (mut next, mut turn, mut has_voted, mut refusals) = (None, 0, false, 0);
         while let Some(cluster) = cluster.upgrade() {
             let voter = cluster.voter.load_full();
             let Some(voter) = voter.filter(|voter| cluster.has_to_visit(voter)) else {
@@ -293,7 +293,7 @@ impl Cluster {
                 // one that was told to vote no more does not ask for it
                 let votes = cluster.settings.votes() && !has_voted;
                 let wants = if votes { Wants::Vote } else { Wants::Metadata };
-                next = cluster.visit(&voter, &place, wants).await;
+                next = cluster.visit(&voter, &place, wants, &mut refusals).await;
             }
             drop((cluster, voter));
             sleep(TRY_AGAIN / if next.is_some() { 10 } else { 1 }).await;
@@ -346,12 +346,14 @@ impl Cluster {
         all
     }
 
-    /// Visits one controller again and again; where to go instead, if it says so.
+    /// Visits one controller again and again; where to go instead, if it says so. `refusals`
+    /// counts how often another process had come with this node's id, since this one got in last.
     async fn visit(
         &self,
         voter: &Arc<RaftConsensus>,
         place: &(String, u16),
         mut wants: Wants,
+        refusals: &mut usize,
     ) -> Option<(String, u16)> {
         let connection = self.reach(place).await?;
         let mut answer = None;
@@ -359,6 +361,13 @@ impl Cluster {
             let visit = self.speaker.envelope(Visit { wants, answer }.encode());
             let response = connection.call(0, &visit, ANSWER).await.ok()?;
             let data = response.response_data.unwrap_or_default();
+            if response.error_code == ResponseError::DuplicateBrokerRegistration.code() {
+                *refusals += 1;
+                // It gets no metadata any more that would tell it so.
+                if *refusals >= TRIES && self.takes_part() {
+                    self.give_way();
+                }
+            }
             if response.error_code != 0 {
                 if let Some(trouble) = mistake(response.error_code) {
                     let (host, port) = place;
@@ -367,6 +376,7 @@ impl Cluster {
                 }
                 return decode_address(&data).ok();
             }
+            *refusals = 0;
             let is_current = self.voter.load().as_ref().is_some_and(|it| Arc::ptr_eq(it, voter));
             if !is_current || wants == Wants::Nothing {
                 return None;

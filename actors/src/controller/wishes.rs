@@ -130,9 +130,8 @@ impl ControllerActor {
 
     /// A broker that others took for dead, and that is not, makes itself known again.
     pub(super) fn return_if_fenced(&mut self, image: &MetadataImage, ctx: &mut Context<Self>) {
-        let takes_part = self.cluster.as_ref().is_some_and(|cluster| cluster.takes_part());
-        let me = image.broker(self.context.broker).filter(|_| !self.returning);
-        let Some(fenced) = me.filter(|broker| takes_part && broker.fenced) else { return };
+        let me = self.cluster.as_ref().and_then(|cluster| cluster.own_registration(image));
+        let Some(fenced) = me.filter(|broker| broker.fenced && !self.returning) else { return };
         tracing::warn!("the cluster took this broker for dead: it makes itself known again");
         let record = RegisterBrokerRecord { fenced: false, ..fenced.registration() };
         let registration = Registration { record, unclean: false };

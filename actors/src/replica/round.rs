@@ -28,7 +28,7 @@ use super::throttle::{Limit, Throttle};
 use crate::client::{ClientError, Connection};
 use crate::node::Node;
 use crate::partition::{Replicate, ReplicateReply, Standing, Step};
-use crate::runtime::{Answer, ReplyPort, monotonic_ms, timeout};
+use crate::runtime::{Answer, ReplyPort, monotonic_ms, sleep, timeout};
 
 /// The version of Fetch that names topics by id and says who asks in a field of its own.
 const FETCH: (i16, i16) = (15, 17);
@@ -42,6 +42,9 @@ const ANSWER: Duration = Duration::from_secs(2);
 /// How soon a partition that was refused is asked for again: its leader may have changed, which
 /// this broker hears by itself.
 const AGAIN_MS: u64 = 100;
+
+/// How soon a broker that is not registered looks again: writes may wait for it.
+const UNREGISTERED: Duration = Duration::from_millis(20);
 
 /// What is known of one partition.
 #[derive(Clone, Copy, Debug)]
@@ -116,7 +119,11 @@ impl Round {
                 continue;
             }
             self.look().await;
-            let fetched = self.fetch().await;
+            let Some(broker_epoch) = self.broker_epoch() else {
+                sleep(UNREGISTERED).await;
+                continue;
+            };
+            let fetched = self.fetch(broker_epoch).await;
             self.say(fetched.as_ref().err());
             match fetched {
                 Ok(true) => {}
@@ -247,7 +254,7 @@ impl Round {
     }
 
     /// Fetches once and hands out what came; false if there was nothing to ask for.
-    async fn fetch(&mut self) -> Result<bool, ClientError> {
+    async fn fetch(&mut self, broker_epoch: i64) -> Result<bool, ClientError> {
         if self.followed.len() == self.unknown.len() {
             return Ok(false);
         }
@@ -259,14 +266,13 @@ impl Round {
         }
         let settings = &self.node.settings;
         let mut wait_ms = settings.replica_fetch_wait_max_ms.max(0);
-        let broker_epoch = self.broker_epoch();
-        if !self.unknown.is_empty() || broker_epoch.is_none() {
+        if !self.unknown.is_empty() {
             // There will soon be more to say.
             wait_ms = wait_ms.min(AGAIN_MS as i32);
         }
         let state = ReplicaState::default()
             .with_replica_id(WireId(self.node.broker_id.0))
-            .with_replica_epoch(broker_epoch.unwrap_or(-1));
+            .with_replica_epoch(broker_epoch);
         let mut unsaid = std::mem::take(&mut self.session.unsaid);
         if let Some(pause) = self.hold_back(&mut unsaid) {
             wait_ms = wait_ms.min(i32::try_from(pause.as_millis()).unwrap_or(i32::MAX));
@@ -299,12 +305,11 @@ impl Round {
         Ok(true)
     }
 
-    /// The epoch under which this process is registered. Before it takes part, the metadata may
-    /// still tell of the process before it, which may have had more.
+    /// The epoch under which this process is registered. Without one it does not fetch: the leader
+    /// would take its progress for that of whichever process has the id.
     fn broker_epoch(&self) -> Option<i64> {
-        self.node.controller.cluster().filter(|cluster| cluster.takes_part())?;
-        let image = self.node.image.load();
-        image.broker(self.node.broker_id).filter(|me| !me.fenced).map(|me| me.epoch)
+        let (cluster, image) = (self.node.controller.cluster()?, self.node.image.load());
+        cluster.own_registration(&image).filter(|me| !me.fenced).map(|me| me.epoch)
     }
 
     /// Takes out what has to wait, as more was copied than may be: for how long. What is not named

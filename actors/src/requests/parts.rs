@@ -1,5 +1,6 @@
 //! What the requests about voters share: a node gets another part in the metadata quorum.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
@@ -9,11 +10,14 @@ use ottla_core::controller::Refusal;
 
 use super::Request;
 use super::moves::asked_within;
-use crate::controller::consensus::{NotChanged, Part};
+use crate::controller::consensus::{NotChanged, Part, Standing};
 use crate::runtime::{sleep, timeout};
 
 /// How soon the quorum is asked again that changes just now.
 const TRY_AGAIN: Duration = Duration::from_millis(50);
+
+/// A node that runs was heard so many milliseconds ago.
+const HEARD_MS: Range<i64> = 0..2_000;
 
 /// Why a node does not get another part, as clients are told.
 fn refusal(why: NotChanged, (node, part): (BrokerId, Part)) -> Refusal {
@@ -47,6 +51,9 @@ pub(super) async fn give_part(
         let text = "this node is alone: it has no listener for other controllers";
         return Err(Refusal::new(ResponseError::InvalidRequest, text));
     };
+    if let Some(standing) = cluster.standing().await {
+        check_majority(&standing, (node, part), |id| cluster.has_just_gone(id))?;
+    }
     let given = async {
         loop {
             match cluster.give_part(node, part).await {
@@ -57,6 +64,29 @@ pub(super) async fn give_part(
     };
     let given = timeout(asked_within(timeout_ms), given).await;
     given.unwrap_or(Err(NotChanged::Later)).map_err(|why| refusal(why, (node, part)))
+}
+
+/// Refuses a change after which most voters would be down: nothing could be agreed on any more, not
+/// even to take it back.
+fn check_majority(
+    standing: &Standing,
+    (node, part): (BrokerId, Part),
+    has_just_gone: impl Fn(BrokerId) -> bool,
+) -> Result<(), Refusal> {
+    let stay = standing.voters.iter().filter(|(id, ..)| part == Part::Voter || *id != node.0);
+    let comes = standing.observers.iter().filter(|(id, ..)| part == Part::Voter && *id == node.0);
+    let voters: Vec<_> = stay.chain(comes).collect();
+    let is_down = |id, silent_ms| !HEARD_MS.contains(&silent_ms) || has_just_gone(BrokerId(id));
+    let down = voters.iter().filter(|(id, _, silent_ms)| is_down(*id, *silent_ms));
+    let down: Vec<_> = down.map(|(id, ..)| id.to_string()).collect();
+    if down.is_empty() || down.len() * 2 < voters.len() {
+        return Ok(());
+    }
+    let (count, down) = (voters.len(), down.join(", "));
+    let text = format!(
+        "{count} voters would have no majority (down: {down}): start or remove those first"
+    );
+    Err(Refusal::new(ResponseError::InvalidRequest, text))
 }
 
 /// Refuses what is meant for another cluster.

@@ -22,7 +22,7 @@ mod pace;
 mod set;
 mod slot;
 #[cfg(test)]
-mod slow_disk;
+pub(crate) mod slow_disk;
 mod sweep;
 mod write_back;
 

@@ -9,10 +9,10 @@ use parking_lot::{Condvar, Mutex};
 
 /// Whoever comes waits while it is shut.
 #[derive(Debug, Default)]
-pub(super) struct Gate {
+pub(crate) struct Gate {
     shut: Mutex<bool>,
     opened: Condvar,
-    pub(super) waiting: Mutex<usize>,
+    pub(crate) waiting: Mutex<usize>,
 }
 
 impl Gate {
@@ -25,7 +25,7 @@ impl Gate {
         *self.waiting.lock() -= 1;
     }
 
-    pub(super) fn set(&self, shut: bool) {
+    pub(crate) fn set(&self, shut: bool) {
         *self.shut.lock() = shut;
         self.opened.notify_all();
     }
@@ -33,13 +33,13 @@ impl Gate {
 
 /// A disk that can be slow with the logs of topic `heavy`.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SlowDisk {
+pub(crate) struct SlowDisk {
     /// For who writes to them or renames their files.
-    pub(super) writes: Arc<Gate>,
+    pub(crate) writes: Arc<Gate>,
     /// For who waits until the disk has what was written.
-    pub(super) write_backs: Arc<Gate>,
+    pub(crate) write_backs: Arc<Gate>,
     /// How many bytes may be written that it does not have.
-    pub(super) dirty_allowance: Option<u64>,
+    pub(crate) dirty_allowance: Option<u64>,
 }
 
 fn is_heavy(path: &Path) -> bool {

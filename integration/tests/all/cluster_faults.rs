@@ -7,7 +7,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kafka_protocol::messages::EnvelopeRequest;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::fetch_request::ReplicaState;
+use kafka_protocol::messages::{EnvelopeRequest, FetchRequest};
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until, tools, wait_for};
 use rustix::process::Signal;
@@ -16,6 +18,7 @@ use crate::cluster::{LINES, assert_has, ottla, replicated, send};
 
 const TOPIC: &str = "kept";
 const LIMIT: Duration = Duration::from_secs(60);
+const ANY_PORT: &str = "PLAINTEXT://127.0.0.1:0";
 const VOTERS: &str = "controller.quorum.voters";
 
 /// Three brokers that all have some records.
@@ -37,6 +40,14 @@ fn wait_for_line(text: &str, mut log: impl FnMut() -> String) {
     assert!(poll_until(LIMIT, || log().find(text)).is_some(), "no {text:?} in:\n{}", log());
 }
 
+/// All that a command prints, however it ends.
+fn said(words: &str, bootstrap: &str) -> String {
+    let mut command = Command::new(binary::ottla());
+    command.args(words.split(' ')).args(["--bootstrap-server", bootstrap]);
+    let output = command.output().expect("it runs");
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+}
+
 fn cluster_id(data: &Path) -> String {
     let meta = std::fs::read_to_string(data.join("meta.properties")).expect("a data directory");
     meta.lines().find_map(|line| line.strip_prefix("cluster.id=")).expect("an id").to_owned()
@@ -52,6 +63,85 @@ fn a_second_node_with_one_id_is_refused() {
     wait_for_line("another node with this id runs", || twin.output());
     assert_goes_on(&mut cluster);
     cluster.wait_in_sync(TOPIC, 3);
+}
+
+/// Leaders would take what the first one fetches for what the second one has.
+#[test]
+fn a_paused_node_whose_id_was_taken_counts_for_nothing_and_ends() {
+    let mut cluster = filled(&replicated());
+    cluster.join(&replicated(), false);
+    let bootstrap = cluster.node(1).bootstrap();
+    let create = ["topics", "--create", "--topic", "all", "--replica-assignment", "1:2:3:4"];
+    ottla(&[&create[..], &["--bootstrap-server", &bootstrap]].concat());
+    cluster.node(4).signal(Signal::STOP);
+    wait_for_line("brokers down: 4", || said("top --once", &bootstrap));
+    let mut second = cluster.node(4).options().clone().set("listeners", ANY_PORT).start();
+
+    let stale = ReplicaState::default().with_replica_id(4.into()).with_replica_epoch(0);
+    let mut client = RawClient::connect(cluster.node(1).port()).expect("it listens");
+    let answer = client.ask(15, &FetchRequest::default().with_replica_state(stale));
+    assert_eq!(answer.expect("an answer").error_code, ResponseError::StaleBrokerEpoch.code());
+
+    cluster.node(4).signal(Signal::CONT);
+    wait_for("the end of the first", LIMIT, || (!cluster.node(4).is_alive()).then_some(()));
+    wait_for_line("another node with this id has taken its place", || cluster.node(4).log());
+    send(&mut cluster, "all", 0, |_| {});
+    cluster.wait_in_sync("all", 4);
+    assert!(second.is_alive(), "{}", second.log());
+    ottla(&["replica-verification", "--once", "--bootstrap-server", &bootstrap]);
+}
+
+#[test]
+fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
+    // It gives three nodes their settings.
+    let options = OttlaOptions::default().env("KAFKA_MIN_INSYNC_REPLICAS", 2);
+    let mut cluster = OttlaCluster::start(3, &options);
+    (1..=3).for_each(|id| cluster.node(id).kill());
+    let dirs = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));
+    let mut single = OttlaOptions::default().data_dir(dirs[0].path().join("data")).start();
+    let mut client = RawClient::connect(single.port()).expect("it listens");
+    assert_eq!(client.create_topic(TOPIC, 1).expect("an answer"), 0);
+    single.stop();
+
+    let mut spawn = |id: u64| cluster.node(id).options().spawn(dirs[id as usize - 1].path());
+    let new = [spawn(2), spawn(3)];
+    new.iter().for_each(|node| wait_for_line("waiting for them", || node.output()));
+    let first = spawn(1);
+    new.iter().for_each(|node| wait_for_line(" serves ", || node.output()));
+    let ids = dirs.each_ref().map(|dir| cluster_id(&dir.path().join("data")));
+    assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
+    let third = cluster.node(3).bootstrap();
+    assert_eq!(said("topics", &third), format!("{TOPIC}\n"));
+
+    // The cluster keeps the value with which the single broker began.
+    let unused = "min.insync.replicas=2";
+    wait_for_line(&format!("{unused} (set "), || first.output());
+    wait_for_line(&format!("{unused} has no effect"), || said("doctor", &third));
+    said(&format!("configs --alter --broker-defaults --add-config {unused}"), &third);
+    wait_for("the cure", LIMIT, || (!said("doctor", &third).contains(unused)).then_some(()));
+}
+
+#[test]
+fn a_node_that_stays_a_cluster_of_its_own_says_so() {
+    let mut cluster = OttlaCluster::alone(&OttlaOptions::default());
+    let mut single = OttlaOptions::default().set("node.id", 7).start();
+    single.stop();
+    let options = cluster.node(1).options().clone().set("node.id", 7).data_dir(single.data_dir());
+    let apart = options.set("listeners", format!("{ANY_PORT},CONTROLLER://127.0.0.1:0")).start();
+    wait_for_line("belongs to another cluster, and this node stays apart", || apart.log());
+}
+
+#[test]
+fn no_voter_is_removed_if_the_rest_would_have_no_majority() {
+    let mut cluster = filled(&replicated());
+    let bootstrap = cluster.node(1).bootstrap();
+    cluster.node(3).kill();
+    wait_for_line("controller 3: votes", || said("doctor", &bootstrap));
+    let remove = |id: u8| said(&format!("metadata-quorum remove-controller -i {id}"), &bootstrap);
+    let refused = remove(2);
+    assert!(refused.contains("2 voters would have no majority (down: 3)"), "{refused}");
+    assert!(remove(3).starts_with("Removed"));
+    assert_goes_on(&mut cluster);
 }
 
 #[test]
@@ -167,12 +257,6 @@ fn a_silent_broker_keeps_its_partitions_for_the_session_that_was_set() {
 #[test]
 fn commands_name_dead_brokers_and_a_lost_quorum() {
     let mut cluster = filled(&replicated().set("num.partitions", 3));
-    let said = |words: &str, bootstrap: &str| {
-        let mut command = Command::new(binary::ottla());
-        command.args(words.split(' ')).args(["--bootstrap-server", bootstrap]);
-        let output = command.output().expect("it runs");
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
-    };
     let status = "metadata-quorum describe --status";
     let leader: u64 = wait_for("a leader", LIMIT, || {
         let table = said(status, &cluster.bootstrap());

@@ -51,6 +51,8 @@ impl ConfigSource {
     pub const BROKER: Self = Self(2);
     /// Set for all brokers while they run.
     pub const DEFAULT_BROKER: Self = Self(3);
+    /// Set for the broker when it was started.
+    pub const STATIC_BROKER: Self = Self(4);
     /// Kafka's default.
     pub const DEFAULT: Self = Self(5);
     /// Set for the subscription to client metrics.

@@ -100,7 +100,7 @@ fn conclude(
     let states: Vec<FetchedState> = partitions.iter().map(state).collect();
     let concluded = match request.node.fetch_sessions.conclude(context, &states) {
         Ok(concluded) => concluded,
-        Err(error) => return refuse(request, error),
+        Err(error) => return refuse(request, error.code()),
     };
     let mut told = concluded.told.iter();
     partitions.retain(|_| told.next().copied().unwrap_or(true));

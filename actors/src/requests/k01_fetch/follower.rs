@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::error::ResponseError;
 use ottla_core::base::{BrokerId, Offset};
 use ottla_core::partition::{FetchRequestPartition, Finding, SessionError, SessionRequest};
 
@@ -32,11 +33,16 @@ pub(super) async fn serve(
     replica: BrokerId,
 ) {
     let node = Arc::clone(&request.node);
+    // What a process has that was replaced, the replica does not have (KIP-903).
+    let registered = node.image.load().broker(replica).map(|broker| broker.epoch);
+    if limits.broker_epoch.zip(registered).is_some_and(|(said, registered)| said < registered) {
+        return refuse(request, ResponseError::StaleBrokerEpoch);
+    }
     let sessions = &node.fetch_sessions.followers;
     let fetcher = request.header.client_id.as_deref().unwrap_or_default();
     let mut open = match sessions.open((replica, fetcher), asked) {
         Ok(open) => open,
-        Err(error) => return refuse(request, error),
+        Err(error) => return refuse(request, error.code()),
     };
     let deadline_ms = monotonic_ms().saturating_add(limits.max_wait_ms);
     let version = request.header.version;
@@ -47,7 +53,7 @@ pub(super) async fn serve(
     let mut pause_ms = 1;
     loop {
         if !sessions.is_current(&open) {
-            return refuse(request, SessionError::NotFound);
+            return refuse(request, SessionError::NotFound.code());
         }
         for (number, watcher) in open.news.take() {
             open.session.on_news(number, watcher);

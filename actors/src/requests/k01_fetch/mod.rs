@@ -22,10 +22,11 @@ mod encode;
 mod follower;
 mod read;
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use ottla_core::base::{BrokerId, LeaderEpoch, Offset};
 use ottla_core::partition::{
-    FetchRequestPartition, Isolation, SessionError, SessionRequest, TopicRef, each_once,
+    FetchRequestPartition, Isolation, SessionRequest, TopicRef, each_once,
 };
 
 use super::Request;
@@ -82,15 +83,15 @@ pub(crate) fn handle(mut request: Request) {
                 actix_rt::spawn(answer::serve(request, context, limits, rack));
             });
         }
-        Err(error) => refuse(request, error),
+        Err(error) => refuse(request, error.code()),
     }
 }
 
-fn refuse(request: Request, error: SessionError) {
+fn refuse(request: Request, error: ResponseError) {
     if let Some(counts) = &request.node.requests {
-        counts.told(request.header.api_key, error.code().code());
+        counts.told(request.header.api_key, error.code());
     }
-    let answer = FetchAnswer { error: error.code().code(), ..FetchAnswer::default() };
+    let answer = FetchAnswer { error: error.code(), ..FetchAnswer::default() };
     let segments = answer.encode(request.header.version, request.header.correlation_id);
     request.reply.send(segments);
 }

@@ -152,6 +152,12 @@ pub(super) fn load_or_create(
     Ok(meta)
 }
 
+/// Removes the file for good.
+pub(super) fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    let removed = disk.remove_file(&path(dir)).and_then(|()| disk.sync_dir(dir));
+    removed.map_err(|error| StorageError::io("remove", &path(dir), error))
+}
+
 /// Whether anything was ever kept in a directory, be it the metadata alone.
 fn holds_logs(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let entries = disk.list(dir).map_err(|error| StorageError::io("list", dir, error))?;

@@ -152,6 +152,11 @@ impl LogDir {
         meta::load(disk, path)
     }
 
+    /// Lets a directory that is not open, and holds no records, belong to nobody again.
+    pub fn disown(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
+        meta::remove(disk, path)
+    }
+
     /// The directory.
     #[must_use]
     pub fn path(&self) -> &Path {
