@@ -118,6 +118,29 @@ impl Bench {
         }
     }
 
+    /// The same, to be changed.
+    pub fn common_mut(&mut self) -> &mut Common {
+        match self {
+            Self::Produce(ProduceOptions { common, .. })
+            | Self::Consume(ConsumeOptions { common, .. })
+            | Self::E2e(E2eOptions { common, .. })
+            | Self::Batching(BatchingOptions { common, .. })
+            | Self::Conns(ConnsOptions { common, .. })
+            | Self::Topics(TopicsOptions { common, .. })
+            | Self::Startup(StartupOptions { common, .. })
+            | Self::Idle(IdleOptions { common, .. })
+            | Self::Growth(GrowthOptions { common, .. })
+            | Self::Cold(ColdOptions { common, .. })
+            | Self::Nats(
+                NatsBench::Produce(PublishOptions { common, .. })
+                | NatsBench::Consume(PullOptions { common, .. })
+                | NatsBench::E2e(NatsE2eOptions { common, .. })
+                | NatsBench::Conns(ConnsOptions { common, .. })
+                | NatsBench::Startup(StartupOptions { common, .. }),
+            ) => common,
+        }
+    }
+
     /// A line of JSON for a measurement without a result.
     #[must_use]
     pub fn failure(&self, error: &BenchError) -> serde_json::Value {

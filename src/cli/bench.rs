@@ -3,19 +3,24 @@
 use std::process::ExitCode;
 
 use ottla_benches::{
-    BareOptions, Bench, BenchError, CompareOptions, EnginesOptions, FloorsOptions, INTERRUPTED,
-    PathsOptions, bare, compare, engines, engines_text, floors, paths,
+    BareOptions, Bench, BenchError, CompareOptions, Comparison, EnginesOptions, FloorsOptions,
+    INTERRUPTED, PathsOptions, bare, compare, engines, engines_text, floors, paths,
 };
+use serde_json::json;
 
 use super::Failure;
 use super::config::print;
 use super::embedded::Engines;
+use super::output::Output;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Arguments {
     #[command(subcommand)]
     kind: Kind,
+    /// How the result is printed; json is what --json prints
+    #[arg(long, global = true, value_enum, default_value_t = Output::Table)]
+    output: Output,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -34,11 +39,16 @@ enum Kind {
 /// The exit code is 0 if nothing failed and every record is where it belongs, 130 if Ctrl-C ended
 /// the run before its time.
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    let as_json = arguments.output == Output::Json;
     match &arguments.kind {
-        Kind::One(bench) => run_one(bench),
+        Kind::One(bench) => {
+            let mut bench = bench.clone();
+            bench.common_mut().json |= as_json;
+            run_one(&bench)
+        }
         Kind::Floors(options) => {
             let report = floors(options).map_err(Failure::Bench)?;
-            line(&if options.json { report.json().to_string() } else { report.text() })?;
+            line(&if as_json || options.json { report.json().to_string() } else { report.text() })?;
             Ok(ExitCode::SUCCESS)
         }
         Kind::Bare(options) => {
@@ -50,13 +60,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
             let outcome = actix::System::new().block_on(engines(options, &Engines));
             let report = outcome.map_err(Failure::Bench)?;
             let json = || report.json().to_string();
-            line(&if options.json { json() } else { engines_text(&report) })?;
+            line(&if as_json || options.json { json() } else { engines_text(&report) })?;
             Ok(if report.is_sound() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
         Kind::Paths(options) => {
             let outcome = actix::System::new().block_on(paths(options, &Engines));
             let paths = outcome.map_err(Failure::Bench)?;
-            if options.json {
+            if as_json || options.json {
                 paths.lines.iter().try_for_each(|one| line(&one.to_string()))?;
             } else {
                 print(&paths.table)?;
@@ -66,8 +76,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         Kind::Compare(options) => {
             let outcome = actix::System::new().block_on(compare(options));
             let comparison = outcome.map_err(Failure::Bench)?;
-            line(&format!("{}\nwrote {}", comparison.table, comparison.page.display()))?;
-            Ok(match (comparison.interrupted, comparison.sound) {
+            let Comparison { table, page, sound, interrupted } = comparison;
+            let (lines, page) = (page.with_extension("jsonl"), page.display().to_string());
+            let lines = lines.display().to_string();
+            let result =
+                json!({"page": page, "lines": lines, "sound": sound, "interrupted": interrupted});
+            arguments.output.print(&format!("{table}\nwrote {page}\n"), &result)?;
+            Ok(match (interrupted, sound) {
                 (true, _) => ExitCode::from(INTERRUPTED),
                 (false, true) => ExitCode::SUCCESS,
                 (false, false) => ExitCode::FAILURE,

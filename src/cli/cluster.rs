@@ -94,6 +94,9 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             "balance" => cluster_balance::run(&admin, given, out).await,
             "unregister" => {
                 let id = given.number("id")?.unwrap_or_default();
+                if given.is_own() {
+                    warn_of_offline(&admin, id).await?;
+                }
                 given.confirm_change(&admin, &format!("Forget broker {id}")).await?;
                 unregister(&admin, given, id, out).await
             }
@@ -105,6 +108,23 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
 fn client(given: &Given, out: &mut Out) -> Result<ClientConfig, Stop> {
     given.renamed(&[("config", "command-config")], out)?;
     given.client(if given.has("config") { "config" } else { "command-config" })
+}
+
+/// Says so if partitions wait for the broker that is to be forgotten.
+async fn warn_of_offline(admin: &Admin, id: i32) -> Result<(), Stop> {
+    let topics = admin.list_topics().await?;
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let count = partitions
+        .filter(|it| it.leader_id.0 < 0 && it.replica_nodes.iter().any(|replica| replica.0 == id))
+        .count();
+    if count > 0 {
+        eprintln!(
+            "WARN broker {id} may have the only complete copy of {}; without it, only an unclean \
+             election or a new topic brings a leader back",
+            super::kit::counted(count, "offline partition")
+        );
+    }
+    Ok(())
 }
 
 async fn unregister(admin: &Admin, given: &Given, id: i32, out: &mut Out) -> Result<(), Stop> {

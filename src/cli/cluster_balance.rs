@@ -11,7 +11,8 @@ use ottla_core::controller::is_internal_topic;
 
 use super::kit::{Given, Out, Stop, counted, left, widest};
 use super::log_dir_moves::Dirs;
-use super::reassign_partitions::{begin, print_plan, to_json};
+use super::placement_file::{PlacementFile, print_plan};
+use super::reassign_partitions::begin;
 use super::spread::{Cluster, Placement, moves};
 use super::throttles;
 
@@ -58,7 +59,8 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
     whole.extend(targets.clone());
     let mut current = before.clone();
     current.retain(|at, _| targets.contains_key(at));
-    let [current, proposed] = [&current, &targets].map(|it| to_json(it, &Dirs::new()));
+    let [current, proposed] =
+        [current, targets.clone()].map(|brokers| PlacementFile { brokers, dirs: Dirs::new() });
     if targets.is_empty() || !given.has("execute") {
         print_plan(given, [&current, &proposed], false, out)?;
     }
@@ -122,6 +124,11 @@ async fn replicas(
     let of = |name: &str| settings.iter().find(|it| it.name == name)?.value.as_deref();
     let offsets = of("offsets.topic.replication.factor").and_then(|text| text.parse().ok());
     let others = given.number::<usize>("replication-factor")?;
+    let brokers = cluster.brokers.len();
+    if let Some(count) = others.filter(|count| *count > brokers) {
+        let there = counted(brokers, "broker");
+        return Err(Stop::error(format!("--replication-factor {count}: the cluster has {there}")));
+    }
     let wanted = |at: &TopicPartition| match is_internal_topic(&at.topic) {
         true => offsets.max(others),
         false => others,

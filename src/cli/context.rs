@@ -1,7 +1,6 @@
 //! `ottla context`: names for clusters, and the one that commands talk to.
 
 use super::Failure;
-use super::config::print;
 use super::kit::contexts::{Context, Contexts};
 use super::output::Output;
 
@@ -10,6 +9,9 @@ use super::output::Output;
 pub(super) struct Arguments {
     #[command(subcommand)]
     action: Action,
+    /// How the result is printed; as JSON it is all contexts, also after a change
+    #[arg(long, global = true, value_enum, default_value_t = Output::Table)]
+    output: Output,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -37,11 +39,7 @@ enum Action {
         name: String,
     },
     /// List the clusters; a star marks the one in use
-    List {
-        /// How they are printed
-        #[arg(long, value_enum, default_value_t = Output::Table)]
-        output: Output,
-    },
+    List,
     /// Remove a cluster
     Remove {
         /// What it is called
@@ -74,13 +72,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             contexts.current = contexts.current.filter(|current| current != name);
             format!("Removed context {name}.")
         }
-        Action::List { output: Output::Table } => return print(&table(&contexts)),
-        Action::List { output: Output::Json } => return print(&json(&contexts)),
+        Action::List => return arguments.output.print(&table(&contexts), &json(&contexts)),
     };
     contexts.save().map_err(Failure::Context)?;
     // Scripts count on an empty standard output.
     eprintln!("{done}");
-    Ok(())
+    arguments.output.print("", &json(&contexts))
 }
 
 /// The addresses as they are, if each has a port.
@@ -109,7 +106,7 @@ fn known(contexts: &Contexts, name: &str) -> Result<(), Failure> {
     }
 }
 
-fn json(contexts: &Contexts) -> String {
+fn json(contexts: &Contexts) -> serde_json::Value {
     let all = contexts.all.iter().map(|(name, context)| {
         serde_json::json!({
             "context": name,
@@ -119,7 +116,7 @@ fn json(contexts: &Contexts) -> String {
             "inUse": contexts.current.as_ref() == Some(name),
         })
     });
-    format!("{:#}\n", all.collect::<serde_json::Value>())
+    all.collect()
 }
 
 fn table(contexts: &Contexts) -> String {

@@ -19,7 +19,7 @@ pub(super) const TOOL: Tool = Tool {
 };
 
 fn spec() -> Spec {
-    Spec::joptsimple()
+    Spec { instead: Some("trim TOPIC --offset N"), ..Spec::joptsimple() }
         .example("--offset-json-file old.json --bootstrap-server localhost:9092")
         .bootstrap()
         .required()

@@ -38,6 +38,7 @@ fn usual(given: &Given) -> Added {
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     exception::leave_names_out();
+    out.keep_errors_out();
     match consumer_groups::asks_for_action(given) {
         true => consumer_groups::run(given, out),
         false => consumer_groups::summarise(given, out),

@@ -60,6 +60,11 @@ impl Found {
         listed(&self.dirs)
     }
 
+    /// The data directories, for programs.
+    pub(super) fn paths(&self) -> Vec<String> {
+        self.dirs.iter().map(|dir| dir.display().to_string()).collect()
+    }
+
     /// Says that no broker runs there, and where others do.
     pub(super) fn nobody(&self) -> ExitCode {
         let there = match self.dirs.iter().any(|dir| dir.exists()) {

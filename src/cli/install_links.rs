@@ -5,8 +5,10 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use serde_json::json;
+
 use super::Failure;
-use super::config::print;
+use super::output::Output;
 use super::tools::TOOLS;
 
 #[derive(Debug, clap::Args)]
@@ -17,6 +19,9 @@ pub(super) struct Arguments {
     /// Also replace files and links of these names that belong to something else
     #[arg(long)]
     force: bool,
+    /// How the result is printed
+    #[arg(long, value_enum, default_value_t = Output::Table)]
+    output: Output,
 }
 
 /// What became of one name.
@@ -37,7 +42,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<bool, Failure> {
         std::env::current_exe().map_err(|source| cannot(Path::new("this program"), source))?;
     let dir = &arguments.dir;
     fs::create_dir_all(dir).map_err(|source| cannot(dir, source))?;
-    let mut text = String::new();
+    let (mut text, mut rows) = (String::new(), Vec::new());
     let mut taken = false;
     for tool in TOOLS {
         for name in [format!("kafka-{}", tool.name), format!("kafka-{}.sh", tool.name)] {
@@ -46,9 +51,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<bool, Failure> {
             let done = done.map_err(|source| cannot(&path, source))?;
             taken |= done == Done::Kept;
             text.push_str(&format!("{}: {}\n", path.display(), said(done)));
+            rows.push(json!({"link": path.display().to_string(), "state": said(done)}));
         }
     }
-    print(&text)?;
+    arguments.output.print(&text, &rows.into())?;
     if taken {
         eprintln!("ottla: names marked as kept belong to something else; --force replaces them");
     }

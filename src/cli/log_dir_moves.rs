@@ -115,14 +115,27 @@ pub(super) async fn begin(
     }
 }
 
-/// Says how far replicas are on the way to their directories; true if any is still on its way.
-pub(super) async fn verify(admin: &Admin, wanted: &Dirs, out: &mut Out) -> Result<bool, Stop> {
+/// How far replicas are on the way to their directories.
+pub(super) struct Progress {
+    /// Whether any is still on its way.
+    pub(super) is_copying: bool,
+    /// The partitions with a replica that does not lie where it is to.
+    pub(super) misplaced: BTreeSet<TopicPartition>,
+}
+
+/// Says how far they are.
+pub(super) async fn verify(admin: &Admin, wanted: &Dirs, out: &mut Out) -> Result<Progress, Stop> {
     let places = places(admin, wanted.keys()).await?;
     let states = wanted.iter().map(|(replica, path)| state(replica, path, places.get(replica)));
     let lines: Vec<String> = states.collect();
     // an empty line if there is none, as Kafka prints it
     out.line(lines.join("\n"))?;
-    Ok(wanted.keys().any(|replica| places.get(replica).is_some_and(|it| it.then.is_some())))
+    let lies_in = |replica| places.get(replica).and_then(|place| place.now.as_ref());
+    let misplaced = wanted.iter().filter(|(replica, path)| lies_in(*replica) != Some(path));
+    Ok(Progress {
+        is_copying: places.values().any(|place| place.then.is_some()),
+        misplaced: misplaced.map(|((_, at), _)| at.clone()).collect(),
+    })
 }
 
 fn state(replica: &Replica, path: &str, place: Option<&Place>) -> String {

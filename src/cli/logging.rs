@@ -35,7 +35,7 @@ pub(super) fn serves(serves: bool) {
 /// background writes files in `beside` if the settings name no directory.
 pub(super) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), Failure> {
     let (place, value) = match std::env::var("RUST_LOG") {
-        Ok(value) if !value.trim().is_empty() => ("RUST_LOG", value),
+        Ok(value) if is_about_ottla(&value) => ("RUST_LOG", value),
         _ => ("configuration ottla.log.level", settings.ottla_log_level.clone()),
     };
     let is_fixed = place == "RUST_LOG";
@@ -77,6 +77,14 @@ pub(super) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), 
     let levels = Mutex::new(Levels { base, loggers: BTreeMap::new() });
     share_log_levels(Box::new(Shared { levels, is_fixed, change }));
     Ok(())
+}
+
+/// Whether RUST_LOG says anything of this program. One that only names modules of another, as
+/// `myapp=debug`, was exported for that one, and would silence even errors.
+fn is_about_ottla(value: &str) -> bool {
+    let ours = |module: &str| ["ottla", "openraft", "["].iter().any(|it| module.starts_with(it));
+    let mut items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
+    items.any(|item| !item.contains('=') || ours(item))
 }
 
 /// The files of a directory: one for each day, and no more than `count`. An error tells who `set`

@@ -56,7 +56,11 @@ fn spec() -> Spec {
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let Some((command, asked)) = given.command() else { return Ok(()) };
     given.refuse_controllers()?;
-    let config = given.client("command-config")?;
+    let config = match command {
+        // The file is the new controller's own, so most of its keys are not for a client.
+        "add-controller" => given.client_with(&given.properties("command-config")?)?,
+        _ => given.client("command-config")?,
+    };
     block_on(async {
         match command {
             "add-controller" => add(given, asked, config, out).await,

@@ -44,6 +44,7 @@ mod logging;
 mod logs;
 mod metadata_quorum;
 mod output;
+mod placement_file;
 mod process;
 mod produce;
 mod producer_perf_test;
@@ -55,6 +56,7 @@ mod server_stop;
 mod settings;
 mod settings_page;
 mod sim;
+mod slip;
 mod spread;
 mod start;
 mod status;
@@ -142,7 +144,7 @@ pub(crate) fn run(begun: Instant) -> ExitCode {
     let matches = headings::with_headings(command_line()).try_get_matches_from(call.line());
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(complaint) if complaint.use_stderr() => complaint.exit(),
+        Err(complaint) if complaint.use_stderr() => return slip::answer(&complaint, &call),
         Err(help) => return ended(config::print(&help.render().to_string()).map(done)),
     };
     let outcome = match cli.command {

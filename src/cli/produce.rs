@@ -11,11 +11,12 @@ pub(super) const TOOL: Tool =
 const LINGER: &str = "5";
 
 /// What one needs to send records.
-const SHOWN: [&str; 7] = [
+const SHOWN: [&str; 8] = [
     "key-separator",
     "compression-codec",
     "reader-property",
     "command-property",
+    "output",
     "bootstrap-server",
     "context",
     "command-config",
@@ -29,6 +30,7 @@ fn spec() -> Spec {
     };
     spec.value("key-separator", Kind::Text, "text", "What parts the key of a line from its value.")
         .ours()
+        .output()
         .word("topic", "TOPIC")
         .shown(&SHOWN)
         .usual(usual)

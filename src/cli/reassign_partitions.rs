@@ -6,12 +6,11 @@ use std::time::Duration;
 use ottla_actors::client::Admin;
 use ottla_actors::client::admin::{Reassignment, TopicDescription};
 use ottla_core::base::TopicPartition;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::kit::{
-    Given, JsonFile, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, exception,
-};
-use super::log_dir_moves::{self, ANY, Dirs};
+use super::kit::{Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, exception};
+use super::log_dir_moves::{self, Dirs, Progress};
+use super::placement_file::{PlacementFile, print_plan, topics_to_move};
 use super::spread::{Cluster, Placement};
 use super::throttles;
 
@@ -103,65 +102,6 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// Reads a file, and what its entries under `key` say.
-fn read_file<T>(
-    given: &Given,
-    option: &str,
-    (key, form): (&str, &str),
-    read: impl Fn(&Value) -> Option<T>,
-) -> Result<Vec<T>, Stop> {
-    let file = JsonFile::read(given.value(option)?.unwrap_or_default())?;
-    file.entries(key, |entry| {
-        read(entry).ok_or_else(|| format!("an entry looks like {form}, not {entry}"))
-    })
-}
-
-/// The brokers that partitions are to have, and the log directories that were named for replicas.
-fn targets(given: &Given) -> Result<(Placement, Dirs), Stop> {
-    let form = r#"{"topic": "orders", "partition": 0, "replicas": [1, 2, 3]}"#;
-    let read = |entry: &Value| {
-        let topic = entry.get("topic")?.as_str()?;
-        let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
-        let replicas = entry.get("replicas")?.as_array()?.iter();
-        let replicas = replicas.map(|id| i32::try_from(id.as_i64()?).ok());
-        let replicas = replicas.collect::<Option<Vec<_>>>()?;
-        let names = |dirs: &Value| -> Option<Vec<String>> {
-            dirs.as_array()?.iter().map(|dir| Some(dir.as_str()?.to_owned())).collect()
-        };
-        let dirs = match entry.get("log_dirs") {
-            Some(dirs) => Some(names(dirs)?),
-            None => None,
-        };
-        Some((TopicPartition::new(topic, partition), replicas, dirs))
-    };
-    let all = read_file(given, "reassignment-json-file", ("partitions", form), read)?;
-    if all.is_empty() {
-        return Err(Stop::error("the file names no partition"));
-    }
-    let (mut targets, mut named) = (Placement::new(), Dirs::new());
-    for (at, replicas, dirs) in all {
-        let unique: BTreeSet<_> = replicas.iter().collect();
-        if unique.len() != replicas.len() {
-            return Err(Stop::error(format!("{at} has a broker twice: {replicas:?}")));
-        }
-        if let Some(dirs) = dirs {
-            if dirs.len() != replicas.len() {
-                let (dirs, count) = (dirs.len(), replicas.len());
-                return Err(Stop::error(format!(
-                    "{at} has {count} \"replicas\" and {dirs} \"log_dirs\": name one for each, or \
-                     \"any\""
-                )));
-            }
-            let chosen = replicas.iter().zip(dirs).filter(|(_, dir)| dir != ANY);
-            named.extend(chosen.map(|(id, dir)| ((*id, at.clone()), dir)));
-        }
-        if targets.insert(at.clone(), replicas).is_some() {
-            return Err(Stop::error(format!("the file has {at} twice")));
-        }
-    }
-    Ok((targets, named))
-}
-
 /// How long to wait for replicas that are to come to their brokers first.
 fn patience(given: &Given) -> Result<Duration, Stop> {
     let timeout = given.number::<i64>("timeout")?.unwrap_or(10_000);
@@ -192,40 +132,8 @@ fn topics_of(placement: &Placement) -> BTreeSet<String> {
     placement.keys().map(|at| at.topic.to_string()).collect()
 }
 
-/// A placement as the files of this command have it, with what is known of its directories.
-pub(super) fn to_json(placement: &Placement, known: &Dirs) -> String {
-    let partitions = placement.iter().map(|(at, replicas)| {
-        let dir = |id: &i32| known.get(&(*id, at.clone())).map_or(ANY, String::as_str);
-        let dirs: Vec<_> = replicas.iter().map(dir).collect();
-        let (topic, replicas, dirs) = (json!(*at.topic), json!(replicas), json!(dirs));
-        let partition = at.partition;
-        format!(
-            "{{\"topic\":{topic},\"partition\":{partition},\"replicas\":{replicas},\
-             \"log_dirs\":{dirs}}}"
-        )
-    });
-    let partitions = partitions.collect::<Vec<_>>().join(",");
-    format!("{{\"version\":1,\"partitions\":[{partitions}]}}")
-}
-
-/// Prints the files of the current and the proposed placement as one document, if `--output` asks
-/// for one; whether it did.
-pub(super) fn print_plan(
-    given: &Given,
-    files: [&str; 2],
-    executed: bool,
-    out: &mut Out,
-) -> Result<bool, Stop> {
-    let [current, proposed] = files.map(|file| file.parse::<Value>().map_err(Stop::error));
-    let plan = json!({"current": current?, "proposed": proposed?, "executed": executed});
-    given.output()?.print(&plan, out)
-}
-
 async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
-    let read = |entry: &Value| Some(entry.get("topic")?.as_str()?.to_owned());
-    let form = ("topics", r#"{"topic": "orders"}"#);
-    let topics: BTreeSet<String> =
-        read_file(given, "topics-to-move-json-file", form, read)?.into_iter().collect();
+    let topics = topics_to_move(given)?;
     let listed = given.value("broker-list")?.unwrap_or_default();
     let ids = listed.split(',').map(|id| {
         let wrong = || Stop::error(format!("--broker-list: '{id}' is not a broker id"));
@@ -247,8 +155,8 @@ async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Sto
         let (count, brokers) = (replicas.len(), ids.len());
         return Err(Stop::error(format!("{at} has {count} replicas, more than {brokers} brokers")));
     }
-    let now = to_json(&before, &dirs_of(admin, &before).await?);
-    let then = to_json(&cluster.spread(&before), &Dirs::new());
+    let then = PlacementFile { brokers: cluster.spread(&before), dirs: Dirs::new() };
+    let now = with_dirs(admin, before).await?;
     if print_plan(given, [&now, &then], false, out)? {
         return Ok(());
     }
@@ -256,13 +164,13 @@ async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Sto
     out.line(format!("\nProposed partition reassignment configuration\n{then}"))
 }
 
-/// Where the replicas of a placement lie.
-async fn dirs_of(admin: &Admin, placement: &Placement) -> Result<Dirs, Stop> {
+/// A placement with the directories in which its replicas lie.
+async fn with_dirs(admin: &Admin, placement: Placement) -> Result<PlacementFile, Stop> {
     let running = admin.describe_cluster().await?.brokers;
     let running: BTreeSet<i32> = running.iter().map(|broker| broker.broker_id.0).collect();
     let all = placement.iter().flat_map(|(at, ids)| ids.iter().map(|id| (*id, at.clone())));
     let all: Vec<_> = all.filter(|(id, _)| running.contains(id)).collect();
-    log_dir_moves::current(admin, all.iter()).await
+    Ok(PlacementFile { brokers: placement, dirs: log_dir_moves::current(admin, all.iter()).await? })
 }
 
 /// `t-0,t-1`
@@ -271,21 +179,22 @@ fn names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> String
 }
 
 async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
-    let (targets, dirs) = targets(given)?;
-    let mut before = placement_of(&describe(admin, &topics_of(&targets)).await?);
+    let then = PlacementFile::read(given)?;
+    let PlacementFile { brokers: targets, dirs } = &then;
+    let mut before = placement_of(&describe(admin, &topics_of(targets)).await?);
     before.retain(|at, _| targets.contains_key(at));
     if let Some(at) = targets.keys().find(|at| !before.contains_key(at)) {
         return Err(Stop::error(format!("there is no partition {at}")));
     }
     given.confirm_change(admin, &format!("Move {}", counted(targets.len(), "partition"))).await?;
-    let now = to_json(&before, &dirs_of(admin, &before).await?);
+    let now = with_dirs(admin, before).await?;
     if given.output()? == Output::Table {
         out.line(format!("Current partition replica assignment\n\n{now}\n"))?;
         out.line("Save this to use as the --reassignment-json-file option during rollback")?;
     }
     if let Some(rate) = given.number::<i64>("throttle")?.filter(|rate| *rate >= 0) {
         // before the first record is copied
-        throttles::set(admin, (&before, &targets), rate, out).await?;
+        throttles::set(admin, (&now.brokers, targets), rate, out).await?;
         out.line("Run --verify until all moves are done: it takes the throttle away then.")?;
     }
     let rate = given.number::<i64>("replica-alter-log-dirs-throttle")?;
@@ -293,11 +202,10 @@ async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop
         let brokers = dirs.keys().map(|(broker, _)| *broker).collect();
         throttles::set_for_dirs(admin, &brokers, rate, out).await?;
     }
-    let then = to_json(&targets, &dirs);
     let keeps_count = given.has("disallow-replication-factor-change");
-    let mut begun = begin(admin, &targets, keeps_count, out).await;
+    let mut begun = begin(admin, targets, keeps_count, out).await;
     if begun.is_ok() && !dirs.is_empty() {
-        begun = log_dir_moves::begin(admin, dirs, patience(given)?, out).await;
+        begun = log_dir_moves::begin(admin, dirs.clone(), patience(given)?, out).await;
     }
     // Some may have begun where others were refused, so the way back is printed in any case.
     print_plan(given, [&now, &then], begun.is_ok(), out)?;
@@ -331,7 +239,7 @@ pub(super) async fn begin(
 }
 
 async fn verify(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
-    let (targets, dirs) = targets(given)?;
+    let PlacementFile { brokers: targets, dirs } = PlacementFile::read(given)?;
     let moving: BTreeMap<_, _> =
         admin.all_reassignments().await?.into_iter().map(|it| (it.partition.clone(), it)).collect();
     let mut found = Placement::new();
@@ -361,10 +269,7 @@ async fn verify(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop>
         };
         out.line(format!("Reassignment of partition {at} {state}"))?;
     }
-    let is_copying = log_dir_moves::verify(admin, &dirs, out).await?;
-    let lie_in = log_dir_moves::current(admin, dirs.keys()).await?;
-    let misplaced = dirs.iter().filter(|(replica, dir)| lie_in.get(replica) != Some(dir));
-    let misplaced: BTreeSet<_> = misplaced.map(|((_, at), _)| at).collect();
+    let Progress { is_copying, misplaced } = log_dir_moves::verify(admin, &dirs, out).await?;
     let rows = targets.iter().map(|(at, wanted)| {
         let (topic, replicas) = (&*at.topic, found.get(at));
         let done = replicas == Some(wanted) && !moving.contains_key(at) && !misplaced.contains(at);
@@ -387,7 +292,7 @@ fn listed(ids: &[i32]) -> String {
 }
 
 async fn cancel(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
-    let (targets, dirs) = targets(given)?;
+    let PlacementFile { brokers: targets, dirs } = PlacementFile::read(given)?;
     let moving = admin.all_reassignments().await?.into_iter().map(|it| it.partition);
     let ends: BTreeMap<_, _> =
         moving.filter(|at| targets.contains_key(at)).map(|at| (at, None)).collect();

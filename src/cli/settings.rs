@@ -24,6 +24,11 @@ impl Arguments {
         Self { file: Some(file), overrides }
     }
 
+    /// The file, if one is named.
+    pub(super) fn file(&self) -> Option<&PathBuf> {
+        self.file.as_ref()
+    }
+
     /// Sets one more, as `--override` does.
     pub(super) fn set(&mut self, key: &str, value: &str) {
         self.overrides.push(format!("{key}={value}"));

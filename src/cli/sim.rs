@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use ottla_sim::{FAULTS, Fault, Options, Outcome};
+use serde_json::{Value, json};
 
 use super::Failure;
-use super::config::print;
+use super::output::Output;
 
 /// Seeds that are looked at when one is found whose run breaks something: no more are begun.
 const AT_ONCE: usize = 64;
@@ -39,6 +40,9 @@ pub(super) struct Arguments {
     /// time
     #[arg(long, value_name = "LEVEL")]
     log: Option<String>,
+    /// How the result is printed
+    #[arg(long, value_enum, default_value_t = Output::Table)]
+    output: Output,
 }
 
 /// More than a year in one run is a slip of the hand.
@@ -107,8 +111,15 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let options = Options { length, faults, machines: arguments.brokers };
     let begun = Instant::now();
     let (held, broken) = all(&seeds, &options);
+    let took = begun.elapsed();
+    let result = |holds: bool, run: Option<&Outcome>| {
+        let seeds = json!({"first": seeds.start, "end": seeds.end});
+        let run = run.map(|run| document(run, arguments));
+        json!({"holds": holds, "seeds": seeds, "seconds": took.as_secs_f64(), "run": run})
+    };
     let Some(broken) = broken else {
-        print(&summary(&held, &seeds, begun.elapsed()))?;
+        let only = held.as_ref().filter(|_| seeds.end - seeds.start == 1);
+        arguments.output.print(&summary(only, &seeds, took), &result(true, only))?;
         return Ok(ExitCode::SUCCESS);
     };
     // whoever reads its log wants this very run
@@ -116,7 +127,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         Some(_) => broken,
         None => ottla_sim::shorten(broken, &options),
     };
-    print(&failure(&shown, arguments))?;
+    arguments.output.print(&failure(&shown, arguments), &result(false, Some(&shown)))?;
     Ok(ExitCode::FAILURE)
 }
 
@@ -157,9 +168,9 @@ fn all(seeds: &Range<u64>, options: &Options) -> (Option<Outcome>, Option<Outcom
     found.into_inner()
 }
 
-fn summary(held: &Option<Outcome>, seeds: &Range<u64>, took: Duration) -> String {
-    match held {
-        Some(one) if seeds.end - seeds.start == 1 => format!(
+fn summary(only: Option<&Outcome>, seeds: &Range<u64>, took: Duration) -> String {
+    match only {
+        Some(one) => format!(
             "seed {}: all holds; {} faults, {} records stored, {} steps, trace {:016x}, {:.1} s\n",
             one.seed,
             one.plan.len(),
@@ -168,7 +179,7 @@ fn summary(held: &Option<Outcome>, seeds: &Range<u64>, took: Duration) -> String
             one.trace,
             took.as_secs_f64()
         ),
-        _ => format!(
+        None => format!(
             "seeds {}..{}: all holds; {:.1} s\n",
             seeds.start,
             seeds.end,
@@ -186,13 +197,33 @@ fn failure(broken: &Outcome, arguments: &Arguments) -> String {
     for event in &broken.plan {
         text += &format!("  {event}\n");
     }
+    text + &format!("again: {}\n", command(broken.seed, arguments))
+}
+
+fn document(run: &Outcome, arguments: &Arguments) -> Value {
+    json!({
+        "seed": run.seed,
+        "trace": format!("{:016x}", run.trace),
+        "steps": run.steps,
+        "records": run.records,
+        "faults": run.plan.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "violations": run.violations,
+        "command": command(run.seed, arguments),
+    })
+}
+
+/// The command that repeats the run of a seed.
+fn command(seed: u64, arguments: &Arguments) -> String {
     let Arguments { minutes, brokers, .. } = arguments;
-    text += &format!("again: ottla sim --seed {} --minutes {minutes}", broken.seed);
+    let mut text = format!("ottla sim --seed {seed} --minutes {minutes}");
     let Faults(faults) = &arguments.faults;
     if *faults != FAULTS.map(|(_, fault)| fault) {
         let names: Vec<_> = faults.iter().map(Fault::to_string).collect();
         let list = if names.is_empty() { "none".to_owned() } else { names.join(",") };
         text += &format!(" --faults {list}");
     }
-    text + &if *brokers > 1 { format!(" --brokers {brokers}\n") } else { "\n".to_owned() }
+    if *brokers > 1 {
+        text += &format!(" --brokers {brokers}");
+    }
+    text
 }

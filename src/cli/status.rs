@@ -8,7 +8,6 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use super::Failure;
-use super::config::print;
 use super::here;
 use super::output::Output;
 use super::process::{Holder, Process};
@@ -33,23 +32,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         Holder::Broker(broker) => Some(broker),
         _ => None,
     };
-    if arguments.output == Output::Json {
-        let data: Vec<_> = found.dirs.iter().map(|dir| dir.display().to_string()).collect();
-        let (pid, ports) = (broker.map(|it| it.pid), broker.map(Process::ports));
-        let object = json!({
-            "running": broker.is_some(), "process": pid, "ports": ports, "data": data
-        });
-        print(&format!("{object:#}\n"))?;
-    }
-    match broker {
-        None => Ok(found.nobody()),
-        Some(broker) => {
-            if arguments.output == Output::Table {
-                print(&format!("Running: {}, data in {}\n", told(broker), found.place()))?;
-            }
-            Ok(ExitCode::SUCCESS)
-        }
-    }
+    let running = |it| format!("Running: {}, data in {}\n", told(it), found.place());
+    let (pid, ports) = (broker.map(|it| it.pid), broker.map(Process::ports));
+    let result = json!({
+        "running": broker.is_some(), "process": pid, "ports": ports, "data": found.paths()
+    });
+    arguments.output.print(&broker.map(running).unwrap_or_default(), &result)?;
+    Ok(if broker.is_some() { ExitCode::SUCCESS } else { found.nobody() })
 }
 
 /// The process, and where it listens.

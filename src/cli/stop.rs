@@ -1,13 +1,14 @@
-//! `ottla stop`: ends the broker of this machine in order, and waits until it has ended.
+//! `ottla stop`: ends the broker of this machine cleanly, and waits until it has ended.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use rustix::process::Signal;
+use serde_json::json;
 
 use super::Failure;
-use super::config::print;
 use super::here;
+use super::output::Output;
 use super::process::{Holder, Process};
 
 /// After how long it is said what is waited for.
@@ -20,6 +21,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(super) struct Arguments {
     #[command(flatten)]
     place: here::Arguments,
+    /// How the result is printed
+    #[arg(long, value_enum, default_value_t = Output::Table)]
+    output: Output,
 }
 
 /// Ends the broker that has the data directory open, and no other process.
@@ -28,7 +32,14 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     if let Some(stranger) = found.stranger() {
         return Err(stranger);
     }
-    let Holder::Broker(broker) = &found.holder else { return Ok(found.nobody()) };
+    let report = |text: &str, pid: Option<_>| {
+        let result = json!({"stopped": pid.is_some(), "process": pid, "data": found.paths()});
+        arguments.output.print(text, &result)
+    };
+    let Holder::Broker(broker) = &found.holder else {
+        report("", None)?;
+        return Ok(found.nobody());
+    };
     let pid = broker.pid;
     let cannot = |error| Failure::Here(format!("cannot end process {pid}: {error}"));
     broker.send(Signal::TERM).map_err(cannot)?;
@@ -38,7 +49,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
             "process {pid} was asked to stop and still runs after {seconds} s: see `ottla logs`"
         )));
     }
-    print(&format!("Stopped: process {pid}, data in {}\n", found.place()))?;
+    report(&format!("Stopped: process {pid}, data in {}\n", found.place()), Some(pid))?;
     Ok(ExitCode::SUCCESS)
 }
 

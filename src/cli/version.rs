@@ -1,7 +1,6 @@
 //! `ottla version`.
 
 use super::Failure;
-use super::config::print;
 use super::output::Output;
 
 #[derive(Debug, clap::Args)]
@@ -15,8 +14,5 @@ pub(super) struct Arguments {
 /// Prints the version.
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let version = env!("CARGO_PKG_VERSION");
-    match arguments.output {
-        Output::Table => print(&format!("ottla {version}\n")),
-        Output::Json => print(&format!("{:#}\n", serde_json::json!({"version": version}))),
-    }
+    arguments.output.print(&format!("ottla {version}\n"), &serde_json::json!({"version": version}))
 }

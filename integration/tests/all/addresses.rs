@@ -22,6 +22,14 @@ fn ottla(dir: &Path) -> Command {
     command
 }
 
+#[test]
+fn the_rust_log_of_another_program_silences_nothing() {
+    let local = ["--override", "listeners=PLAINTEXT://127.0.0.1:0"];
+    let broker = Started::new(&[("RUST_LOG", "myapp=debug".to_owned())], &local);
+    let log = fs::read_to_string(broker.dir.path().join("log")).expect("a log");
+    assert!(log.contains(" serves "), "{log}");
+}
+
 /// A broker with the settings of its environment.
 struct Started {
     dir: TempDir,

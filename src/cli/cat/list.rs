@@ -47,7 +47,8 @@ pub(super) fn client_words(error: &ClientError) -> String {
     match error {
         ClientError::Refused(error) => response_words(*error),
         ClientError::TimedOut => "Local: Timed out".to_owned(),
-        ClientError::Connect { .. } | ClientError::Disconnected | ClientError::NotKnown => {
+        ClientError::Connect { .. } => format!("Local: Broker transport failure ({error})"),
+        ClientError::Disconnected | ClientError::NotKnown => {
             "Local: Broker transport failure".to_owned()
         }
         ClientError::NoAddress => "No `bootstrap.servers` configured".to_owned(),

@@ -33,6 +33,7 @@ Mode:
 For most modes:
   -b <host:port,..>  brokers to begin with; else those of the context in use; who only reads
                      needs neither for localhost:9092
+  --context <name>   the cluster, as `ottla context list` names it
   -t <topic>         topic; with -Q: topic:partition:timestamp, several times
   -p <partition>     partition
   -D <delimiter>     between messages (default \\n)
@@ -105,7 +106,7 @@ fn start(words: &[String], out: &mut Out) -> Result<(), Stop> {
             out.line(concat!("ottla ", env!("CARGO_PKG_VERSION"), ", as kcat 1.7"))?;
             return Ok(());
         }
-        Err(Ends::Usage(text)) => return Err(usage(text)),
+        Err(Ends::Unknown(word)) => return Err(usage(&format!("unknown argument: {word}"))),
         Err(Ends::Fatal(text)) => return Err(settings::fatal(&text)),
         Err(Ends::Plain(text)) => return Err(Stop::error(format!("% {text}"))),
     };
@@ -115,7 +116,7 @@ fn start(words: &[String], out: &mut Out) -> Result<(), Stop> {
         return Ok(());
     }
     if properties.get("bootstrap.servers").is_none() {
-        from_context(&mut properties)?;
+        from_context(options.context.as_deref(), &mut properties)?;
     }
     name_alone(&mut options);
     // who writes has to say where, as for kcat
@@ -166,9 +167,9 @@ fn work(
     }
 }
 
-/// The address of the context in use, and what its property file sets and the words do not.
-fn from_context(properties: &mut Properties) -> Result<(), Stop> {
-    let Some((_, context)) = contexts::chosen(None).map_err(Stop::error)? else {
+/// The address of a context, and what its property file sets and the words do not.
+fn from_context(named: Option<&str>, properties: &mut Properties) -> Result<(), Stop> {
+    let Some((_, context)) = contexts::chosen(named).map_err(Stop::error)? else {
         return Ok(());
     };
     let mut all = context.properties()?;
@@ -179,7 +180,7 @@ fn from_context(properties: &mut Properties) -> Result<(), Stop> {
 }
 
 fn usage(text: &str) -> Stop {
-    Stop::error(format!("Error: {text}\n\n{USAGE}").trim_end())
+    Stop::error(format!("Error: {text}\ntry: ottla cat --help"))
 }
 
 /// A word and nothing that says what to do with it is a topic to be read to its end. kcat has no

@@ -46,6 +46,7 @@ pub(super) struct Query {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Options {
     pub(super) mode: Option<Mode>,
+    pub(super) context: Option<String>,
     pub(super) group: String,
     pub(super) topic: Option<String>,
     pub(super) queries: Vec<Query>,
@@ -91,8 +92,8 @@ pub(super) enum Ends {
     Version,
     /// `-X list`
     List,
-    /// The line cannot be used: a message above the usage.
-    Usage(&'static str),
+    /// This word is no option, or lacks its value.
+    Unknown(String),
     /// The line cannot be used: a message alone.
     Fatal(String),
     /// As [`Fatal`](Self::Fatal), but kcat does not call it an error.
@@ -109,7 +110,7 @@ impl fmt::Display for Ends {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Help | Self::Version | Self::List => Ok(()),
-            Self::Usage(text) => f.write_str(text),
+            Self::Unknown(word) => write!(f, "unknown argument: {word}"),
             Self::Fatal(text) | Self::Plain(text) => f.write_str(text),
         }
     }
@@ -141,6 +142,16 @@ pub(super) fn parse(words: &[String]) -> Result<Options, Ends> {
             options.flag('J')?;
             continue;
         }
+        let (name, attached) = word.split_once('=').map_or((&**word, None), |(a, b)| (a, Some(b)));
+        if matches!(name, "--bootstrap-server" | "--context") {
+            let value = attached.or_else(|| words.next().map(String::as_str));
+            let value = value.ok_or_else(|| Ends::Unknown(word.clone()))?;
+            match name {
+                "--context" => options.context = Some(value.to_owned()),
+                _ => options.value('b', value)?,
+            }
+            continue;
+        }
         let Some(letters) = word.strip_prefix('-').filter(|letters| !letters.is_empty()) else {
             options.words.push(word.clone());
             continue;
@@ -151,12 +162,12 @@ pub(super) fn parse(words: &[String]) -> Result<Options, Ends> {
                 continue;
             }
             if !WITH_VALUE.contains(letter) {
-                return Err(Ends::Usage("unknown argument"));
+                return Err(Ends::Unknown(word.clone()));
             }
             let after = letters.get(at + letter.len_utf8()..).filter(|after| !after.is_empty());
             let value = match after {
                 Some(value) => value,
-                None => words.next().ok_or(Ends::Usage("unknown argument"))?,
+                None => words.next().ok_or_else(|| Ends::Unknown(word.clone()))?,
             };
             options.value(letter, value)?;
             break;

@@ -18,6 +18,13 @@ fn letters_may_stand_together() {
 }
 
 #[test]
+fn a_cluster_is_named_as_for_other_commands() {
+    assert_eq!(parsed("--bootstrap-server a:1"), parsed("-b a:1"));
+    assert_eq!(parsed("--bootstrap-server=a:1"), parsed("-b a:1"));
+    assert_eq!(parsed("--context prod t").expect("understood").context.as_deref(), Some("prod"));
+}
+
+#[test]
 fn offsets_have_many_forms() {
     let start = |text: &str| parsed(&format!("-o {text}")).expect("understood").start;
     assert_eq!(start("beginning"), Some(Start::Beginning));
@@ -49,8 +56,8 @@ fn words_files_and_headers() {
 fn what_is_wrong_is_said_as_kcat_says_it() {
     let fatal = |line: &str| parsed(line).expect_err("refused").to_string();
     assert!(fatal("-X acks").starts_with("-X takes name=value, not acks;"));
-    assert_eq!(fatal("-y"), "unknown argument");
-    assert_eq!(fatal("-t"), "unknown argument");
+    assert_eq!(fatal("-y"), "unknown argument: -y");
+    assert_eq!(fatal("-t"), "unknown argument: -t");
     assert_eq!(fatal("-s z"), "-s knows no letter 'z' (key)");
     assert_eq!(fatal("-Q -t a:1"), "-Q takes -t topic:partition:time");
     assert_eq!(fatal("-H =1"), "-H takes name=value, or a name alone");

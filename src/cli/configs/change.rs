@@ -84,9 +84,9 @@ pub(super) fn deleted(given: &Given) -> Vec<String> {
 }
 
 /// Brokers delete an unknown setting of a topic without a word, and the one that was meant stays.
-pub(super) fn warn_of_unknown(deleted: &[String]) {
+pub(super) fn warn_of_unknown<'a>(keys: impl Iterator<Item = &'a String>) {
     let known = || topic_definitions().iter().map(|key| key.name);
-    for key in deleted.iter().filter(|key| known().all(|name| name != *key)) {
+    for key in keys.filter(|key| known().all(|name| name != *key)) {
         let like = closest(key, known()).map(|name| format!("; did you mean {name}?"));
         eprintln!("WARN topics have no setting {key}{}", like.unwrap_or_default());
     }

@@ -20,7 +20,7 @@ pub(super) async fn describe(call: &Call<'_>, admin: &Admin, out: &mut Out) -> R
     let names = match call.entities.names.first() {
         Some(name) if looks && !exists(call, admin, kind, name).await? => {
             let one = singular(call.entities.kind());
-            return out.line(format!("The {one} '{name}' doesn't exist."));
+            return out.error(&format!("The {one} '{name}' doesn't exist."));
         }
         Some(name) => vec![name.clone()],
         None => everything(call, admin, kind).await?,

@@ -84,7 +84,7 @@ impl Call<'_> {
                     self.known_loggers(admin, add.keys().chain(&delete)).await?;
                 }
                 if self.given.is_own() && resource == ResourceKind::Topic {
-                    warn_of_unknown(&delete);
+                    warn_of_unknown(add.keys().chain(&delete));
                 }
                 let mut changes: Vec<ConfigChange> =
                     add.into_iter().map(|(key, value)| ConfigChange::Set(key, value)).collect();

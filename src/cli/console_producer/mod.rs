@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_actors::client::{NewRecord, ProduceError, Producer, RecordMetadata};
+use serde_json::json;
 
 use super::kit::{Given, Out, Spec, Stop, Tool, block_on, interrupted};
 use super::producing::{Failed, start};
@@ -48,14 +49,19 @@ pub(super) fn run(given: &Given, input: Input, out: &mut Out) -> Result<(), Stop
     let sync = given.has("sync");
     block_on(async {
         let producer = start(&config)?;
-        let failed = AtomicU64::new(0);
-        let sender = Sender { producer, shared: Arc::new(Shared { topic, failed }) };
+        let shared = Arc::new(Shared { topic, written: 0.into(), failed: 0.into() });
+        let sender = Sender { producer, shared: Arc::clone(&shared) };
         let source = Source::start(rules, input);
         let read = tokio::select! {
             read = sender.send_all(source, sync) => read,
             () = interrupted() => Err(Stop::Exit(INTERRUPTED)),
         };
-        sender.finish(read).await
+        let ended = sender.finish(read).await;
+        let [written, failed] =
+            [&shared.written, &shared.failed].map(|count| count.load(Ordering::Relaxed));
+        let result = json!({"topic": shared.topic, "written": written, "failed": failed});
+        given.output()?.print(&result, out)?;
+        ended
     })
 }
 
@@ -65,9 +71,10 @@ struct Sender {
     shared: Arc<Shared>,
 }
 
-/// What a record that fails is reported with.
+/// What has become of the records.
 struct Shared {
     topic: String,
+    written: AtomicU64,
     failed: AtomicU64,
 }
 
@@ -109,10 +116,9 @@ impl Sender {
     async fn send(&self, record: NewRecord) {
         let sizes = [&record.key, &record.value].map(|field| field.as_ref().map(Bytes::len));
         let shared = Arc::clone(&self.shared);
-        let done = move |result: Result<RecordMetadata, ProduceError>| {
-            if let Err(error) = result {
-                shared.report(&error, sizes);
-            }
+        let done = move |result: Result<RecordMetadata, ProduceError>| match result {
+            Ok(_) => _ = shared.written.fetch_add(1, Ordering::Relaxed),
+            Err(error) => shared.report(&error, sizes),
         };
         if let Err(error) = self.producer.send_with(record, done).await {
             self.shared.report(&error, sizes);
@@ -124,10 +130,9 @@ impl Sender {
             Ok(delivery) => delivery.await,
             Err(error) => Err(error),
         };
-        match sent {
-            Ok(_) => Ok(()),
-            Err(error) => Err(Stop::error(Failed::new(&error))),
-        }
+        let count = if sent.is_ok() { &self.shared.written } else { &self.shared.failed };
+        count.fetch_add(1, Ordering::Relaxed);
+        sent.map(drop).map_err(|error| Stop::error(Failed::new(&error)))
     }
 
     /// Waits until every record has its result; a second Ctrl-C gives the rest up.

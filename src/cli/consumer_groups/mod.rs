@@ -125,8 +125,7 @@ async fn chosen(given: &Given, admin: &Admin) -> Result<Vec<String>, Trouble> {
     Ok(groups)
 }
 
-/// An error as the tool prints it, on standard output.
+/// An error as the tool prints it.
 fn error(out: &mut Out, message: &str) -> Result<(), Stop> {
-    out.fail();
-    out.line(format!("\nError: {message}"))
+    out.error(&format!("\nError: {message}"))
 }

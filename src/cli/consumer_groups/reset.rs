@@ -36,7 +36,7 @@ pub(super) async fn reset(
     let found = admin.describe_consumer_groups(&groups).await;
     let found = found.map_err(|error| Trouble::of(&error))?;
     let file = given.value("from-file")?.map(|path| read_plan(path, given)).transpose()?;
-    let mut plans = Vec::new();
+    let (mut plans, mut refused) = (Vec::new(), Vec::new());
     for (group, described) in hash_order(16, found, |(group, _)| string_hash(group)) {
         let state = match described {
             Ok(described) => described.state,
@@ -49,16 +49,21 @@ pub(super) async fn reset(
             let who = stay.get(&group).map_or(String::new(), |who| format!("; {who}"));
             let why = format!("Group '{group}' is {state}: stop its members before a reset{who}");
             error(out, &why)?;
+            refused.push(group.clone());
             plans.push((group, Vec::new()));
             continue;
+        }
+        if state == "Dead" && given.is_own() {
+            eprintln!("WARN there is no group {group} yet: a reset creates it");
         }
         let one = OneGroup { given, numbers, admin, group: &group, file: file.as_ref() };
         let offsets = one.plan(out).await?;
         plans.push((group, offsets));
     }
     // only now that nothing is wrong with any group
-    if changes {
-        let groups: Vec<&str> = plans.iter().map(|(group, _)| group.as_str()).collect();
+    let groups = plans.iter().map(|(group, _)| group).filter(|group| !refused.contains(group));
+    let groups: Vec<&str> = groups.map(String::as_str).collect();
+    if changes && !groups.is_empty() {
         given.confirm_change(admin, &format!("Reset the offsets of {}", groups.join(", "))).await?;
         for (group, offsets) in &plans {
             commit(admin, group, offsets).await?;
@@ -73,7 +78,8 @@ pub(super) async fn reset(
             json!({"group": group, "topic": topic, "partition": partition, "newOffset": offset})
         })
     });
-    let result = json!({"executed": changes, "offsets": rows.collect::<Vec<_>>()});
+    let (executed, rows) = (changes && refused.is_empty(), rows.collect::<Vec<_>>());
+    let result = json!({"executed": executed, "offsets": rows, "refused": refused});
     if given.output()?.print(&result, out)? {
         return Ok(());
     }

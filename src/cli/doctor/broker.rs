@@ -135,8 +135,8 @@ async fn several_clusters(bootstrap: &str, command_config: Option<&str>) -> Opti
     section.seen = format!("the addresses lead to {}", clusters.len());
     for (id, addresses) in &clusters {
         let what = format!("a cluster of its own, {id}");
-        let advice = "a node joins others only with empty log directories: copy what it has, empty \
-                      them, and start it again";
+        let advice = "if this is not the right one: copy what its nodes have, empty their log \
+                      directories, and name a controller of the other in their settings";
         section.add(Severity::Error, addresses.join(", "), what, advice);
     }
     (clusters.len() > 1).then_some(section)
@@ -168,11 +168,10 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
         if !one_broker(admin, broker, &place, &mut section).await {
             continue;
         }
+        let settings = settings_of(admin, broker.broker_id.0).await;
+        super::overridden::check(&place, &settings, &mut section);
         match admin.describe_log_dirs(broker.broker_id.0).await {
-            Ok(found) => {
-                let rules = room_rules(admin, broker.broker_id.0).await;
-                log_dirs(&place, &found, rules, &mut dirs);
-            }
+            Ok(found) => log_dirs(&place, &found, room_rules(&settings), &mut dirs),
             Err(error) => {
                 dirs.add(Severity::Warning, &*place, format!("does not say: {error}"), "");
             }
@@ -197,10 +196,7 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     let settings = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
     too_few_in_sync(&listed, &settings, &mut topics);
     if let Some(broker) = found.brokers.first() {
-        let names = [broker.broker_id.0.to_string()];
-        let settings = admin.describe_configs(ResourceKind::Broker, &names, false).await?;
-        // who may not read them is not told of them
-        let settings = settings.into_iter().flatten().flatten().collect::<Vec<_>>();
+        let settings = settings_of(admin, broker.broker_id.0).await;
         // those that are down get replicas, too
         let known = listed.iter().flat_map(|topic| &topic.partitions);
         let mut known: BTreeSet<i32> =
@@ -295,13 +291,16 @@ async fn one_broker(
     }
 }
 
+/// The settings of a broker, with their synonyms; none for who may not read them.
+async fn settings_of(admin: &Admin, id: i32) -> Vec<ConfigEntry> {
+    let settings = admin.describe_configs(ResourceKind::Broker, &[id.to_string()], true).await;
+    settings.into_iter().flatten().flatten().flatten().collect()
+}
+
 /// How much room a broker leaves on its disks; it only speaks of what was set.
-async fn room_rules(admin: &Admin, id: i32) -> RoomRules {
-    let names = [id.to_string()];
-    let settings = admin.describe_configs(ResourceKind::Broker, &names, false).await;
-    let settings = settings.into_iter().flatten().flatten().flatten();
-    let mut least = settings.filter(|entry| entry.name == "ottla.disk.min.free.bytes");
-    let least = least.next().and_then(|entry| entry.value?.parse().ok());
+fn room_rules(settings: &[ConfigEntry]) -> RoomRules {
+    let least = settings.iter().find(|entry| entry.name == "ottla.disk.min.free.bytes");
+    let least = least.and_then(|entry| entry.value.as_ref()?.parse().ok());
     let rules = ottla_actors::storage::room_rules(&Settings::defaults());
     RoomRules { least_free: least.unwrap_or(rules.least_free), ..rules }
 }

@@ -6,6 +6,7 @@
 mod broker;
 mod dirs;
 mod groups;
+mod overridden;
 mod report;
 mod settings;
 mod start;
@@ -19,6 +20,7 @@ use ottla_config::Settings;
 use self::report::{Report, Section};
 use super::Failure;
 use super::config::print;
+use super::kit::contexts::{self, Context};
 use super::output::Output;
 
 #[derive(Debug, clap::Args)]
@@ -27,13 +29,18 @@ pub(super) struct Arguments {
     #[command(flatten)]
     settings: super::settings::Arguments,
     /// Look at these log directories, whatever the settings say
-    #[arg(long, value_name = "DIR", value_delimiter = ',', conflicts_with = "bootstrap_server")]
+    #[arg(long, visible_alias = "data", value_name = "DIR", value_delimiter = ',')]
+    #[arg(conflicts_with = "cluster")]
     log_dirs: Vec<PathBuf>,
     /// Look at the running brokers of a cluster
-    #[arg(long, value_name = "HOST:PORT", alias = "broker-list")]
+    #[arg(long, value_name = "HOST:PORT", alias = "broker-list", group = "cluster")]
     bootstrap_server: Option<String>,
+    /// Look at a cluster that `ottla context list` names; the one in use is looked at where there
+    /// are neither settings nor data
+    #[arg(long, value_name = "NAME", group = "cluster")]
+    context: Option<String>,
     /// Property file with settings of the client that asks the brokers
-    #[arg(long, value_name = "FILE", requires = "bootstrap_server")]
+    #[arg(long, value_name = "FILE", requires = "cluster")]
     command_config: Option<String>,
     /// How the findings are printed
     #[arg(long, value_enum, default_value_t = Output::Table)]
@@ -42,13 +49,18 @@ pub(super) struct Arguments {
 
 /// Looks, and says what it has found.
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    let file = arguments.command_config.as_deref();
+    let in_dirs = |dirs| dirs::check(dirs, None, room_rules(&Settings::defaults()));
     let sections = if let Some(bootstrap) = &arguments.bootstrap_server {
-        broker::check(bootstrap, arguments.command_config.as_deref())
-    } else if arguments.log_dirs.is_empty() {
-        from_settings(arguments)
+        broker::check(bootstrap, file)
+    } else if !arguments.log_dirs.is_empty() {
+        in_dirs(&arguments.log_dirs)
+    } else if let Some(context) = context(arguments)? {
+        broker::check(&context.bootstrap_server, file.or(context.command_config.as_deref()))
+    } else if let Some(dir) = arguments.settings.file().filter(|path| path.is_dir()) {
+        in_dirs(std::slice::from_ref(dir))
     } else {
-        let rules = room_rules(&Settings::defaults());
-        dirs::check(&arguments.log_dirs, None, rules)
+        from_settings(arguments)
     };
     let report = Report { sections };
     print(&match arguments.output {
@@ -56,6 +68,20 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         Output::Json => format!("{:#}\n", report.json()),
     })?;
     Ok(if report.is_sound() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The context that is named, or the one in use if nothing else is there to look at.
+fn context(arguments: &Arguments) -> Result<Option<Context>, Failure> {
+    let is_bare = |settings: &Settings| {
+        arguments.settings.file().is_none()
+            && settings.values().fixed().next().is_none()
+            && settings.log_dirs.iter().all(|dir| !dir.exists())
+    };
+    let named = arguments.context.as_deref();
+    if named.is_none() && !arguments.settings.load().is_ok_and(|it| is_bare(&it.settings)) {
+        return Ok(None);
+    }
+    Ok(contexts::chosen(named).map_err(Failure::Context)?.map(|(_, context)| context))
 }
 
 /// The settings, and the log directories that they name.

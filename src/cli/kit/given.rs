@@ -169,6 +169,10 @@ impl Given {
                 let like = ottla_config::closest(word.trim_start_matches('-'), names.copied());
                 let like = like.filter(|_| self.is_own());
                 let like = like.map_or(String::new(), |name| format!("; did you mean --{name}?"));
+                let like = match self.spec.instead.filter(|_| self.is_own() && like.is_empty()) {
+                    Some(other) => format!("; did you mean `ottla {other}`?"),
+                    None => like,
+                };
                 self.usage(&format!("there is no option {word}{like}"))
             }
             false => self.usage(&format!("'{word}' belongs to no option")),

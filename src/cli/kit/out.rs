@@ -17,6 +17,8 @@ pub(crate) struct Out {
     failed: bool,
     /// Whether a program reads it, to which a sentence would be a syntax error.
     is_reserved: bool,
+    /// Whether [errors](Self::error) stand among the results, as with Kafka's tools.
+    holds_errors: bool,
 }
 
 impl Out {
@@ -25,6 +27,7 @@ impl Out {
             to: BufWriter::with_capacity(BUFFER, io::stdout()),
             failed: false,
             is_reserved: false,
+            holds_errors: true,
         }
     }
 
@@ -39,6 +42,21 @@ impl Out {
         self.failed = true;
     }
 
+    /// From now on errors go to standard error: for a command that no script of Kafka's time calls.
+    pub(crate) fn keep_errors_out(&mut self) {
+        self.holds_errors = false;
+    }
+
+    /// Says what did not work, and [fails](Self::fail).
+    pub(crate) fn error(&mut self, text: &str) -> Result<(), Stop> {
+        self.fail();
+        if self.holds_errors {
+            return self.line(text);
+        }
+        aside(text);
+        Ok(())
+    }
+
     /// Whether something did not work.
     pub(super) fn has_failed(&self) -> bool {
         self.failed
@@ -47,8 +65,7 @@ impl Out {
     /// Writes a line for people.
     pub(crate) fn line(&mut self, text: impl AsRef<str>) -> Result<(), Stop> {
         if self.is_reserved {
-            // The result does not depend on whether somebody reads this.
-            _ = writeln!(io::stderr(), "{}", text.as_ref().trim_matches('\n'));
+            aside(text.as_ref());
             return Ok(());
         }
         self.to.write_all(text.as_ref().as_bytes())?;
@@ -65,6 +82,11 @@ impl Write for Out {
     fn flush(&mut self) -> io::Result<()> {
         self.to.flush()
     }
+}
+
+/// Writes a line to standard error. The result does not depend on whether somebody reads it.
+fn aside(text: &str) {
+    _ = writeln!(io::stderr(), "{}", text.trim_matches('\n'));
 }
 
 /// Writes `text` to standard output, to the end.

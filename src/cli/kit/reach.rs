@@ -35,9 +35,16 @@ pub(super) async fn explain() {
     config.api_timeout = LIMIT;
     config.request_timeout = LIMIT;
     config.connect_timeout = LIMIT;
+    let addresses = config.bootstrap.join(",");
     let Ok(admin) = Admin::start(config) else { return };
-    // whoever cannot be reached at all is named by the command itself
-    let Ok(cluster) = admin.describe_cluster().await else { return };
+    let cluster = match admin.describe_cluster().await {
+        Ok(cluster) => cluster,
+        Err(ClientError::TimedOut | ClientError::Disconnected) => {
+            return eprintln!("WARN {addresses} {NO_BROKER}; still trying");
+        }
+        // whoever cannot be reached at all is named by the command itself
+        Err(_) => return,
+    };
     for broker in &cluster.brokers {
         if let Err(why) = reach(&host_and_port(&broker.host, broker.port)).await {
             eprintln!("WARN {}", told(broker, &why));
@@ -47,6 +54,10 @@ pub(super) async fn explain() {
         eprintln!("WARN {NO_QUORUM}");
     }
 }
+
+/// What is said of an address at which something else may listen.
+const NO_BROKER: &str = "does not answer as a broker does: it hangs, or the port is not one for \
+                         PLAINTEXT clients";
 
 /// What is said of a cluster that can agree on nothing.
 pub(crate) const NO_QUORUM: &str =

@@ -127,6 +127,8 @@ pub(crate) struct Spec {
     pub(crate) word: Option<(&'static str, &'static str)>,
     /// What a call leaves open that says less than Kafka's tool demands (`ottla NAME`).
     pub(crate) usual: Option<Usual>,
+    /// The command that somebody may mean who gives an unknown option (`ottla NAME`).
+    pub(crate) instead: Option<&'static str>,
     /// The options in Kafka's order.
     pub(crate) options: Vec<Opt>,
     /// Whether it is called without a word in earnest (joptsimple).
@@ -149,6 +151,7 @@ impl Spec {
             shown: &[],
             word: None,
             usual: None,
+            instead: None,
             options: Vec::new(),
             wordless: false,
             words: 0,

@@ -1,6 +1,6 @@
 //! A command of Kafka's name: how it is found, read and run.
 
-use std::io::Write;
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use ottla_actors::client::{Admin, ClientConfig};
@@ -9,7 +9,9 @@ use super::given::Given;
 use super::own::is_own;
 use super::properties::Properties;
 use super::spec::{Kind, Spec, Style};
-use super::{Out, Output, Stop, argparse, contexts, joptsimple, reach, usage, zookeeper};
+use super::{
+    Out, Output, Stop, argparse, contexts, exception, joptsimple, reach, usage, zookeeper,
+};
 
 /// What `--version` of Kafka's tools prints: the release whose tools these commands are.
 const KAFKA: &str = "4.3.0";
@@ -30,6 +32,10 @@ impl Tool {
     /// Runs the command: reads `words`, does what they ask for, and says what went wrong.
     pub(crate) fn main(&self, program: &str, words: &[String]) -> ExitCode {
         let mut out = Out::new();
+        // Scripts may look for the names of Java's classes; a person at a terminal does not.
+        if is_own(program) && io::stdout().is_terminal() && io::stderr().is_terminal() {
+            exception::leave_names_out();
+        }
         let done = self.given(program, words).and_then(|given| {
             // An unknown format is refused before anything is changed.
             if given.output()? != Output::Table {

@@ -54,6 +54,29 @@ fn measurements_and_questions_have_a_result() {
 }
 
 #[test]
+fn commands_that_no_kafka_has_have_a_result() {
+    let place = Place::new();
+    let sent = place.out("produce t --output json", "1\n2\n");
+    assert_eq!(sent.parse::<Value>().ok(), Some(json!({"topic": "t", "written": 2, "failed": 0})));
+    let address = place.broker.bootstrap();
+    let bench = format!("bench produce --seconds 0.1 --warmup 0 --bootstrap-server {address}");
+    let data = place.broker.data_dir();
+    for (words, pointer, wanted) in [
+        ("install-links bin", "/0/state", json!("linked")),
+        ("install-links bin", "/0/state", json!("already linked")),
+        ("sim --seed 3 --minutes 0.1", "/run/seed", json!(3)),
+        ("sim --seeds 0..2 --minutes 0.1", "/holds", json!(true)),
+        ("context add dev localhost:1", "/0/context", json!("dev")),
+        ("context remove dev", "/0/inUse", json!(true)),
+        (&bench, "/stored_ok", json!(true)),
+        (&format!("stop --data {}", data.display()), "/stopped", json!(true)),
+    ] {
+        let result = place.json(words);
+        assert_eq!(result.pointer(pointer), Some(&wanted), "{words}: {result}");
+    }
+}
+
+#[test]
 fn errors_go_to_standard_error_and_an_unknown_format_changes_nothing() {
     let place = Place::new();
     for words in ["groups nosuch", "groups nosuch --delete", "topics --delete --topic nosuch"] {

@@ -29,6 +29,20 @@ fn help_is_what_was_asked_for_and_a_slip_takes_two_lines() {
         let short = run(words);
         assert_eq!((short.status.code(), text(&short.stderr).lines().count()), (Some(1), 2));
     }
+    for (words, code, first, command) in [
+        ("start --prot 1", 2, "a similar argument exists: '--port'", " start"),
+        ("context add", 2, "<NAME>", " context add"),
+        ("top --output xml", 2, "table, json", " top"),
+        ("toppics", 2, "'topics'", ""),
+        ("cat --bogus", 1, "unknown argument: --bogus", " cat"),
+        ("delete-records --topic t --offset 3", 1, "ottla trim", " delete-records"),
+    ] {
+        let slip = run(words);
+        let said = text(&slip.stderr);
+        let (what, rest) = said.split_once('\n').unwrap_or_default();
+        assert!(slip.status.code() == Some(code) && what.contains(first), "{words}: {slip:?}");
+        assert_eq!(rest, format!("try: ottla{command} --help\n"));
+    }
     let all = text(&run("--help").stdout);
     for heading in ["Broker:", "Topics and records:", "Groups:", "Looking into it:", "Measuring:"] {
         assert!(all.contains(&format!("\n{heading}\n")), "{all}");
@@ -187,6 +201,11 @@ fn a_group_is_deleted_right_after_its_consumers_have_ended() {
     let mut first = String::new();
     let out = member.stdout.take().expect("a pipe");
     BufReader::new(out).read_line(&mut first).expect("a record");
+    let reset = "groups late --reset-offsets --topic orders --to-earliest --execute --output json";
+    let reset = place.run(reset, "");
+    let result: serde_json::Value = serde_json::from_slice(&reset.stdout).expect("JSON");
+    assert!(result["executed"] == false && result["refused"][0] == "late", "{reset:?}");
+    assert!(!text(&reset.stderr).contains("were reset"), "{reset:?}");
     let mut delete = ottla("groups late --delete");
     let mut said = String::new();
     let mut errors = BufReader::new(delete.stderr.take().expect("a pipe"));
@@ -220,6 +239,49 @@ fn a_cluster_is_protected_at_each_of_its_brokers_and_by_each_name() {
     }
     let other = OttlaProcess::with_defaults();
     assert!(!delete(other.bootstrap()).contains("is protected"));
+}
+
+#[test]
+fn what_does_not_exist_is_named_and_no_success() {
+    let place = Place::new();
+    place.out("topics --create --topic t", "");
+    assert!(place.refused("configs --describe --topic nosuch").contains("'nosuch'"));
+    let slip = place.refused("configs --alter --topic t --add-config retension.ms=1");
+    assert!(slip.contains("did you mean retention.ms?"), "{slip}");
+    let group = place.run("groups nosuch", "");
+    assert!(group.stdout.is_empty() && text(&group.stderr).contains("nosuch"), "{group:?}");
+    let reset = place.run("groups baar --reset-offsets --topic t --to-earliest --execute", "");
+    assert!(text(&reset.stderr).contains("there is no group baar yet"), "{reset:?}");
+    assert!(place.refused("cluster balance --replication-factor 3").contains("has 1 broker"));
+    let nobody = place.refused("cat t --bootstrap-server 127.0.0.1:1");
+    assert!(nobody.contains("cannot connect to 127.0.0.1:1"), "{nobody}");
+}
+
+#[test]
+fn doctor_finds_a_cluster_or_a_directory_as_other_commands_do() {
+    let place = Place::new();
+    place.out("topics --create --topic t", "");
+    for words in ["doctor", "doctor --context prod"] {
+        assert!(place.out(words, "").contains("topics: 1 with 1 partitions"), "{words}");
+    }
+    for words in ["doctor", "doctor --data"] {
+        let found = place.out(&format!("{words} {}", place.broker.data_dir().display()), "");
+        assert!(found.contains("has the directory open"), "{words}: {found}");
+    }
+}
+
+#[test]
+fn a_port_at_which_no_broker_answers_is_named() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = silent.local_addr().expect("an address").to_string();
+    let mut command = Command::new(binary::ottla());
+    command.args(["topics", "--bootstrap-server", &address]).stderr(Stdio::piped());
+    let mut topics = command.spawn().expect("the binary runs");
+    let mut said = String::new();
+    BufReader::new(topics.stderr.take().expect("a pipe")).read_line(&mut said).expect("a line");
+    topics.kill().expect("it still tries");
+    topics.wait().expect("an end");
+    assert!(said.contains(&format!("{address} does not answer as a broker does")), "{said}");
 }
 
 #[test]
