@@ -12,13 +12,14 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use ottla_core::base::{HashMap, Tick};
 use parking_lot::Mutex;
+use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
 
-static ORIGIN: OnceLock<Instant> = OnceLock::new();
+static ORIGIN_MS: OnceLock<i64> = OnceLock::new();
 
 thread_local! {
     /// Empty where the system's clocks count, as on every thread of a broker in service.
@@ -40,19 +41,20 @@ pub fn monotonic_ms() -> u64 {
     held.ok().flatten().unwrap_or_else(system_monotonic_ms)
 }
 
-#[expect(clippy::disallowed_methods, reason = "this is where the time comes from")]
 fn system_now() -> Tick {
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Tick {
-        monotonic_ms: system_monotonic_ms(),
-        wall_ms: i64::try_from(wall.as_millis()).unwrap_or(i64::MAX),
-    }
+    Tick { monotonic_ms: system_monotonic_ms(), wall_ms: read_ms(ClockId::Realtime).max(0) }
 }
 
-#[expect(clippy::disallowed_methods, reason = "this is where the time comes from")]
 fn system_monotonic_ms() -> u64 {
-    let origin = *ORIGIN.get_or_init(Instant::now);
-    whole_ms(origin.elapsed())
+    let origin_ms = *ORIGIN_MS.get_or_init(|| read_ms(ClockId::Monotonic));
+    (read_ms(ClockId::Monotonic) - origin_ms).unsigned_abs()
+}
+
+/// A request reads the clocks several times, and `Instant`'s arithmetic costs more than a reading.
+#[expect(clippy::disallowed_methods, reason = "this is where the time comes from")]
+fn read_ms(clock: ClockId) -> i64 {
+    let time = clock_gettime(clock);
+    time.tv_sec * 1_000 + time.tv_nsec / 1_000_000
 }
 
 fn whole_ms(duration: Duration) -> u64 {

@@ -69,7 +69,10 @@ pub fn decode_single(body: &Bytes, version: i16) -> Option<SingleProduce> {
         ProducedTopic::Id(Uuid::from_bytes(reader.fixed()?))
     } else {
         let name = reader.string()?;
-        std::str::from_utf8(name).ok()?;
+        // The first test is much quicker, and holds for every name that a topic can have.
+        if !name.is_ascii() && std::str::from_utf8(name).is_err() {
+            return None;
+        }
         ProducedTopic::Name(body.slice_ref(name))
     };
     reader.one()?;

@@ -68,7 +68,8 @@ impl PartitionLog {
         appends: impl IntoIterator<Item = (Records, AppendContext)>,
         outcomes: &mut Vec<AppendOutcome>,
     ) {
-        let mut staged = Staged::new();
+        let (appends, mut staged) = (appends.into_iter(), Staged::new());
+        staged.batches.reserve(appends.size_hint().0);
         for (records, context) in appends {
             let epoch = context.leader_epoch;
             if self.log.health().is_refusing() {
@@ -86,10 +87,12 @@ impl PartitionLog {
                     Ok(AppendInfo { log_end, ..info })
                 }
                 Ok(Examined::Fresh(mut checked, producer)) => {
-                    if !self.joins(now, &staged, &checked, epoch) {
+                    let mut joins = self.joins(now, &staged, &checked, epoch);
+                    if !joins {
                         self.write_staged(now, &mut staged, outcomes);
+                        joins = self.joins(now, &staged, &checked, epoch);
                     }
-                    if self.joins(now, &staged, &checked, epoch) {
+                    if joins {
                         Ok(self.stage(&mut staged, checked, producer, epoch, outcomes.len()))
                     } else {
                         // it is the first of a segment

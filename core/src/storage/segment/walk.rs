@@ -71,7 +71,8 @@ pub(crate) struct Walk<'a> {
     floor: Offset,
     /// The next batch may not end behind this offset.
     ceiling: Offset,
-    chunk: [u8; CHUNK],
+    /// On the heap, as a walk is moved about; empty before the first step.
+    chunk: Vec<u8>,
     chunk_at: u32,
     chunk_len: usize,
 }
@@ -79,7 +80,7 @@ pub(crate) struct Walk<'a> {
 impl<'a> Walk<'a> {
     /// Starts at `position`, where a batch must start, and ends at `end`.
     pub(crate) fn new(file: &'a dyn DiskFile, position: u32, end: u32) -> Self {
-        let (damage, chunk) = (&[][..], [0; CHUNK]);
+        let (damage, chunk) = (&[][..], Vec::new());
         let (floor, ceiling) = (Offset(i64::MIN), Offset(i64::MAX));
         Self { file, position, end, damage, floor, ceiling, chunk, chunk_at: 0, chunk_len: 0 }
     }
@@ -136,8 +137,10 @@ impl<'a> Walk<'a> {
             Some(start) if start + HEADER <= self.chunk_len => start,
             _ => {
                 let rest = (self.end - self.position) as usize;
-                let wanted = self.chunk.get_mut(..rest.min(CHUNK)).unwrap_or_default();
-                self.chunk_len = self.file.read_at(wanted, u64::from(self.position))?;
+                // Behind a batch that is much longer than a chunk, the next one is likely to be too.
+                let is_far = self.chunk_len > 0 && in_chunk.is_some_and(|at| at >= 2 * CHUNK);
+                self.chunk.resize(rest.min(if is_far { HEADER } else { CHUNK }), 0);
+                self.chunk_len = self.file.read_at(&mut self.chunk, u64::from(self.position))?;
                 self.chunk_at = self.position;
                 0
             }
