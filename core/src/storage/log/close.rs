@@ -33,7 +33,10 @@ impl Log {
     ) -> Result<(), StorageError> {
         let mut next = from.max(self.first_base_offset());
         visitor.begin(next);
+        let held = self.open_files.len();
         while next < self.next_offset {
+            // A log may have more segments than this process may open files.
+            self.close_opened_since(held);
             let slice = match self.read_any(next, u32::MAX, self.next_offset, true) {
                 Ok(slice) if slice.is_empty() => break,
                 Ok(slice) => slice,
@@ -51,7 +54,17 @@ impl Log {
                 Err(error) => return Err(error),
             }
         }
+        self.close_opened_since(held);
         Ok(())
+    }
+
+    /// Closes the closed segments that were opened, for reading alone, since `held` were open.
+    fn close_opened_since(&mut self, held: usize) {
+        for base in self.open_files.split_off(held.min(self.open_files.len())) {
+            if let Some(segment) = self.closed_at(base) {
+                segment.close();
+            }
+        }
     }
 
     /// Shows the batches of a slice that holds `next`; one past their last offset.

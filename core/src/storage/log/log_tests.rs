@@ -136,6 +136,19 @@ fn a_log_whose_files_were_closed_goes_on_and_is_closed_in_order() {
 }
 
 #[test]
+fn a_walk_through_the_log_leaves_no_file_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = log(dir.path(), LogConfig { segment_bytes: 500, ..LogConfig::default() });
+    for _ in 0..20 {
+        fill(&mut log, 3);
+        log.release_handles();
+    }
+    assert!(log.base_offsets().count() >= 20);
+    log.visit(Offset::ZERO, &mut ()).unwrap();
+    assert_eq!(log.open_handles(), 1, "that of the active segment");
+}
+
+#[test]
 fn each_byte_is_handed_to_the_disk_once_but_for_the_last_page() {
     const MOST: u32 = 30_000;
     let dir = tempfile::tempdir().unwrap();

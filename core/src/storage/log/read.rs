@@ -113,7 +113,7 @@ impl Log {
         self.note_sync(synced);
     }
 
-    /// Closes the files of closed segments, which a walk through the whole log has opened.
+    /// Closes the files of closed segments, but for those that wait for a sync.
     pub(crate) fn release_closed_handles(&mut self) {
         let mut open = std::mem::take(&mut self.open_files);
         open.retain(|base| {

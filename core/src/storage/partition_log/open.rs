@@ -84,7 +84,6 @@ impl PartitionLog {
                 }
                 Err(error) => return Err(error),
             }
-            log.release_closed_handles();
         }
         let changed = !open.state.clean && log.log_end_offset() > Offset::ZERO;
         epochs.truncate_from_end(log.log_end_offset());

@@ -137,7 +137,7 @@ impl<'a> Walk<'a> {
             Some(start) if start + HEADER <= self.chunk_len => start,
             _ => {
                 let rest = (self.end - self.position) as usize;
-                // Behind a batch that is much longer than a chunk, the next one is likely to be too.
+                // After a batch much longer than a chunk, the next one is likely to be long too.
                 let is_far = self.chunk_len > 0 && in_chunk.is_some_and(|at| at >= 2 * CHUNK);
                 self.chunk.resize(rest.min(if is_far { HEADER } else { CHUNK }), 0);
                 self.chunk_len = self.file.read_at(&mut self.chunk, u64::from(self.position))?;
