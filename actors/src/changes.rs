@@ -49,6 +49,15 @@ impl Request {
         let address = SocketAddr::new(self.peer.ip().to_canonical(), self.peer.port());
         Asker { client, address: Address::Socket(address) }
     }
+
+    /// Logs why its client is refused for good, once for each connection: many clients do not tell
+    /// their programs, and some ask again and again.
+    pub(crate) fn warn_once(&self, why: fmt::Arguments<'_>) {
+        if self.session.is_first_refusal() {
+            let Asker { client, address } = self.asker();
+            tracing::warn!(client, %address, "a client is refused: {why}");
+        }
+    }
 }
 
 /// When offsets were last set by somebody who is no member of their group: in monotonic
@@ -156,8 +165,8 @@ impl Asker {
     pub fn deleted_records<'a>(&self, begins: impl Iterator<Item = (&'a str, i32, i64)>) {
         let Self { client, address } = self;
         let begins = begins.map(|(topic, partition, offset)| At(topic, partition, offset));
-        if let Some(begin) = named(begins) {
-            tracing::info!(begin, client, %address, "records deleted");
+        if let Some(before) = named(begins) {
+            tracing::info!(before, client, %address, "records deleted");
         }
     }
 
@@ -219,7 +228,7 @@ pub fn setting(kind: i8, key: &str, operation: i8, value: Option<&str>) -> Strin
     };
     let value = if is_secret { "(hidden)" } else { value.unwrap_or_default() };
     match operation {
-        1 => format!("{key} taken back"),
+        1 => format!("{key} reset to its default"),
         2 => format!("{key}+={value}"),
         3 => format!("{key}-={value}"),
         _ => format!("{key}={value}"),
@@ -237,7 +246,7 @@ mod tests {
         assert!(named(0..50).is_some_and(|text| text.ends_with("18, 19 and 30 more")));
         let (topic, broker) = (ResourceType::Topic.code(), ResourceType::Broker.code());
         assert_eq!(setting(topic, "retention.ms", 0, Some("5")), "retention.ms=5");
-        assert_eq!(setting(topic, "retention.ms", 1, None), "retention.ms taken back");
+        assert_eq!(setting(topic, "retention.ms", 1, None), "retention.ms reset to its default");
         assert_eq!(setting(topic, "cleanup.policy", 2, Some("delete")), "cleanup.policy+=delete");
         let secret = setting(broker, "ssl.keystore.password", 0, Some("geheim"));
         assert_eq!(secret, "ssl.keystore.password=(hidden)");

@@ -130,8 +130,7 @@ async fn warn_of_offline(admin: &Admin, id: i32) -> Result<(), Stop> {
 async fn unregister(admin: &Admin, given: &Given, id: i32, out: &mut Out) -> Result<(), Stop> {
     match admin.unregister_broker(id).await {
         Err(ClientError::Unsupported { .. }) => {
-            out.fail();
-            out.line("These brokers are too old to forget one of them.")
+            out.error("These brokers are too old to forget one of them.")
         }
         done => {
             done??;

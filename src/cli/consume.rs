@@ -52,6 +52,7 @@ fn spec() -> Spec {
 }
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    kit::exception::leave_names_out();
     if let Some(topic) = given.value("topic")? {
         block_on(check_start(given, topic))?;
     }

@@ -1,6 +1,7 @@
 //! `ottla context`: names for clusters, and the one that commands talk to.
 
 use super::Failure;
+use super::kit::check_form;
 use super::kit::contexts::{Context, Contexts};
 use super::output::Output;
 
@@ -29,7 +30,8 @@ enum Action {
         /// A property file for clients of this cluster
         #[arg(long, value_name = "F")]
         command_config: Option<String>,
-        /// Let commands ask before they delete or overwrite something there, or insist on --yes
+        /// Let commands ask before they delete or overwrite something there, or insist on --yes;
+        /// that holds until the context is removed
         #[arg(long)]
         protected: bool,
     },
@@ -53,13 +55,19 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let done = match &arguments.action {
         Action::Add { name, address, bootstrap_server, command_config, protected } => {
             let address = address.as_deref().or(bootstrap_server.as_deref()).unwrap_or_default();
+            address.split(',').map(str::trim).try_for_each(check_form).map_err(Failure::Context)?;
+            // Whoever changes its addresses does not mean to give up its protection.
+            let protected = *protected || contexts.all.get(name).is_some_and(|it| it.protected);
             let context = Context {
-                bootstrap_server: addresses(address)?,
+                bootstrap_server: address.to_owned(),
                 command_config: command_config.as_deref().map(whole).transpose()?,
-                protected: *protected,
+                protected,
             };
             contexts.all.insert(name.clone(), context);
-            format!("Saved context {name} ({address}).")
+            format!(
+                "Saved context {name} ({address}){}.",
+                if protected { ", protected" } else { "" }
+            )
         }
         Action::Use { name } => {
             known(&contexts, name)?;
@@ -78,18 +86,6 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     // Scripts count on an empty standard output.
     eprintln!("{done}");
     arguments.output.print("", &json(&contexts))
-}
-
-/// The addresses as they are, if each has a port.
-fn addresses(text: &str) -> Result<String, Failure> {
-    let no_port = |address: &&str| {
-        let port = address.trim().rsplit_once(':').map(|(_, port)| port.parse::<u16>());
-        !matches!(port, Some(Ok(_)))
-    };
-    match text.split(',').find(no_port) {
-        Some(bad) => Err(Failure::Context(format!("'{bad}' is not an address: use host:port"))),
-        None => Ok(text.to_owned()),
-    }
 }
 
 /// The path as it is from anywhere: commands that use the context run in other directories.

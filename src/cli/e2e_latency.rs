@@ -35,6 +35,7 @@ fn spec() -> Spec {
         spec.value(name, Kind::Integer, described, about).optional().default("0")
     };
     let spec = Spec::joptsimple()
+        .words(6)
         .example(
             "--topic t --num-records 10000 --producer-acks all --record-size 100 \
              --bootstrap-server localhost:9092",

@@ -39,6 +39,11 @@ fn usual(given: &Given) -> Added {
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     exception::leave_names_out();
     out.keep_errors_out();
+    // Many take -1 for the end; Kafka's tool rewinds the group to the first record.
+    if let Some(offset) = given.values("to-offset").iter().find(|it| it.starts_with('-')) {
+        let why = format!("{offset} is not an offset: use --to-earliest or --to-latest");
+        return Err(given.usage(&why));
+    }
     match consumer_groups::asks_for_action(given) {
         true => consumer_groups::run(given, out),
         false => consumer_groups::summarise(given, out),

@@ -202,7 +202,7 @@ enum Failure {
     /// The broker did not start. What else is known of it: where directories lie that were named
     /// from the current one, and who set the key that is at fault.
     Start { error: ottla::StartError, beside: Vec<String> },
-    /// Settings that clients changed could not be taken back.
+    /// Settings that clients changed could not be reset.
     Reset(String),
     /// A measurement has no result.
     Bench(BenchError),
@@ -257,7 +257,7 @@ impl fmt::Display for Failure {
             Self::Bench(error) => error.fmt(f),
             Self::Context(reason) | Self::Here(reason) => f.write_str(reason),
             Self::Lost { why } => write!(f, "{why}; see the errors above"),
-            Self::Reset(reason) => write!(f, "the settings could not be taken back: {reason}"),
+            Self::Reset(reason) => write!(f, "the settings could not be reset: {reason}"),
             Self::Client(error) => error.fmt(f),
             Self::NoTerminal => f.write_str(
                 "standard output is not a terminal: use --once or --output json, or run it in one",

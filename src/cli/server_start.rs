@@ -32,6 +32,7 @@ pub(super) const TOOL: Tool = Tool {
 
 fn spec() -> Spec {
     Spec::joptsimple()
+        .words(1)
         .example("-daemon server.properties --override node.id=2")
         .flag("daemon", "Run in the background, and print to LOG_DIR/kafkaServer.out.")
         .value("override", Kind::Text, "key=value", "One setting, which wins over the file.")

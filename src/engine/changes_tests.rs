@@ -60,7 +60,7 @@ fn each_change_by_the_program_itself_is_a_line() {
         "topic created topic=a partitions=1 replicas=1",
         "partitions added topic=a partitions=2",
         "settings changed of=\"topic a\" settings=\"retention.ms=5\"",
-        "records deleted begin=\"a-0=1\"",
+        "records deleted before=\"a-0=1\"",
         "offsets of a group set group=g offsets=\"a-0=2\"",
         "group deleted with its offsets group=g",
         "topic deleted topic=a",

@@ -11,7 +11,7 @@ use ottla_core::storage::start::{
     Asked, Missing, Note, Plan, Seen, Unknown, decide, look, named, write_notes,
 };
 use ottla_core::storage::{
-    Disk, LogDir, MetadataSeen, Owner, StorageError, base64_uuid, names, settle_moves,
+    Disk, LogDir, MetadataSeen, Owner, StorageError, Trouble, base64_uuid, names, settle_moves,
 };
 use uuid::Uuid;
 
@@ -134,7 +134,8 @@ fn open_blocking(
     let mut dirs = Vec::new();
     let mut failed = None;
     for path in &settings.log_dirs {
-        match LogDir::open(Arc::clone(disk), path, &owner, fresh_id(), clock.now()) {
+        let opened = LogDir::open(Arc::clone(disk), path, &owner, fresh_id(), clock.now());
+        match opened.map_err(|error| with_space(&**disk, path, error)) {
             Ok(mut dir) => {
                 dir.keep_room(room_rules(settings));
                 dirs.push(dir);
@@ -184,6 +185,15 @@ fn open_blocking(
         taken_in,
         remembered,
     })
+}
+
+/// Says how large the disk is, if the error is that it is full.
+fn with_space(disk: &dyn Disk, dir: &Path, error: StorageError) -> StorageError {
+    let space = dir.ancestors().find_map(|there| disk.space(there));
+    match space.filter(|_| error.trouble() == Some(Trouble::Full)) {
+        Some(space) => StorageError::no_start(dir, space),
+        None => error,
+    }
 }
 
 /// Whether a node has no records and no metadata, and has never voted.

@@ -38,7 +38,7 @@ use crate::runtime::{Cores, Lost, monotonic_ms, new_id};
 pub(super) const QUEUE: usize = 64;
 
 /// A broker that was not heard for so long knows that others may take it for dead.
-const SILENCE_MS: u64 = 2_000;
+pub(crate) const SILENCE_MS: u64 = 2_000;
 
 /// After a death it may take so long until others lead.
 const SETTLE_MS: u64 = 1_500;

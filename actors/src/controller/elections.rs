@@ -18,8 +18,8 @@ pub(super) fn tell(before: &MetadataImage, after: &MetadataImage, delta: &ImageD
     }
     if let Some(partitions) = in_sync.text() {
         match leads {
-            true => tracing::info!(partitions, "other replicas are in sync"),
-            false => tracing::debug!(partitions, "other replicas are in sync"),
+            true => tracing::info!(partitions, "in-sync replicas changed"),
+            false => tracing::debug!(partitions, "in-sync replicas changed"),
         }
     }
 }

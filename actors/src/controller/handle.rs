@@ -148,7 +148,7 @@ impl ControllerHandle {
             return;
         }
         if timeout(LEAVE, self.insist(Wish::Leave)).await != Some(true) {
-            tracing::warn!("this broker stops without the cluster's knowledge");
+            tracing::warn!("no controller answered: this broker stops without moving its leaders");
         }
     }
 

@@ -40,6 +40,7 @@ use self::consensus::{Consensus, ConsensusError, RaftConsensus, RaftSettings};
 use self::messages::Next;
 use crate::runtime::{Epitaph, ExitReason, new_id, now, random};
 
+pub(crate) use cluster::SILENCE_MS;
 pub use config_entries::topic_settings;
 pub(crate) use founding::find_cluster;
 pub use handle::{ControllerError, ControllerHandle};

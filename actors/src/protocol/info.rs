@@ -69,12 +69,9 @@ impl ConnectionInfo {
         }
     }
 
-    /// Logs why its client is refused for good, the first time: many clients do not tell their
-    /// programs, and some ask again and again.
-    pub(crate) fn warn_once(&self, why: std::fmt::Arguments<'_>) {
-        if !self.warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(address = %self.peer, "a client is refused: {why}");
-        }
+    /// Notes that its client is refused for good; true the first time.
+    pub(crate) fn is_first_refusal(&self) -> bool {
+        !self.warned.swap(true, Ordering::Relaxed)
     }
 
     /// Said by a handler before it returns: its request has not found its place in the queues yet,

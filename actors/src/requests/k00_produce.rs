@@ -245,7 +245,7 @@ fn answer_all(
                     if refused.code == ResponseError::MessageTooLarge {
                         let by_id = image.topic_by_id(topic.topic_id);
                         let name = by_id.map_or(topic.name.as_str(), |it| &it.name);
-                        request.session.warn_once(format_args!(
+                        request.warn_once(format_args!(
                             "its batch is above max.message.bytes of {name}"
                         ));
                     }

@@ -83,7 +83,7 @@ fn answer(request: Request, body: &FindCoordinatorRequest) {
             });
         }
         TRANSACTION => {
-            let code = no_transactions::refuse(&request.session);
+            let code = no_transactions::refuse(&request);
             Refusal::new(code, no_transactions::REASON)
         }
         SHARE_PARTITION if version >= SHARE => {

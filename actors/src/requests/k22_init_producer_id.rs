@@ -45,7 +45,7 @@ fn check(request: &Request, body: &InitProducerIdRequest) -> Result<(), Response
     match &body.transactional_id {
         None => Ok(()),
         Some(id) if id.is_empty() => Err(ResponseError::InvalidRequest),
-        Some(_) => Err(no_transactions::refuse(&request.session)),
+        Some(_) => Err(no_transactions::refuse(request)),
     }
 }
 

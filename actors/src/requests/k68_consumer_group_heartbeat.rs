@@ -18,7 +18,7 @@ pub(super) static API: Api =
 const REASON: &str = "this broker does not support group.protocol=consumer: use classic";
 
 pub(crate) fn handle(request: Request) {
-    request.session.warn_once(format_args!("{REASON}"));
+    request.warn_once(format_args!("{REASON}"));
     let refusal = ConsumerGroupHeartbeatResponse::default()
         .with_error_code(ResponseError::UnsupportedVersion.code())
         .with_error_message(Some(StrBytes::from_static_str(REASON)));

@@ -3,17 +3,17 @@
 
 use kafka_protocol::error::ResponseError;
 
-use crate::protocol::ConnectionInfo;
+use super::Request;
 
 /// The reason in words, for the clients that show them.
 pub(super) const REASON: &str = "this broker has no transactions: leave transactional.id unset \
     (in Kafka Streams set processing.guarantee to at_least_once)";
 
 /// Logs the reason; the code that makes this client give up at once.
-pub(super) fn refuse(session: &ConnectionInfo) -> ResponseError {
-    session.warn_once(format_args!("{REASON}"));
+pub(super) fn refuse(request: &Request) -> ResponseError {
+    request.warn_once(format_args!("{REASON}"));
     // librdkafka and what is built on it take no other code for an end; they show the reason too
-    if session.is_librdkafka() {
+    if request.session.is_librdkafka() {
         ResponseError::TransactionalIdAuthorizationFailed
     } else {
         ResponseError::UnsupportedVersion

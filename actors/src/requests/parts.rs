@@ -1,6 +1,5 @@
 //! What the requests about voters share: a node gets another part in the metadata quorum.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
@@ -10,14 +9,12 @@ use ottla_core::controller::Refusal;
 
 use super::Request;
 use super::moves::asked_within;
+use crate::controller::SILENCE_MS;
 use crate::controller::consensus::{NotChanged, Part, Standing};
 use crate::runtime::{sleep, timeout};
 
 /// How soon the quorum is asked again that changes just now.
 const TRY_AGAIN: Duration = Duration::from_millis(50);
-
-/// A node that runs was heard so many milliseconds ago.
-const HEARD_MS: Range<i64> = 0..2_000;
 
 /// Why a node does not get another part, as clients are told.
 fn refusal(why: NotChanged, (node, part): (BrokerId, Part)) -> Refusal {
@@ -76,7 +73,9 @@ fn check_majority(
     let stay = standing.voters.iter().filter(|(id, ..)| part == Part::Voter || *id != node.0);
     let comes = standing.observers.iter().filter(|(id, ..)| part == Part::Voter && *id == node.0);
     let voters: Vec<_> = stay.chain(comes).collect();
-    let is_down = |id, silent_ms| !HEARD_MS.contains(&silent_ms) || has_just_gone(BrokerId(id));
+    // One that was never heard has a negative time.
+    let is_heard = |silent_ms| u64::try_from(silent_ms).is_ok_and(|ms| ms < SILENCE_MS);
+    let is_down = |id, silent_ms| !is_heard(silent_ms) || has_just_gone(BrokerId(id));
     let down = voters.iter().filter(|(id, _, silent_ms)| is_down(*id, *silent_ms));
     let down: Vec<_> = down.map(|(id, ..)| id.to_string()).collect();
     if down.is_empty() || down.len() * 2 < voters.len() {

@@ -70,8 +70,9 @@ fn add(
     }
     if wanted < existing {
         let (name, count) = (&topic.name, request.count);
-        let text =
-            format!("partitions of {name}: {existing}, which can only grow, not become {count}");
+        let text = format!(
+            "the number of partitions of {name} is {existing} and cannot be lowered to {count}"
+        );
         return Err(Refusal::new(ResponseError::InvalidPartitions, text));
     }
     let additional = wanted - existing;

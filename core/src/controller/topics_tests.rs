@@ -60,8 +60,8 @@ fn growth_is_refused_with_a_reason() {
     type Brokers = Option<&'static [&'static [i32]]>;
     let cases: [(i32, Brokers, i16, &str); 8] = [
         (3, None, 37, "the number of partitions of t is 3 already"),
-        (2, None, 37, "partitions of t: 3, which can only grow, not become 2"),
-        (-1, None, 37, "partitions of t: 3, which can only grow, not become -1"),
+        (2, None, 37, "the number of partitions of t is 3 and cannot be lowered to 2"),
+        (-1, None, 37, "the number of partitions of t is 3 and cannot be lowered to -1"),
         (6, Some(&[&[1]]), 39, "new partitions: 3, but brokers are given for 1"),
         (4, Some(&[&[1], &[1]]), 39, "new partitions: 1, but brokers are given for 2"),
         (4, Some(&[&[99]]), 39, "there is no broker 99"),

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{MetadataFault, StartRefusal, Trouble};
+use super::{DiskSpace, MetadataFault, StartRefusal, Trouble};
 use crate::base::Offset;
 
 /// Why a log, an index or a log directory could not do what was asked.
@@ -148,6 +148,16 @@ impl StorageError {
     /// Wraps what the operating system said about `path`.
     pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         Self::Io { action, path: path.to_owned(), source }
+    }
+
+    /// No broker can start on `dir`, as its disk is full.
+    #[must_use]
+    pub fn no_start(dir: &Path, space: DiskSpace) -> Self {
+        let why = format!(
+            "the disk is full, {space}. Make some room on it and start again; do not remove files \
+             in the directory"
+        );
+        Self::io("start on", dir, io::Error::new(io::ErrorKind::StorageFull, why))
     }
 
     /// Whether the log directory itself is unusable after this error, as opposed to a request that

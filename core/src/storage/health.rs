@@ -216,12 +216,7 @@ impl DirHealth {
     #[must_use]
     pub fn no_start(&self) -> Option<StorageError> {
         let space = self.room.get()?.space().filter(|_| self.is_full())?;
-        let why = format!(
-            "the disk is full, {space}. Make some room on it and start again; do not remove files \
-             in the directory"
-        );
-        let source = io::Error::new(io::ErrorKind::StorageFull, why);
-        Some(StorageError::io("start on", &self.dir, source))
+        Some(StorageError::no_start(&self.dir, space))
     }
 
     /// Whether not even the broker's own writes find room, or whatever else is missing.

@@ -131,6 +131,29 @@ fn a_node_that_stays_a_cluster_of_its_own_says_so() {
     wait_for_line("belongs to another cluster, and this node stays apart", || apart.log());
 }
 
+/// Its settings name nobody else, so it cannot know of the cluster that it has founded.
+#[test]
+fn a_first_node_that_lost_its_disk_and_began_anew_is_told_by_the_others() {
+    let mut cluster = OttlaCluster::alone(&OttlaOptions::default());
+    cluster.join(&OttlaOptions::default(), false);
+    cluster.node(1).kill();
+    std::fs::remove_dir_all(cluster.node(1).data_dir()).expect("its data");
+    cluster.node(1).start_again();
+    wait_for_line("another cluster takes this one for a member", || cluster.node(1).log());
+}
+
+#[test]
+fn forgetting_the_broker_with_the_only_copy_brings_a_warning() {
+    let mut cluster = OttlaCluster::alone(&OttlaOptions::default());
+    cluster.join(&OttlaOptions::default(), false);
+    let bootstrap = cluster.node(1).bootstrap();
+    said("topics --create --topic only --replica-assignment 2", &bootstrap);
+    cluster.node(2).kill();
+    wait_for_line("it has no leader", || said("doctor", &bootstrap));
+    let forgotten = said("cluster unregister --id 2", &bootstrap);
+    assert!(forgotten.contains("the only complete copy of 1 offline partition"), "{forgotten}");
+}
+
 #[test]
 fn no_voter_is_removed_if_the_rest_would_have_no_majority() {
     let mut cluster = filled(&replicated());

@@ -57,7 +57,7 @@ fn each_change_is_one_line_with_who_asked_for_it() {
         ("offsets of a group set", "group=billing offsets=\"orders-0=0, orders-1=0, orders-2=0\" "),
         ("offsets of a group deleted", "group=billing of=\"orders-2\" "),
         ("group deleted with", "group=billing "),
-        ("records deleted", "begin=\"orders-0=1\" "),
+        ("records deleted", "before=\"orders-0=1\" "),
         ("topic deleted", "topic=orders "),
     ] {
         let line = only_line(&broker, what);

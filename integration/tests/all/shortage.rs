@@ -225,6 +225,16 @@ fn a_full_disk_refuses_records_until_there_is_room() {
 }
 
 #[test]
+fn a_first_start_on_a_full_disk_says_how_large_it_is() {
+    let Some(disk) = SmallDisk::mount() else { return };
+    disk.fill();
+    let beside = tempfile::tempdir().expect("a directory");
+    let mut broker = disk.broker().spawn(beside.path());
+    assert!(!broker.wait_end(LIMIT).success());
+    assert!(broker.output().contains("the disk is full, 0 bytes of "), "{}", broker.output());
+}
+
+#[test]
 fn a_broker_starts_on_a_disk_without_a_free_byte_and_gets_room_by_deleting() {
     let Some(disk) = SmallDisk::mount() else { return };
     let mut broker = disk.broker().start();

@@ -53,7 +53,11 @@ pub(super) fn spec() -> Spec {
             "--alter --topic orders --add-config retention.ms=86400000 \
              --bootstrap-server localhost:9092",
         )
-        .examples(&["--describe --topic orders", "--describe --broker 1 --all --output json"])
+        .examples(&[
+            "--describe --topic orders",
+            "--describe --topic orders --all",
+            "--describe --broker 1 --all --output json",
+        ])
         .shown(&SHOWN)
         .usual(|given| match given.has("alter") || given.has("describe") {
             true => Vec::new(),

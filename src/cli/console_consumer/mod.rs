@@ -202,8 +202,10 @@ impl Reader<'_> {
                 }
                 last = Instant::now();
             } else if limit.is_some_and(|limit| last.elapsed() >= limit) {
-                let name = exception::class_name(ResponseError::RequestTimedOut);
-                eprintln!("ERROR no record came in time ({name})");
+                // It is no error, but scripts for Kafka's tool know it as one.
+                let why =
+                    exception::named(ResponseError::RequestTimedOut, "no record came in time");
+                eprintln!("{}{why}", if exception::has_names() { "ERROR " } else { "" });
                 return End::Done;
             }
         }

@@ -20,7 +20,9 @@ use bytes::Bytes;
 use ottla_actors::client::{NewRecord, ProduceError, Producer, RecordMetadata};
 use serde_json::json;
 
-use super::kit::{Given, Out, Spec, Stop, Tool, block_on, interrupted};
+use super::kit::{
+    Given, Out, Output, Spec, Stop, Tool, block_on, counted, interrupted, is_missing,
+};
 use super::producing::{Failed, start};
 pub(super) use encoding::Input;
 use rules::Rules;
@@ -47,8 +49,11 @@ pub(super) fn run(given: &Given, input: Input, out: &mut Out) -> Result<(), Stop
     let rules = Rules::new(&options::reader(given)?).map_err(Stop::error)?;
     let config = options::producer(given)?;
     let sync = given.has("sync");
+    // Only `ottla produce` reads text, and it says what it has changed.
+    let reports = matches!(input, Input::Text(_)) && given.output()? == Output::Table;
     block_on(async {
         let producer = start(&config)?;
+        let is_new = reports && is_missing(config.client.clone(), &topic).await;
         let shared = Arc::new(Shared { topic, written: 0.into(), failed: 0.into() });
         let sender = Sender { producer, shared: Arc::clone(&shared) };
         let source = Source::start(rules, input);
@@ -59,6 +64,11 @@ pub(super) fn run(given: &Given, input: Input, out: &mut Out) -> Result<(), Stop
         let ended = sender.finish(read).await;
         let [written, failed] =
             [&shared.written, &shared.failed].map(|count| count.load(Ordering::Relaxed));
+        if reports && (written > 0 || ended.is_ok()) {
+            let records = counted(usize::try_from(written).unwrap_or(usize::MAX), "record");
+            let new = if is_new && written > 0 { "the new topic " } else { "" };
+            eprintln!("Sent {records} to {new}{}{}.", shared.topic, given.on_context());
+        }
         let result = json!({"topic": shared.topic, "written": written, "failed": failed});
         given.output()?.print(&result, out)?;
         ended

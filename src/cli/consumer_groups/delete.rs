@@ -125,7 +125,7 @@ fn headline(group: &str, first: Option<ResponseError>, out: &mut Out) -> Result<
         ) => error(out, &reason(known))?,
         Some(
             E::GroupSubscribedToTopic | E::TopicAuthorizationFailed | E::UnknownTopicOrPartition,
-        ) => error(out, "not for every partition:")?,
+        ) => error(out, "some offsets were not deleted:")?,
         Some(other) => error(out, &reason(other))?,
     }
     Ok(())

@@ -16,21 +16,24 @@ const FORM: &str = "write topic,partition,offset";
 /// What a file says for each group, in the order of its lines.
 pub(super) type Plan = Vec<(String, Vec<NewOffset>)>;
 
-/// Reads a file; `only` is the group if the command names exactly one.
+/// Reads a file; `only` is the group if the command names exactly one. Beside the plan, the numbers
+/// of lines that contradict an earlier one.
 ///
 /// # Errors
 /// A line is not of the form: its number, and why.
-pub(super) fn read(text: &str, only: Option<&str>) -> Result<Plan, (usize, String)> {
+pub(super) fn read(text: &str, only: Option<&str>) -> Result<(Plan, Vec<usize>), (usize, String)> {
     let text = text.trim_end_matches(['\n', '\r']);
     let first = text.split('\n').next().unwrap_or_default();
     // the form without a group counts if the first line has it
     let only = only.filter(|_| cells(first).is_ok_and(|cells| without_group(&cells).is_ok()));
-    let mut plan = Plan::new();
+    let (mut plan, mut repeated) = (Plan::new(), Vec::new());
     for (number, line) in (1..).zip(text.split('\n')) {
         let (group, (partition, offset)) = row(line, only).map_err(|why| (number, why))?;
-        put(&mut plan, group, partition, offset);
+        if put(&mut plan, group, partition, offset).is_some_and(|earlier| earlier != offset) {
+            repeated.push(number);
+        }
     }
-    Ok(plan)
+    Ok((plan, repeated))
 }
 
 /// The number of the first line that names a partition.
@@ -42,7 +45,17 @@ pub(super) fn line_of(text: &str, partition: &TopicPartition) -> Option<usize> {
 /// One line: a group, a partition and its offset.
 fn row(line: &str, only: Option<&str>) -> Result<(String, NewOffset), String> {
     let cells = cells(line)?;
+    let is_number = |cell: &str| cell.trim().parse::<i64>().is_ok();
+    // What looks like a spreadsheet's empty cell is the offset if a group stands in front.
+    if let [_, topic, partition] = &cells[..]
+        && !is_number(topic)
+        && is_number(partition)
+        && all_cells(line)?.len() > 3
+    {
+        return Err("an offset is missing".to_owned());
+    }
     match (only, cells.split_first()) {
+        (_, None) => Err(format!("it is empty: {FORM}")),
         (Some(group), _) => Ok((group.to_owned(), without_group(&cells)?)),
         // a group in front is not what is missing where there is too little
         (None, Some((group, rest))) if cells.len() > 3 => Ok((group.clone(), without_group(rest)?)),
@@ -50,16 +63,18 @@ fn row(line: &str, only: Option<&str>) -> Result<(String, NewOffset), String> {
     }
 }
 
-fn put(plan: &mut Plan, group: String, partition: TopicPartition, offset: i64) {
+/// Returns the offset that the partition had before.
+fn put(plan: &mut Plan, group: String, partition: TopicPartition, offset: i64) -> Option<i64> {
     let place = plan.iter().position(|(known, _)| *known == group).unwrap_or_else(|| {
         plan.push((group, Vec::new()));
         plan.len() - 1
     });
-    let Some((_, offsets)) = plan.get_mut(place) else { return };
-    match offsets.iter_mut().find(|(known, _)| *known == partition) {
-        Some((_, known)) => *known = offset,
-        None => offsets.push((partition, offset)),
+    let (_, offsets) = plan.get_mut(place)?;
+    if let Some((_, known)) = offsets.iter_mut().find(|(known, _)| *known == partition) {
+        return Some(std::mem::replace(known, offset));
     }
+    offsets.push((partition, offset));
+    None
 }
 
 /// `topic,partition,offset`.
@@ -72,6 +87,9 @@ fn without_group(cells: &[String]) -> Result<NewOffset, String> {
 }
 
 fn number<T: FromStr + PartialOrd + Default>(cell: &str, what: &str) -> Result<T, String> {
+    if cell.trim().is_empty() {
+        return Err(format!("{what} is missing"));
+    }
     let number = cell.trim().parse().ok().filter(|number| *number >= T::default());
     number.ok_or_else(|| format!("'{}' is not {what}: write a whole number from 0 on", cell.trim()))
 }
@@ -162,9 +180,9 @@ mod tests {
 
     #[test]
     fn both_forms_are_read() {
-        let short = read("t1,0,1\nt1,1,0\n", Some("g")).unwrap();
+        let short = read("t1,0,1\nt1,1,0\n", Some("g")).unwrap().0;
         assert_eq!(short, [("g".to_owned(), vec![(at("t1", 0), 1), (at("t1", 1), 0)])]);
-        let long = read("g1,t1,0,1\ng2,\"t,1\",1,0", Some("g1")).unwrap();
+        let long = read("g1,t1,0,1\ng2,\"t,1\",1,0", Some("g1")).unwrap().0;
         assert_eq!(long[0], ("g1".to_owned(), vec![(at("t1", 0), 1)]));
         assert_eq!(long[1], ("g2".to_owned(), vec![(at("t,1", 1), 0)]));
         // with several groups, only the long form is meant
@@ -174,9 +192,10 @@ mod tests {
     #[test]
     fn lines_are_read_as_spreadsheets_write_them_and_the_last_one_wins() {
         for text in ["t,0,2,", "t,0,2,,\r\n", "t,0,1\r\nt, 0 , 2 \r\n\r\n", "\"t\",\"0\",\"2\""] {
-            let plan = read(text, Some("g"));
+            let plan = read(text, Some("g")).map(|(plan, _)| plan);
             assert_eq!(plan, Ok(vec![("g".to_owned(), vec![(at("t", 0), 2)])]), "{text}");
         }
+        assert_eq!(read("t,0,1\nt,0,1\nt,1,5\nt,0,2", Some("g")).unwrap().1, [4]);
     }
 
     #[test]
@@ -184,7 +203,8 @@ mod tests {
         for (text, line, why) in [
             ("t1,0,1\nt1,x,1\n", 2, "'x' is not a partition"),
             ("t,0,-1", 1, "'-1' is not an offset"),
-            ("t,0,", 1, "'' is not an offset"),
+            ("t,0,", 1, "an offset is missing"),
+            ("g,t,0,1\nh,t,0,", 2, "an offset is missing"),
             ("t,0", 1, "not t,0"),
             ("t;0;25\r\n", 1, "not t;0;25"),
             ("t,1E+01,1", 1, "'1E+01' is not a partition"),
@@ -192,7 +212,7 @@ mod tests {
             ("g,t,0,1,2\n", 1, "write topic"),
             ("g,t,99999999999,1\n", 1, "is not a partition"),
             ("\"t,0,1\n", 1, "a quote is not closed"),
-            ("", 1, "write topic"),
+            ("", 1, "it is empty: write topic"),
         ] {
             let (at, said) = read(text, Some("g")).unwrap_err();
             assert!(at == line && said.contains(why), "{text}: {at}, {said}");
@@ -206,6 +226,6 @@ mod tests {
         assert_eq!(write(&groups, false), "\"a.long_topic_name_for_width\",0,0\nt1,2,7\n");
         let long = write(&groups, true);
         assert_eq!(long, "\"my group\",\"a.long_topic_name_for_width\",0,0\n\"my group\",t1,2,7\n");
-        assert_eq!(read(&long, Some("my group")).unwrap(), groups);
+        assert_eq!(read(&long, Some("my group")).unwrap().0, groups);
     }
 }

@@ -105,8 +105,11 @@ fn read_plan<'a>(path: &'a str, given: &Given) -> Result<PlanFile<'a>, Trouble> 
         [group] => Some(group),
         _ => None,
     };
-    let plan = plan_file::read(&text, only)
+    let (plan, repeated) = plan_file::read(&text, only)
         .map_err(|(line, why)| Stop::error(format!("{path}, line {line}: {why}")))?;
+    for line in repeated {
+        eprintln!("WARN {path}, line {line} overrides an earlier offset of its partition");
+    }
     Ok(PlanFile { path, text, plan })
 }
 
@@ -238,7 +241,7 @@ impl OneGroup<'_> {
             return self.at_time(partitions, now_ms().saturating_sub(back), out).await;
         }
         if let Some(file) = self.file {
-            return self.planned_in(&file.plan, out).await;
+            return self.planned_in(file, out).await;
         }
         if given.has("to-current") {
             let committed = self.committed().await?;
@@ -254,14 +257,23 @@ impl OneGroup<'_> {
         Err(Trouble::Usage(format!("--reset-offsets to where? Say one of {}", dashed(&SCENARIOS))))
     }
 
-    async fn planned_in(&self, plan: &Plan, out: &mut Out) -> Result<Vec<NewOffset>, Trouble> {
-        match plan.iter().find(|(group, _)| group == self.group) {
-            Some((_, requested)) => self.in_range(requested.clone()).await,
-            None => {
-                error(out, &format!("the file says nothing of group {}", self.group))?;
-                Ok(Vec::new())
-            }
+    async fn planned_in(
+        &self,
+        file: &PlanFile<'_>,
+        out: &mut Out,
+    ) -> Result<Vec<NewOffset>, Trouble> {
+        if let Some((_, requested)) = file.plan.iter().find(|(group, _)| group == self.group) {
+            return self.in_range(requested.clone()).await;
         }
+        let why = format!("{} says nothing of group {}", file.path, self.group);
+        // Kafka's tool goes on with the other groups, as is right for --all-groups.
+        if self.given.is_own() && self.given.has("group") {
+            let has: Vec<_> = file.plan.iter().map(|(group, _)| group.as_str()).collect();
+            let why = format!("{why}, only of {}: nothing was changed", has.join(", "));
+            return Err(Stop::error(why).into());
+        }
+        error(out, &why)?;
+        Ok(Vec::new())
     }
 
     /// The offsets of a time; where there is no record so late, the end.
@@ -393,7 +405,7 @@ fn clamped(
         (to, Some(warning))
     };
     match (start, end) {
-        (_, Some(end)) if offset > end => moved(end, "behind the end"),
+        (_, Some(end)) if offset > end => moved(end, "beyond the end"),
         (Some(start), _) if offset < start => moved(start, "before the first offset"),
         _ => (offset, None),
     }
@@ -416,7 +428,7 @@ mod tests {
         assert_eq!(clamped(&at, 9, range), (9, None));
         let (offset, warning) = clamped(&at, 10, range);
         assert_eq!(offset, 9);
-        let wanted = "t-1: 10 is behind the end 9, which is taken instead";
+        let wanted = "t-1: 10 is beyond the end 9, which is taken instead";
         assert_eq!(warning.as_deref(), Some(wanted));
         assert_eq!(clamped(&at, -3, range).0, 5);
         assert_eq!(clamped(&at, -3, (None, None)), (-3, None));

@@ -58,8 +58,10 @@ pub(super) fn check(bootstrap: &str, command_config: Option<&str>) -> Vec<Sectio
         if reached == 0 {
             return vec![reach];
         }
-        let admin = match admin(bootstrap, command_config) {
-            Ok(admin) => admin,
+        let started = client(bootstrap, command_config)
+            .and_then(|config| Ok((Admin::start(config.clone())?, config)));
+        let (admin, config) = match started {
+            Ok(started) => started,
             Err(stop) => {
                 let what = stop.message().unwrap_or("cannot be used").to_owned();
                 reach.add(Severity::Error, "client", what, "correct the command line or its file");
@@ -67,7 +69,7 @@ pub(super) fn check(bootstrap: &str, command_config: Option<&str>) -> Vec<Sectio
             }
         };
         let mut sections = vec![reach];
-        sections.extend(several_clusters(bootstrap, command_config).await);
+        sections.extend(several_clusters(bootstrap, &config).await);
         // what was found before an error is often its cause
         if let Err(error) = cluster(&admin, &mut sections).await {
             let mut section = Section::new("cluster");
@@ -83,7 +85,7 @@ pub(super) fn check(bootstrap: &str, command_config: Option<&str>) -> Vec<Sectio
     })
 }
 
-fn admin(bootstrap: &str, command_config: Option<&str>) -> Result<Admin, Stop> {
+fn client(bootstrap: &str, command_config: Option<&str>) -> Result<ClientConfig, Stop> {
     let mut config = ClientConfig::new(bootstrap);
     config.client_id = "ottla-doctor".to_owned();
     config.connect_timeout = CONNECT;
@@ -94,7 +96,7 @@ fn admin(bootstrap: &str, command_config: Option<&str>) -> Result<Admin, Stop> {
         properties.client(&mut config)?;
         properties.warn_of_unused();
     }
-    Ok(Admin::start(config)?)
+    Ok(config)
 }
 
 /// Whether somebody listens at each address to begin with, and at how many.
@@ -122,11 +124,13 @@ async fn addresses(bootstrap: &str) -> (Section, usize) {
 }
 
 /// Whether the addresses lead to different clusters, as when a node did not find the others.
-async fn several_clusters(bootstrap: &str, command_config: Option<&str>) -> Option<Section> {
+async fn several_clusters(bootstrap: &str, config: &ClientConfig) -> Option<Section> {
     let mut clusters: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let all: Vec<&str> = bootstrap.split(',').map(str::trim).collect();
     for address in all.iter().filter(|_| all.len() > 1) {
-        let Ok(admin) = admin(address, command_config) else { continue };
+        let mut config = config.clone();
+        config.bootstrap = ClientConfig::new(address).bootstrap;
+        let Ok(admin) = Admin::start(config) else { continue };
         if let Ok(found) = admin.describe_cluster().await {
             clusters.entry(found.cluster_id.to_string()).or_default().push(address);
         }
@@ -163,12 +167,21 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     }
     let can_decide = quorum(admin, &mut section).await;
     let mut dirs = Section::new("log directories");
+    let mut first_settings = None;
     for broker in &found.brokers {
         let place = format!("broker {} ({}:{})", broker.broker_id.0, broker.host, broker.port);
         if !one_broker(admin, broker, &place, &mut section).await {
             continue;
         }
-        let settings = settings_of(admin, broker.broker_id.0).await;
+        let settings = settings_of(admin, broker.broker_id.0).await.unwrap_or_else(|error| {
+            section.add(
+                Severity::Warning,
+                &*place,
+                format!("does not say its settings: {error}"),
+                "",
+            );
+            Vec::new()
+        });
         super::overridden::check(&place, &settings, &mut section);
         match admin.describe_log_dirs(broker.broker_id.0).await {
             Ok(found) => log_dirs(&place, &found, room_rules(&settings), &mut dirs),
@@ -176,6 +189,7 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
                 dirs.add(Severity::Warning, &*place, format!("does not say: {error}"), "");
             }
         }
+        first_settings.get_or_insert(settings);
     }
     let is_reached = section.lines.iter().all(|line| line.advice != ADVERTISED);
     // what is wrong with a disk is often the cause of the rest
@@ -195,8 +209,7 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     let names: Vec<String> = listed.iter().map(|topic| name_of(topic).to_owned()).collect();
     let settings = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
     too_few_in_sync(&listed, &settings, &mut topics);
-    if let Some(broker) = found.brokers.first() {
-        let settings = settings_of(admin, broker.broker_id.0).await;
+    if let Some(settings) = first_settings {
         // those that are down get replicas, too
         let known = listed.iter().flat_map(|topic| &topic.partitions);
         let mut known: BTreeSet<i32> =
@@ -250,7 +263,7 @@ fn silent_voters(found: Option<&QuorumState>, section: &mut Section) {
                 at_ms => format!("for {} s", (newest - at_ms) / 1_000),
             };
             let what = format!("votes on the metadata and was not heard {since}");
-            let advice = "start it; or, if it will not come back, take its vote: `ottla \
+            let advice = "start it; or, if it will not come back, remove it: `ottla \
                           metadata-quorum remove-controller`";
             section.add(Severity::Warning, format!("controller {id}"), what, advice);
         }
@@ -292,9 +305,9 @@ async fn one_broker(
 }
 
 /// The settings of a broker, with their synonyms; none for who may not read them.
-async fn settings_of(admin: &Admin, id: i32) -> Vec<ConfigEntry> {
-    let settings = admin.describe_configs(ResourceKind::Broker, &[id.to_string()], true).await;
-    settings.into_iter().flatten().flatten().flatten().collect()
+async fn settings_of(admin: &Admin, id: i32) -> Result<Vec<ConfigEntry>, ClientError> {
+    let settings = admin.describe_configs(ResourceKind::Broker, &[id.to_string()], true).await?;
+    Ok(settings.into_iter().flatten().flatten().collect())
 }
 
 /// How much room a broker leaves on its disks; it only speaks of what was set.

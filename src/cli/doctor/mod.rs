@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use ottla_actors::storage::room_rules;
-use ottla_config::Settings;
+use ottla_config::{Loaded, Settings};
 
 use self::report::{Report, Section};
 use super::Failure;
@@ -55,12 +55,16 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         broker::check(bootstrap, file)
     } else if !arguments.log_dirs.is_empty() {
         in_dirs(&arguments.log_dirs)
-    } else if let Some(context) = context(arguments)? {
-        broker::check(&context.bootstrap_server, file.or(context.command_config.as_deref()))
-    } else if let Some(dir) = arguments.settings.file().filter(|path| path.is_dir()) {
-        in_dirs(std::slice::from_ref(dir))
     } else {
-        from_settings(arguments)
+        // The file may be a pipe, which can be read only once.
+        let loaded = arguments.settings.load();
+        if let Some(context) = context(arguments, loaded.as_ref().ok())? {
+            broker::check(&context.bootstrap_server, file.or(context.command_config.as_deref()))
+        } else if let Some(dir) = arguments.settings.file().filter(|path| path.is_dir()) {
+            in_dirs(std::slice::from_ref(dir))
+        } else {
+            from_settings(loaded)
+        }
     };
     let report = Report { sections };
     print(&match arguments.output {
@@ -71,22 +75,22 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
 }
 
 /// The context that is named, or the one in use if nothing else is there to look at.
-fn context(arguments: &Arguments) -> Result<Option<Context>, Failure> {
+fn context(arguments: &Arguments, loaded: Option<&Loaded>) -> Result<Option<Context>, Failure> {
     let is_bare = |settings: &Settings| {
         arguments.settings.file().is_none()
             && settings.values().fixed().next().is_none()
             && settings.log_dirs.iter().all(|dir| !dir.exists())
     };
     let named = arguments.context.as_deref();
-    if named.is_none() && !arguments.settings.load().is_ok_and(|it| is_bare(&it.settings)) {
+    if named.is_none() && !loaded.is_some_and(|it| is_bare(&it.settings)) {
         return Ok(None);
     }
     Ok(contexts::chosen(named).map_err(Failure::Context)?.map(|(_, context)| context))
 }
 
 /// The settings, and the log directories that they name.
-fn from_settings(arguments: &Arguments) -> Vec<Section> {
-    let (section, loaded) = settings::check(&arguments.settings);
+fn from_settings(loaded: Result<Loaded, Failure>) -> Vec<Section> {
+    let (section, loaded) = settings::check(loaded);
     let mut sections = vec![section];
     if let Some(settings) = loaded {
         let node = settings.get("node.id").and_then(|id| id.parse().ok()).filter(|id| *id >= 0);

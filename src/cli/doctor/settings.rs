@@ -2,17 +2,16 @@
 
 use std::iter;
 
-use ottla_config::{Notice, Settings};
+use ottla_config::{Loaded, Notice, Settings};
 use ottla_core::storage::check::Severity;
 
 use super::report::Section;
 use crate::cli::Failure;
-use crate::cli::settings::Arguments;
 
-/// Reads the settings as `ottla start` does; they are returned if a broker would start with them.
-pub(super) fn check(arguments: &Arguments) -> (Section, Option<Settings>) {
+/// Judges what `ottla start` would read; the settings are returned if it would start with them.
+pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Settings>) {
     let mut section = Section::new("settings");
-    let loaded = match arguments.load() {
+    let loaded = match loaded {
         Ok(loaded) => loaded,
         Err(failure) => {
             section.seen = "cannot be used".to_owned();

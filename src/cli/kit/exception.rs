@@ -15,6 +15,11 @@ pub(crate) fn leave_names_out() {
     IS_NAMED.store(false, Ordering::Relaxed);
 }
 
+/// Whether a script of Kafka's time may be reading.
+pub(crate) fn has_names() -> bool {
+    IS_NAMED.load(Ordering::Relaxed)
+}
+
 /// What went wrong, and its name.
 pub(crate) fn thrown(error: &ClientError) -> String {
     let name = match error {
@@ -43,7 +48,7 @@ pub(crate) fn named(error: ResponseError, message: &str) -> String {
 
 /// A message with the name of a class.
 pub(crate) fn with_class(message: &str, class: &str) -> String {
-    match IS_NAMED.load(Ordering::Relaxed) {
+    match has_names() {
         true => format!("{message} ({class})"),
         false => message.to_owned(),
     }

@@ -2,13 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use ottla_actors::client::Admin;
+use kafka_protocol::protocol::StrBytes;
 use ottla_actors::client::admin::OffsetSpec;
+use ottla_actors::client::{Admin, ClientConfig, Route};
 use ottla_core::base::TopicPartition;
 
 use super::Stop;
+
+/// How long an answer may take that a command can do without.
+const GLANCE: Duration = Duration::from_secs(2);
 
 /// The topic of this name.
 ///
@@ -18,6 +26,20 @@ async fn topic(admin: &Admin, name: &str) -> Result<MetadataResponseTopic, Stop>
     let all = admin.list_topics().await?;
     let found = all.into_iter().find(|it| it.name.as_ref().is_some_and(|it| **it == *name));
     found.ok_or_else(|| Stop::error(format!("there is no topic {name}")))
+}
+
+/// Whether the brokers say that there is no such topic. Asking does not create it. Who sends to it
+/// learns soon enough if nobody answers.
+pub(crate) async fn is_missing(config: ClientConfig, name: &str) -> bool {
+    let Ok(admin) = Admin::start(ClientConfig { api_timeout: GLANCE, ..config }) else {
+        return false;
+    };
+    let name = StrBytes::from_string(name.to_owned());
+    let topic = MetadataRequestTopic::default().with_name(Some(name.into()));
+    let request = MetadataRequest::default().with_topics(Some(vec![topic]));
+    let answer = admin.ask(Route::Any, request.with_allow_auto_topic_creation(false)).await;
+    let unknown = ResponseError::UnknownTopicOrPartition.code();
+    answer.is_ok_and(|answer| answer.topics.iter().any(|topic| topic.error_code == unknown))
 }
 
 /// The partitions of the topic, or the one that is asked for.

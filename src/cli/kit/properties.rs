@@ -135,8 +135,9 @@ impl Properties {
         match self.get("security.protocol").unwrap_or("PLAINTEXT") {
             "PLAINTEXT" => {}
             other => {
+                let origin = self.origin("security.protocol");
                 let message = format!(
-                    "security.protocol={other}: Ottla's commands connect with PLAINTEXT only"
+                    "security.protocol={other}: Ottla's commands connect with PLAINTEXT only{origin}"
                 );
                 return Err(Stop::error(message));
             }

@@ -94,3 +94,17 @@ pub(crate) async fn reach(address: &str) -> Result<(), String> {
         Err(_) => Err(format!("no connection within {} s", LIMIT.as_secs())),
     }
 }
+
+/// Whether a text has the form `host:port`.
+///
+/// # Errors
+/// It has not: what to write instead.
+pub(crate) fn check_form(address: &str) -> Result<(), String> {
+    let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    if port.is_some() && !address.contains("://") {
+        return Ok(());
+    }
+    let plain = address.rsplit_once("://").map(|(_, address)| address.trim_matches('/'));
+    let wanted = plain.filter(|it| it.contains(':')).unwrap_or("host:port, as localhost:9092");
+    Err(format!("'{address}' is not an address; write {wanted}"))
+}

@@ -133,7 +133,7 @@ pub(crate) struct Spec {
     pub(crate) options: Vec<Opt>,
     /// Whether it is called without a word in earnest (joptsimple).
     pub(crate) wordless: bool,
-    /// How many words it takes beside its options (argparse4j).
+    /// How many words it takes beside its options.
     pub(crate) words: usize,
     /// Whether an address is all that it has to be told, so that a context may tell it.
     pub(crate) address_is_enough: bool,

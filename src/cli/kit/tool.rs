@@ -33,7 +33,7 @@ impl Tool {
     pub(crate) fn main(&self, program: &str, words: &[String]) -> ExitCode {
         let mut out = Out::new();
         // Scripts may look for the names of Java's classes; a person at a terminal does not.
-        if is_own(program) && io::stdout().is_terminal() && io::stderr().is_terminal() {
+        if is_own(program) && is_watched() {
             exception::leave_names_out();
         }
         let done = self.given(program, words).and_then(|given| {
@@ -91,6 +91,11 @@ impl Tool {
     }
 }
 
+/// Whether a person at a terminal reads all that is printed.
+fn is_watched() -> bool {
+    io::stdout().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Gives a word without an option its meaning, and adds what a call of this kind usually means.
 fn complete(given: &mut Given) -> Result<(), Stop> {
     if let Some((option, _)) = given.spec.word {
@@ -103,6 +108,13 @@ fn complete(given: &mut Given) -> Result<(), Stop> {
         if let Some(word) = words.next() {
             return Err(given.unknown(&word));
         }
+    }
+    // Kafka's tools skip such words, so scripts may have them; a person has made a slip.
+    for word in given.positional.iter().filter(|_| given.spec.words == 0) {
+        if is_watched() {
+            return Err(given.unknown(word));
+        }
+        eprintln!("WARN '{word}' belongs to no option, and is ignored");
     }
     // a word that means nothing is no reason to do something else
     if let Some(usual) = given.spec.usual.filter(|_| given.positional.is_empty()) {
@@ -188,21 +200,11 @@ impl Given {
         let mut config = ClientConfig::new(bootstrap);
         properties.client(&mut config)?;
         reach::note(&config);
-        let url = |address: &&String| {
-            let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-            port.is_none() || address.contains("://")
-        };
-        match config.bootstrap.iter().find(url) {
-            Some(bad) => {
-                let plain = bad.rsplit_once("://").map(|(_, address)| address.trim_matches('/'));
-                let plain = plain.filter(|address| address.contains(':'));
-                let wanted = plain.unwrap_or("host:port, as localhost:9092");
-                Err(Stop::error(format!(
-                    "bootstrap.servers: '{bad}' is not an address; write {wanted}"
-                )))
-            }
-            None => Ok(config),
+        for address in &config.bootstrap {
+            reach::check_form(address)
+                .map_err(|why| Stop::error(format!("bootstrap.servers: {why}")))?;
         }
+        Ok(config)
     }
 
     /// An admin client that begins as [`client`](Self::client) says. Must be called inside

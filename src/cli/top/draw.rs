@@ -58,8 +58,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
     });
     table(frame, topics, "topics", &["topic", "partitions", "in/s", "out/s"], rows.collect());
     let rows = view.groups.iter().map(|row| {
-        let numbers =
-            [row.state.clone(), row.lag.to_string(), shown(row.consumed), row.until_shown()];
+        let numbers = [row.state.clone(), row.lag_shown(), shown(row.consumed), row.until_shown()];
         cells(&row.name, &numbers)
     });
     let titles = ["group", "state", "lag", "out/s", "done in"];

@@ -25,6 +25,8 @@ pub(super) struct GroupRow {
     pub(super) state: String,
     /// Records that are still to be read.
     pub(super) lag: i64,
+    /// It has committed nothing, so nobody knows how far it has read.
+    pub(super) is_unknown: bool,
     /// Records gone past a second.
     pub(super) consumed: f64,
     /// Seconds until nothing is left at this rate; none if it does not get less.
@@ -88,6 +90,7 @@ impl View {
             let known = before.groups.get(name);
             let mut row =
                 GroupRow { name: name.clone(), state: group.state.clone(), ..GroupRow::default() };
+            row.is_unknown = group.committed.is_empty();
             let mut arriving = 0.0;
             for (at, offset) in &group.committed {
                 let earlier = known.and_then(|known| known.committed.get(at));
@@ -145,7 +148,7 @@ impl View {
             "GROUP", "STATE", "LAG", "OUT/S", "DONE IN"
         ));
         for row in self.groups.iter().take(rows) {
-            let (name, state, lag) = (&row.name, &row.state, row.lag);
+            let (name, state, lag) = (&row.name, &row.state, row.lag_shown());
             let (consumed, until) = (shown(row.consumed), row.until_shown());
             text.push_str(&format!(
                 "{name:<40} {state:>20} {lag:>12} {consumed:>12} {until:>10}\n"
@@ -174,6 +177,7 @@ impl View {
                 "group": row.name,
                 "state": row.state,
                 "lag": row.lag,
+                "hasCommitted": !row.is_unknown,
                 "consumedPerSecond": row.consumed,
                 "secondsUntilDone": row.until_done,
             })
@@ -203,6 +207,11 @@ impl View {
 }
 
 impl GroupRow {
+    /// How far it is behind, if that is known.
+    pub(super) fn lag_shown(&self) -> String {
+        if self.is_unknown { "unknown".to_owned() } else { self.lag.to_string() }
+    }
+
     /// How long it takes, in words.
     pub(super) fn until_shown(&self) -> String {
         match self.until_done {
@@ -276,6 +285,14 @@ mod tests {
         nobody.groups.clear();
         let text = View::between(&nobody, &nobody).text(1);
         assert!(text.starts_with("0.0 records/s in, 0.0 records/s out"), "{text}");
+    }
+
+    #[test]
+    fn a_group_that_has_committed_nothing_does_not_look_up_to_date() {
+        let now = sample(Instant::now(), &[(0, 100)], &[]);
+        let view = View::between(&now, &now);
+        assert_eq!(view.groups[0].lag_shown(), "unknown");
+        assert_eq!(view.json(1)["groups"][0]["hasCommitted"], false);
     }
 
     #[test]

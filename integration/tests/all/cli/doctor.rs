@@ -95,6 +95,8 @@ fn doctor_reads_settings_as_the_broker_does() {
     }
     let few = check("default.replication.factor=1\nmin.insync.replicas=2\n");
     assert!(few.exit == 1 && few.out.contains("min.insync.replicas"), "{few:?}");
+    let piped = ottla("doctor", &words(&["/dev/stdin"]), "num.partitions=many\n");
+    assert!(piped.exit == 1 && piped.out.contains("num.partitions"), "{piped:?}");
 }
 
 #[test]

@@ -114,25 +114,41 @@ fn what_is_deleted_is_said_and_asked_for_on_a_terminal() {
     let silent = linked.env("XDG_CONFIG_HOME", place.dir.path()).output().expect("it runs");
     assert!(silent.status.success() && silent.stdout.is_empty(), "{silent:?}");
 
-    let on_terminal = |words: &str, answer: &str| {
-        let line = format!("{} topics --delete --topic c {words}", binary::ottla().display());
-        let mut script = Command::new("script");
-        script.args(["-qec", &line, "/dev/null"]).env("XDG_CONFIG_HOME", place.dir.path());
-        script.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = script.spawn().ok()?;
-        child.stdin.take().expect("a pipe").write_all(answer.as_bytes()).expect("a terminal");
-        let ended = child.wait_with_output().expect("an end");
-        Some((ended.status.code(), text(&ended.stdout)))
-    };
-    let Some((code, said)) = on_terminal("", "n\n") else {
+    let Some((code, said)) = place.on_terminal("topics --delete --topic c", "n\n") else {
         return eprintln!("skipped: script is not installed: apt-get install bsdutils");
     };
     let question = format!("Delete topic c (1 partition) on prod ({})?", place.broker.bootstrap());
     assert!(code == Some(1) && said.contains(&question), "{said}");
     assert_eq!(place.out("topics", ""), "c\n");
-    let sure = on_terminal("--yes", "").expect("a terminal");
+    let sure = place.on_terminal("topics --delete --topic c --yes", "").expect("a terminal");
     assert!(sure.0 == Some(0) && !sure.1.contains('?'), "{sure:?}");
     assert_eq!(place.out("topics", ""), "\n");
+}
+
+#[test]
+fn no_slip_passes_in_silence() {
+    let place = Place::new();
+    let said = |words: &str, stdin: &str| text(&place.run(words, stdin).stderr);
+    let sent = format!("Sent 2 records to the new topic t {}", place.named());
+    assert_eq!(said("produce t", "1\n2\n"), sent);
+    let partly = said("produce t --key-separator :", "a:1\nb\nc:3\n");
+    assert!(partly.starts_with("Sent 1 record to t on ") && partly.contains("line 2"), "{partly}");
+    let all_read = said("consume t --timeout-ms 300", "");
+    assert!(all_read.starts_with("no record came in time\n"), "{all_read}");
+
+    let stray = "configs --alter --topic t --add-config retention.ms=9000000 segment.ms=8000000";
+    assert_eq!(said(stray, ""), "WARN 'segment.ms=8000000' belongs to no option, and is ignored\n");
+    if let Some((code, said)) = place.on_terminal(stray, "") {
+        assert!(code == Some(1) && !said.contains("Completed"), "{said}");
+    }
+
+    let last = place.refused("groups g --reset-offsets --topic t --to-offset -1 --execute");
+    assert!(last.contains("--to-latest"), "{last}");
+    place.write("r.csv", "g,t,0,1\nhh,t,0,2\n");
+    let reset = "consumer-groups --group g --group h --reset-offsets --from-file r.csv --execute";
+    let refused = place.refused(reset);
+    assert!(refused.contains("r.csv says nothing of group h, only of g, hh"), "{refused}");
+    assert_eq!(place.json("groups"), Value::Array(Vec::new()));
 }
 
 #[test]
@@ -142,6 +158,8 @@ fn a_protected_cluster_wants_to_be_asked_whoever_names_it() {
     let address = broker.bootstrap();
     let run = |words: &str| run(dir.path(), &words.replace("HERE", &address), "");
     assert!(run("context add prod HERE --protected").status.success());
+    assert!(run("context add prod HERE").status.success());
+    assert!(!run("context add web http://HERE").status.success());
     let listed = text(&run("context list").stdout);
     assert_eq!(listed, format!("  prod\t{address}\tprotected\n"));
     // nothing is deleted or overwritten by what is new

@@ -30,6 +30,17 @@ impl Place {
         run(self.dir.path(), words, stdin)
     }
 
+    /// The exit code of a call on a terminal, and what that shows; none without `script`.
+    pub(super) fn on_terminal(&self, words: &str, typed: &str) -> Option<(Option<i32>, String)> {
+        let line = format!("{} {words}", binary::ottla().display());
+        let mut script = Command::new("script");
+        script.args(["-qec", &line, "/dev/null"]).env("XDG_CONFIG_HOME", self.dir.path());
+        let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+        child.stdin.take().expect("a pipe").write_all(typed.as_bytes()).expect("a terminal");
+        let ended = child.wait_with_output().expect("an end");
+        Some((ended.status.code(), text(&ended.stdout)))
+    }
+
     /// Standard output of a call that must succeed.
     #[track_caller]
     pub(super) fn out(&self, words: &str, stdin: &str) -> String {
