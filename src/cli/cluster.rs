@@ -113,15 +113,18 @@ fn client(given: &Given, out: &mut Out) -> Result<ClientConfig, Stop> {
 /// Says so if partitions wait for the broker that is to be forgotten.
 async fn warn_of_offline(admin: &Admin, id: i32) -> Result<(), Stop> {
     let topics = admin.list_topics().await?;
-    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    let count = partitions
-        .filter(|it| it.leader_id.0 < 0 && it.replica_nodes.iter().any(|replica| replica.0 == id))
-        .count();
-    if count > 0 {
+    let offline = topics.iter().flat_map(|topic| {
+        let name = topic.name.as_ref().map(|name| name.as_str()).unwrap_or_default();
+        let offline = topic.partitions.iter().filter(|it| it.leader_id.0 < 0);
+        let own = offline.filter(|it| it.replica_nodes.iter().any(|replica| replica.0 == id));
+        own.map(move |it| format!("{name}-{}", it.partition_index))
+    });
+    let offline: Vec<_> = offline.collect();
+    if let Some(first) = offline.first() {
         eprintln!(
-            "WARN broker {id} may have the only complete copy of {}; without it, only an unclean \
-             election or a new topic brings a leader back",
-            super::kit::counted(count, "offline partition")
+            "WARN broker {id} may have the only complete copy of {}, such as {first}; without it, \
+             only an unclean election or a new topic brings a leader back",
+            super::kit::counted(offline.len(), "offline partition")
         );
     }
     Ok(())

@@ -64,6 +64,14 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
     if targets.is_empty() || !given.has("execute") {
         print_plan(given, [&current, &proposed], false, out)?;
     }
+    let is_forgotten = |id: &i32| !cluster.brokers.contains_key(id);
+    let stranded = whole.values().filter(|replicas| replicas.iter().any(is_forgotten)).count();
+    if stranded > 0 {
+        eprintln!(
+            "WARN no broker is free to take the place of an unregistered one in {}: add a broker",
+            counted(stranded, "partition")
+        );
+    }
     if targets.is_empty() {
         return out.line("Replicas and leaders are spread evenly: nothing is worth a move.");
     }

@@ -19,13 +19,15 @@ const LAG: i64 = 1_000;
 /// and one in which every consumer commits (`auto.commit.interval.ms`).
 const LOOKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 
-/// Groups that do not get out of a rebalance, or fall behind.
+/// Groups that do not get out of a rebalance, fall behind, or are ahead of their logs.
 pub(super) async fn check(admin: &Admin) -> Result<Section, ClientError> {
     let mut section = Section::new("groups");
     let all = admin.list_groups().await?;
     section.seen = counted(all.len(), "group");
     if !all.is_empty() {
-        falling_behind(admin, &mut section).await?;
+        let first = sample::take(admin).await?;
+        ahead_of_logs(admin, &first, &mut section).await?;
+        falling_behind(admin, first, &mut section).await?;
     }
     let before = rebalancing(admin).await?;
     if before.is_empty() {
@@ -48,8 +50,11 @@ async fn rebalancing(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
     Ok(groups.iter().map(|group| group.group_id.as_str().to_owned()).collect())
 }
 
-async fn falling_behind(admin: &Admin, section: &mut Section) -> Result<(), ClientError> {
-    let first = sample::take(admin).await?;
+async fn falling_behind(
+    admin: &Admin,
+    first: Sample,
+    section: &mut Section,
+) -> Result<(), ClientError> {
     let mut suspects: Vec<_> =
         first.groups.keys().filter(|id| lag(id, &first, &first) >= LAG).collect();
     let mut last = first.clone();
@@ -67,6 +72,34 @@ async fn falling_behind(admin: &Admin, section: &mut Section) -> Result<(), Clie
         let what = format!("falls behind: its lag grew from {from} to {to} records in {seconds} s");
         let advice = format!("start or add consumers; `ottla groups {id}` shows who reads what");
         section.add(Severity::Warning, id.as_str(), what, advice);
+    }
+    Ok(())
+}
+
+/// Groups that have read records which are gone, as after a restore: they may skip new ones.
+async fn ahead_of_logs(
+    admin: &Admin,
+    look: &Sample,
+    section: &mut Section,
+) -> Result<(), ClientError> {
+    let beyond = |id: &str, ends: &Sample| {
+        let mut offsets = look.groups.get(id)?.committed.iter();
+        offsets.find_map(|(at, offset)| {
+            let end = ends.ends.get(at).filter(|end| **end < offset.0)?;
+            Some(format!("has committed offset {} of {at}, which ends at {end}", offset.0))
+        })
+    };
+    if look.groups.keys().all(|id| beyond(id, look).is_none()) {
+        return Ok(());
+    }
+    // The ends of one look are older than its commits.
+    let later = sample::take(admin).await?;
+    for id in look.groups.keys() {
+        if let Some(what) = beyond(id, &later) {
+            let advice =
+                "records are lost, or the data is an older copy: reset the group's offsets";
+            section.add(Severity::Warning, id.as_str(), what, advice);
+        }
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ mod overridden;
 mod report;
 mod settings;
 mod start;
+mod topics;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

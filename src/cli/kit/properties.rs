@@ -137,7 +137,7 @@ impl Properties {
             other => {
                 let origin = self.origin("security.protocol");
                 let message = format!(
-                    "security.protocol={other}: Ottla's commands connect with PLAINTEXT only{origin}"
+                    "security.protocol={other}: Ottla's commands use PLAINTEXT only{origin}"
                 );
                 return Err(Stop::error(message));
             }
