@@ -37,10 +37,24 @@ impl OttlaCluster {
     /// Starts `count` brokers that vote, with `options` for all, and waits until all serve.
     #[track_caller]
     pub fn start(count: usize, options: &OttlaOptions) -> Self {
+        Self::form(count, options, "controller.quorum.voters", |id| format!("{id}@"))
+    }
+
+    /// As [`start`](Self::start), with the addresses of all controllers for the list of voters.
+    #[track_caller]
+    pub fn start_by_addresses(count: usize, options: &OttlaOptions) -> Self {
+        Self::form(count, options, "controller.quorum.bootstrap.servers", |_| String::new())
+    }
+
+    /// Each has all controllers in the setting `key`, with a `prefix` before each address.
+    #[track_caller]
+    fn form(count: usize, options: &OttlaOptions, key: &str, prefix: fn(u32) -> String) -> Self {
         let ports = free_ports(count * 2);
         let (clients, controllers) = ports.split_at(count);
-        let voters: Vec<_> =
-            (1..).zip(controllers).map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
+        let voters: Vec<_> = (1..)
+            .zip(controllers)
+            .map(|(id, port)| format!("{}127.0.0.1:{port}", prefix(id)))
+            .collect();
         let voters = voters.join(",");
         let started: Vec<_> = (1..)
             .zip(clients.iter().zip(controllers))
@@ -51,7 +65,7 @@ impl OttlaCluster {
                     .clone()
                     .set("node.id", id)
                     .set("process.roles", "broker,controller")
-                    .set("controller.quorum.voters", &voters)
+                    .set(key, &voters)
                     .set("controller.listener.names", "CONTROLLER")
                     .set("listeners", listeners);
                 // none serves before most of them run

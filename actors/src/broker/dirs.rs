@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_config::{Layer, QuorumSettings, Settings};
+use ottla_config::{Layer, Settings};
 use ottla_core::base::{BrokerId, Offset, ProducerId, TopicPartition};
 use ottla_core::controller::{MetadataImage, TakenIn};
 use ottla_core::storage::start::{
@@ -16,6 +16,7 @@ use ottla_core::storage::{
 use uuid::Uuid;
 
 use super::StartError;
+use crate::controller::{Drafts, Introduction};
 use crate::runtime::{Clock, blocking, new_id};
 use crate::storage::room_rules;
 
@@ -25,7 +26,7 @@ const PRODUCER_IDS: i64 = 1_000_000;
 /// Open log directories and the cluster they belong to.
 pub(super) struct Opened {
     pub(super) cluster_id: Arc<str>,
-    /// Whether that id only follows from the list of voters, who have yet to begin.
+    /// Whether that id is a draft of voters who have yet to begin.
     pub(super) is_provisional: bool,
     pub(super) dirs: Vec<LogDir>,
     /// The directory of the metadata log.
@@ -45,8 +46,8 @@ pub(super) struct Opened {
 pub(super) struct Found {
     /// What lies in them, if that was looked at and says where this node belongs.
     pub(super) seen: Option<Seen>,
-    /// The cluster that was there before this node.
-    pub(super) joined: Option<String>,
+    /// The cluster that was there before this node, or that another voter is about to begin.
+    pub(super) met: Option<Introduction>,
 }
 
 /// What the settings say about a start.
@@ -107,29 +108,32 @@ fn open_blocking(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     clock: &Clock,
-    Found { seen, joined }: Found,
+    Found { seen, met }: Found,
 ) -> Result<Opened, StartError> {
     let asked = asked(settings);
     let seen = seen.map_or_else(|| look(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
     let plan = decide(&asked, &seen).map_err(|refusal| StartError::LogDir(refusal.into()))?;
     let mut known = plan.cluster_id.clone().or_else(|| settings.ottla_cluster_id.clone());
-    // nodes that start together need no other sign that they belong together than their settings
-    let several = settings.quorum.as_ref().filter(|quorum| quorum.voters.len() > 1);
-    let common = several.map(|quorum| base64_uuid(common_id(quorum)));
+    let drafts = settings.quorum.as_ref().and_then(Drafts::of);
+    let is_draft = |drafts: &Drafts| known.as_ref().is_none_or(|id| drafts.has(id));
     let is_provisional = settings.ottla_cluster_id.is_none()
-        && common.is_some()
-        && (known.is_none() || known == common)
+        && drafts.as_ref().is_some_and(is_draft)
         && has_only_waited(&seen);
-    if is_provisional && joined.is_some() && joined != known {
+    let has_begun = met.as_ref().is_some_and(|it| it.has_begun);
+    let theirs = met.map(|it| it.cluster);
+    if is_provisional && theirs.is_some() && theirs != known {
         // All at once, so that a crash leaves no directories of two clusters.
         for dir in seen.dirs.iter().filter(|dir| dir.meta.is_some()) {
             LogDir::disown(&**disk, &dir.path).map_err(StartError::LogDir)?;
         }
         known = None;
     }
-    let is_provisional = is_provisional && joined.is_none();
-    let joins = joined.is_some() || seen.metadata.as_ref().is_some_and(|it| it.is_joining);
-    let cluster_id = known.or(joined).or(common).unwrap_or_else(|| base64_uuid(fresh_id()));
+    let is_provisional = is_provisional && !has_begun;
+    let joins = has_begun || seen.metadata.as_ref().is_some_and(|it| it.is_joining);
+    let cluster_id = known.or(theirs).unwrap_or_else(|| {
+        let fresh = base64_uuid(fresh_id());
+        drafts.map_or(fresh.clone(), |drafts| drafts.make(&fresh))
+    });
     let owner = Owner { node_id: settings.node_id, cluster_id: cluster_id.clone() };
     let mut dirs = Vec::new();
     let mut failed = None;
@@ -203,16 +207,6 @@ fn has_only_waited(seen: &Seen) -> bool {
     };
     seen.metadata.as_ref().is_none_or(is_blank)
         && seen.dirs.iter().all(|dir| dir.partitions.is_empty() && dir.unusable.is_none())
-}
-
-/// An id that follows from who votes (FNV-1a).
-fn common_id(quorum: &QuorumSettings) -> Uuid {
-    let voters: Vec<_> = quorum.voters.iter().map(ToString::to_string).collect();
-    let mix = |hash: u128, byte: u8| {
-        (hash ^ u128::from(byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013b)
-    };
-    let start = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
-    Uuid::from_u128(voters.join(",").bytes().fold(start, mix))
 }
 
 /// What the controller is to write down again, if anything.

@@ -113,8 +113,8 @@ impl Broker {
         }
     }
 
-    /// None if it waited to begin a cluster with others, and one of them came with a cluster of its
-    /// own: then it has to start again, and join that.
+    /// None if it waited to begin a cluster with others, and one of them came with a cluster or an
+    /// id for it: then it has to start again, and join that.
     async fn start_once(
         (settings, disk, transport): (Arc<Settings>, Arc<dyn Disk>, Arc<dyn Transport>),
         manner: Manner,
@@ -183,7 +183,7 @@ impl Broker {
         let files = limits::raise_file_limit();
         let found = others.as_mut().map(|others| std::mem::take(&mut others.found));
         let found = found.unwrap_or_default();
-        let joins = found.joined.is_some();
+        let joins = found.met.as_ref().is_some_and(|it| it.has_begun);
         let opened = dirs::open_all(Arc::clone(&settings), Arc::clone(&disk), clock.clone(), found);
         let mut opened = opened.await?;
         let (taken_in, remembered) = (opened.taken_in.take(), Arc::clone(&opened.remembered));
@@ -230,7 +230,7 @@ impl Broker {
             biased;
             started = controller::start(&node, taken_in) => started,
             () = finds_older => {
-                tracing::info!("one of the voters has a cluster already: this node joins it");
+                tracing::info!("this node joins the cluster of another voter");
                 let ready_after = Duration::ZERO;
                 Self { node, server: None, controllers, metrics, ready_after }.kill().await;
                 return Ok(None);
@@ -375,11 +375,11 @@ async fn find_cluster(
 ) -> Result<dirs::Found, StartError> {
     let Some(quorum) = &settings.quorum else { return Ok(dirs::Found::default()) };
     let seen = dirs::find_metadata(settings, disk).await?;
-    let joined = match &seen {
+    let met = match &seen {
         Some(_) => None,
         None => controller::find_cluster(quorum, settings.node_id, transport).await,
     };
-    Ok(dirs::Found { seen, joined })
+    Ok(dirs::Found { seen, met })
 }
 
 /// The error of a start whose controller failed, with the cause where that is known.

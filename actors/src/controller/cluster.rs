@@ -28,23 +28,26 @@ use super::founding::{self, Introduction};
 use super::start::CONTROL_CORE;
 use super::twins::Identity;
 use super::visits::{Visit, Visitors};
-use super::way::{Asked, Speaker, Way};
+use super::way::{Asked, CONNECT, Speaker, Way};
 use crate::client::Transport;
 use crate::node::Node;
 use crate::protocol::Listener;
-use crate::runtime::{Cores, Lost, monotonic_ms, new_id};
+use crate::runtime::{Cores, Lost, monotonic_ms, new_id, timeout};
 
 /// Messages on their way to one node; whoever has more to say waits.
 pub(super) const QUEUE: usize = 64;
 
 /// A broker that was not heard for so long knows that others may take it for dead.
-pub(crate) const SILENCE_MS: u64 = 2_000;
+pub(super) const SILENCE_MS: u64 = 2_000;
 
 /// After a death it may take so long until others lead.
 const SETTLE_MS: u64 = 1_500;
 
 /// A client that is slower than this to notice a death loses little by another second.
 const JUST_GONE_MS: u64 = 5_000;
+
+/// What a node answers to itself: its settings may name it among the others, by any name.
+pub(super) const ITSELF: ResponseError = ResponseError::InvalidVoterKey;
 
 /// What keeps a broker from taking part although it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +83,7 @@ pub(crate) struct Cluster {
     /// When it was last known that the metadata here is today's.
     agreed_ms: AtomicU64,
     pub(super) identity: Identity,
-    /// A listed voter belongs to a cluster that has begun under another id.
+    /// A listed voter has another cluster id, which this node has to take.
     pub(crate) finds_older: Notify,
     /// Whether the log has said that a node of another cluster comes here.
     has_met_stranger: AtomicBool,
@@ -134,8 +137,16 @@ impl Cluster {
     /// Returns when all voters are there that the settings name: whether they begin a metadata log
     /// together, as none of them has one.
     pub(crate) async fn begins(&self) -> bool {
-        let others = self.settings.voters.iter().filter(|voter| voter.id != self.speaker.me.0);
-        founding::all_begin(others.collect(), &self.speaker, &self.finds_older).await
+        founding::all_begin(&self.settings, &self.speaker, &self.finds_older).await
+    }
+
+    /// Whether `image` knows of a later process of this broker than the data here does.
+    pub(super) fn has_run_since(&self, image: &MetadataImage) -> bool {
+        let own = self.remembered.as_ref().and_then(|known| known.broker(self.speaker.me));
+        let both = own.zip(image.broker(self.speaker.me));
+        both.is_some_and(|(own, now)| {
+            now.incarnation_id != own.incarnation_id && now.epoch > own.epoch
+        })
     }
 
     /// After how long a silent broker has gone. Never before it knows that itself, whatever each
@@ -265,8 +276,8 @@ impl Cluster {
             return refuse(ResponseError::InconsistentClusterId);
         }
         if **from == self.speaker.name() {
-            // it looks whether anybody else is where it should be
-            return Box::pin(async { EnvelopeResponse::default() });
+            // It looks whether anybody else is where it should be, or tries each address it knows.
+            return refuse(ITSELF);
         }
         if from.starts_with(&me.0.to_be_bytes()) {
             return refuse(ResponseError::DuplicateBrokerRegistration);
@@ -399,6 +410,16 @@ impl Peers for Cluster {
             sent.map_err(|_| io::ErrorKind::NotConnected)?;
             answered.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         })
+    }
+
+    fn reaches(&self, node: BrokerId) -> BoxFuture<bool> {
+        let (address, transport) = (self.address_of(node), Arc::clone(&self.speaker.transport));
+        // A connection cannot leave the core on which it is made.
+        let tried = actix_rt::spawn(async move {
+            let Some(Voter { host, port, .. }) = address else { return false };
+            timeout(CONNECT, transport.connect(&host, port)).await.is_some_and(|made| made.is_ok())
+        });
+        Box::pin(async { tried.await.unwrap_or(false) })
     }
 }
 

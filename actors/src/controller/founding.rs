@@ -5,6 +5,10 @@
 //! If none does, the voters that are listed begin one together, once all of them are there: as long
 //! as one is missing, it may have the metadata that the others have lost. Where only addresses are
 //! known, the first begins alone, and the others join it.
+//!
+//! Each cluster has an id of its own, also where one is built anew with the same settings: the data
+//! of the former one must not get in. Until they begin, the voters have drafts of it, and each
+//! takes that of a voter listed before it.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Weak};
@@ -14,11 +18,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::EnvelopeRequest;
-use ottla_config::{QuorumSettings, Voter};
+use ottla_config::QuorumSettings;
 use ottla_core::base::fields::{FieldError, Reader, Writer};
 use ottla_core::base::host_and_port;
+use ottla_core::storage::base64_uuid;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::cluster::Cluster;
 use super::way::{ANSWER, CONNECT, Speaker, mistake};
@@ -39,13 +45,44 @@ const WAITING: Duration = Duration::from_secs(10);
 pub(super) const HOW_TO_JOIN: &str = "a node joins a cluster with empty log directories, if its \
                                       settings name a controller of it that runs";
 
+/// The ids that one list of voters may give its cluster. Their first characters follow from the
+/// list, so that nodes with different lists never begin together; the others are drawn.
+pub(crate) struct Drafts(String);
+
+impl Drafts {
+    /// So many of the 22 characters follow from the list.
+    const COMMON: usize = 10;
+
+    /// None unless several voters are listed.
+    pub(crate) fn of(settings: &QuorumSettings) -> Option<Self> {
+        let voters: Vec<_> = settings.voters.iter().map(ToString::to_string).collect();
+        // This is FNV-1a.
+        let mix = |hash: u128, byte: u8| {
+            (hash ^ u128::from(byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013b)
+        };
+        let hash = voters.join(",").bytes().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, mix);
+        let common = base64_uuid(Uuid::from_u128(hash)).chars().take(Self::COMMON).collect();
+        (voters.len() > 1).then_some(Self(common))
+    }
+
+    /// One of them, with the end of a `random` id.
+    pub(crate) fn make(&self, random: &str) -> String {
+        self.0.chars().chain(random.chars().skip(Self::COMMON)).collect()
+    }
+
+    /// Whether an id is one of them.
+    pub(crate) fn has(&self, id: &str) -> bool {
+        id.starts_with(&self.0)
+    }
+}
+
 /// What a node says about its cluster to one that belongs to none.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Introduction {
+pub(crate) struct Introduction {
     /// The cluster's id.
-    pub(super) cluster: String,
+    pub(crate) cluster: String,
     /// Whether most voters have agreed on something in it.
-    pub(super) has_begun: bool,
+    pub(crate) has_begun: bool,
 }
 
 impl Introduction {
@@ -106,10 +143,18 @@ impl Waiting {
     }
 }
 
-/// Returns when all of these voters are there: whether none of them has a metadata log. `older` is
-/// told of one that had a cluster before them, as a single broker that grows.
-pub(super) async fn all_begin(others: Vec<&Voter>, speaker: &Speaker, older: &Notify) -> bool {
-    let places: Vec<_> = others.iter().map(|voter| (voter.host.as_str(), voter.port)).collect();
+/// Returns when all listed voters are there: whether none of them has a metadata log. `older` is
+/// told of one whose id this node has to take: it had a cluster before them, as a single broker
+/// that grows, or it is listed earlier and has another draft.
+pub(super) async fn all_begin(
+    settings: &QuorumSettings,
+    speaker: &Speaker,
+    older: &Notify,
+) -> bool {
+    let others = settings.voters.iter().filter(|voter| voter.id != speaker.me.0);
+    let places: Vec<_> = others.map(|voter| (voter.host.as_str(), voter.port)).collect();
+    let (earlier, drafts) = (listed_before(settings, speaker.me.0), Drafts::of(settings));
+    let is_draft = |id: &str| drafts.as_ref().is_some_and(|drafts| drafts.has(id));
     let what = "a new cluster begins when all of its voters are there: waiting for them";
     let mut waiting = Waiting { what, said: None };
     loop {
@@ -119,17 +164,25 @@ pub(super) async fn all_begin(others: Vec<&Voter>, speaker: &Speaker, older: &No
         if met.iter().flatten().any(|met| met.has_begun && is_ours(met)) {
             return false;
         }
-        if met.iter().flatten().any(|met| met.has_begun) {
+        let first = met.iter().take(earlier).flatten().find(|met| is_draft(&met.cluster));
+        if met.iter().flatten().any(|met| met.has_begun) || first.is_some_and(|it| !is_ours(it)) {
             older.notify_one();
         }
         if met.iter().all(|met| met.as_ref().is_ok_and(is_ours)) {
             return true;
         }
-        for other in met.iter_mut().filter(|met| met.as_ref().is_ok_and(|met| !is_ours(met))) {
+        let will_agree = |met: &Introduction| is_draft(&met.cluster) && is_draft(&speaker.cluster);
+        let is_stranger = |met: &Introduction| !is_ours(met) && !will_agree(met);
+        for other in met.iter_mut().filter(|met| met.as_ref().is_ok_and(is_stranger)) {
             *other = Err(mistake(ResponseError::InconsistentClusterId.code()).unwrap_or_default());
         }
         waiting.pause(places.iter().copied().zip(&met)).await;
     }
+}
+
+/// How many voters the settings name before node `me`.
+fn listed_before(settings: &QuorumSettings, me: i32) -> usize {
+    settings.voters.iter().take_while(|voter| voter.id != me).count()
 }
 
 /// As long as a node is the only voter: warns if a controller of its settings has another cluster.
@@ -179,27 +232,34 @@ async fn others(settings: &QuorumSettings, me: i32) -> (Vec<(&str, u16)>, bool) 
     (others, begins)
 }
 
-/// The cluster that node `me`, which has no metadata, is to join; none if it is to begin one.
+/// The cluster that node `me`, which has no metadata, is to join, or to begin with other voters;
+/// none if it is the first to think of one.
 pub(crate) async fn find_cluster(
     settings: &QuorumSettings,
     me: i32,
     transport: &Arc<dyn Transport>,
-) -> Option<String> {
+) -> Option<Introduction> {
     let (others, begins) = others(settings, me).await;
     let what = "waiting for a controller to join its cluster";
     let mut waiting = Waiting { what, said: None };
-    let begun = Instant::now();
+    let (begun, drafts) = (Instant::now(), Drafts::of(settings));
+    // Where all start at once, the first makes the draft, and the others need not start again.
+    let hesitation = HESITATION * if listed_before(settings, me) > 0 { 3 } else { 2 } / 2;
     loop {
         let asked = others.iter().map(|(host, port)| ask(&**transport, host, *port));
         let met: Vec<Met> = join_all(asked).await;
-        if let Some(found) = met.iter().flatten().find(|met| met.has_begun).cloned() {
-            return Some(found.cluster);
+        if let Some(found) = met.iter().flatten().find(|met| met.has_begun) {
+            return Some(found.clone());
         }
         if !begins {
             waiting.pause(others.iter().copied().zip(&met)).await;
             continue;
         }
-        if begun.elapsed() >= HESITATION || met.iter().all(Result::is_ok) {
+        let is_draft = |met: &&Introduction| drafts.as_ref().is_some_and(|it| it.has(&met.cluster));
+        if let Some(draft) = met.iter().flatten().find(is_draft) {
+            return Some(draft.clone());
+        }
+        if begun.elapsed() >= hesitation || met.iter().all(Result::is_ok) {
             return None;
         }
         sleep(HESITATION / 10).await;

@@ -14,6 +14,7 @@ mod elections;
 mod founding;
 mod handle;
 mod handlers;
+mod loss;
 mod messages;
 mod moves;
 mod outputs;
@@ -40,10 +41,10 @@ use self::consensus::{Consensus, ConsensusError, RaftConsensus, RaftSettings};
 use self::messages::Next;
 use crate::runtime::{Epitaph, ExitReason, new_id, now, random};
 
-pub(crate) use cluster::SILENCE_MS;
 pub use config_entries::topic_settings;
-pub(crate) use founding::find_cluster;
+pub(crate) use founding::{Drafts, Introduction, find_cluster};
 pub use handle::{ControllerError, ControllerHandle};
+pub(crate) use loss::is_heard;
 pub use messages::{
     ApplyImage, AutoCreated, Carried, Command, ConfigChange, ProducerIdBlock, Registration, Reply,
 };

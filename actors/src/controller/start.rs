@@ -6,7 +6,6 @@ use std::sync::Arc;
 use actix::Addr;
 use arc_swap::ArcSwapOption;
 use ottla_config::SecurityProtocol;
-use ottla_core::base::Bug;
 use ottla_core::controller::{
     BrokerEndpoint, CLUSTER_METADATA, MetadataImage, RegisterBrokerRecord, TakenIn,
 };
@@ -16,9 +15,8 @@ use uuid::Uuid;
 
 use super::cluster::Cluster;
 use super::consensus::{LogLease, RaftSettings};
-use super::{
-    ControllerActor, ControllerContext, ControllerError, Dynamic, SettingsRules, Wish, duties,
-};
+use super::loss::Loss;
+use super::{ControllerActor, ControllerContext, ControllerError, Dynamic, SettingsRules, duties};
 use crate::client::Transport;
 use crate::node::Node;
 use crate::protocol::Listener;
@@ -102,20 +100,16 @@ pub async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<(), Contr
         return Err(ControllerError::Unavailable);
     }
     // before anybody follows this broker, or waits for what it had
-    let lost_logs = cluster_is_there
-        && (node.begun_anew || !node.gone.is_empty())
-        && !Bug::LostDiskLeads.is_planted();
-    if lost_logs {
-        let gone = Some(node.gone.clone()).filter(|_| !node.begun_anew);
-        node.controller.insist(Wish::LogsLost(gone)).await;
-    } else if !lost.is_empty() {
-        node.controller.insist(Wish::PowerLost).await;
+    let loss = Loss::of(node, clean, !lost.is_empty()).await;
+    if let Some(loss) = &loss {
+        node.controller.insist(loss.before_registration()).await;
     }
     let registration = registration(node);
     let incarnation = registration.incarnation_id;
     node.controller.register_broker(registration, !clean).await?;
-    // Until the registration, what the process before this one fetched could still get it in sync.
-    if (lost_logs || !lost.is_empty()) && node.controller.insist(Wish::PowerLost).await {
+    if let Some(loss) = loss
+        && node.controller.insist(loss.after_registration()).await
+    {
         lost.iter().for_each(|dir| dir.log_dir().keep_loss_secret(false));
     }
     if let Some(cluster) = node.controller.cluster() {

@@ -22,7 +22,7 @@ use ottla_core::controller::MetadataImage;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use super::cluster::{Cluster, QUEUE};
+use super::cluster::{Cluster, ITSELF, QUEUE};
 use super::consensus::{BoxFuture, Consensus, RaftConsensus};
 use super::way::{ANSWER, Asked, CONNECT, mistake};
 use crate::client::Connection;
@@ -303,13 +303,17 @@ impl Cluster {
     /// Whether another process visits the controllers with this node's id.
     pub(super) async fn has_double(&self) -> bool {
         let (mut place, mut is_taken) = (None, false);
+        let mut known = self.controllers();
         for _ in 0..TRIES {
-            let known = self.controllers();
             let Some(at) = place.take().or_else(|| known.first().cloned()) else { break };
             let Some(connection) = self.reach(&at).await else { return false };
             let visit = self.speaker.envelope(Visit::default().encode());
             let Ok(response) = connection.call(0, &visit, ANSWER).await else { return false };
             match ResponseError::try_from_code(response.error_code) {
+                Some(ITSELF) => {
+                    known.retain(|other| *other != at);
+                    continue;
+                }
                 // one that was killed just now is forgotten soon
                 Some(ResponseError::DuplicateBrokerRegistration) => {
                     (place, is_taken) = (Some(at), true);

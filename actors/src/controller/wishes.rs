@@ -8,8 +8,8 @@ use actix::prelude::*;
 use ottla_core::base::{BrokerId, TopicId};
 use ottla_core::controller::{
     InSyncChange, MetadataImage, RegisterBrokerRecord, assign_directories, brokers_gone,
-    change_in_sync, logs_lost, power_lost, prefer_leaders, step_back, step_back_for_clients,
-    unregister_broker,
+    change_in_sync, hand_over, logs_lost, power_lost, prefer_leaders, step_back,
+    step_back_for_clients, unregister_broker,
 };
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -38,6 +38,8 @@ pub(crate) enum Wish {
     /// The first of these log directories take nothing just now, and the others nothing of clients:
     /// others shall lead what lies there.
     StepBack(Vec<Uuid>, Vec<Uuid>),
+    /// It is back before anybody missed it: these brokers run, and shall lead what they have too.
+    HandOver(Vec<BrokerId>),
     /// It stops: others shall lead what it leads.
     Leave,
     /// A broker that has gone is to be forgotten.
@@ -75,6 +77,7 @@ impl Handler<Wished> for ControllerActor {
                 records.extend(step_back_for_clients(image, me, &low));
                 records
             }
+            Wish::HandOver(running) => hand_over(image, me, &running),
             Wish::Leave => brokers_gone(image, &[me]),
             Wish::Forget(broker) => unregister_broker(image, broker).unwrap_or_default(),
             Wish::Moves(moves) => moves.iter().filter_map(|it| it.decide(image).ok()).collect(),

@@ -9,8 +9,8 @@ use ottla_core::controller::Refusal;
 
 use super::Request;
 use super::moves::asked_within;
-use crate::controller::SILENCE_MS;
 use crate::controller::consensus::{NotChanged, Part, Standing};
+use crate::controller::is_heard;
 use crate::runtime::{sleep, timeout};
 
 /// How soon the quorum is asked again that changes just now.
@@ -73,8 +73,6 @@ fn check_majority(
     let stay = standing.voters.iter().filter(|(id, ..)| part == Part::Voter || *id != node.0);
     let comes = standing.observers.iter().filter(|(id, ..)| part == Part::Voter && *id == node.0);
     let voters: Vec<_> = stay.chain(comes).collect();
-    // One that was never heard has a negative time.
-    let is_heard = |silent_ms| u64::try_from(silent_ms).is_ok_and(|ms| ms < SILENCE_MS);
     let is_down = |id, silent_ms| !is_heard(silent_ms) || has_just_gone(BrokerId(id));
     let down = voters.iter().filter(|(id, _, silent_ms)| is_down(*id, *silent_ms));
     let down: Vec<_> = down.map(|(id, ..)| id.to_string()).collect();

@@ -168,7 +168,14 @@ impl Slot {
                 let common = self.log.common_end(*epoch, *end);
                 let (partition, end) =
                     (self.log.log().partition(), self.log.log().log_end_offset());
-                tracing::info!(%partition, end = end.0, to = common.0, "cut: its leader differs");
+                let (end, to) = (end.0, common.0);
+                match self.high_watermark.get().is_some_and(|committed| common < committed) {
+                    true => tracing::warn!(
+                        %partition, end, to,
+                        "cut: committed records are lost, as its leader lacks them"
+                    ),
+                    false => tracing::info!(%partition, end, to, "cut: its leader differs"),
+                }
                 self.log.truncate_in(dir, now, common).map(drop)
             }
             Step::Restart(at) => {

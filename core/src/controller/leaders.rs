@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::image::{MetadataImage, PartitionImage};
 use super::moves::finish_move;
 use super::record::{BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord};
-use crate::base::{BrokerId, Bug, LeaderEpoch, TopicId};
+use crate::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
 
 /// Brokers have gone, or are about to: what they led goes to others in sync, and nobody waits for
 /// them any more. The last one in sync stays that, so that nothing is lost when it comes back.
@@ -64,12 +64,9 @@ pub fn logs_lost(
     let mut records = power_lost(image, broker);
     for_each_partition(image, |topic, index, partition| {
         let holders = || partition.isr.iter().chain(image.eligible(topic, index));
-        let at = partition.replicas.iter().position(|id| *id == broker);
-        let directory = at.and_then(|at| partition.directories.get(at)).copied();
-        let is_gone = gone.is_none_or(|gone| gone.contains(&directory.unwrap_or_default()));
         let others: Vec<_> =
             partition.replicas.iter().copied().filter(|id| *id != broker).collect();
-        if !is_gone
+        if !lay_in(partition, broker, gone)
             || others.is_empty()
             || holders().any(|id| *id != broker)
             || holders().count() == 0
@@ -82,6 +79,48 @@ pub fn logs_lost(
         record.leader = Some(next.unwrap_or(BrokerId(-1)));
         record.isr = image.in_sync_change((topic, index), partition, &in_sync, &[broker]);
         records.push(MetadataRecord::PartitionChange(record));
+    });
+    records
+}
+
+/// Whether the replica of a broker lay in one of these log directories; any if none are named.
+fn lay_in(partition: &PartitionImage, broker: BrokerId, gone: Option<&BTreeSet<Uuid>>) -> bool {
+    let at = partition.replicas.iter().position(|id| *id == broker);
+    let directory = at.and_then(|at| partition.directories.get(at)).copied();
+    gone.is_none_or(|gone| gone.contains(&directory.unwrap_or_default()))
+}
+
+/// The partitions that have no replica beside one that is [lost](logs_lost).
+#[must_use]
+pub fn only_copies(
+    image: &MetadataImage,
+    broker: BrokerId,
+    gone: Option<&BTreeSet<Uuid>>,
+) -> Vec<TopicPartition> {
+    let mut found = Vec::new();
+    for_each_partition(image, |topic, index, partition| {
+        if partition.replicas == [broker] && lay_in(partition, broker, gone) {
+            let topic = image.topic_by_id(topic);
+            found.extend(topic.map(|topic| TopicPartition::new(&*topic.name, index)));
+        }
+    });
+    found
+}
+
+/// A broker leaves the partitions of which one of the `running` brokers is in sync, as though it
+/// had gone. It keeps the others: who else has them may never come back.
+#[must_use]
+pub fn hand_over(
+    image: &MetadataImage,
+    broker: BrokerId,
+    running: &[BrokerId],
+) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    let takes_over = |id: &BrokerId| *id != broker && running.contains(id) && image.is_alive(*id);
+    for_each_partition(image, |topic, index, partition| {
+        if partition.isr.iter().any(takes_over) {
+            records.extend(without(image, (topic, index), partition, &[broker], &[]));
+        }
     });
     records
 }

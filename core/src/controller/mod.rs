@@ -53,7 +53,8 @@ pub use image::{
     TopicImage,
 };
 pub use leaders::{
-    InSyncChange, brokers_gone, change_in_sync, logs_lost, power_lost, prefer_leaders,
+    InSyncChange, brokers_gone, change_in_sync, hand_over, logs_lost, only_copies, power_lost,
+    prefer_leaders,
 };
 pub use moves::{elect, reassign};
 pub use names::{

@@ -132,6 +132,8 @@ fn a_topic_whose_end_went_with_the_power_takes_new_records() {
         std::fs::File::options().write(true).open(log).expect("the log").set_len(0).expect("cut");
     }
     cluster.start_again(&[1, 2, 3]);
+    // The one that led the quorum steps back for a moment.
+    cluster.wait_in_sync(topic, 3);
     let lost = || cluster.partitions(topic).iter().any(|it| it.1.len() < 3).then_some(());
     assert!(poll_until(2 * lag, lost).is_none(), "a replica fell behind: there is nothing to get");
     send(&mut cluster, topic, LINES, |_| {});
@@ -269,6 +271,25 @@ fn a_single_broker_grows_into_a_cluster_and_outlives_itself() {
     cluster.start_again(&[2, 3, 4]);
     cluster.wait_in_sync(topic, 2);
     send(&mut cluster, topic, LINES, |_| {});
+    assert_has(&cluster, topic, 0..2 * LINES);
+}
+
+#[test]
+fn the_addresses_of_all_controllers_form_a_cluster() {
+    let mut cluster = OttlaCluster::start_by_addresses(3, &replicated());
+    let topic = "found";
+    send(&mut cluster, topic, 0, |_| {});
+    cluster.wait_in_sync(topic, 3);
+    let bootstrap = cluster.bootstrap();
+    let quorum = ["metadata-quorum", "--bootstrap-server", &bootstrap, "describe", "--replication"];
+    let all_vote = || (ottla(&quorum).matches("Follower").count() == 2).then_some(());
+    assert!(poll_until(Duration::from_secs(30), all_vote).is_some(), "{}", ottla(&quorum));
+
+    // The first begins no other cluster when it has lost its disk.
+    cluster.node(1).kill();
+    std::fs::remove_dir_all(cluster.node(1).data_dir()).expect("its data");
+    send(&mut cluster, topic, LINES, |cluster| cluster.node(1).start_again());
+    cluster.wait_in_sync(topic, 3);
     assert_has(&cluster, topic, 0..2 * LINES);
 }
 

@@ -16,13 +16,13 @@ use rustix::process::Signal;
 
 use crate::cluster::{LINES, assert_has, ottla, replicated, send};
 
-const TOPIC: &str = "kept";
+pub(crate) const TOPIC: &str = "kept";
 const LIMIT: Duration = Duration::from_secs(60);
 const ANY_PORT: &str = "PLAINTEXT://127.0.0.1:0";
 const VOTERS: &str = "controller.quorum.voters";
 
 /// Three brokers that all have some records.
-fn filled(options: &OttlaOptions) -> OttlaCluster {
+pub(crate) fn filled(options: &OttlaOptions) -> OttlaCluster {
     let mut cluster = OttlaCluster::start(3, options);
     send(&mut cluster, TOPIC, 0, |_| {});
     cluster.wait_in_sync(TOPIC, 3);
@@ -36,19 +36,19 @@ fn assert_goes_on(cluster: &mut OttlaCluster) {
 }
 
 #[track_caller]
-fn wait_for_line(text: &str, mut log: impl FnMut() -> String) {
+pub(crate) fn wait_for_line(text: &str, mut log: impl FnMut() -> String) {
     assert!(poll_until(LIMIT, || log().find(text)).is_some(), "no {text:?} in:\n{}", log());
 }
 
 /// All that a command prints, however it ends.
-fn said(words: &str, bootstrap: &str) -> String {
+pub(crate) fn said(words: &str, bootstrap: &str) -> String {
     let mut command = Command::new(binary::ottla());
     command.args(words.split(' ')).args(["--bootstrap-server", bootstrap]);
     let output = command.output().expect("it runs");
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-fn cluster_id(data: &Path) -> String {
+pub(crate) fn cluster_id(data: &Path) -> String {
     let meta = std::fs::read_to_string(data.join("meta.properties")).expect("a data directory");
     meta.lines().find_map(|line| line.strip_prefix("cluster.id=")).expect("an id").to_owned()
 }
@@ -151,7 +151,19 @@ fn forgetting_the_broker_with_the_only_copy_brings_a_warning() {
     cluster.node(2).kill();
     wait_for_line("it has no leader", || said("doctor", &bootstrap));
     let forgotten = said("cluster unregister --id 2", &bootstrap);
-    assert!(forgotten.contains("the only complete copy of 1 offline partition"), "{forgotten}");
+    assert!(
+        forgotten.contains("the only complete copy of 1 offline partition, such as only-0"),
+        "{forgotten}"
+    );
+}
+
+#[test]
+fn balance_says_when_no_broker_can_stand_in_for_a_forgotten_one() {
+    let mut cluster = filled(&replicated());
+    let bootstrap = cluster.node(1).bootstrap();
+    cluster.node(3).stop();
+    said("cluster unregister --id 3", &bootstrap);
+    wait_for_line("an unregistered one in 1 partition", || said("cluster balance", &bootstrap));
 }
 
 #[test]
@@ -194,6 +206,20 @@ fn a_voter_list_that_differs_splits_nothing() {
     wait_for_line("controller.quorum.voters differs", || mistaken.log());
     assert_goes_on(&mut cluster);
     cluster.wait_in_sync(TOPIC, 3);
+}
+
+#[test]
+fn a_voter_that_moved_in_its_own_file_alone_holds_nobody_up() {
+    let mut cluster = filled(&replicated());
+    (1..=3).for_each(|id| cluster.node(id).kill());
+    // The first voter is the first to stand for election.
+    let (data, dir) = (cluster.node(1).data_dir(), tempfile::tempdir().expect("a directory"));
+    let options = cluster.node(1).options().clone().data_dir(data);
+    let elsewhere = options.set("listeners", format!("{ANY_PORT},CONTROLLER://127.0.0.1:0"));
+    let _moved = elsewhere.spawn(dir.path());
+    cluster.start_again(&[2, 3]);
+    wait_for_line("cannot be reached voter=1@", || cluster.node(2).log() + &cluster.node(3).log());
+    assert_goes_on(&mut cluster);
 }
 
 /// Its leader has none of its records any more, and the metadata that it lacks is in a snapshot.

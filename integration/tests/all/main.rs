@@ -1,6 +1,7 @@
 //! Every test that starts the real thing, in one binary.
 
 mod addresses;
+mod backups;
 mod bad_input;
 mod bench;
 mod cli;

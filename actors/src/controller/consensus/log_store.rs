@@ -129,6 +129,18 @@ impl LogStore {
         inner.last.is_none() && inner.vote.is_none()
     }
 
+    /// If `node` led when it ended, it has to be elected again; true then. Its log may be an older
+    /// copy, and it would write other entries under the epoch and offsets of committed ones.
+    pub(super) fn resign(&self, node: NodeId) -> bool {
+        let mut inner = self.0.lock();
+        let is_own = |vote: &Vote<NodeId>| vote.leader_id().voted_for() == Some(node);
+        let Some(led) = inner.vote.filter(|vote| vote.is_committed() && is_own(vote)) else {
+            return false;
+        };
+        inner.vote = Some(Vote::new(led.leader_id().get_term(), node));
+        true
+    }
+
     /// How many entries there were, with those that a snapshot holds.
     pub(super) fn entries(&self) -> u64 {
         self.0.lock().last.map_or(0, |last| last.index + 1)

@@ -33,6 +33,12 @@ pub trait Peers: Send + Sync {
     ///
     /// [`RaftConsensus::answer`]: super::RaftConsensus::answer
     fn ask(&self, voter: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>>;
+
+    /// Whether a voter takes connections. It must not wait behind what was [asked](Self::ask): two
+    /// that want to know this of each other before they answer would wait for each other.
+    fn reaches(&self, _voter: BrokerId) -> BoxFuture<bool> {
+        Box::pin(async { true })
+    }
 }
 
 /// Who agrees on the metadata, and how this node reaches the others.

@@ -48,6 +48,10 @@ impl Peers for Wire {
             answer
         })
     }
+
+    fn reaches(&self, to: BrokerId) -> BoxFuture<bool> {
+        Box::pin(std::future::ready(self.wires.reach(self.from, to).is_ok()))
+    }
 }
 
 struct Cluster {
@@ -268,13 +272,11 @@ fn a_deposed_leader_and_a_voter_without_its_disk_are_no_majority() {
         cluster.agree("kept").await;
         let new = VOTERS.into_iter().filter(leads).find(|id| *id != old).expect("another");
         let emptied = VOTERS.into_iter().find(|id| ![old, new].contains(id)).expect("a third");
-        // Started again, a leader has forgotten how far its followers were.
-        for id in VOTERS {
+        for id in [new, emptied] {
             cluster.kill(id, Survival::Written).await;
         }
         cluster.disks.insert(emptied, CrashDisk::new());
         *cluster.wires.cut_off.lock() = None;
-        cluster.open(old).await;
         cluster.open_as(emptied, Quorum::joined).await;
         let deposed = cluster.node(old).expect("it runs");
         assert!(!propose(&deposed, "instead").await);
@@ -310,4 +312,40 @@ fn a_voter_without_its_disk_elects_nobody_after_a_restart_before_it_has_joined()
         cluster.agree("last").await;
         assert_eq!(cluster.same_image().await.topic_count(), 3);
     });
+}
+
+#[test]
+fn a_leader_that_comes_back_with_an_older_copy_of_its_log_leads_no_more() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.agree("first").await;
+        let leader = cluster.node(VOTERS[0]).and_then(|it| it.leader()).expect("a leader");
+        let copy = cluster.disks[&leader].copy(Survival::Written);
+        cluster.agree("kept").await;
+        cluster.kill(leader, Survival::Written).await;
+        cluster.disks.insert(leader, copy);
+        cluster.open(leader).await;
+        cluster.agree("last").await;
+        assert_eq!(cluster.same_image().await.topic_count(), 3);
+    });
+}
+
+#[test]
+fn a_voter_that_is_heard_but_not_reached_is_not_elected() {
+    for deaf in VOTERS {
+        simulate(1, async || {
+            let mut cluster = Cluster::start(1_000).await;
+            cluster.agree("first").await;
+            cluster.same_image().await;
+            for id in VOTERS {
+                cluster.kill(id, Survival::Written).await;
+            }
+            for id in VOTERS {
+                cluster.open(id).await;
+            }
+            let moved = cluster.wires.nodes.lock().remove(&deaf).expect("it runs");
+            cluster.agree("last").await;
+            assert_ne!(moved.leader(), Some(deaf));
+        });
+    }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use openraft::error::{ClientWriteError, InitializeError, InstallSnapshotError, RaftError};
 use openraft::metrics::WaitError;
 use openraft::raft::{AppendEntriesResponse, ClientWriteResponse};
-use openraft::{Config, EmptyNode, LogId, Raft, RaftMetrics, SnapshotPolicy};
+use openraft::{Config, EmptyNode, LogId, Raft, RaftMetrics, SnapshotPolicy, StorageHelper};
 use ottla_core::base::{BrokerId, Offset, Tick};
 use ottla_core::controller::{MetadataImage, MetadataRecord};
 use ottla_core::storage::{Disk, JoiningMark, LogEnv};
@@ -102,6 +102,7 @@ pub struct RaftConsensus {
     votes: Votes,
     joining: JoiningMark,
     disk: Arc<dyn Disk>,
+    has_led: bool,
 }
 
 /// A node that has just started, with the state that its log held.
@@ -206,6 +207,11 @@ impl RaftConsensus {
         let forgot = log.is_pristine() || is_among_listed && joining.is_set(&*disk)?;
         let config = Arc::new(config(&settings, &quorum.voters));
         let node = node_id(settings.node);
+        let members =
+            StorageHelper::new(&mut log.clone(), &mut machine.clone()).get_membership().await;
+        let members =
+            members.map_err(|error| io_error("read", &settings.dir, io::Error::other(error)))?;
+        let has_led = members.effective().voter_ids().count() > 1 && log.resign(node);
         let (agreement, peers) = (Agreement::new(), Arc::clone(&quorum.peers));
         let network = Network { peers, agreement: agreement.clone() };
         let raft = Raft::new(node, config, network, log.clone(), machine.clone()).await;
@@ -216,7 +222,7 @@ impl RaftConsensus {
         let writer =
             Writer { raft: raft.clone(), newest: newest.clone(), peers, pen: Arc::default() };
         let members = Members::of(raft.clone());
-        Ok(Self { raft, log, newest, members, writer, agreement, votes, joining, disk })
+        Ok(Self { raft, log, newest, members, writer, agreement, votes, joining, disk, has_led })
     }
 
     /// Whether this node has no metadata, and knows of no cluster that it could have it from.
@@ -292,7 +298,7 @@ impl RaftConsensus {
                 Ok(m) if is_alone || m.current_leader != Some(m.id) => {
                     return Ok(self.newest.go_live());
                 }
-                // one that led when it ended believes that it still does
+                // It may have been deposed without its knowledge.
                 Ok(_) if self.raft.ensure_linearizable().await.is_ok() => {
                     return Ok(self.newest.go_live());
                 }
@@ -302,7 +308,11 @@ impl RaftConsensus {
                     let voters = if voters.is_empty() { self.votes.listed() } else { &voters };
                     let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
                     let voters = voters.join(", ");
-                    tracing::info!(voters, "waiting for most of the metadata quorum's voters");
+                    tracing::info!(
+                        voters,
+                        "waiting for most of the metadata quorum's voters; if they run, their logs \
+                         say whether they reach this node"
+                    );
                 }
                 Err(error) => {
                     tracing::error!(%error, "the metadata log was not applied in time");
@@ -317,6 +327,11 @@ impl RaftConsensus {
     /// Who takes part.
     pub(crate) fn members(&self) -> &Members {
         &self.members
+    }
+
+    /// Whether this node led other voters when it ended.
+    pub(crate) fn has_led(&self) -> bool {
+        self.has_led
     }
 
     /// When the metadata here was the cluster's for certain.

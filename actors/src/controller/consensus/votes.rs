@@ -85,6 +85,9 @@ impl Votes {
         if may_err && asked.vote.leader_id().get_term() > 0 && !self.has_all(&asked).await {
             return Err(io::ErrorKind::NotConnected.into());
         }
+        if asked.vote.leader_id().get_term() > 0 && !self.reaches(&asked.vote).await {
+            return Err(io::ErrorKind::NotConnected.into());
+        }
         let (last, vote) = (asked.last_log_id, asked.vote);
         let stopped = |_| io::Error::other(ConsensusError::Stopped);
         let answer = self.raft.vote(asked).await.map_err(stopped)?;
@@ -93,6 +96,15 @@ impl Votes {
             self.get_ahead_of(&vote, &answer.vote).await.map_err(stopped)?;
         }
         Ok(answer)
+    }
+
+    /// Whether a listed candidate listens where the settings have it. Changes are sent to the
+    /// leader: one that is heard but not reached would keep a majority from working.
+    async fn reaches(&self, candidate: &Vote<NodeId>) -> bool {
+        match candidate.leader_id().voted_for().map(broker_id) {
+            Some(id) if self.listed.contains(&id) => self.peers.reaches(id).await,
+            _ => true,
+        }
     }
 
     /// Stands for election in an epoch of its own after one that the candidate has voted in. It has

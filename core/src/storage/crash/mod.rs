@@ -72,8 +72,14 @@ impl CrashDisk {
     /// The disk as it is found after the power came back. This one is dead from now on.
     #[must_use]
     pub fn restart(&self, survival: Survival) -> Self {
-        let mut state = self.state.lock();
-        state.dead = true;
+        self.state.lock().dead = true;
+        self.copy(survival)
+    }
+
+    /// Another disk with what would survive of this one now, which goes on working.
+    #[must_use]
+    pub fn copy(&self, survival: Survival) -> Self {
+        let state = self.state.lock();
         let mut dice = Rng::with_seed(match survival {
             Survival::Random(seed) => seed,
             _ => 0,

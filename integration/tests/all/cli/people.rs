@@ -1,6 +1,6 @@
 //! What `ottla NAME` does for people where Kafka's tools, under their names, stay what they are.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 

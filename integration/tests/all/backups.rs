@@ -1,0 +1,112 @@
+//! Brokers of a cluster that start on other data than they had: a backup, that of a former cluster,
+//! or none.
+
+use std::path::Path;
+use std::process::Command;
+
+use ottla_integration::{OttlaCluster, OttlaOptions};
+use rustix::process::Signal;
+
+use crate::cluster::{LINES, assert_has, replicated, send};
+use crate::cluster_faults::{TOPIC, cluster_id, filled, said, wait_for_line};
+
+/// Puts a copy of one directory in the place of another.
+fn copy(from: &Path, to: &Path) {
+    if to.exists() {
+        std::fs::remove_dir_all(to).expect("removed");
+    }
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
+}
+
+fn quorum_leader(cluster: &OttlaCluster) -> u64 {
+    let table = said("metadata-quorum describe --status", &cluster.bootstrap());
+    let leader = table.lines().find_map(|line| line.strip_prefix("LeaderId:")?.trim().parse().ok());
+    leader.expect("a leader")
+}
+
+#[test]
+fn the_leader_of_the_quorum_takes_nothing_back_with_its_snapshot() {
+    let mut cluster = filled(&replicated().set("num.partitions", 3));
+    let (id, kept) = (quorum_leader(&cluster), tempfile::tempdir().expect("a directory"));
+    let (data, backup) = (cluster.node(id).data_dir(), kept.path().join("backup"));
+    cluster.node(id).signal(Signal::STOP);
+    copy(&data, &backup);
+    cluster.node(id).signal(Signal::CONT);
+    send(&mut cluster, TOPIC, LINES, |_| {});
+    send(&mut cluster, "late", 0, |_| {});
+    cluster.wait_in_sync(TOPIC, 3);
+
+    cluster.node(id).kill();
+    copy(&backup, &data);
+    cluster.node(id).start_again();
+    for topic in [TOPIC, "late"] {
+        cluster.wait_in_sync(topic, 3);
+    }
+    assert_has(&cluster, TOPIC, 0..2 * LINES);
+    assert!(said("topics", &cluster.node(id).bootstrap()).contains("late"));
+}
+
+/// The others have not seen it go, so it is in sync as far as they know.
+#[test]
+fn a_backup_put_back_while_all_are_down_takes_nothing_back() {
+    let mut cluster = filled(&replicated().set("num.partitions", 3));
+    let kept = tempfile::tempdir().expect("a directory");
+    let (data, backup) = (cluster.node(1).data_dir(), kept.path().join("backup"));
+    cluster.node(1).stop();
+    copy(&data, &backup);
+    cluster.node(1).start_again();
+    cluster.wait_in_sync(TOPIC, 3);
+    said("leader-election --election-type preferred --all-topic-partitions", &cluster.bootstrap());
+    send(&mut cluster, TOPIC, LINES, |_| {});
+
+    (1..=3).for_each(|id| cluster.node(id).signal(Signal::STOP));
+    (1..=3).for_each(|id| cluster.node(id).kill());
+    copy(&backup, &data);
+    cluster.start_again(&[1, 2, 3]);
+    wait_for_line("the data here is an older copy", || cluster.node(1).log());
+    cluster.wait_in_sync(TOPIC, 3);
+    assert_has(&cluster, TOPIC, 0..2 * LINES);
+}
+
+#[test]
+fn the_data_of_a_former_cluster_with_the_same_settings_is_kept_out() {
+    let mut cluster = filled(&replicated());
+    let kept = tempfile::tempdir().expect("a directory");
+    let (data, former) = (cluster.node(2).data_dir(), kept.path().join("former"));
+    (1..=3).for_each(|id| cluster.node(id).kill());
+    copy(&data, &former);
+    for id in 1..=3 {
+        std::fs::remove_dir_all(cluster.node(id).data_dir()).expect("its data");
+    }
+    // The first voter comes when the others have thought of an id already.
+    cluster.start_late(&[2, 3], &[1], std::time::Duration::from_secs(3));
+    assert_ne!(cluster_id(&data), cluster_id(&former));
+    send(&mut cluster, "fresh", 0, |_| {});
+
+    cluster.node(2).stop();
+    let stranger = cluster.node(2).options().clone().data_dir(former).spawn(kept.path());
+    wait_for_line("belongs to another cluster", || stranger.output());
+    send(&mut cluster, "fresh", LINES, |_| {});
+    assert_has(&cluster, "fresh", 0..2 * LINES);
+}
+
+#[test]
+fn partitions_whose_only_replica_is_gone_are_named() {
+    let options = OttlaOptions::default().set("offsets.topic.replication.factor", 1);
+    let mut cluster = OttlaCluster::alone(&options);
+    let bootstrap = cluster.node(1).bootstrap();
+    // The offsets of groups are made while there is one broker, so they lie there.
+    said("topics --create --topic first", &bootstrap);
+    said("groups g --reset-offsets --topic first --to-earliest --execute", &bootstrap);
+    cluster.join(&options, false);
+    said("topics --create --topic only --replica-assignment 2", &bootstrap);
+    send(&mut cluster, "only", 0, |_| {});
+    said("groups g --reset-offsets --topic only --to-latest --execute", &bootstrap);
+
+    cluster.node(2).stop();
+    std::fs::remove_dir_all(cluster.node(2).data_dir()).expect("its data");
+    cluster.node(2).start_again();
+    wait_for_line("correct log.dirs partitions=\"only-0\"", || cluster.node(2).log());
+    let ahead = format!("has committed offset {LINES} of only-0, which ends at 0");
+    wait_for_line(&ahead, || said("doctor", &bootstrap));
+}
