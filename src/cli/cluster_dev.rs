@@ -39,6 +39,13 @@ pub(super) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         return Err(given.usage(&format!("--port {port} leaves no room for {count} brokers")));
     }
     let dir = PathBuf::from(given.value("data")?.unwrap_or("dev-cluster"));
+    // Those that start would wait for the others.
+    let has_data = |id: &u16| dir.join(id.to_string()).join("meta.properties").exists();
+    if let Some(before) = (count + 1..=MOST).rfind(has_data) {
+        let dir = dir.display();
+        let why = format!("{dir} holds {before} brokers: start as many, or name another --data");
+        return Err(Stop::error(why));
+    }
     let cannot = |error| Stop::error(format!("cannot write {}: {error}", dir.display()));
     fs::create_dir_all(&dir).map_err(cannot)?;
     let mut brokers: Vec<_> =

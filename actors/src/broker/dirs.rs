@@ -116,21 +116,19 @@ fn open_blocking(
     let mut known = plan.cluster_id.clone().or_else(|| settings.ottla_cluster_id.clone());
     let drafts = settings.quorum.as_ref().and_then(Drafts::of);
     let is_draft = |drafts: &Drafts| known.as_ref().is_none_or(|id| drafts.has(id));
-    let is_provisional = settings.ottla_cluster_id.is_none()
-        && drafts.as_ref().is_some_and(is_draft)
-        && has_only_waited(&seen);
+    let is_open = drafts.as_ref().is_some_and(is_draft) && has_only_waited(&seen);
     let has_begun = met.as_ref().is_some_and(|it| it.has_begun);
-    let theirs = met.map(|it| it.cluster);
-    if is_provisional && theirs.is_some() && theirs != known {
+    let wanted = settings.ottla_cluster_id.clone().or(met.map(|it| it.cluster));
+    if is_open && wanted.is_some() && wanted != known {
         // All at once, so that a crash leaves no directories of two clusters.
         for dir in seen.dirs.iter().filter(|dir| dir.meta.is_some()) {
             LogDir::disown(&**disk, &dir.path).map_err(StartError::LogDir)?;
         }
         known = None;
     }
-    let is_provisional = is_provisional && !has_begun;
+    let is_provisional = is_open && settings.ottla_cluster_id.is_none() && !has_begun;
     let joins = has_begun || seen.metadata.as_ref().is_some_and(|it| it.is_joining);
-    let cluster_id = known.or(theirs).unwrap_or_else(|| {
+    let cluster_id = known.or(wanted).unwrap_or_else(|| {
         let fresh = base64_uuid(fresh_id());
         drafts.map_or(fresh.clone(), |drafts| drafts.make(&fresh))
     });

@@ -179,8 +179,8 @@ impl Cluster {
     pub(crate) fn publish(&self, voter: Option<Arc<RaftConsensus>>) {
         if !self.settings.votes() && voter.as_ref().is_some_and(|it| it.members().is_voter()) {
             tracing::warn!(
-                "the metadata here was made by this node alone, and it stays alone: brokers join a \
-                 cluster with empty log directories"
+                "the metadata here was made by this node alone, and it stays alone; {}",
+                founding::HOW_TO_JOIN
             );
         }
         self.voter.store(voter);

@@ -42,8 +42,8 @@ const HESITATION: Duration = Duration::from_millis(1_000);
 const WAITING: Duration = Duration::from_secs(10);
 
 /// What helps a node that is in the wrong cluster.
-pub(super) const HOW_TO_JOIN: &str = "a node joins a cluster with empty log directories, if its \
-                                      settings name a controller of it that runs";
+pub(super) const HOW_TO_JOIN: &str = "a node joins a cluster only with empty log directories; to \
+    keep its data, make it a controller and let new, empty nodes join it";
 
 /// The ids that one list of voters may give its cluster. Their first characters follow from the
 /// list, so that nodes with different lists never begin together; the others are drawn.

@@ -289,7 +289,8 @@ impl Cluster {
             let known = cluster.controllers();
             turn += 1;
             let place = next.take().or_else(|| known.get(turn % known.len().max(1)).cloned());
-            if let Some(place) = place {
+            // Until the voters have found each other, there is nothing to fetch.
+            if let Some(place) = place.filter(|_| !voter.may_begin()) {
                 // one that was told to vote no more does not ask for it
                 let votes = cluster.settings.votes() && !has_voted;
                 let wants = if votes { Wants::Vote } else { Wants::Metadata };

@@ -169,7 +169,8 @@ pub(super) fn mistake(code: i16) -> Option<String> {
     let text = match ResponseError::try_from_code(code)? {
         ResponseError::InconsistentClusterId => {
             "it belongs to another cluster: cluster.id in meta.properties must be the same for \
-             all; a node that has never served can begin anew with empty log directories"
+             all, and CLUSTER_ID set on all or none; a node that has never served can begin anew \
+             with empty log directories"
         }
         ResponseError::DuplicateBrokerRegistration => "it has this node's node.id",
         _ => return None,

@@ -224,6 +224,11 @@ fn a_cluster_for_trying_things_out_starts_and_stops() {
     let pid = Pid::from_child(&dev);
     kill_process(pid, Signal::INT).expect("it runs");
     assert!(dev.wait().expect("it ends").success());
+
+    let mut fewer = Command::new(binary::ottla());
+    fewer.args(["cluster", "dev", "1", "--port", &port.to_string()]).current_dir(dir.path());
+    let refused = fewer.output().expect("it runs");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("holds 3 brokers"), "{refused:?}");
 }
 
 /// What `ottla` prints, called with these words.

@@ -122,6 +122,23 @@ fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
 }
 
 #[test]
+fn voters_that_have_only_waited_take_the_cluster_id_that_is_set_later() {
+    const ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
+    // It gives two nodes their settings.
+    let mut cluster = OttlaCluster::start(2, &OttlaOptions::default());
+    (1..=2).for_each(|id| cluster.node(id).kill());
+    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let [first, second] = [1, 2].map(|id| cluster.node(id).options().clone());
+    let first = first.env("CLUSTER_ID", ID).spawn(dirs[0].path());
+    let without = second.spawn(dirs[1].path());
+    wait_for_line("CLUSTER_ID set on all or none", || without.output());
+    drop(without);
+    let _second = second.env("CLUSTER_ID", ID).spawn(dirs[1].path());
+    wait_for_line(" serves ", || first.output());
+    assert_eq!(cluster_id(&dirs[1].path().join("data")), ID);
+}
+
+#[test]
 fn a_node_that_stays_a_cluster_of_its_own_says_so() {
     let mut cluster = OttlaCluster::alone(&OttlaOptions::default());
     let mut single = OttlaOptions::default().set("node.id", 7).start();

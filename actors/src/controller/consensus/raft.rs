@@ -303,6 +303,14 @@ impl RaftConsensus {
                     return Ok(self.newest.go_live());
                 }
                 Ok(_) => tokio::time::sleep(Duration::from_millis(HEARTBEAT_MS)).await,
+                Err(WaitError::Timeout(..))
+                    if voters.is_empty() && self.votes.listed().is_empty() =>
+                {
+                    tracing::info!(
+                        "waiting for a leader of the metadata quorum; if the others need this \
+                         node's vote, name all voters in controller.quorum.voters"
+                    );
+                }
                 Err(WaitError::Timeout(..)) if !is_alone => {
                     // Without metadata it knows only those of its settings.
                     let voters = if voters.is_empty() { self.votes.listed() } else { &voters };
