@@ -25,9 +25,11 @@ pub(super) enum Loss {
 }
 
 impl Loss {
-    /// Of a node that knows the cluster's metadata by now; `was_clean` if it had stopped cleanly.
+    /// Of a node that is in touch with its cluster; `was_clean` if it had stopped cleanly.
     pub(super) async fn of(node: &Node, was_clean: bool, lost_power: bool) -> Option<Self> {
         let cluster = node.controller.cluster()?;
+        // A leader that was just elected has yet to say what is committed.
+        node.controller.insist(Wish::CatchUp).await;
         let voter = cluster.voter.load_full();
         let image = voter.as_ref().map(|voter| voter.newest()).unwrap_or_default();
         if (node.begun_anew || !node.gone.is_empty()) && !Bug::LostDiskLeads.is_planted() {

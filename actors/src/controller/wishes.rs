@@ -31,6 +31,8 @@ const STOOD_STILL_MS: u64 = 500;
 pub(crate) enum Wish {
     /// Partitions that it leads shall have other in-sync replicas.
     InSync(Vec<InSyncChange>),
+    /// It wants to know all that is written so far.
+    CatchUp,
     /// It has lost with the power what it had not synced.
     PowerLost,
     /// These log directories of it are gone for good, or all that it had.
@@ -70,6 +72,7 @@ impl Handler<Wished> for ControllerActor {
         let leads = consensus.leader() == Some(me);
         let records = match wish {
             Wish::InSync(changes) => change_in_sync(image, me, &changes),
+            Wish::CatchUp => Vec::new(),
             Wish::PowerLost => power_lost(image, me),
             Wish::LogsLost(gone) => logs_lost(image, me, gone.as_ref()),
             Wish::StepBack(full, low) => {
