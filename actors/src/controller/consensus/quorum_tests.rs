@@ -349,3 +349,20 @@ fn a_voter_that_is_heard_but_not_reached_is_not_elected() {
         });
     }
 }
+
+#[test]
+fn nobody_waits_for_a_time_out_when_the_leader_is_back_at_once() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        for name in ["a", "b", "c"] {
+            cluster.agree(name).await;
+            cluster.same_image().await;
+            let leader = cluster.node(VOTERS[0]).and_then(|it| it.leader()).expect("a leader");
+            cluster.kill(leader, Survival::Written).await;
+            let begun = Instant::now();
+            cluster.open(leader).await;
+            cluster.node(leader).expect("it runs").catch_up().await.expect("it goes on");
+            assert!(begun.elapsed() < Duration::from_millis(ELECTION_MS), "{:?}", begun.elapsed());
+        }
+    });
+}

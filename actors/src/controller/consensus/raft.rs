@@ -265,14 +265,15 @@ impl RaftConsensus {
         self.votes.set_older();
     }
 
-    /// A single voter waits for nobody.
-    async fn lead_if_alone(&self) -> Result<(), ConsensusError> {
+    /// A single voter waits for nobody. Nor does one that has led: its followers would wait for it.
+    async fn stand_at_once(&self) -> Result<(), ConsensusError> {
         let me = broker_id(self.raft.metrics().borrow().id);
         let agreed = self.raft.with_raft_state(|state| {
             state.membership_state.effective().voter_ids().map(broker_id).collect::<Vec<_>>()
         });
         let agreed = agreed.await.map_err(|_| ConsensusError::Stopped)?;
-        if agreed == [me] && self.raft.current_leader().await.is_none() {
+        let is_awaited = self.has_led && !self.votes.forgot();
+        if (agreed == [me] || is_awaited) && self.raft.current_leader().await.is_none() {
             self.raft.trigger().elect().await.map_err(|_| ConsensusError::Stopped)?;
         }
         Ok(())
@@ -284,7 +285,7 @@ impl RaftConsensus {
     /// # Errors
     /// The node has stopped, or a single voter cannot apply its log.
     pub async fn catch_up(&self) -> Result<Arc<MetadataImage>, ConsensusError> {
-        self.lead_if_alone().await?;
+        self.stand_at_once().await?;
         let caught_up = |m: &RaftMetrics<NodeId, EmptyNode>| {
             let applied = m.last_applied.map(|id| id.index);
             m.current_leader.is_some() && applied.is_some() && applied >= m.last_log_index

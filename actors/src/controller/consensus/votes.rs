@@ -65,6 +65,11 @@ impl Votes {
         self.is_older.store(true, Ordering::Relaxed);
     }
 
+    /// Whether this node may have lost what it agreed to.
+    pub(super) fn forgot(&self) -> bool {
+        self.forgot.load(Ordering::Relaxed)
+    }
+
     /// This node has all that was agreed on: from now on it remembers.
     pub(super) fn has_caught_up(&self) {
         self.forgot.store(false, Ordering::Relaxed);
@@ -81,7 +86,7 @@ impl Votes {
     ) -> io::Result<VoteResponse<NodeId>> {
         // those who have nothing but the list of voters begin together
         let is_old = self.is_older() || asked.last_log_id.is_some_and(|id| id.index > 0);
-        let may_err = self.forgot.load(Ordering::Relaxed) && is_old;
+        let may_err = self.forgot() && is_old;
         if may_err && asked.vote.leader_id().get_term() > 0 && !self.has_all(&asked).await {
             return Err(io::ErrorKind::NotConnected.into());
         }
@@ -91,7 +96,13 @@ impl Votes {
         let (last, vote) = (asked.last_log_id, asked.vote);
         let stopped = |_| io::Error::other(ConsensusError::Stopped);
         let answer = self.raft.vote(asked).await.map_err(stopped)?;
-        if !answer.vote_granted && answer.last_log_id > last && !answer.vote.is_committed() {
+        let (candidate, own) = (vote.leader_id(), answer.vote.leader_id());
+        let cannot_win = match answer.vote.is_committed() {
+            // Its own leader has resigned, and nobody votes while that one's lease lasts.
+            true => candidate.voted_for() == own.voted_for() && candidate > own && !self.forgot(),
+            false => answer.last_log_id > last,
+        };
+        if !answer.vote_granted && cannot_win {
             let stopped = |_: Fatal<NodeId>| io::Error::other(ConsensusError::Stopped);
             self.get_ahead_of(&vote, &answer.vote).await.map_err(stopped)?;
         }
@@ -107,9 +118,9 @@ impl Votes {
         }
     }
 
-    /// Stands for election in an epoch of its own after one that the candidate has voted in. It has
-    /// less than this node and cannot win, but its vote for itself would count against this one:
-    /// two that wait for equally long would go on like that for ever.
+    /// Stands for election in an epoch of its own after one that the candidate has voted in. It
+    /// cannot win, but its vote for itself would count against this one: two that wait for equally
+    /// long would go on like that for ever.
     async fn get_ahead_of(
         &self,
         candidate: &Vote<NodeId>,
@@ -144,7 +155,7 @@ impl Votes {
     pub(super) async fn check_leader(&self, vote: &Vote<NodeId>) -> io::Result<()> {
         let term = vote.leader_id().get_term();
         let can_ask = self.listed.len() > 1 && self.listed.contains(&self.me());
-        let may_err = self.forgot.load(Ordering::Relaxed) && can_ask;
+        let may_err = self.forgot() && can_ask;
         if !may_err || term == self.checked.load(Ordering::Relaxed) {
             return Ok(());
         }
