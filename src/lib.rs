@@ -23,6 +23,7 @@
 //! go by the same messages to the same partitions, under the same limits.
 //! [`Engine::builder`] starts a broker that keeps its data, [`Engine::ephemeral`] one for a test.
 
+pub mod client;
 mod engine;
 
 /// The programs of the manual's page on embedding are tested with the others.
@@ -36,7 +37,6 @@ pub use engine::{
     GroupMemberDescription, LogDir, LogSize, Membership, NewTopic, Partition, Read, ReadOptions,
     Record, StartAt, Subscription, SubscriptionEnd, TimedOffset, Topic,
 };
-
 /// ```
 /// # use ottla::{Engine, ErrorCode, NewTopic};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -58,38 +58,7 @@ pub use kafka_protocol::error::ResponseError as ErrorCode;
 ///     assert!(error.to_string().contains("num.partitions"));
 /// });
 /// ```
-pub use ottla_actors::broker::StartError;
-/// The same for other brokers, over TCP: Ottla's or Kafka's.
-///
-/// ```
-/// # use ottla::Engine;
-/// use std::time::Duration;
-///
-/// use ottla::client::{
-///     Consumer, ConsumerConfig, NewRecord, Producer, ProducerConfig, ResetPolicy,
-/// };
-///
-/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # actix::System::new().block_on(async {
-/// # let engine = Engine::ephemeral().start().await?;
-/// # let bootstrap = engine.listeners()[0].bound.to_string();
-/// let producer = Producer::start(ProducerConfig::new(&bootstrap))?;
-/// let sent = producer.send(NewRecord::new("orders", "one espresso").with_key("table 4")).await?;
-/// let written = sent.await?;
-/// producer.close(Duration::from_secs(5)).await;
-///
-/// let mut config = ConsumerConfig::new(&bootstrap);
-/// config.fetching.reset = ResetPolicy::Earliest;
-/// let consumer = Consumer::start(config)?;
-/// consumer.assign(&[written.partition]);
-/// assert_eq!(consumer.next().await?.value.as_deref(), Some(&b"one espresso"[..]));
-/// consumer.close().await;
-/// # engine.stop().await;
-/// # Ok(())
-/// # })
-/// # }
-/// ```
-pub use ottla_actors::client;
+pub use ottla_broker::broker::StartError;
 /// ```
 /// # use ottla::{Engine, Listener};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -102,7 +71,7 @@ pub use ottla_actors::client;
 /// # })
 /// # }
 /// ```
-pub use ottla_actors::protocol::Listener;
+pub use ottla_broker::protocol::Listener;
 /// ```
 /// use ottla::Settings;
 ///
@@ -116,7 +85,7 @@ pub use ottla_config::Settings;
 ///
 /// assert!(Offset(7) < Offset(8) && Offset::ZERO == Offset(0));
 /// ```
-pub use ottla_core::base::Offset;
+pub use ottla_wire::base::Offset;
 /// ```
 /// use ottla::{Batch, Compression};
 ///
@@ -124,7 +93,7 @@ pub use ottla_core::base::Offset;
 /// let batch = Batch::value("one espresso").compressed(Compression::Zstd);
 /// assert_eq!(batch.len(), Some(1));
 /// ```
-pub use ottla_core::record::Compression;
+pub use ottla_wire::record::Compression;
 /// ```
 /// # use ottla::{Batch, Engine, Header, Offset};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -142,4 +111,4 @@ pub use ottla_core::record::Compression;
 /// # })
 /// # }
 /// ```
-pub use ottla_core::record::Header;
+pub use ottla_wire::record::Header;

@@ -18,11 +18,11 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_core::base::{LeaderEpoch, Offset, Tick, TopicPartition};
-use ottla_core::record::{BatchBuilder, BatchHeader, Compression};
-use ottla_core::storage::{
+use ottla_log::storage::{
     BatchMeta, DirHealth, Log, LogConfig, LogEnv, LogState, OpenLog, RealDisk, RecoveryProgress,
 };
+use ottla_wire::base::{LeaderEpoch, Offset, Tick, TopicPartition};
+use ottla_wire::record::{BatchBuilder, BatchHeader, Compression};
 use serde_json::Value;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;

@@ -4,8 +4,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use fastrand::Rng;
-use ottla_core::base::{LeaderEpoch, Offset};
-use ottla_core::record::{BatchBuilder, Compression};
+use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::record::{BatchBuilder, Compression};
 
 use crate::options::RecordOptions;
 
@@ -41,7 +41,7 @@ pub(crate) fn encode(options: &RecordOptions, timestamp: i64) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use ottla_core::record::{BatchHeader, verify_crc};
+    use ottla_wire::record::{BatchHeader, verify_crc};
 
     use super::*;
 

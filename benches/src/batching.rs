@@ -174,7 +174,7 @@ async fn measured(
         let records_of = RecordOptions {
             record_size: options.record_size,
             batch_records: records,
-            compression_type: ottla_core::record::Compression::None,
+            compression_type: ottla_wire::record::Compression::None,
         };
         records_of.check()?;
         let batch = batch::encode(&records_of, batch::wall_ms());

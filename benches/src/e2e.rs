@@ -202,7 +202,7 @@ async fn measured(
     let records = RecordOptions {
         record_size: options.record_size,
         batch_records: 1,
-        compression_type: ottla_core::record::Compression::None,
+        compression_type: ottla_wire::record::Compression::None,
     };
     records.check()?;
     let batch = batch::encode(&records, batch::wall_ms());

@@ -1,7 +1,6 @@
 //! Why a measurement has no result.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use kafka_protocol::ResponseError;
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ottla_core::record::{Compression, crc32c};
+use ottla_wire::record::{Compression, crc32c};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::batch;

@@ -1,6 +1,6 @@
 //! Growth: whether a request costs more as partitions and connections become more.
 
-use ottla_core::record::Compression;
+use ottla_wire::record::Compression;
 use serde_json::{Value, json};
 
 use crate::error::BenchError;

@@ -57,6 +57,7 @@ pub use embed::{Appender, Embedded, Embedder, Ephemeral, Later, Load, Place};
 pub use engines::{EnginesOptions, engines, text as engines_text};
 pub use error::BenchError;
 pub use floors::{FloorsOptions, floors};
+use greet::Protocol;
 pub use growth::GrowthOptions;
 pub use idle::IdleOptions;
 pub use nats::{NatsBench, NatsE2eOptions, PublishOptions, PullOptions, StreamOptions};
@@ -66,10 +67,8 @@ pub use produce::{Path, ProduceOptions};
 pub use report::Report;
 pub use startup::StartupOptions;
 pub use stop::INTERRUPTED;
-pub use topics::TopicsOptions;
-
-use greet::Protocol;
 use stop::Stop;
+pub use topics::TopicsOptions;
 
 /// What is measured.
 #[derive(Clone, Debug, clap::Subcommand)]

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ottla_core::record::Compression;
+use ottla_wire::record::Compression;
 
 use crate::error::BenchError;
 

@@ -1,8 +1,9 @@
 //! Tests of loading: layers, files of every release, what is said.
 
+use std::io::Write;
+
 use super::*;
 use crate::table;
-use std::io::Write;
 
 fn load(file: &str, environment: &[(&str, &str)], overrides: &[&str]) -> Result<Loaded, LoadError> {
     let mut sources = Sources {

@@ -11,8 +11,8 @@ use kafka_protocol::messages::{
     BrokerId, CreateTopicsRequest, DeleteTopicsRequest, FetchRequest, ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_core::base::{LeaderEpoch, Offset};
-use ottla_core::record::{BatchBuilder, BatchIter, Compression, RecordIter};
+use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::record::{BatchBuilder, BatchIter, Compression, RecordIter};
 
 use crate::BareClient;
 

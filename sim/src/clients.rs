@@ -6,13 +6,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_actors::client::admin::{NewTopic, OffsetSpec};
-use ottla_actors::client::consumer::{OffsetAndMetadata, Offsets};
-use ottla_actors::client::{
+use ottla_client::admin::{NewTopic, OffsetSpec};
+use ottla_client::consumer::{OffsetAndMetadata, Offsets};
+use ottla_client::{
     Admin, ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, MembershipConfig, NewRecord,
     Offset, Producer, ProducerConfig, ResetPolicy, TopicPartition,
 };
-use ottla_actors::runtime::random;
+use ottla_runtime::random;
 use tokio::time::Instant;
 
 use crate::history::{History, Logs, Partition, RecordId};

@@ -6,11 +6,11 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_actors::runtime::random;
-use ottla_core::storage::crash::{CrashDisk, Survival};
-use ottla_core::storage::{
+use ottla_log::storage::crash::{CrashDisk, Survival};
+use ottla_log::storage::{
     Disk, DiskCall, DiskFile, DiskLayer, DiskSpace, FileCall, OpenMode, names,
 };
+use ottla_runtime::random;
 use parking_lot::Mutex;
 
 use crate::trace::Trace;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
-use ottla_core::record::{BatchIter, RecordIter};
+use ottla_wire::record::{BatchIter, RecordIter};
 
 use crate::trace::moment;
 

@@ -33,21 +33,19 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
-use ottla_actors::runtime::{SimulatedWorld, random};
-use ottla_core::base::Tick;
-use tokio::time::{Instant, sleep_until, timeout};
-
 use clients::Clients;
+use futures_util::future::try_join_all;
 use history::{History, Logs};
 use line::Delay;
 use machine::{Machine, Surroundings};
 use net::{CLIENTS, Network, host};
-use shape::Shape;
-use trace::Trace;
-
+use ottla_runtime::{SimulatedWorld, random};
+use ottla_wire::base::Tick;
 pub use plan::{Event, FAULTS, Fault};
+use shape::Shape;
 pub use shorten::shorten;
+use tokio::time::{Instant, sleep_until, timeout};
+use trace::Trace;
 
 /// When every run begins: the first of January 2026.
 pub const BEGINNING: Tick = Tick { monotonic_ms: 1_000_000, wall_ms: 1_767_225_600_000 };

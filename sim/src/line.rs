@@ -1,17 +1,16 @@
 //! One connection in memory: it takes its time, breaks, or goes silent.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::{Buf, Bytes};
-use ottla_actors::runtime::random;
+use ottla_runtime::random;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};

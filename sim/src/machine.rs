@@ -1,16 +1,17 @@
 //! A simulated machine with a broker on it, and what can happen to both.
 
 use std::cell::RefCell;
-use std::io::{self, ErrorKind::NotFound};
+use std::io::ErrorKind::NotFound;
+use std::io::{self};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_actors::broker::Broker;
-use ottla_actors::runtime::{Clock, SimulatedWorld, random};
+use ottla_broker::broker::Broker;
 use ottla_config::Settings;
-use ottla_core::storage::crash::Survival;
+use ottla_log::storage::crash::Survival;
+use ottla_runtime::{Clock, SimulatedWorld, random};
 
 use crate::clients::TOPIC;
 use crate::disk::{ROOT, SimDisk};

@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use ottla_actors::broker::Wires;
-use ottla_actors::client::{ByteStream, Transport};
-use ottla_actors::protocol::{Listener, Server};
-use ottla_actors::runtime::random;
+use ottla_broker::broker::Wires;
+use ottla_broker::protocol::{Listener, Server};
+use ottla_client::{ByteStream, Transport};
+use ottla_runtime::random;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -3,7 +3,7 @@
 //! `OTTLA_SIM_PLANTED=all` looks for them under all faults of the world, as a user would; without
 //! it each is looked for under those that bring it out, which takes less time.
 
-use ottla_core::base::{Bug, plant};
+use ottla_wire::base::{Bug, plant};
 use parking_lot::Mutex;
 
 use super::*;

@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
-use ottla_actors::runtime::monotonic_ms;
+use ottla_runtime::monotonic_ms;
 use parking_lot::Mutex;
 
 use crate::BEGINNING;

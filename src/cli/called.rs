@@ -5,20 +5,20 @@ use std::path::Path;
 
 /// The call of a command.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Call {
+pub(crate) struct Call {
     /// The command: `topics`.
-    pub(super) name: String,
+    pub(crate) name: String,
     /// How usages name it: `ottla topics`, or the link as it was typed.
-    pub(super) program: String,
+    pub(crate) program: String,
     /// The words behind the command's name.
-    pub(super) words: Vec<String>,
+    pub(crate) words: Vec<String>,
     /// Whether it was called as `ottla NAME`, and not by a name of Kafka's.
-    pub(super) is_own: bool,
+    pub(crate) is_own: bool,
 }
 
 impl Call {
     /// Looks at the program's own name, then at its first word.
-    pub(super) fn of(args: impl IntoIterator<Item = OsString>) -> Self {
+    pub(crate) fn of(args: impl IntoIterator<Item = OsString>) -> Self {
         let mut args = args.into_iter().map(|arg| arg.to_string_lossy().into_owned());
         let program = args.next().unwrap_or_default();
         let base = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned());
@@ -33,7 +33,7 @@ impl Call {
     }
 
     /// The same call as clap reads it.
-    pub(super) fn line(&self) -> Vec<String> {
+    pub(crate) fn line(&self) -> Vec<String> {
         let name = (!self.name.is_empty()).then(|| self.name.clone());
         let mut line = vec!["ottla".to_owned()];
         line.extend(name);

@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
-use super::config::print;
+use super::command_line;
 use super::tools::TOOLS;
-use super::{Failure, command_line};
+use crate::cli::failure::Failure;
+use crate::cli::output::print;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub(super) struct CompletionArguments {
+pub(crate) struct CompletionArguments {
     /// For which shell
     shell: Shell,
 }
@@ -22,14 +23,14 @@ enum Shell {
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-pub(super) struct ManArguments {
+pub(crate) struct ManArguments {
     /// Where the pages go; it is made if it is not there
     dir: PathBuf,
 }
 
 /// Prints a script that makes a shell complete words of `ottla`, and of the links that
 /// `install-links` makes.
-pub(super) fn completions(arguments: &CompletionArguments) -> Result<(), Failure> {
+pub(crate) fn completions(arguments: &CompletionArguments) -> Result<(), Failure> {
     use clap_complete::Shell as Of;
     let shell = match arguments.shell {
         Shell::Bash => Of::Bash,
@@ -86,7 +87,7 @@ fi
 }
 
 /// Writes a manual page for each command.
-pub(super) fn man(arguments: &ManArguments) -> Result<(), Failure> {
+pub(crate) fn man(arguments: &ManArguments) -> Result<(), Failure> {
     let dir = &arguments.dir;
     let written =
         std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command_line(), dir));

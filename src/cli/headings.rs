@@ -49,7 +49,7 @@ const HEADINGS: [(&str, &[&str]); 6] = [
 const REST: [&str; 4] = ["completions", "man", "version", "help"];
 
 /// The same command line, whose help has headings.
-pub(super) fn with_headings(line: Command) -> Command {
+pub(crate) fn with_headings(line: Command) -> Command {
     let about = |name: &str| {
         let found = line.get_subcommands().find(|command| command.get_name() == name);
         found.and_then(Command::get_about).map(ToString::to_string).unwrap_or_default()

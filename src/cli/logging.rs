@@ -6,10 +6,8 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ottla_actors::runtime::{
-    LogLevels, ROOT_LOGGER, SimulatedWorld, monotonic_ms, share_log_levels,
-};
 use ottla_config::{Settings, log_filter, log_level};
+use ottla_runtime::{LogLevels, ROOT_LOGGER, SimulatedWorld, monotonic_ms, share_log_levels};
 use parking_lot::Mutex;
 use tracing::Level;
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
@@ -20,20 +18,20 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 
-use super::Failure;
+use crate::cli::failure::Failure;
 
 /// A broker in the background serves: its console need not tell what its files do.
 static SERVES: AtomicBool = AtomicBool::new(false);
 
 /// From now on the console of a broker in the background has warnings and errors alone, or
 /// everything again.
-pub(super) fn serves(serves: bool) {
+pub(crate) fn serves(serves: bool) {
     SERVES.store(serves, Ordering::Relaxed);
 }
 
 /// Starts logging as the settings say. RUST_LOG goes before `ottla.log.level`. A broker in the
 /// background writes files in `beside` if the settings name no directory.
-pub(super) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), Failure> {
+pub(crate) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), Failure> {
     let (place, value) = match std::env::var("RUST_LOG") {
         Ok(value) if is_about_ottla(&value) => ("RUST_LOG", value),
         _ => ("configuration ottla.log.level", settings.ottla_log_level.clone()),
@@ -201,7 +199,7 @@ impl LogLevels for Shared {
 }
 
 /// Starts logging to standard error with the time of the simulation that a line comes from.
-pub(super) fn start_simulated(level: &str) -> Result<(), Failure> {
+pub(crate) fn start_simulated(level: &str) -> Result<(), Failure> {
     let (_, filter) = filter(level).map_err(|reason| Failure::LogLevel {
         place: "--log",
         value: level.to_owned(),

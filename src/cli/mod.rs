@@ -6,76 +6,28 @@
 //! directory that cannot be written), 2 the command line or a setting is wrong. `bench` ends with
 //! 130 after Ctrl-C; `status` and `stop` with 3 where no broker runs.
 
-mod bench;
-mod broker_api_versions;
 mod called;
-mod cat;
-mod cluster;
-mod cluster_balance;
-mod cluster_dev;
-mod cluster_hosts;
-mod code_pages;
 mod completions;
 mod config;
-mod config_reset;
-mod configs;
-mod console_consumer;
-mod console_producer;
-mod consume;
-mod consumer_groups;
-mod consumer_perf_test;
-mod consuming;
-mod context;
-mod delete_records;
-mod doctor;
-mod dump_log;
-mod e2e_latency;
-mod embedded;
-mod get_offsets;
-mod groups;
+mod failure;
 mod headings;
-mod here;
-mod install_links;
-mod kit;
-mod leader_election;
-mod log_dir_moves;
-mod log_dirs;
 mod logging;
-mod logs;
-mod metadata_quorum;
 mod output;
-mod placement_file;
-mod process;
-mod produce;
-mod producer_perf_test;
-mod producing;
-mod reassign_partitions;
-mod replica_verification;
-mod server_start;
-mod server_stop;
+mod own;
+mod server;
 mod settings;
-mod settings_page;
-mod sim;
 mod slip;
-mod spread;
-mod start;
-mod status;
-mod stop;
-mod throttles;
 mod tools;
-mod top;
-mod topics;
-mod trim;
-mod verifiable_consumer;
-mod verifiable_producer;
-mod version;
 
-use std::fmt;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use ottla_benches::BenchError;
+use ottla_tools::cat;
+
+use self::failure::Failure;
+use self::own::{bench, context, doctor, install_links, sim, top, version};
+use self::server::{logs, start, status, stop};
 
 /// A message engine that speaks Kafka's protocol.
 #[derive(Debug, Parser)]
@@ -145,7 +97,7 @@ pub(crate) fn run(begun: Instant) -> ExitCode {
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(complaint) if complaint.use_stderr() => return slip::answer(&complaint, &call),
-        Err(help) => return ended(config::print(&help.render().to_string()).map(done)),
+        Err(help) => return ended(output::print(&help.render().to_string()).map(done)),
     };
     let outcome = match cli.command {
         Command::Start(arguments) => start::run(&arguments, begun).map(done),
@@ -190,82 +142,6 @@ fn command_line() -> clap::Command {
 
 fn done((): ()) -> ExitCode {
     ExitCode::SUCCESS
-}
-
-/// Why a command did not do what it was asked.
-#[derive(Debug)]
-enum Failure {
-    /// A setting cannot be used.
-    Settings(ottla_config::LoadError),
-    /// What RUST_LOG or `ottla.log.level` says is not a filter.
-    LogLevel { place: &'static str, value: String, reason: String },
-    /// The broker did not start. What else is known of it: where directories lie that were named
-    /// from the current one, and who set the key that is at fault.
-    Start { error: ottla::StartError, beside: Vec<String> },
-    /// Settings that clients changed could not be reset.
-    Reset(String),
-    /// A measurement has no result.
-    Bench(BenchError),
-    /// The broker of this machine cannot be found, ended or read.
-    Here(String),
-    /// The file of contexts cannot be used, or has no such context.
-    Context(String),
-    /// The broker could not go on, and something should start it again.
-    Lost { why: String },
-    /// No broker answers.
-    Client(ottla_actors::client::ClientError),
-    /// A screen is asked for where there is none.
-    NoTerminal,
-    /// The terminal does not do what it is told.
-    Terminal(std::io::Error),
-    /// A file or the terminal could not be written.
-    Write { what: String, source: std::io::Error },
-}
-
-impl Failure {
-    fn exit_code(&self) -> ExitCode {
-        match self {
-            Self::Settings(_) | Self::LogLevel { .. } => ExitCode::from(2),
-            Self::Bench(BenchError::Options { .. }) => ExitCode::from(2),
-            Self::Bench(_)
-            | Self::Start { .. }
-            | Self::Lost { .. }
-            | Self::Client(_)
-            | Self::NoTerminal
-            | Self::Terminal(_)
-            | Self::Context(_)
-            | Self::Here(_)
-            | Self::Reset(_)
-            | Self::Write { .. } => ExitCode::FAILURE,
-        }
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Settings(error) => error.fmt(f),
-            Self::LogLevel { place, value, reason } => write!(
-                f,
-                "Invalid value {value} for {place}: {reason}; use error, warn, info, debug, trace, \
-                 or directives such as info,ottla_core=debug"
-            ),
-            Self::Start { error, beside } => {
-                error.fmt(f)?;
-                beside.iter().try_for_each(|known| write!(f, " ({known})"))
-            }
-            Self::Bench(error) => error.fmt(f),
-            Self::Context(reason) | Self::Here(reason) => f.write_str(reason),
-            Self::Lost { why } => write!(f, "{why}; see the errors above"),
-            Self::Reset(reason) => write!(f, "the settings could not be reset: {reason}"),
-            Self::Client(error) => error.fmt(f),
-            Self::NoTerminal => f.write_str(
-                "standard output is not a terminal: use --once or --output json, or run it in one",
-            ),
-            Self::Terminal(source) => write!(f, "the terminal cannot be used: {source}"),
-            Self::Write { what, source } => write!(f, "cannot write {what}: {source}"),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,13 +1,25 @@
 //! `--output` of commands that have a text and a document.
 
+use std::io;
+
+use ottla_tools::kit::say;
 use serde_json::Value;
 
-use super::Failure;
-use super::config::print;
+use crate::cli::failure::Failure;
+
+/// Writes to standard output; a reader that has gone away is no error.
+pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    match say(text) {
+        Err(source) if source.kind() != io::ErrorKind::BrokenPipe => {
+            Err(Failure::Write { what: "standard output".to_owned(), source })
+        }
+        _ => Ok(()),
+    }
+}
 
 /// How a result is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Output {
+pub(crate) enum Output {
     /// For people
     Table,
     /// For programs
@@ -16,7 +28,7 @@ pub(super) enum Output {
 
 impl Output {
     /// Prints a result in the form that was asked for.
-    pub(super) fn print(self, text: &str, document: &Value) -> Result<(), Failure> {
+    pub(crate) fn print(self, text: &str, document: &Value) -> Result<(), Failure> {
         match self {
             Self::Table => print(text),
             Self::Json => print(&format!("{document:#}\n")),

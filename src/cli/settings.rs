@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use ottla_config::{Loaded, Settings, Sources};
 
-use super::Failure;
+use crate::cli::failure::Failure;
 
 /// The sources of settings that a command line names.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
-pub(super) struct Arguments {
+pub(crate) struct Arguments {
     /// A property file of Kafka's (server.properties) [default: none, all settings have defaults]
     #[arg(value_name = "server.properties")]
     file: Option<PathBuf>,
@@ -20,22 +20,22 @@ pub(super) struct Arguments {
 
 impl Arguments {
     /// A file and overrides.
-    pub(super) fn new(file: PathBuf, overrides: Vec<String>) -> Self {
+    pub(crate) fn new(file: PathBuf, overrides: Vec<String>) -> Self {
         Self { file: Some(file), overrides }
     }
 
     /// The file, if one is named.
-    pub(super) fn file(&self) -> Option<&PathBuf> {
+    pub(crate) fn file(&self) -> Option<&PathBuf> {
         self.file.as_ref()
     }
 
     /// Sets one more, as `--override` does.
-    pub(super) fn set(&mut self, key: &str, value: &str) {
+    pub(crate) fn set(&mut self, key: &str, value: &str) {
         self.overrides.push(format!("{key}={value}"));
     }
 
     /// The same with this data directory, if one is named.
-    pub(super) fn with_data(&self, data: Option<&Path>) -> Self {
+    pub(crate) fn with_data(&self, data: Option<&Path>) -> Self {
         let mut settings = self.clone();
         if let Some(data) = data {
             settings.set("log.dirs", &data.display().to_string());
@@ -44,12 +44,12 @@ impl Arguments {
     }
 
     /// Reads all layers.
-    pub(super) fn load(&self) -> Result<Loaded, Failure> {
+    pub(crate) fn load(&self) -> Result<Loaded, Failure> {
         self.load_in(&Surroundings::own())
     }
 
     /// Reads all layers as a process does that was started there.
-    pub(super) fn load_in(&self, there: &Surroundings) -> Result<Loaded, Failure> {
+    pub(crate) fn load_in(&self, there: &Surroundings) -> Result<Loaded, Failure> {
         let file = self.file.as_ref().map(|file| there.dir.join(file));
         let (environment, overrides) = (there.environment.clone(), self.overrides.clone());
         Settings::load(&Sources { file, environment, overrides }).map_err(Failure::Settings)
@@ -58,16 +58,16 @@ impl Arguments {
 
 /// What a process finds where it is started.
 #[derive(Clone, Debug)]
-pub(super) struct Surroundings {
+pub(crate) struct Surroundings {
     /// What relative paths begin at; empty for this process.
-    pub(super) dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Its variables.
-    pub(super) environment: Vec<(String, String)>,
+    pub(crate) environment: Vec<(String, String)>,
 }
 
 impl Surroundings {
     /// Those of this process.
-    pub(super) fn own() -> Self {
+    pub(crate) fn own() -> Self {
         let variables = std::env::vars_os();
         let texts = variables.filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -76,7 +76,7 @@ impl Surroundings {
     }
 
     /// The value of a variable.
-    pub(super) fn variable(&self, name: &str) -> Option<&str> {
+    pub(crate) fn variable(&self, name: &str) -> Option<&str> {
         let found = self.environment.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.as_str())
     }

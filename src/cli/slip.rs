@@ -11,7 +11,7 @@ use super::command_line;
 const WRONG: u8 = 2;
 
 /// Says what is wrong and where the help is. Who has given no words at all gets the help itself.
-pub(super) fn answer(complaint: &clap::Error, call: &Call) -> ExitCode {
+pub(crate) fn answer(complaint: &clap::Error, call: &Call) -> ExitCode {
     if complaint.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         complaint.exit();
     }

@@ -1,17 +1,20 @@
 //! The commands of Kafka's names, in alphabetical order, and the short ones that only Ottla has.
 
-use super::called::Call;
-use super::kit::Tool;
-use super::{
-    broker_api_versions, cluster, configs, console_consumer, console_producer, consume,
-    consumer_groups, consumer_perf_test, delete_records, dump_log, e2e_latency, get_offsets,
-    groups, leader_election, log_dirs, metadata_quorum, produce, producer_perf_test,
-    reassign_partitions, replica_verification, server_start, server_stop, topics, trim,
-    verifiable_consumer, verifiable_producer,
+use ottla_tools::cluster;
+use ottla_tools::kafka::{
+    broker_api_versions, configs, console_consumer, console_producer, consumer_groups,
+    consumer_perf_test, delete_records, dump_log, e2e_latency, get_offsets, leader_election,
+    log_dirs, metadata_quorum, producer_perf_test, reassign_partitions, replica_verification,
+    topics, verifiable_consumer, verifiable_producer,
 };
+use ottla_tools::kit::Tool;
+use ottla_tools::short::{consume, groups, produce, trim};
+
+use super::called::Call;
+use crate::cli::server::{server_start, server_stop};
 
 /// Every command that `ottla NAME`, `kafka-NAME` and `kafka-NAME.sh` run.
-pub(super) const TOOLS: &[Tool] = &[
+pub(crate) const TOOLS: &[Tool] = &[
     broker_api_versions::TOOL,
     cluster::TOOL,
     configs::TOOL,
@@ -38,10 +41,10 @@ pub(super) const TOOLS: &[Tool] = &[
 
 /// What people do every day, in few words: layers over the others, which no name of Kafka's leads
 /// to.
-pub(super) const SHORT: &[Tool] = &[consume::TOOL, groups::TOOL, produce::TOOL, trim::TOOL];
+pub(crate) const SHORT: &[Tool] = &[consume::TOOL, groups::TOOL, produce::TOOL, trim::TOOL];
 
 /// The command that is called so.
-pub(super) fn find(call: &Call) -> Option<&'static Tool> {
+pub(crate) fn find(call: &Call) -> Option<&'static Tool> {
     let short = if call.is_own { SHORT } else { &[] };
     TOOLS.iter().chain(short).find(|tool| tool.name == call.name)
 }

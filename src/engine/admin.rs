@@ -10,12 +10,12 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, TopicName as WireName,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_actors::changes::{Asker, setting};
-use ottla_actors::controller::topic_settings;
-use ottla_core::controller::{
+use ottla_broker::changes::{Asker, setting};
+use ottla_broker::controller::topic_settings;
+use ottla_log::partition::Refusal;
+use ottla_metadata::{
     ConfigAlteration, ConfigOperation, ConfigResource, ResourceAlteration, ResourceType,
 };
-use ottla_core::partition::Refusal;
 
 use super::EngineError;
 use super::shared::Shared;
@@ -235,7 +235,7 @@ impl Admin {
     /// The engine has been stopped.
     pub fn topics(&self) -> Result<Vec<String>, EngineError> {
         let image = self.0.node()?.image.load();
-        let own = |name: &&str| !ottla_core::controller::is_internal_topic(name);
+        let own = |name: &&str| !ottla_metadata::is_internal_topic(name);
         let names = image.topics().map(|topic| &*topic.name);
         Ok(names.filter(own).map(str::to_owned).collect())
     }

@@ -4,10 +4,11 @@ use std::future::Future;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use ottla_actors::partition::messages::{Append, AppendReply};
-use ottla_actors::runtime::ReplyPort;
-use ottla_core::base::Offset;
-use ottla_core::storage::AppendOrigin;
+use ottla_broker::partition::messages::Append;
+use ottla_broker::storage::replies::AppendReply;
+use ottla_log::storage::AppendOrigin;
+use ottla_runtime::ReplyPort;
+use ottla_wire::base::Offset;
 use tokio::sync::oneshot;
 
 use super::{Batch, EngineError, Partition, Topic};

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::{Arbiter, System};
-use ottla_actors::client::{Consumer, ConsumerConfig, NewRecord, Producer, ProducerConfig};
-use ottla_actors::runtime::fault::{self, Moment};
-use ottla_core::base::{Offset, TopicPartition};
-use ottla_core::client::fetcher::ResetPolicy;
+use ottla_client::machine::fetcher::ResetPolicy;
+use ottla_client::{Consumer, ConsumerConfig, NewRecord, Producer, ProducerConfig};
+use ottla_runtime::fault::{self, Moment};
+use ottla_wire::base::{Offset, TopicPartition};
 use tokio::sync::oneshot;
 
 use super::*;

@@ -1,9 +1,9 @@
 //! Records on their way in, and on their way out.
 
 use bytes::Bytes;
-use ottla_actors::runtime::{Clock, now};
-use ottla_core::base::Offset;
-use ottla_core::record::{BatchBuilder, BuiltBatch, Compression, Header, Records};
+use ottla_runtime::{Clock, now};
+use ottla_wire::base::Offset;
+use ottla_wire::record::{BatchBuilder, BuiltBatch, Compression, Header, Records};
 
 /// Records that are appended together: they get offsets in a row, and all are taken or none.
 ///

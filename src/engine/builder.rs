@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_actors::broker::{Broker, Manner, StartError};
-use ottla_actors::runtime::Clock;
+use ottla_broker::broker::{Broker, Manner, StartError};
 use ottla_config::Settings;
-use ottla_core::storage::{Disk, RealDisk, ScratchDisk};
+use ottla_log::storage::{Disk, RealDisk, ScratchDisk};
+use ottla_runtime::Clock;
 use tempfile::TempDir;
 
 use super::Engine;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use actix::System;
-use ottla_core::base::Offset;
+use ottla_wire::base::Offset;
 use parking_lot::Mutex;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 

@@ -10,9 +10,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{JoinGroupRequest, SyncGroupRequest};
-use ottla_core::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use ottla_core::group::{Request, Response};
-use ottla_core::record::{BatchBuilder, Compression};
+use ottla_coordinator::group::{Request, Response};
+use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::super::group::text;
 use super::super::{Batch, Engine, EngineError, Group, NewTopic, Partition, ReadOptions};

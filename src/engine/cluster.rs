@@ -9,11 +9,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all, poll_fn};
-use ottla_actors::broker::{Broker, Manner, StartError};
-use ottla_actors::client::{ByteStream, Tcp, Transport};
-use ottla_actors::runtime::Clock;
+use ottla_broker::broker::{Broker, Manner, StartError};
+use ottla_client::{ByteStream, Tcp, Transport};
 use ottla_config::Settings;
-use ottla_core::storage::ScratchDisk;
+use ottla_log::storage::ScratchDisk;
+use ottla_runtime::Clock;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

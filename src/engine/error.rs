@@ -1,13 +1,12 @@
 //! Why a call to the engine failed.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use kafka_protocol::error::ResponseError;
-use ottla_actors::controller::ControllerError;
-use ottla_actors::partition::messages::AppendRefused;
-use ottla_core::partition::Refusal;
-use ottla_core::record::RecordError;
+use ottla_broker::controller::ControllerError;
+use ottla_broker::storage::replies::AppendRefused;
+use ottla_log::partition::Refusal;
+use ottla_wire::record::RecordError;
 
 /// Why a call to the engine failed; [`EngineError::code`] is what a Kafka client would have seen.
 ///
@@ -154,8 +153,8 @@ impl From<ControllerError> for EngineError {
     }
 }
 
-impl From<ottla_core::controller::Refusal> for EngineError {
-    fn from(refusal: ottla_core::controller::Refusal) -> Self {
+impl From<ottla_metadata::Refusal> for EngineError {
+    fn from(refusal: ottla_metadata::Refusal) -> Self {
         Self::Refused { code: refusal.code, message: refusal.message }
     }
 }

@@ -13,11 +13,11 @@ use kafka_protocol::messages::offset_fetch_request::{
 };
 use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_actors::changes::{Asker, EMBEDDED};
-use ottla_actors::runtime::new_id;
-use ottla_core::base::Offset;
-use ottla_core::group::{Caller, OFFSETS_TOPIC, Request, Response};
-use ottla_core::partition::Refusal;
+use ottla_broker::changes::{Asker, EMBEDDED};
+use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
+use ottla_log::partition::Refusal;
+use ottla_runtime::new_id;
+use ottla_wire::base::Offset;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -240,7 +240,7 @@ impl Group {
     ) -> Result<(), EngineError> {
         let node = self.shared.node()?;
         let caller = caller_of(&request);
-        node.groups.call(node, &self.id, caller, request, done);
+        node.call_group(&self.id, caller, request, done);
         Ok(())
     }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
-use ottla_actors::changes::Asker;
-use ottla_core::client::assignor::protocol::{PROTOCOL_TYPE, decode_assignment};
-use ottla_core::group::{Request, Response};
+use ottla_broker::changes::Asker;
+use ottla_client::machine::assignor::protocol::{PROTOCOL_TYPE, decode_assignment};
+use ottla_coordinator::group::{Request, Response};
 use tokio::sync::oneshot;
 
 use super::group::caller_of;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ottla_actors::storage::DirListing;
+use ottla_broker::storage::DirListing;
 
 use super::{Admin, EngineError};
 

@@ -16,10 +16,12 @@ use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
-use ottla_core::base::{Offset, TopicName, TopicPartition};
-use ottla_core::client::assignor::protocol::{PROTOCOL_TYPE, decode_assignment, encode_assignment};
-use ottla_core::client::assignor::{Assignor, PartitionCounts, Subscription as Wanted};
-use ottla_core::group::{Request, Response};
+use ottla_client::machine::assignor::protocol::{
+    PROTOCOL_TYPE, decode_assignment, encode_assignment,
+};
+use ottla_client::machine::assignor::{Assignor, PartitionCounts, Subscription as Wanted};
+use ottla_coordinator::group::{Request, Response};
+use ottla_wire::base::{Offset, TopicName, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};

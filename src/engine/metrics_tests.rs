@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use actix::System;
-use ottla_actors::client::{
+use ottla_client::{
     Admin, ClientConfig, Consumer, ConsumerConfig, NewRecord, Producer, ProducerConfig, Route,
     TopicPartition, messages,
 };
-use ottla_core::base::Offset;
+use ottla_wire::base::Offset;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -42,12 +42,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_actors::broker::{Broker, StartError};
-use ottla_actors::protocol::Listener;
-use ottla_config::Settings;
-use ottla_core::storage::RealDisk;
-use tempfile::TempDir;
-
 pub use admin::{Admin, NewTopic};
 pub use append::{Acks, Appended};
 pub use batch::{Batch, Record};
@@ -59,11 +53,15 @@ pub use group::{CommittedOffset, Group};
 pub use group_admin::{GroupDescription, GroupListing, GroupMemberDescription};
 pub use log_dirs::{LogDir, LogSize};
 pub use member::Membership;
+use ottla_broker::broker::{Broker, StartError};
+use ottla_broker::protocol::Listener;
+use ottla_config::Settings;
+use ottla_log::storage::RealDisk;
 pub use read::{Read, ReadOptions, TimedOffset};
-pub use subscribe::{Delivery, StartAt, Subscription, SubscriptionEnd};
-pub use topic::{Partition, Topic};
-
 use shared::Shared;
+pub use subscribe::{Delivery, StartAt, Subscription, SubscriptionEnd};
+use tempfile::TempDir;
+pub use topic::{Partition, Topic};
 
 /// A running broker inside this process.
 ///

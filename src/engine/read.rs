@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_actors::changes::Asker;
-use ottla_actors::partition::messages::{DeleteRecords, ListOffset, ReadOutcome, Unwatch, Watch};
-use ottla_actors::partition::{FetchWait, FetchWatcher};
-use ottla_actors::runtime::ReplyPort;
-use ottla_core::base::{LeaderEpoch, Offset};
-use ottla_core::partition::{Isolation, ReadRequest};
-use ottla_core::record::{BatchIter, RecordIter, TimestampType};
-use ottla_core::storage::FoundOffset;
+use ottla_broker::changes::Asker;
+use ottla_broker::partition::messages::{DeleteRecords, ListOffset, Unwatch, Watch};
+use ottla_broker::partition::{FetchWait, FetchWatcher};
+use ottla_broker::storage::replies::ReadOutcome;
+use ottla_log::partition::{Isolation, ReadRequest};
+use ottla_log::storage::FoundOffset;
+use ottla_runtime::ReplyPort;
+use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::record::{BatchIter, RecordIter, TimestampType};
 
 use super::append::refusal;
 use super::{EngineError, Partition, Record};
@@ -278,16 +279,16 @@ impl Partition {
         let request = ReadRequest::at(fetch_offset, Isolation::ReadUncommitted);
         let most = self.topic.shared().node()?.settings.fetch_max_bytes;
         let max_bytes = options.max_bytes.min(u32::try_from(most).unwrap_or(0));
-        let message = ottla_actors::partition::messages::Read { request, max_bytes, reply };
+        let message = ottla_broker::partition::messages::Read { request, max_bytes, reply };
         self.deliver(message)?;
         answer.await.map_err(|refused| refusal(&self.topic, refused.into()))
     }
 
     fn deliver<M>(&self, message: M) -> Result<(), EngineError>
     where
-        M: ottla_actors::partition::Refusable + actix::Message + Send + 'static,
+        M: ottla_broker::partition::Refusable + actix::Message + Send + 'static,
         M::Result: Send,
-        ottla_actors::partition::PartitionActor: actix::Handler<M>,
+        ottla_broker::partition::PartitionActor: actix::Handler<M>,
     {
         self.topic.shared().node()?;
         self.topic.shared().deliver(&self.topic.at(self.index), message);

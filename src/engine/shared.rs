@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::{Handler, Message};
-use ottla_actors::changes::SetByHand;
-use ottla_actors::node::Node;
-use ottla_actors::partition::{PartitionActor, Refusable};
-use ottla_actors::runtime::{Clock, MemoryPermit, Purpose};
-use ottla_core::base::TopicPartition;
-use ottla_core::partition::Refusal;
+use ottla_broker::changes::SetByHand;
+use ottla_broker::node::Node;
+use ottla_broker::partition::{PartitionActor, Refusable};
+use ottla_log::partition::Refusal;
+use ottla_runtime::{Clock, MemoryPermit, Purpose};
+use ottla_wire::base::TopicPartition;
 
 use super::EngineError;
 

@@ -1,7 +1,7 @@
 //! Records as a stream, for programs that pull them and have no actor to push them to.
 
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use ottla_core::base::Offset;
+use ottla_wire::base::Offset;
 
 use super::subscribe::{LONG_POLL, recover};
 use super::{EngineError, Partition, ReadOptions, Record};

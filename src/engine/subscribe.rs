@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{MailboxError, Message, Recipient};
-use ottla_core::base::{Offset, TopicName};
+use ottla_wire::base::{Offset, TopicName};
 use parking_lot::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
 

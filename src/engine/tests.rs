@@ -8,9 +8,9 @@ use std::time::Duration;
 use actix::prelude::*;
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_core::base::{LeaderEpoch, Offset};
-use ottla_core::partition::Refusal;
-use ottla_core::record::{BatchBuilder, Compression};
+use ottla_log::partition::Refusal;
+use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::record::{BatchBuilder, Compression};
 use tokio::sync::{mpsc, oneshot};
 
 use super::*;
@@ -92,7 +92,7 @@ fn a_key_has_its_partition() {
         engine.admin().create_topic(NewTopic::new("t").partitions(7)).await.expect("created");
         let topic = engine.topic("t");
         for key in ["table 4", "table 7", "a", "", "a rather long key"] {
-            let expected = ottla_core::client::partition_for_key(key.as_bytes(), 7);
+            let expected = ottla_client::machine::partition_for_key(key.as_bytes(), 7);
             let mut batch = Batch::keyed(key, "first");
             batch.push(Some(key.as_bytes()), Some(b"second"));
             let appended = topic.append(batch).await.expect("appended");

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ottla_actors::changes::Asker;
-use ottla_core::base::{TopicName, TopicPartition};
-use ottla_core::client::partition_for_key;
-use ottla_core::controller::validate_topic_name;
-use ottla_core::partition::Refusal;
+use ottla_broker::changes::Asker;
+use ottla_client::machine::partition_for_key;
+use ottla_log::partition::Refusal;
+use ottla_metadata::validate_topic_name;
+use ottla_wire::base::{TopicName, TopicPartition};
 use tokio::sync::{Mutex, Semaphore};
 
 use super::shared::Shared;
@@ -177,7 +177,7 @@ impl Topic {
         if node.image.load().topic(self.name()).is_some() {
             return Ok(());
         }
-        validate_topic_name(self.name()).map_err(ottla_core::controller::Refusal::from)?;
+        validate_topic_name(self.name()).map_err(ottla_metadata::Refusal::from)?;
         if !node.dynamic.load().auto_create_topics_enable {
             return Err(Refusal::UnknownPartition.into());
         }

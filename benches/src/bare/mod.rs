@@ -13,12 +13,12 @@ use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use server::Server;
 use tokio::task::JoinHandle;
 
 use crate::compare::Scratch;
 use crate::error::BenchError;
 use crate::stop::Stop;
-use server::Server;
 
 /// Run the bare server: a yardstick for brokers, not a broker.
 ///
@@ -96,9 +96,8 @@ impl Serving {
 
 #[cfg(test)]
 mod tests {
-    use crate::Report;
-
     use super::*;
+    use crate::Report;
 
     fn under_load(test: &str, words: &str) -> Report {
         actix::System::new().block_on(async {

@@ -1,7 +1,7 @@
 //! What the bare server answers, and what it closes a connection for.
 
 use bytes::Bytes;
-use ottla_core::record::Compression;
+use ottla_wire::record::Compression;
 
 use super::*;
 use crate::batch;

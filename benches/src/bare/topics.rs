@@ -5,8 +5,8 @@ use std::io::{self, IoSlice};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_core::record::{BatchHeader, verify_crc};
-use ottla_core::storage::{Disk, DiskFile, OpenMode, RealDisk};
+use ottla_log::storage::{Disk, DiskFile, OpenMode, RealDisk};
+use ottla_wire::record::{BatchHeader, verify_crc};
 
 /// Topics at once, and the partitions of one.
 const TOPICS: usize = 1000;

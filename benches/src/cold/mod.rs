@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use files::{Files, check_space};
 use serde_json::{Value, json};
+pub(crate) use table::table;
 
 use crate::clock::{SECOND, now, seconds, sleep_until};
 use crate::compare::quiet;
@@ -24,9 +26,6 @@ use crate::stalls::StallMeter;
 use crate::stop::Stop;
 use crate::usage::disturbance;
 use crate::wire::Client;
-use files::{Files, check_space};
-
-pub(crate) use table::table;
 
 /// Measure cold reads: a producer alone, beside a bare reader of the files, beside a consumer.
 ///
@@ -131,7 +130,7 @@ impl ColdOptions {
         RecordOptions {
             record_size: self.record_size,
             batch_records: self.batch_records,
-            compression_type: ottla_core::record::Compression::None,
+            compression_type: ottla_wire::record::Compression::None,
         }
     }
 

@@ -13,17 +13,16 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use clap::Parser;
+use matrix::{Extent, ROWS, Row};
 use serde_json::{Value, json};
 
-use crate::Bench;
 use crate::clock::{now, seconds};
 use crate::error::BenchError;
 use crate::floors::{FloorsOptions, floors};
 use crate::greet::Protocol;
 use crate::startup::Started;
 use crate::stop::Stop;
-use crate::usage;
-use matrix::{Extent, ROWS, Row};
+use crate::{Bench, usage};
 
 /// Compare Ottla with other brokers: the whole matrix on all of them, by turns.
 ///

@@ -4,6 +4,8 @@ mod actor;
 
 use std::sync::Arc;
 
+pub(crate) use actor::{FetchPlan, Fetcher, Range};
+
 use crate::batch;
 use crate::clock::{Window, now, seconds};
 use crate::error::BenchError;
@@ -17,8 +19,6 @@ use crate::run::{Run, run_fleet};
 use crate::stop::Stop;
 use crate::usage::Work;
 use crate::wire::{Api, Client, EARLIEST, FetchLimits, LATEST};
-
-pub(crate) use actor::{FetchPlan, Fetcher, Range};
 
 /// Measure reading: throughput and what a megabyte costs the broker.
 ///

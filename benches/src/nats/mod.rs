@@ -15,12 +15,11 @@ mod pull;
 mod puller;
 mod streams;
 
+pub(crate) use client::Client;
 pub use e2e::NatsE2eOptions;
 pub use publish::PublishOptions;
 pub use pull::PullOptions;
 pub use streams::StreamOptions;
-
-pub(crate) use client::Client;
 
 use crate::conns::{self, ConnsOptions};
 use crate::error::BenchError;

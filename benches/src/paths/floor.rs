@@ -33,7 +33,7 @@ pub(super) async fn measure(
     let records = RecordOptions {
         batch_records: work.shape().0,
         record_size: 100,
-        compression_type: ottla_core::record::Compression::None,
+        compression_type: ottla_wire::record::Compression::None,
     };
     let bytes = batch::encode(&records, batch::wall_ms());
     let path = scratch.join("floor");

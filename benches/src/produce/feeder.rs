@@ -8,7 +8,7 @@ use actix::prelude::*;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ottla_actors::client::{Acks, ClientConfig, NewRecord, Producer, ProducerConfig};
+use ottla_client::{Acks, ClientConfig, NewRecord, Producer, ProducerConfig};
 
 use super::plan::Plan;
 use crate::clock::now;

@@ -9,6 +9,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use actor::Producer;
+pub use paths::Path;
+pub(crate) use plan::{Plan, Requests, Share, pairs, shares};
+
 use crate::batch;
 use crate::clock::{Window, now, seconds};
 use crate::embed::Embedder;
@@ -22,10 +26,6 @@ use crate::run::{Run, run_fleet};
 use crate::stop::Stop;
 use crate::usage::Work;
 use crate::wire::{self, Api, Client, LATEST, Topic};
-
-pub(crate) use actor::Producer;
-pub use paths::Path;
-pub(crate) use plan::{Plan, Requests, Share, pairs, shares};
 
 /// Measure producing: throughput, latency and what a request costs the broker.
 ///
@@ -328,7 +328,7 @@ pub(crate) async fn one_each(client: &mut Client, topic: &Topic) -> Result<(), B
     const RECORDS: RecordOptions = RecordOptions {
         record_size: 100,
         batch_records: ONE_EACH,
-        compression_type: ottla_core::record::Compression::None,
+        compression_type: ottla_wire::record::Compression::None,
     };
     let version = client.versions().pick(Api::PRODUCE)?;
     let batch = batch::encode(&RECORDS, batch::wall_ms());

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_actors::client::NewRecord;
-use ottla_core::record::RecordIter;
+use ottla_client::NewRecord;
+use ottla_wire::record::RecordIter;
 
 use super::feeder::{Door, Feeder, NativeClient};
 use super::{Plan, ProduceOptions, Promised, RunTopic, rates, stored};
@@ -60,15 +60,15 @@ impl Path {
 /// The values of the records of a batch as the wire path sends it.
 fn values(options: &ProduceOptions) -> Result<Arc<[Bytes]>, BenchError> {
     let records = crate::RecordOptions {
-        compression_type: ottla_core::record::Compression::None,
+        compression_type: ottla_wire::record::Compression::None,
         ..options.records
     };
     let bytes = batch::encode(&records, batch::wall_ms());
     let broken = |_| BenchError::Malformed { api: "batch" };
-    let view = ottla_core::record::BatchIter::new(&bytes).next();
+    let view = ottla_wire::record::BatchIter::new(&bytes).next();
     let view = view.ok_or(BenchError::Malformed { api: "batch" })?.map_err(broken)?;
     let records = RecordIter::of_batch(&bytes, &view, usize::MAX).map_err(broken)?;
-    let value = |record: Result<ottla_core::record::Record, _>| {
+    let value = |record: Result<ottla_wire::record::Record, _>| {
         record.map(|record| record.value.unwrap_or_default()).map_err(broken)
     };
     records.map(value).collect()

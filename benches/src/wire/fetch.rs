@@ -1,7 +1,7 @@
 //! Fetch requests, and replies read in place: what is not looked at is read over, not kept.
 
 use bytes::BufMut;
-use ottla_core::record::{BatchHeader, crc32c};
+use ottla_wire::record::{BatchHeader, crc32c};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};

@@ -1,7 +1,7 @@
 //! Fields of requests and replies, in the encoding without tagged fields.
 
 use bytes::BufMut;
-use ottla_core::base::fields::{self, FieldError};
+use ottla_wire::base::fields::{self, FieldError};
 
 /// Reads the fields of a reply.
 pub(crate) type Fields<'a> = fields::Reader<'a, Short>;

@@ -5,10 +5,9 @@
 //! `kafka` that way, and programs beside the broker keep their client settings there. What is not
 //! plainly meant for the broker gets a notice and never stops the start.
 
+use super::notice::Notice;
 use crate::definition::Standing;
 use crate::settings::definition_of;
-
-use super::notice::Notice;
 
 /// Variables of Kafka's image and scripts that are not settings.
 const NOT_SETTINGS: [&str; 19] = [

@@ -7,13 +7,13 @@ mod notice;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+pub use notice::{Notice, closest};
+
 use crate::error::SettingError;
 use crate::files::{line_of, read_settings};
 use crate::layers::Source;
 use crate::settings::{Settings, complete, definition_of, faults};
 use crate::values::{Layer, Values};
-
-pub use notice::{Notice, closest};
 
 /// Where settings are read from.
 #[derive(Clone, Debug, Default)]

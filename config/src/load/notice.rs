@@ -4,10 +4,8 @@ use std::fmt;
 
 use crate::definition::{Scope, Standing};
 use crate::settings::{Settings, definition_of};
-use crate::table::{
-    self,
-    notes::{NO_JAVA, NO_TRANSACTIONS},
-};
+use crate::table::notes::{NO_JAVA, NO_TRANSACTIONS};
+use crate::table::{self};
 use crate::values::{Layer, Values};
 
 /// One line about a setting, for the log.

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use super::listeners;
+use super::quorum::QuorumSettings;
 use crate::error::SettingError;
 use crate::listener::{self, Listener, ProtocolMap, SecurityProtocol};
 use crate::values::Values;
-
-use super::listeners;
-use super::quorum::QuorumSettings;
 
 /// The fields of [`super::Settings`] that come from several keys.
 pub(super) struct Derived {

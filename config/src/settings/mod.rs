@@ -9,16 +9,16 @@ mod quorum;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use derive::Derived;
+pub(crate) use listeners::complete;
+pub use quorum::{QuorumSettings, Voter};
+
 use crate::definition::Definition;
 use crate::error::SettingError;
 use crate::layers::Source;
 use crate::listener::{Listener, ProtocolMap};
 use crate::values::{Layer, Values};
 use crate::{log_level, table};
-
-use derive::Derived;
-pub(crate) use listeners::complete;
-pub use quorum::{QuorumSettings, Voter};
 
 /// The key whose values have a form of their own.
 const LOG_LEVEL: &str = "ottla.log.level";

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use ottla_core::record::{Compression, decompress};
+use ottla_wire::record::{Compression, decompress};
 
 const LIMIT: usize = 1 << 20;
 

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_core::record::{
+use ottla_wire::record::{
     BatchIter, RecordIter, ValidationRules, batch_crc, validate, verify_crc,
 };
 

@@ -11,11 +11,10 @@ mod neighbour;
 mod shapes;
 mod topics;
 
-use std::fmt;
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
-use ottla_core::wire::api::{Api, TABLE};
+use ottla_wire::codec::api::{Api, TABLE};
 
 use self::neighbour::Neighbour;
 pub use self::shapes::Form;

@@ -1,16 +1,14 @@
 //! Requests made of many small elements.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use bytes::BytesMut;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use kafka_protocol::messages::{ApiKey, RequestHeader, TopicName};
 use kafka_protocol::protocol::{Encodable, Request, StrBytes};
-use ottla_core::base::TopicId;
+use ottla_wire::base::TopicId;
 
-use super::groups;
-use super::topics;
+use super::{groups, topics};
 use crate::raw::RawClient;
 
 /// What the elements of a request are.

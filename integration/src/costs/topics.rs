@@ -30,8 +30,8 @@ use kafka_protocol::messages::{
     ProduceRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_core::base::{LeaderEpoch, Offset};
-use ottla_core::record::{BatchBuilder, Compression};
+use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::shapes::{Asked, frame};
 use crate::raw::{batch, now_ms};

@@ -6,11 +6,11 @@ mod footprint;
 mod recovery;
 mod sendfile;
 
+use std::fmt;
+
 pub use footprint::{binary_size, crowd, idle};
 pub use recovery::recovery;
 pub use sendfile::sendfile;
-
-use std::fmt;
 
 /// One measured figure and its limit.
 #[derive(Clone, Debug)]

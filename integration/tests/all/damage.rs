@@ -7,9 +7,9 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use ottla_core::record::BatchHeader;
 use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
 use ottla_integration::tools::{self, or_skip};
+use ottla_wire::record::BatchHeader;
 
 const RECORDS: usize = 4_000;
 

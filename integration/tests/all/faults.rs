@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::{FindCoordinatorRequest, GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use ottla_actors::broker::Broker;
-use ottla_actors::runtime::fault::{self, Moment};
+use ottla_broker::broker::Broker;
 use ottla_config::Settings;
-use ottla_core::storage::RealDisk;
 use ottla_integration::records::{create_topic, produce, read_all};
 use ottla_integration::{BareClient, wait_for};
+use ottla_log::storage::RealDisk;
+use ottla_runtime::fault::{self, Moment};
 
 const PARTITIONS: i32 = 4;
 const LIMIT: Duration = Duration::from_secs(30);

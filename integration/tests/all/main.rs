@@ -5,6 +5,7 @@ mod backups;
 mod bad_input;
 mod bench;
 mod cli;
+mod client;
 mod clients_go;
 mod clients_java;
 mod clients_node;

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_actors::client::admin::{Admin, NewTopic, OffsetSpec};
-use ottla_actors::client::{Acks, ClientConfig, ClientError, NewRecord, Producer, ProducerConfig};
-use ottla_core::base::{Offset, TopicPartition};
-use ottla_core::client::partition_for_key;
-use ottla_core::record::Compression;
+use ottla_client::admin::{Admin, NewTopic, OffsetSpec};
+use ottla_client::machine::partition_for_key;
+use ottla_client::{Acks, ClientConfig, ClientError, NewRecord, Producer, ProducerConfig};
 use ottla_integration::Broker;
 use ottla_integration::raw::RawClient;
+use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::record::Compression;
 
 /// Records of one combination of codec and acks.
 const RECORDS: i64 = 20_000;

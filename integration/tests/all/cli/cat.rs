@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
-use ottla_actors::client::ClientConfig;
-use ottla_actors::client::admin::{Admin, NewTopic};
+use ottla_client::ClientConfig;
+use ottla_client::admin::{Admin, NewTopic};
 use ottla_integration::tools::{kcat, or_skip};
 use ottla_integration::{OttlaProcess, binary};
 

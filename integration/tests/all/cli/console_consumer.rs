@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_actors::client::admin::{Admin, NewTopic};
-use ottla_actors::client::{ClientConfig, NewRecord, Producer, ProducerConfig};
-use ottla_core::record::Header;
+use ottla_client::admin::{Admin, NewTopic};
+use ottla_client::{ClientConfig, NewRecord, Producer, ProducerConfig};
+use ottla_wire::record::Header;
 
 use super::{Pair, difference, linked};
 use crate::kafka_tools::run_tool;

@@ -5,10 +5,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_actors::client::admin::Admin;
-use ottla_actors::client::{ClientConfig, NewRecord, Producer, ProducerConfig};
-use ottla_core::base::{Offset, TopicPartition};
+use ottla_client::admin::Admin;
+use ottla_client::{ClientConfig, NewRecord, Producer, ProducerConfig};
 use ottla_integration::{Broker, binary, poll_until, wait_for};
+use ottla_wire::base::{Offset, TopicPartition};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::ottla;

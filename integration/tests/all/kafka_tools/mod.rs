@@ -12,12 +12,11 @@ pub(crate) mod table;
 use std::path::Path;
 use std::time::Duration;
 
+use normal::Place;
 use ottla_integration::tools::{Java, or_skip};
 use ottla_integration::{Broker, ClientProgram, KafkaProcess, binary, poll_until};
-use serde_json::json;
-
-use normal::Place;
 use sentences::Sentences;
+use serde_json::json;
 use table::{Compare, Step, steps};
 
 /// What a tool run gave.

@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
-use ottla_actors::client::admin::Admin;
-use ottla_actors::client::{ClientConfig, Consumer};
-use ottla_core::client::assignor::protocol::decode_assignment;
-use ottla_core::client::assignor::{Assignment, Assignor, Member, PartitionCounts, Subscription};
-use ottla_core::record::Compression;
+use ottla_client::admin::Admin;
+use ottla_client::machine::assignor::protocol::decode_assignment;
+use ottla_client::machine::assignor::{
+    Assignment, Assignor, Member, PartitionCounts, Subscription,
+};
+use ottla_client::{ClientConfig, Consumer};
 use ottla_integration::tools::{Java, Python, or_skip};
 use ottla_integration::{Broker, ClientProgram};
+use ottla_wire::record::Compression;
 use serde_json::json;
 
 use super::{LIMIT, PARTITIONS, Read, config, make, poll, produce, start};

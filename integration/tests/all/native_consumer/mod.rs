@@ -8,15 +8,15 @@ use std::future::Future;
 use std::ops::Range;
 use std::time::Duration;
 
-use ottla_actors::client::admin::{Admin, NewTopic};
-use ottla_actors::client::{
+use ottla_client::admin::{Admin, NewTopic};
+use ottla_client::machine::assignor::Assignor;
+use ottla_client::{
     ClientConfig, Consumer, ConsumerConfig, MembershipConfig, NewRecord, Producer, ProducerConfig,
     ResetPolicy, SeekTo,
 };
-use ottla_core::base::{Offset, TopicPartition};
-use ottla_core::client::assignor::Assignor;
-use ottla_core::record::Compression;
 use ottla_integration::Broker;
+use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::record::Compression;
 
 const PARTITIONS: i32 = 6;
 /// Records of each partition.

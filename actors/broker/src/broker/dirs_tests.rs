@@ -1,0 +1,28 @@
+//! What a node takes for knowledge of its cluster.
+
+use ottla_log::storage::RealDisk;
+
+use super::super::Broker;
+use super::*;
+
+#[test]
+fn a_node_that_ended_before_it_learned_anything_asks_again() {
+    actix_rt::System::new().block_on(async {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().to_str().unwrap();
+        let pairs = [("log.dirs", path), ("listeners", "PLAINTEXT://127.0.0.1:0")];
+        let settings = Arc::new(Settings::with(pairs).unwrap());
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+        let metadata = dir.path().join("__cluster_metadata-0");
+        std::fs::create_dir_all(&metadata).unwrap();
+        // the leader was heard, and none of what it sent had come
+        let vote = r#"{"leaderId":2,"leaderEpoch":1,"votedId":2,"data_version":1}"#;
+        std::fs::write(metadata.join("quorum-state"), vote).unwrap();
+        assert!(find_metadata(&settings, &disk).await.unwrap().is_none());
+
+        std::fs::remove_dir_all(&metadata).unwrap();
+        let broker = Broker::start(Arc::clone(&settings), Arc::clone(&disk)).await.unwrap();
+        broker.stop().await;
+        assert!(find_metadata(&settings, &disk).await.unwrap().is_some());
+    });
+}

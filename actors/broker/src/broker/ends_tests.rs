@@ -1,0 +1,203 @@
+//! Every actor that the guardian of a broker starts, ended in every way, once and again and again:
+//! the broker goes on, or says that it cannot, and no call waits for ever.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::CreateTopicsRequest;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::protocol::StrBytes;
+use ottla_config::Settings;
+use ottla_coordinator::group::{Caller, OFFSETS_TOPIC};
+use ottla_log::storage::{AppendOrigin, RealDisk};
+use ottla_runtime::fault::{self, Moment, Way};
+use ottla_runtime::{ActorName, ReplyPort, new_id, now};
+use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
+use ottla_wire::record::{BatchBuilder, Compression};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use uuid::Uuid;
+
+use super::Broker;
+use crate::node::Node;
+use crate::partition::messages::Append;
+
+const WAYS: [Way; 3] = [Way::Panic(Moment::Before), Way::Panic(Moment::After), Way::Vanish];
+
+/// Longer than any honest answer here takes, on a busy machine too.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The actors of a broker, by how their names begin, and what is left when one cannot be kept.
+const ACTORS: [(&str, Left); 8] = [
+    ("controller", Left::Nothing),
+    ("replica manager", Left::Nothing),
+    // the only log directory
+    ("storage", Left::Nothing),
+    ("partition t-0", Left::AllBut("t")),
+    ("partition __consumer_offsets-0", Left::All),
+    ("groups 0", Left::All),
+    ("host", Left::All),
+    ("acceptor", Left::All),
+];
+
+/// What still works after an actor ended too often.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Left {
+    /// The broker says that it is lost.
+    Nothing,
+    /// Everything but this topic, whose clients are told so.
+    AllBut(&'static str),
+    /// Everything that is looked at here.
+    All,
+}
+
+async fn start(dir: &TempDir) -> Broker {
+    let pairs = [
+        ("log.dirs", dir.path().to_str().unwrap()),
+        ("listeners", "PLAINTEXT://127.0.0.1:0"),
+        ("ottla.cores", "1"),
+        ("offsets.topic.num.partitions", "1"),
+    ];
+    let settings = Arc::new(Settings::with(pairs).unwrap());
+    let broker = Broker::start(settings, Arc::new(RealDisk)).await.unwrap();
+    create(broker.node(), "t").await.unwrap();
+    broker.node().controller.auto_create(vec![OFFSETS_TOPIC.into()]).await.unwrap();
+    broker
+}
+
+async fn in_time<T>(what: &str, call: impl Future<Output = T>) -> T {
+    let answered = tokio::time::timeout(PATIENCE, call).await;
+    answered.unwrap_or_else(|_| panic!("{what} was never answered"))
+}
+
+async fn create(node: &Node, name: &str) -> Result<(), ResponseError> {
+    let topic = CreatableTopic::default()
+        .with_name(StrBytes::from_string(name.to_owned()).into())
+        .with_num_partitions(1)
+        .with_replication_factor(1);
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+    let response = in_time("CreateTopics", node.controller.create_topics(request)).await;
+    let response = response.map_err(|error| error.code())?;
+    ResponseError::try_from_code(response.topics[0].error_code).map_or(Ok(()), Err)
+}
+
+async fn append(node: &Node, topic: &str) -> Result<(), ResponseError> {
+    let mut batch = BatchBuilder::new();
+    batch.push(now().wall_ms, None, Some(b"v"), &[]);
+    let records = batch.build(Offset(0), LeaderEpoch::NONE, Compression::None).into();
+    let (reply, answer) = ReplyPort::oneshot();
+    let origin = AppendOrigin::Client;
+    let message = Append { records, acks: -1, timeout_ms: 1_000, origin, reply };
+    node.partitions.send(&TopicPartition::new(topic, 0), message);
+    in_time("an append", answer).await.map(|_| ()).map_err(|refused| refused.code)
+}
+
+/// ApiVersions 0 over a new connection.
+async fn greet(broker: &Broker) -> std::io::Result<()> {
+    let hello = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
+    let mut stream = TcpStream::connect(broker.listeners()[0].bound).await?;
+    stream.write_all(&hello).await?;
+    in_time("ApiVersions", stream.read_exact(&mut [0; 8])).await.map(|_| ())
+}
+
+/// Asks for everything once, so that every actor has its turn; true if all of it worked, except
+/// for what has to be refused.
+async fn works(broker: &Broker, but: Option<&str>) -> bool {
+    let node = broker.node();
+    let name = format!("n{}", new_id().simple());
+    let appended = append(node, "t").await;
+    let expected = if but == Some("t") { Err(ResponseError::UnknownServerError) } else { Ok(()) };
+    let created = create(node, &name).await;
+    let to_new = append(node, &name).await;
+    let to_groups = append(node, OFFSETS_TOPIC).await;
+    let listed = {
+        let (reply, answer) = ReplyPort::<Option<bool>>::oneshot();
+        let (client_id, client_host) = ("test".into(), "/127.0.0.1".into());
+        let caller = Caller { client_id, client_host, version: 4, fresh_id: Uuid::nil() };
+        node.groups.list(caller, vec![], vec![], move |all| reply.send(Some(all.is_ok())));
+        in_time("ListGroups", answer).await
+    };
+    let greeted = greet(broker).await;
+    // clients of groups are looked at where groups are tested
+    _ = (to_groups, listed);
+    appended == expected && created.is_ok() && to_new.is_ok() && greeted.is_ok()
+}
+
+async fn until_works(broker: &Broker, but: Option<&str>, after: &str) {
+    let deadline = tokio::time::Instant::now() + PATIENCE;
+    while !works(broker, but).await {
+        assert!(tokio::time::Instant::now() < deadline, "nothing works after {after}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Ends an actor and waits until it has happened.
+async fn end(broker: &Broker, name: &ActorName, way: Way) {
+    fault::end_this(name, way);
+    let deadline = tokio::time::Instant::now() + PATIENCE;
+    while fault::is_armed(name) {
+        assert!(tokio::time::Instant::now() < deadline, "{name} never has its turn");
+        works(broker, None).await;
+    }
+}
+
+#[actix::test]
+async fn every_actor_has_its_stated_reaction() {
+    let dir = TempDir::new().unwrap();
+    let broker = start(&dir).await;
+    until_works(&broker, None, "the start").await;
+    let children = broker.node().guardian.children();
+    let stated = |name: &ActorName| {
+        name.starts_with("partition ") || ACTORS.iter().any(|(actor, _)| name.starts_with(actor))
+    };
+    for name in &children {
+        assert!(stated(name), "say in ACTORS what becomes of the broker without {name}");
+    }
+    for (actor, _) in ACTORS {
+        let name = children.iter().find(|name| name.starts_with(actor)).expect(actor);
+        for way in WAYS {
+            end(&broker, name, way).await;
+            until_works(&broker, None, &format!("{name}: {way:?}")).await;
+        }
+    }
+    assert_eq!(broker.node().guardian.lost().why(), None);
+    broker.stop().await;
+}
+
+#[actix::test]
+async fn an_actor_that_cannot_be_kept_leaves_no_call_waiting() {
+    let ways = [Way::Panic(Moment::Before), Way::Vanish];
+    let cases = ACTORS.into_iter().flat_map(|case| ways.map(|way| (case, way)));
+    // at once, as some of them are pauses
+    let cases = cases.map(|((actor, left), way)| end_for_good(actor, left, way));
+    futures_util::future::join_all(cases).await;
+}
+
+async fn end_for_good(actor: &str, left: Left, way: Way) {
+    let dir = TempDir::new().unwrap();
+    let broker = start(&dir).await;
+    let node = Arc::clone(broker.node());
+    let children = node.guardian.children();
+    let name = children.iter().find(|name| name.starts_with(actor)).expect(actor);
+    // more than the guardian allows within a minute
+    for _ in 0..6 {
+        if node.guardian.lost().why().is_none() {
+            end(&broker, name, way).await;
+        }
+    }
+    match left {
+        Left::Nothing => {
+            let why = in_time("the loss", broker.lost()).await;
+            assert!(!why.is_empty());
+            let refused = create(&node, "late").await;
+            assert!(refused.is_err_and(|code| !code.is_retriable()), "{name}: {refused:?}");
+        }
+        Left::AllBut(topic) => until_works(&broker, Some(topic), name).await,
+        Left::All => until_works(&broker, None, name).await,
+    }
+    assert_eq!(node.guardian.lost().why().is_some(), left == Left::Nothing, "{name}");
+    in_time("the stop", broker.stop()).await;
+}

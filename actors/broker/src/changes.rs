@@ -1,0 +1,247 @@
+//! What clients and the program around the engine change, told to the log: one line for each
+//! change, with who asked for it.
+
+use std::fmt::{self, Display};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsResponse, DeleteTopicsResponse,
+    OffsetCommitResponse, OffsetDeleteResponse,
+};
+use ottla_config::{Definition, Scope, definition_of, lookup};
+use ottla_metadata::ResourceType;
+
+use crate::named::Named;
+
+/// The `client.id` and the address of the program that has the engine inside, also as a member of
+/// groups.
+pub const EMBEDDED: (&str, &str) = ("engine", "in-process");
+
+/// Who asked for a change.
+#[derive(Clone, Debug)]
+pub struct Asker {
+    client: String,
+    address: Address,
+}
+
+/// Where somebody asks from.
+#[derive(Clone, Copy, Debug)]
+enum Address {
+    Socket(SocketAddr),
+    InProcess,
+}
+
+impl Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Socket(address) => address.fmt(f),
+            Self::InProcess => f.write_str(EMBEDDED.1),
+        }
+    }
+}
+
+/// When offsets were last set by somebody who is no member of their group: in monotonic
+/// milliseconds from 1, 0 for never. Some do so all the time, and are worth a line now and then.
+#[derive(Debug, Default)]
+pub struct SetByHand(AtomicU64);
+
+impl SetByHand {
+    /// It happens now; true if it did not in the last minute.
+    pub fn is_news(&self, now_ms: u64) -> bool {
+        let before_ms = self.0.swap(now_ms + 1, Ordering::Relaxed);
+        before_ms == 0 || now_ms.saturating_sub(before_ms) > 60_000
+    }
+}
+
+/// The first of these, and how many others there are; none of none.
+fn named<T: Display>(all: impl IntoIterator<Item = T>) -> Option<String> {
+    let mut named = Named::default();
+    all.into_iter().for_each(|one| named.add(|| one.to_string()));
+    named.text()
+}
+
+/// A partition, and what it was set to.
+struct At<'a>(&'a str, i32, i64);
+
+impl Display for At<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}={}", self.0, self.1, self.2)
+    }
+}
+
+impl Asker {
+    /// The program that has the engine inside.
+    #[must_use]
+    pub fn embedded() -> Self {
+        Self { client: EMBEDDED.0.to_owned(), address: Address::InProcess }
+    }
+
+    /// A client with this `client.id`, connected from `peer`.
+    pub(crate) fn client(client_id: &str, peer: SocketAddr) -> Self {
+        let address = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        Self { client: client_id.to_owned(), address: Address::Socket(address) }
+    }
+
+    /// Logs that a request of this client is rejected permanently.
+    pub(crate) fn rejected(&self, why: fmt::Arguments<'_>) {
+        let Self { client, address } = self;
+        tracing::warn!(client, %address, "request rejected: {why}");
+    }
+
+    /// Topics were created.
+    pub fn created(&self, response: &CreateTopicsResponse) {
+        let Self { client, address } = self;
+        for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
+            let (name, partitions) = (topic.name.as_str(), topic.num_partitions);
+            let replicas = topic.replication_factor;
+            tracing::info!(topic = %name, partitions, replicas, client, %address, "topic created");
+            let settings = topic.configs.iter().flatten();
+            let mut policy = settings.filter(|it| it.name.as_str() == "cleanup.policy");
+            if policy.any(|it| it.value.as_deref() == Some("compact")) {
+                tracing::warn!(
+                    topic = %name,
+                    "compaction is not supported yet: all records of this topic are kept. With \
+                     cleanup.policy=compact,delete old ones go"
+                );
+            }
+        }
+    }
+
+    /// A topic was created because somebody asked for it.
+    pub fn created_by_asking(&self, topic: &str) {
+        let Self { client, address } = self;
+        tracing::info!(%topic, client, %address, "topic created, as a client asked for it");
+    }
+
+    /// Topics were deleted.
+    pub fn deleted(&self, response: &DeleteTopicsResponse) {
+        let Self { client, address } = self;
+        for topic in response.responses.iter().filter(|topic| topic.error_code == 0) {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            tracing::info!(topic = %name, client, %address, "topic deleted");
+        }
+    }
+
+    /// Topics got more partitions.
+    pub fn added_partitions(
+        &self,
+        asked: &CreatePartitionsRequest,
+        response: &CreatePartitionsResponse,
+    ) {
+        let Self { client, address } = self;
+        for topic in response.results.iter().filter(|topic| topic.error_code == 0) {
+            let asked = asked.topics.iter().find(|asked| asked.name == topic.name);
+            let partitions = asked.map_or(-1, |asked| asked.count);
+            let topic = topic.name.as_str();
+            tracing::info!(%topic, partitions, client, %address, "partitions added");
+        }
+    }
+
+    /// Settings of a resource, by its type and name, were changed; see [`setting`].
+    pub fn altered(&self, (kind, name): (i8, &str), settings: impl Iterator<Item = String>) {
+        let settings = named(settings).unwrap_or_else(|| "none".to_owned());
+        let Self { client, address } = self;
+        let of = match ResourceType::from_code(kind) {
+            Some(ResourceType::Topic) => format!("topic {name}"),
+            Some(ResourceType::Group) => format!("group {name}"),
+            Some(ResourceType::ClientMetrics) => format!("client metrics {name}"),
+            Some(ResourceType::BrokerLogger) => format!("log of broker {name}"),
+            Some(ResourceType::Broker) if name.is_empty() => "all brokers".to_owned(),
+            Some(ResourceType::Broker) => format!("broker {name}"),
+            None => name.to_owned(),
+        };
+        tracing::info!(of, settings, client, %address, "settings changed");
+    }
+
+    /// Records were deleted: where partitions begin now.
+    pub fn deleted_records<'a>(&self, begins: impl Iterator<Item = (&'a str, i32, i64)>) {
+        let Self { client, address } = self;
+        let begins = begins.map(|(topic, partition, offset)| At(topic, partition, offset));
+        if let Some(before) = named(begins) {
+            tracing::info!(before, client, %address, "records deleted");
+        }
+    }
+
+    /// Offsets of a group were set from outside; `to` says what was asked for.
+    pub fn set_offsets(
+        &self,
+        group: &str,
+        to: &[(String, i32, i64)],
+        response: &OffsetCommitResponse,
+    ) {
+        let Self { client, address } = self;
+        let is_done = |topic: &str, index: i32| {
+            let of_topic = response.topics.iter().filter(|it| it.name.as_str() == topic);
+            let mut parts = of_topic.flat_map(|it| &it.partitions);
+            parts.any(|it| it.partition_index == index && it.error_code == 0)
+        };
+        let done = to.iter().filter(|(topic, index, _)| is_done(topic, *index));
+        if let Some(offsets) = named(done.map(|(topic, index, offset)| At(topic, *index, *offset)))
+        {
+            tracing::info!(%group, offsets, client, %address, "offsets of a group set");
+        }
+    }
+
+    /// A group has forgotten offsets.
+    pub fn deleted_offsets(&self, group: &str, response: &OffsetDeleteResponse) {
+        let Self { client, address } = self;
+        let parts = response.topics.iter().flat_map(|topic| {
+            let parts = topic.partitions.iter().filter(|it| it.error_code == 0);
+            parts.map(|it| format!("{}-{}", topic.name.as_str(), it.partition_index))
+        });
+        if let Some(of) = named(parts) {
+            tracing::info!(%group, of, client, %address, "offsets of a group deleted");
+        }
+    }
+
+    /// A group was deleted.
+    pub fn deleted_group(&self, group: &str) {
+        let Self { client, address } = self;
+        tracing::info!(%group, client, %address, "group deleted with its offsets");
+    }
+
+    /// Something was done with partitions.
+    pub fn moved(&self, what: &'static str, partitions: impl Iterator<Item = String>) {
+        let Self { client, address } = self;
+        if let Some(partitions) = named(partitions) {
+            tracing::info!(partitions, client, %address, "{what}");
+        }
+    }
+}
+
+/// A setting as a change of one asks for it; secrets are left out. The operation is Kafka's number:
+/// 0 sets, 1 takes back, 2 adds to a list, 3 takes out of it.
+#[must_use]
+pub fn setting(kind: i8, key: &str, operation: i8, value: Option<&str>) -> String {
+    let is_secret = match ResourceType::from_code(kind) {
+        Some(ResourceType::Topic) => lookup(Scope::Topic, key).is_none_or(Definition::sensitive),
+        Some(ResourceType::Broker) => definition_of(key).is_none_or(|(_, it)| it.sensitive()),
+        _ => false,
+    };
+    let value = if is_secret { "(hidden)" } else { value.unwrap_or_default() };
+    match operation {
+        1 => format!("{key} reset to its default"),
+        2 => format!("{key}+={value}"),
+        3 => format!("{key}-={value}"),
+        _ => format!("{key}={value}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_lists_are_cut_and_secrets_are_hidden() {
+        assert_eq!(named(Vec::<i32>::new()), None);
+        assert_eq!(named([1, 2]).as_deref(), Some("1, 2"));
+        assert!(named(0..50).is_some_and(|text| text.ends_with("18, 19 and 30 more")));
+        let (topic, broker) = (ResourceType::Topic.code(), ResourceType::Broker.code());
+        assert_eq!(setting(topic, "retention.ms", 0, Some("5")), "retention.ms=5");
+        assert_eq!(setting(topic, "retention.ms", 1, None), "retention.ms reset to its default");
+        assert_eq!(setting(topic, "cleanup.policy", 2, Some("delete")), "cleanup.policy+=delete");
+        let secret = setting(broker, "ssl.keystore.password", 0, Some("geheim"));
+        assert_eq!(secret, "ssl.keystore.password=(hidden)");
+    }
+}

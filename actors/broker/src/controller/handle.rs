@@ -1,0 +1,274 @@
+//! How the rest of the broker asks the controller.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actix::Recipient;
+use arc_swap::ArcSwapOption;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse,
+};
+use ottla_metadata::{Refusal, RegisterBrokerRecord, ResourceAlteration, TakenIn};
+use ottla_runtime::{Lost, Refused, ReplyPort, offer_to, sleep, tell_to, timeout};
+use ottla_wire::base::{BrokerId, TopicName};
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use super::cluster::Cluster;
+use super::messages::{AutoCreated, Command, ConfigChange, ProducerIdBlock, Registration, Reply};
+use super::wishes::{Wish, Wished};
+
+/// How long a broker that stops waits until others lead what it led.
+const LEAVE: Duration = Duration::from_secs(2);
+
+/// How soon a controller that did not do it is asked again.
+const ASK_AGAIN: Duration = Duration::from_millis(20);
+
+/// Why the controller gave no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ControllerError {
+    /// The controller is starting, stopping or being rebuilt.
+    Unavailable,
+    /// The controller has as much to do as it may take on.
+    Busy,
+    /// The controller died, or lost its leadership, before the change was committed.
+    Lost,
+    /// The metadata log has failed: there is no controller until the broker is started again.
+    StorageFailed,
+}
+
+impl ControllerError {
+    /// The code a client sees; all but the last are retriable, as they pass by themselves.
+    #[must_use]
+    pub fn code(self) -> ResponseError {
+        match self {
+            Self::Unavailable | Self::Lost => ResponseError::NotController,
+            Self::Busy => ResponseError::ThrottlingQuotaExceeded,
+            Self::StorageFailed => ResponseError::UnknownServerError,
+        }
+    }
+}
+
+impl fmt::Display for ControllerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Unavailable => "the controller is not available",
+            Self::Busy => "the controller has too much to do",
+            Self::Lost => "the controller stopped before the change was committed",
+            Self::StorageFailed => {
+                "the metadata cannot be kept: see the errors before, then start the broker again"
+            }
+        })
+    }
+}
+
+impl std::error::Error for ControllerError {}
+
+/// Why the metadata log cannot be used, once that is known.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Failure(Arc<OnceLock<Arc<str>>>);
+
+impl Failure {
+    /// The first reason stays: later ones follow from it.
+    pub(crate) fn note(&self, why: &dyn fmt::Display) {
+        self.0.get_or_init(|| why.to_string().into());
+    }
+}
+
+/// A handle on the controller that stays good while the guardian rebuilds its actor.
+///
+/// Each method answers when the change is committed, visible in the node's image, and carried out
+/// on this broker: a produce right after `create_topics` finds its partition.
+#[derive(Clone, Debug, Default)]
+pub struct ControllerHandle {
+    inbox: Arc<ArcSwapOption<Recipient<Command>>>,
+    wishes: Arc<ArcSwapOption<Recipient<Wished>>>,
+    cluster: Arc<OnceLock<Arc<Cluster>>>,
+    lost: Lost,
+    pub(crate) failure: Failure,
+}
+
+impl ControllerHandle {
+    /// A handle for a broker that says by `lost` whether it can go on.
+    #[must_use]
+    pub fn new(lost: Lost) -> Self {
+        Self { lost, ..Self::default() }
+    }
+
+    /// This node is one of several that decide.
+    pub(crate) fn join(&self, cluster: Arc<Cluster>) {
+        // once, before the controller starts
+        drop(self.cluster.set(cluster));
+    }
+
+    /// The others that decide, if there are any.
+    pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
+        self.cluster.get()
+    }
+
+    /// Why the controller has not started, if that is known.
+    pub(crate) fn failure(&self) -> Option<Arc<str>> {
+        self.failure.0.get().cloned().or_else(|| self.lost.why())
+    }
+
+    /// From here on wishes go to `wishes`.
+    pub(crate) fn direct_wishes_to(&self, wishes: Recipient<Wished>) {
+        self.wishes.store(Some(Arc::new(wishes)));
+    }
+
+    /// Has a wish of this broker's own carried out; false if it must be asked for again. That does
+    /// not mean that nothing was written: the answer may have been lost.
+    pub(crate) async fn wish(&self, wish: Wish) -> bool {
+        let (done, answer) = ReplyPort::oneshot();
+        if let Some(wishes) = &*self.wishes.load() {
+            tell_to(wishes, Wished { wish, done });
+        }
+        answer.await == Some(true)
+    }
+
+    /// Asks for a wish until it is carried out; false if this broker cannot go on.
+    pub(crate) async fn insist(&self, wish: Wish) -> bool {
+        while !self.wish(wish.clone()).await {
+            if self.lost.why().is_some() {
+                return false;
+            }
+            sleep(ASK_AGAIN).await;
+        }
+        true
+    }
+
+    /// Lets others lead what this broker leads, before it stops.
+    pub(crate) async fn leave(&self) {
+        let Some(cluster) = self.cluster() else { return };
+        cluster.take_part(false);
+        if cluster.has_given_way() {
+            return;
+        }
+        if timeout(LEAVE, self.insist(Wish::Leave)).await != Some(true) {
+            tracing::warn!("no controller answered: this broker stops without moving its leaders");
+        }
+    }
+
+    /// From here on commands go to `inbox`; `None` while there is no controller.
+    pub fn direct_to(&self, inbox: Option<Recipient<Command>>) {
+        self.inbox.store(inbox.map(Arc::new));
+    }
+
+    async fn ask<T>(
+        &self,
+        command: impl FnOnce(Reply<T>) -> Command,
+    ) -> Result<T, ControllerError> {
+        let answer = tokio::select! {
+            biased;
+            answer = self.offer(command) => answer,
+            _ = self.lost.reported() => Err(ControllerError::StorageFailed),
+        };
+        answer.map_err(|error| match error {
+            // nobody comes back to answer
+            ControllerError::Unavailable | ControllerError::Lost if self.lost.why().is_some() => {
+                ControllerError::StorageFailed
+            }
+            passing => passing,
+        })
+    }
+
+    async fn offer<T>(
+        &self,
+        command: impl FnOnce(Reply<T>) -> Command,
+    ) -> Result<T, ControllerError> {
+        let (reply, answer) = oneshot::channel();
+        {
+            let inbox = self.inbox.load();
+            let inbox = inbox.as_ref().ok_or(ControllerError::Unavailable)?;
+            offer_to(inbox, command(reply)).map_err(|refused| match refused {
+                Refused::Full(_) => ControllerError::Busy,
+                Refused::Gone(_) => ControllerError::Unavailable,
+            })?;
+        }
+        answer.await.map_err(|_| ControllerError::Lost)?
+    }
+
+    /// Creates topics, or with validate-only says what would happen.
+    pub async fn create_topics(
+        &self,
+        request: CreateTopicsRequest,
+    ) -> Result<CreateTopicsResponse, ControllerError> {
+        self.ask(|reply| Command::CreateTopics(request, reply)).await
+    }
+
+    /// Creates the topics that do not exist, with the broker's defaults (internal topics: with
+    /// the settings of their coordinator).
+    pub async fn auto_create(
+        &self,
+        topics: Vec<TopicName>,
+    ) -> Result<Vec<AutoCreated>, ControllerError> {
+        self.ask(|reply| Command::AutoCreate(topics, reply)).await
+    }
+
+    /// Deletes topics by name or id.
+    pub async fn delete_topics(
+        &self,
+        request: DeleteTopicsRequest,
+    ) -> Result<DeleteTopicsResponse, ControllerError> {
+        self.ask(|reply| Command::DeleteTopics(request, reply)).await
+    }
+
+    /// Adds partitions to topics.
+    pub async fn create_partitions(
+        &self,
+        request: CreatePartitionsRequest,
+    ) -> Result<CreatePartitionsResponse, ControllerError> {
+        self.ask(|reply| Command::CreatePartitions(request, reply)).await
+    }
+
+    /// Changes dynamic settings; the answers stand in the order of `resources`.
+    pub async fn alter_configs(
+        &self,
+        resources: Vec<ResourceAlteration>,
+        validate_only: bool,
+    ) -> Result<Vec<Result<(), Refusal>>, ControllerError> {
+        let change = ConfigChange { resources, validate_only };
+        self.ask(|reply| Command::AlterConfigs(change, reply)).await
+    }
+
+    /// Makes a broker that has started known to the cluster. After an unclean stop the partitions
+    /// it leads get a new leader epoch.
+    pub async fn register_broker(
+        &self,
+        record: RegisterBrokerRecord,
+        unclean: bool,
+    ) -> Result<(), ControllerError> {
+        let registration = Registration { record, unclean };
+        self.ask(|reply| Command::RegisterBroker(registration, reply)).await
+    }
+
+    /// Writes down again what the metadata had lost.
+    pub async fn take_in(&self, found: TakenIn) -> Result<(), ControllerError> {
+        self.ask(|reply| Command::TakeIn(Box::new(found), reply)).await
+    }
+
+    /// Makes known that log directories failed; `usable` are the ids of those that are left.
+    pub async fn log_dirs_failed(
+        &self,
+        broker: BrokerId,
+        usable: Vec<Uuid>,
+    ) -> Result<(), ControllerError> {
+        self.ask(|reply| Command::LogDirsFailed(broker, usable, reply)).await
+    }
+
+    /// Gets a block of producer ids that nobody else is given.
+    pub async fn allocate_producer_ids(&self) -> Result<ProducerIdBlock, ControllerError> {
+        self.ask(Command::AllocateProducerIds).await
+    }
+
+    /// Closes the metadata log; the controller has ended when this answers.
+    pub async fn shutdown(&self) -> Result<(), ControllerError> {
+        // also of a broker that cannot go on
+        let closed = self.offer(Command::Shutdown).await;
+        self.direct_to(None);
+        closed
+    }
+}

@@ -1,0 +1,288 @@
+//! The controller actor: one metadata log, one image.
+//!
+//! A command is decided by core on the newest state, written to the metadata log as one entry with
+//! whatever else was decided meanwhile, and answered when the entry is committed, visible in the
+//! node's image and carried out by this broker's replica manager.
+
+pub(crate) mod cluster;
+mod commands;
+pub(crate) mod config_entries;
+mod contacts;
+mod elections;
+pub(crate) mod founding;
+mod handle;
+mod handlers;
+mod messages;
+mod moves;
+mod outputs;
+mod producer_ids;
+mod refusals;
+mod rules;
+mod twins;
+mod visits;
+mod way;
+pub(crate) mod wishes;
+
+use std::sync::Arc;
+
+use actix::prelude::*;
+pub(crate) use cluster::is_heard;
+pub use config_entries::topic_settings;
+pub(crate) use founding::{Drafts, Introduction, find_cluster};
+pub use handle::{ControllerError, ControllerHandle};
+pub use messages::{
+    ApplyImage, AutoCreated, Carried, Command, ConfigChange, ProducerIdBlock, Registration, Reply,
+};
+pub(crate) use moves::{Move, MoveKind};
+use ottla_metadata::{ConfigRules, Dice, MetadataImage, MetadataRecord, Pipeline, TopicDefaults};
+use ottla_quorum::{Consensus, ConsensusError, RaftConsensus, RaftSettings};
+use ottla_runtime::{Epitaph, ExitReason, new_id, now, random};
+use ottla_wire::base::{BrokerId, TopicName};
+pub use producer_ids::ProducerIds;
+pub use rules::{SettingsRules, settings_under};
+use tokio::sync::mpsc;
+use uuid::Uuid;
+pub(crate) use wishes::Wish;
+
+use self::cluster::Cluster;
+use self::messages::Next;
+
+/// The core of the actors that serve no data.
+pub(crate) const CONTROL_CORE: usize = 0;
+
+/// Committed entries on their way to the controller.
+const COMMITTED_QUEUE: usize = 64;
+
+/// How a topic is created when nobody says how: partitions, replication factor, settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AutoTopic {
+    /// Its number of partitions.
+    pub partitions: i32,
+    /// Its replication factor.
+    pub replication_factor: i16,
+    /// Its settings.
+    pub configs: Vec<(String, String)>,
+}
+
+/// What the controller looks up outside the metadata: settings and their definitions.
+pub trait ControllerRules: ConfigRules + Send + Sync {
+    /// What topics get when a request does not say.
+    fn topic_defaults(&self, image: &MetadataImage) -> TopicDefaults;
+    /// How `name` is created automatically.
+    fn auto_topic(&self, image: &MetadataImage, name: &TopicName) -> AutoTopic;
+    /// `min.insync.replicas` of a new cluster.
+    fn min_insync_replicas(&self) -> i32;
+    /// `unclean.leader.election.enable` of a new cluster.
+    fn lets_laggards_lead(&self) -> bool {
+        false
+    }
+}
+
+/// What the controller is started with.
+#[derive(Clone)]
+pub struct ControllerContext {
+    /// This broker.
+    pub broker: BrokerId,
+    /// Where and how it takes part in the metadata quorum.
+    pub raft: RaftSettings,
+    /// Settings and their definitions.
+    pub rules: Arc<dyn ControllerRules>,
+    /// Publishes the newest image.
+    pub publish: Arc<dyn Fn(Arc<MetadataImage>) + Send + Sync>,
+    /// The way to who carries images out on this broker, whichever incarnation that is.
+    pub replicas: Arc<dyn Fn(ApplyImage) + Send + Sync>,
+}
+
+/// The controller: decides, writes and answers.
+///
+/// Lives on the control core, owned by the guardian, which rebuilds it from the metadata log when
+/// it panics or its consensus ends, and ends the broker where that does not help. Mailbox:
+/// commands, bounded. It blocks on nothing: syncs run on other threads. While it is rebuilt,
+/// commands are refused as retriable.
+pub struct ControllerActor {
+    context: ControllerContext,
+    epitaph: Epitaph,
+    consensus: Option<Arc<dyn Consensus>>,
+    pipeline: Pipeline<outputs::Waiter>,
+    /// The image that this broker's replica manager was given last.
+    given: Arc<MetadataImage>,
+    /// Whether it will be given again, as the manager died over it.
+    giving_again: bool,
+    dice: RandomDice,
+    told: refusals::ToldRefusals,
+    /// The others that decide, if there are any.
+    cluster: Option<Arc<Cluster>>,
+    /// Since when this node leads the quorum.
+    leads_since_ms: Option<u64>,
+    /// When it last looked whether the others are there.
+    looked_ms: u64,
+    /// Since when no decision was in time.
+    late_since_ms: Option<u64>,
+    /// Whether this broker is registering again, after others took it for dead.
+    returning: bool,
+    /// Is told why the metadata log cannot be opened.
+    failure: handle::Failure,
+}
+
+impl ControllerActor {
+    /// A controller that opens its log when it starts.
+    #[must_use]
+    pub fn new(context: ControllerContext, epitaph: Epitaph) -> Self {
+        let given = Arc::new(MetadataImage::default());
+        let pipeline = Pipeline::new(Arc::clone(&given));
+        let (consensus, giving_again, dice) = (None, false, RandomDice);
+        let told = refusals::ToldRefusals::default();
+        Self {
+            context,
+            epitaph,
+            consensus,
+            pipeline,
+            given,
+            giving_again,
+            dice,
+            told,
+            cluster: None,
+            leads_since_ms: None,
+            looked_ms: 0,
+            late_since_ms: None,
+            returning: false,
+            failure: handle::Failure::default(),
+        }
+    }
+
+    /// As [`new`](Self::new), for the controller behind `handle`, which may be one of several.
+    pub(crate) fn behind(
+        handle: &ControllerHandle,
+        context: ControllerContext,
+        epitaph: Epitaph,
+    ) -> Self {
+        let mut one = Self::new(context, epitaph);
+        (one.cluster, one.failure) = (handle.cluster().cloned(), handle.failure.clone());
+        one
+    }
+
+    fn give_up(&mut self, reason: ExitReason, ctx: &mut Context<Self>) {
+        self.epitaph.because(reason);
+        ctx.stop();
+    }
+}
+
+impl Actor for ControllerActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        let (sender, receiver) = mpsc::channel(COMMITTED_QUEUE);
+        let start = open(self.context.raft.clone(), self.cluster.clone(), sender);
+        let start = start.into_actor(self).map(move |started, controller, ctx| match started {
+            Ok((consensus, image)) => {
+                controller.begin(consensus, image, ctx);
+                ctx.add_stream(Arrivals(receiver));
+            }
+            Err(error) => {
+                tracing::error!(%error, "the controller could not start");
+                controller.failure.note(&error);
+                // what is damaged stays so; anything else may be had a little later
+                let health = &controller.context.raft.env.health;
+                let damaged =
+                    matches!(error, ottla_quorum::ConsensusError::Entry(_)) || health.is_offline();
+                if let ConsensusError::Storage(error) = error
+                    && error.may_pass()
+                {
+                    health.judge(error);
+                }
+                let reason =
+                    if damaged { ExitReason::DiskFailed } else { ExitReason::UpstreamGone };
+                controller.give_up(reason, ctx);
+            }
+        });
+        ctx.wait(start);
+    }
+
+    fn stopping(&mut self, _ctx: &mut Self::Context) -> Running {
+        // a panic leaves the log to whoever is built next
+        if let Some(consensus) = self.consensus.take()
+            && !std::thread::panicking()
+        {
+            actix::spawn(consensus.shutdown());
+        }
+        Running::Stop
+    }
+}
+
+impl Drop for ControllerActor {
+    fn drop(&mut self) {
+        // whoever is built next opens the log, which no other part of this process may have open
+        if let Some(cluster) = &self.cluster {
+            cluster.publish(None);
+        }
+    }
+}
+
+/// Opens the metadata log, and waits until it is applied. One of several voters answers the others
+/// from before that: without it they may have no leader.
+async fn open(
+    settings: RaftSettings,
+    cluster: Option<Arc<Cluster>>,
+    committed: mpsc::Sender<ottla_quorum::Committed>,
+) -> Result<(Arc<dyn Consensus>, Arc<MetadataImage>), ConsensusError> {
+    let Some(cluster) = cluster else {
+        let started = RaftConsensus::start(settings, committed, now()).await?;
+        return Ok((Arc::new(started.consensus), started.image));
+    };
+    let opened = RaftConsensus::open(settings, cluster.quorum(), committed, now()).await?;
+    let consensus = Arc::new(opened);
+    cluster.publish(Some(Arc::clone(&consensus)));
+    if consensus.may_begin() {
+        match cluster.begins().await {
+            true => consensus.begin().await?,
+            false => consensus.wait_for_log(),
+        }
+    }
+    let image = consensus.catch_up().await?;
+    Ok((consensus, image))
+}
+
+/// Committed entries as a stream.
+struct Arrivals(mpsc::Receiver<ottla_quorum::Committed>);
+
+impl futures_util::Stream for Arrivals {
+    type Item = Next;
+
+    fn poll_next(
+        mut self: std::pin::Pin<&mut Self>,
+        cx: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Option<Next>> {
+        self.0.poll_recv(cx).map(|next| next.map(Next))
+    }
+}
+
+/// Chance and ids from the operating system.
+#[derive(Clone, Copy, Debug, Default)]
+struct RandomDice;
+
+impl Dice for RandomDice {
+    fn below(&mut self, n: usize) -> usize {
+        usize::try_from(random() % n.max(1) as u64).unwrap_or(0)
+    }
+
+    /// Kafka's `Uuid.randomUuid`: none that starts with a dash in its text form.
+    fn topic_id(&mut self) -> Uuid {
+        loop {
+            let id = new_id();
+            // 62 is the value of `-` in the URL-safe alphabet
+            if id.as_bytes()[0] >> 2 != 62 {
+                return id;
+            }
+        }
+    }
+}
+
+/// Records that the controller itself decided, with nobody waiting.
+type OwnRecords = Vec<MetadataRecord>;
+
+#[cfg(test)]
+#[path = "controller_tests.rs"]
+mod tests;
+
+#[cfg(test)]
+mod ends_tests;

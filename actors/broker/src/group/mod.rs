@@ -1,0 +1,122 @@
+//! Consumer groups: one coordinator actor for each partition of `__consumer_offsets`.
+//!
+//! The partition is the unit because its log is: everything a coordinator decides becomes a record
+//! there, one log gives one order, and loading that log gives all of its groups at once. A group by
+//! itself has no log to be rebuilt from, and thousands of groups would be thousands of actors.
+//!
+//! [`GroupsHandle`] finds the coordinator of a group; [`GroupCoordinatorActor`] carries out what
+//! `ottla_coordinator::group` decides.
+
+mod handle;
+mod handlers;
+mod load;
+mod log;
+pub mod messages;
+mod offsets_partition;
+mod outputs;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use actix::{Actor, Addr, AsyncContext, Context};
+pub use handle::{CoordinatorHost, GroupsHandle, Listed};
+use load::Loading;
+pub use log::{BatchStored, LogBatch, OffsetsLog};
+use messages::AnswerPort;
+use ottla_config::{Layer, Settings};
+use ottla_coordinator::group::{GroupCoordinator, GroupSettings, MemberMemory, Waiter};
+use ottla_runtime::{DeadlineDriver, Epitaph};
+use ottla_wire::base::HashMap;
+use ottla_wire::record::Compression;
+
+/// The name [`BatchStored`] had.
+#[deprecated(note = "its name is BatchStored now; partitions have a message of this name")]
+pub type LogAppended = BatchStored;
+
+/// The coordinator of one partition of `__consumer_offsets`.
+///
+/// Lives on the core of that partition; owned by [`GroupsHandle`] through the guardian; mailbox
+/// 1,024 messages, behind which calls are refused. Never blocks, but for reads of at most 4 MiB
+/// while it loads. Rebuilt after a panic by loading its log again; clients that waited are told to
+/// find their coordinator again.
+pub struct GroupCoordinatorActor {
+    partition: i32,
+    machine: GroupCoordinator,
+    log: Arc<dyn OffsetsLog>,
+    compression: Compression,
+    commit_timeout_ms: u32,
+    /// Who waits for an answer, by the number the machine knows.
+    waiters: HashMap<Waiter, AnswerPort>,
+    last_waiter: u64,
+    deadlines: DeadlineDriver,
+    loading: Loading,
+    own: Option<Arc<Addr<Self>>>,
+    epitaph: Epitaph,
+}
+
+impl GroupCoordinatorActor {
+    /// A coordinator over `log`, whose members are counted in `held`; it loads as soon as it is
+    /// started.
+    pub fn new(
+        partition: i32,
+        log: Arc<dyn OffsetsLog>,
+        settings: &Settings,
+        held: MemberMemory,
+        epitaph: Epitaph,
+    ) -> Self {
+        let codec = u8::try_from(settings.offsets_topic_compression_codec).unwrap_or(0);
+        Self {
+            partition,
+            machine: GroupCoordinator::new(group_settings(settings)).counting_in(held),
+            log,
+            compression: Compression::from_id(codec).unwrap_or(Compression::None),
+            commit_timeout_ms: u32::try_from(settings.offsets_commit_timeout_ms).unwrap_or(0),
+            waiters: HashMap::default(),
+            last_waiter: 0,
+            deadlines: DeadlineDriver::patient(),
+            loading: Loading::default(),
+            own: None,
+            epitaph,
+        }
+    }
+
+    /// Its own address, for answers that come back as messages.
+    fn own(&mut self, ctx: &Context<Self>) -> Arc<Addr<Self>> {
+        Arc::clone(self.own.get_or_insert_with(|| Arc::new(ctx.address())))
+    }
+}
+
+impl Actor for GroupCoordinatorActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.load(ctx);
+    }
+}
+
+/// How long a new group waits for more members. Many come at once where there are many machines: on
+/// a broker that stands alone the wait would only be felt, unless somebody asks for it.
+fn initial_delay_ms(settings: &Settings) -> i32 {
+    let quorum = settings.quorum.as_ref();
+    let is_alone = quorum.is_none_or(|quorum| quorum.votes() && quorum.voters.len() == 1);
+    match settings.layer("group.initial.rebalance.delay.ms") {
+        Layer::Default if is_alone => 0,
+        _ => settings.group_initial_rebalance_delay_ms,
+    }
+}
+
+fn group_settings(settings: &Settings) -> GroupSettings {
+    let size = |value: i32| usize::try_from(value).unwrap_or(0);
+    GroupSettings {
+        min_session_timeout_ms: settings.group_min_session_timeout_ms,
+        max_session_timeout_ms: settings.group_max_session_timeout_ms,
+        max_size: size(settings.group_max_size),
+        initial_rebalance_delay_ms: initial_delay_ms(settings),
+        offset_metadata_max_bytes: size(settings.offset_metadata_max_bytes),
+        offsets_retention_ms: i64::from(settings.offsets_retention_minutes) * 60_000,
+        retention_check_interval_ms: u64::try_from(settings.offsets_retention_check_interval_ms)
+            .unwrap_or(u64::MAX),
+        ..GroupSettings::default()
+    }
+}

@@ -1,0 +1,271 @@
+//! Starts the controller and the replica manager of a broker, and makes the broker known.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use actix::Addr;
+use arc_swap::ArcSwapOption;
+use ottla_client::Transport;
+use ottla_config::SecurityProtocol;
+use ottla_log::storage::{DirHealth, LogEnv};
+use ottla_metadata::{
+    BrokerEndpoint, CLUSTER_METADATA, MetadataImage, RegisterBrokerRecord, TakenIn,
+};
+use ottla_quorum::{LogLease, RaftSettings};
+use ottla_runtime::{Child, Cores, Guardian, LastResort, Route, new_id, tell};
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::duties;
+use super::loss::Loss;
+use crate::controller::cluster::{Cluster, ClusterParts};
+use crate::controller::{
+    CONTROL_CORE, ControllerActor, ControllerContext, ControllerError, SettingsRules,
+};
+use crate::node::Node;
+use crate::protocol::Listener;
+use crate::replica::ReplicaManager;
+use crate::storage::room_rules;
+
+/// Entries of the metadata log between two snapshots.
+const ENTRIES_PER_SNAPSHOT: u64 = 2_000;
+
+/// Starts the controller of `node`, waits until its metadata is carried out (partitions are open,
+/// settings in force), registers the broker, and writes down again what was lost and found.
+/// Listeners must be bound.
+///
+/// # Errors
+/// The metadata log cannot be used; a log line says why.
+pub(crate) async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<(), ControllerError> {
+    let guardian: &Guardian = &node.guardian;
+    let handles = node.replica_handles();
+    let manager: Arc<ArcSwapOption<Addr<ReplicaManager>>> = Arc::default();
+    let current = Arc::clone(&manager);
+    // without it what the controller answers would not be so
+    let child = Child::new("replica manager", CONTROL_CORE, LastResort::EndBroker, {
+        let fetchers = Arc::new(Mutex::new(node.fetchers()));
+        move |_, epitaph| ReplicaManager::new(handles.clone(), Arc::clone(&fetchers), epitaph)
+    });
+    let publish = move |route: Route<ReplicaManager>| current.store(Some(route.addr));
+    guardian.start(child.publish(publish));
+    let context = ControllerContext {
+        broker: node.broker_id,
+        raft: raft_settings(node),
+        rules: Arc::new(SettingsRules {
+            settings: Arc::clone(&node.settings),
+            dynamic: Arc::clone(&node.dynamic),
+        }),
+        publish: {
+            let current = Arc::clone(&node.image);
+            Arc::new(move |image| current.store(image))
+        },
+        replicas: Arc::new(move |image| {
+            if let Some(manager) = &*manager.load() {
+                tell(manager, image);
+            }
+        }),
+    };
+    let (handle, own) = (node.controller.clone(), node.controller.clone());
+    let mut lost = node.storage.dirs().to_vec();
+    let cluster_is_there = handle.cluster().is_some();
+    lost.retain(|dir| cluster_is_there && dir.log_dir().lost_power());
+    lost.iter().for_each(|dir| dir.log_dir().keep_loss_secret(true));
+    let child = Child::new("controller", CONTROL_CORE, LastResort::EndBroker, move |_, epitaph| {
+        ControllerActor::behind(&own, context.clone(), epitaph)
+    });
+    let publish = move |route: Route<ControllerActor>| {
+        handle.direct_to(Some(route.addr.as_ref().clone().recipient()));
+        handle.direct_wishes_to(route.addr.as_ref().clone().recipient());
+    };
+    guardian.start(child.publish(publish));
+    let clean = node.storage.dirs().iter().all(|dir| dir.log_dir().was_clean());
+    // What a second node with this id lacks, the broker has not lost.
+    if let Some(cluster) = node.controller.cluster()
+        && cluster.is_registered_elsewhere().await
+    {
+        return Err(ControllerError::Unavailable);
+    }
+    // before anybody follows this broker, or waits for what it had
+    let loss = Loss::of(node, clean, !lost.is_empty()).await;
+    if let Some(loss) = &loss {
+        node.controller.insist(loss.before_registration()).await;
+    }
+    let registration = registration(node);
+    let incarnation = registration.incarnation_id;
+    node.controller.register_broker(registration, !clean).await?;
+    if let Some(loss) = loss
+        && node.controller.insist(loss.after_registration()).await
+    {
+        lost.iter().for_each(|dir| dir.log_dir().keep_loss_secret(false));
+    }
+    if let Some(cluster) = node.controller.cluster() {
+        // With the mark, the next start would declare lost what this broker gets from now on.
+        let voter = cluster.voter.load_full().ok_or(ControllerError::Unavailable)?;
+        voter.has_joined().map_err(|error| {
+            node.controller.failure.note(&error);
+            ControllerError::StorageFailed
+        })?;
+        cluster.has_registered(incarnation, &node.image.load());
+        cluster.take_part(serves(node));
+        cluster.compare_voters();
+        duties::begin(node);
+    }
+    if let Some(found) = found {
+        node.controller.take_in(found).await?;
+    }
+    watch_directories(node);
+    compare_min_in_sync(node);
+    Ok(())
+}
+
+/// Says so if the settings promise another durability than is in force. A cluster keeps the value
+/// with which it began, as Kafka does: eligible replicas are only safe if all brokers use one.
+fn compare_min_in_sync(node: &Node) {
+    const KEY: &str = "min.insync.replicas";
+    let given = node.settings.min_insync_replicas;
+    let in_force = node.dynamic.load().min_insync_replicas;
+    if let Some(place) = node.settings.values().place(KEY).filter(|_| given != in_force) {
+        tracing::warn!(
+            "{KEY}={given} (set {place}) has no effect: the cluster's value is {in_force}; change \
+             it with `ottla configs --alter --broker-defaults --add-config {KEY}={given}`"
+        );
+    }
+}
+
+/// Lets `node` find the others of its cluster by `transport`, if its settings name any: by what it
+/// remembers of them, which is nothing if it joins those who have formed one. To be called before
+/// [`start`], and before `listener` is served, by which they reach this node.
+pub(crate) fn join_cluster(
+    node: &Node,
+    remembered: Option<Arc<MetadataImage>>,
+    transport: Arc<dyn Transport>,
+    listener: Option<Arc<Listener>>,
+) {
+    if let Some(quorum) = &node.settings.quorum {
+        let cluster = Cluster::new(ClusterParts {
+            node_id: node.broker_id,
+            cluster_id: Arc::clone(&node.cluster_id),
+            settings: quorum.clone(),
+            remembered,
+            transport,
+            listener,
+            cores: Arc::downgrade(&node.cores),
+            lost: node.guardian.lost().clone(),
+        });
+        let weak = Arc::downgrade(&cluster);
+        node.controller.join(cluster);
+        node.cores.run_on(CONTROL_CORE, move || drop(actix::spawn(Cluster::attend(weak))));
+    }
+}
+
+/// Why `node` must not serve: another one runs with its id.
+pub(crate) async fn twin(node: &Node) -> Option<String> {
+    node.controller.cluster()?.twin().await.map(|place| twin_runs(&place))
+}
+
+/// Why a node must not serve whose id another one has.
+pub(crate) fn twin_runs(place: &str) -> String {
+    format!("another node with this id runs {place}: give this one another id")
+}
+
+fn raft_settings(node: &Node) -> RaftSettings {
+    let path = &node.metadata_dir;
+    // inside a log directory its lock and its health count for the metadata log too
+    let home = node.storage.dirs().iter().find(|dir| dir.log_dir().path() == path.as_path());
+    let env = match home {
+        Some(dir) => dir.log_dir().env().clone(),
+        None => {
+            let health = DirHealth::new(path);
+            LogEnv { disk: health.keep_room(&node.disk, room_rules(&node.settings)), health }
+        }
+    };
+    RaftSettings {
+        node: node.broker_id,
+        env,
+        dir: path.join(format!("{CLUSTER_METADATA}-0")),
+        entries_per_snapshot: ENTRIES_PER_SNAPSHOT,
+        lease: LogLease::default(),
+    }
+}
+
+/// Whether this node is a broker, and not only a controller.
+fn serves(node: &Node) -> bool {
+    !node.settings.listeners.is_empty()
+}
+
+fn registration(node: &Node) -> RegisterBrokerRecord {
+    let listeners = node.listeners.get().map(Vec::as_slice).unwrap_or_default();
+    let endpoints = listeners
+        .iter()
+        .chain(node.controller.cluster().and_then(|cluster| cluster.listener()))
+        .map(|listener| BrokerEndpoint {
+            name: listener.name.clone(),
+            host: listener.advertised_host.clone(),
+            port: listener.advertised_port,
+            security_protocol: protocol_id(listener.protocol),
+        })
+        .collect();
+    RegisterBrokerRecord {
+        broker_id: node.broker_id,
+        incarnation_id: new_id(),
+        endpoints,
+        rack: node.settings.broker_rack.clone(),
+        // it is known, and nothing is placed on it
+        fenced: !serves(node),
+        log_dirs: usable(node),
+        ..RegisterBrokerRecord::default()
+    }
+}
+
+/// Kafka's numbers (`SecurityProtocol.id`).
+fn protocol_id(protocol: SecurityProtocol) -> i16 {
+    match protocol {
+        SecurityProtocol::Plaintext => 0,
+        SecurityProtocol::Ssl => 1,
+        SecurityProtocol::SaslPlaintext => 2,
+        SecurityProtocol::SaslSsl => 3,
+    }
+}
+
+fn usable(node: &Node) -> Vec<Uuid> {
+    node.storage.dirs().iter().filter(|dir| dir.is_online()).map(|dir| dir.id()).collect()
+}
+
+/// From now on a log directory that fails is made known to the cluster.
+fn watch_directories(node: &Arc<Node>) {
+    let weak = Arc::downgrade(node);
+    let cores: Arc<Cores> = Arc::clone(&node.cores);
+    let watch: crate::storage::OfflineWatch = Arc::new(move |directory: Uuid| {
+        let weak = weak.clone();
+        cores.run_on(CONTROL_CORE, move || {
+            actix::spawn(async move {
+                if let Some(node) = weak.upgrade() {
+                    directory_failed(&node, directory).await;
+                }
+            });
+        });
+    });
+    node.storage.watch(&watch);
+}
+
+async fn directory_failed(node: &Node, directory: Uuid) {
+    let left = usable(node);
+    if left.is_empty() {
+        let dirs = node.settings.log_dirs.iter().map(|dir| absolute(dir));
+        let dirs = dirs.collect::<Vec<_>>().join(", ");
+        return node.guardian.lost().report(&format!("all log directories have failed: {dirs}"));
+    }
+    let metadata = &node.metadata_dir;
+    if node.storage.dir(directory).is_some_and(|dir| dir.log_dir().path() == metadata.as_path()) {
+        let dir = absolute(metadata);
+        let why = format!("the log directory with the metadata has failed: {dir}");
+        return node.guardian.lost().report(&why);
+    }
+    if let Err(error) = node.controller.log_dirs_failed(node.broker_id, left).await {
+        tracing::error!(%directory, %error, "the loss of a log directory is not known");
+    }
+}
+
+fn absolute(dir: &Path) -> String {
+    std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()).display().to_string()
+}

@@ -1,0 +1,143 @@
+//! How far groups are behind: in records, and in seconds since the first of them was written.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_coordinator::group::{GroupId, GroupView};
+use ottla_log::partition::{Isolation, ReadRequest, Refusal};
+use ottla_runtime::{ReplyPort, now};
+use ottla_wire::base::{HashMap, HashSet, Offset, TopicPartition};
+use ottla_wire::record::{BatchHeader, TimestampType};
+
+use super::remote::Remote;
+use crate::node::Node;
+use crate::partition::messages::Read;
+
+/// So many records are looked at for one page; the others are left for the next.
+const LOOKS: usize = 500;
+/// How long partitions may take to answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A group in one partition.
+#[derive(Clone, Debug)]
+pub(super) struct GroupLag {
+    pub(super) group: GroupId,
+    pub(super) partition: TopicPartition,
+    /// The next record that it reads.
+    pub(super) committed: Offset,
+    /// What is committed in the partition.
+    pub(super) end: Offset,
+    /// How long ago the first record was written that it has not read; 0 if there is none, nothing
+    /// if that is not known.
+    pub(super) seconds: Option<f64>,
+}
+
+impl GroupLag {
+    /// Records that it has not read.
+    pub(super) fn records(&self) -> i64 {
+        (self.end.0 - self.committed.0).max(0)
+    }
+}
+
+/// What is remembered from one page to the next.
+#[derive(Default)]
+pub(super) struct Lags {
+    /// When records were written that groups are to read next, in milliseconds since 1970.
+    written: HashMap<(TopicPartition, Offset), i64>,
+    remote: Remote,
+}
+
+impl Lags {
+    /// Every offset that a group has committed, in order, where the partition's end is known:
+    /// `ends` are those of partitions that are led here.
+    pub(super) async fn of(
+        &mut self,
+        node: &Node,
+        groups: &[GroupView],
+        mut ends: HashMap<TopicPartition, Offset>,
+    ) -> Vec<GroupLag> {
+        let each = groups.iter().flat_map(|group| {
+            group.offsets.iter().map(|(topic, index, committed)| {
+                (&group.id, TopicPartition::new(Arc::clone(topic), *index), *committed)
+            })
+        });
+        let each: Vec<_> = each.collect();
+        let elsewhere = each.iter().filter(|(_, partition, _)| !ends.contains_key(partition));
+        let elsewhere: BTreeSet<_> = elsewhere.map(|(_, partition, _)| partition.clone()).collect();
+        let found = self.remote.ends(node, elsewhere).await;
+        let led: HashSet<TopicPartition> = ends.keys().cloned().collect();
+        ends.extend(found);
+        let lags = each.into_iter().filter_map(|(group, partition, committed)| {
+            let end = *ends.get(&partition)?;
+            let seconds = (end <= committed).then_some(0.0);
+            Some(GroupLag { group: Arc::clone(group), partition, committed, end, seconds })
+        });
+        let mut lags: Vec<_> = lags.collect();
+        self.find_times(node, &lags, &led).await;
+        let now_ms = now().wall_ms;
+        for lag in lags.iter_mut().filter(|lag| lag.seconds.is_none()) {
+            let written_ms = self.written.get(&(lag.partition.clone(), lag.committed));
+            lag.seconds = written_ms.map(|at| (now_ms - at).max(0) as f64 / 1e3);
+        }
+        lags
+    }
+
+    /// Finds out when the records were written that groups are to read next. Who is furthest behind
+    /// comes first, and what was found before is not looked at again.
+    async fn find_times(&mut self, node: &Node, lags: &[GroupLag], led: &HashSet<TopicPartition>) {
+        let mut behind: Vec<_> = lags.iter().filter(|lag| lag.seconds.is_none()).collect();
+        behind.sort_unstable_by_key(|lag| std::cmp::Reverse(lag.records()));
+        let wanted: Vec<_> =
+            behind.into_iter().map(|lag| (lag.partition.clone(), lag.committed)).collect();
+        let mut before = std::mem::take(&mut self.written);
+        let (mut here, mut elsewhere) = (BTreeSet::new(), BTreeSet::new());
+        for place in wanted {
+            if let Some(at) = before.remove(&place) {
+                self.written.insert(place, at);
+            } else if !self.written.contains_key(&place) && here.len() + elsewhere.len() < LOOKS {
+                let places = if led.contains(&place.0) { &mut here } else { &mut elsewhere };
+                places.insert(place);
+            }
+        }
+        let here = here.into_iter().map(|place| async move {
+            let at = first_written(node, &place.0, place.1).await?;
+            Some((place, at))
+        });
+        let found = tokio::time::timeout(PATIENCE, join_all(here)).await.unwrap_or_default();
+        self.written.extend(found.into_iter().flatten());
+        self.written.extend(self.remote.written(node, elsewhere).await);
+    }
+}
+
+/// When the record at `offset`, or the first one that is left behind it, was written.
+async fn first_written(node: &Node, partition: &TopicPartition, offset: Offset) -> Option<i64> {
+    let read = |fetch_offset| {
+        let (reply, answer) = ReplyPort::oneshot();
+        let request = ReadRequest::at(fetch_offset, Isolation::ReadUncommitted);
+        // the first batch is found, however large
+        node.partitions.send(partition, Read { request, max_bytes: 1, reply });
+        answer
+    };
+    let found = match read(offset).await {
+        Err(Refusal::OffsetOutOfRange { log_start, .. }) if log_start > offset => {
+            read(log_start).await
+        }
+        found => found,
+    };
+    let records = found.ok()?.records?;
+    let mut header = [0; BatchHeader::SIZE];
+    records.file.read_at(&mut header, records.position).ok()?;
+    written(&header)
+}
+
+/// When the first record of a batch was written.
+pub(super) fn written(batch: &[u8]) -> Option<i64> {
+    let header = BatchHeader::parse(batch).ok()?;
+    let at = match header.timestamp_type() {
+        TimestampType::CreateTime => header.base_timestamp,
+        TimestampType::LogAppendTime => header.max_timestamp,
+    };
+    (at >= 0).then_some(at)
+}

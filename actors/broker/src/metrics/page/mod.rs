@@ -1,0 +1,119 @@
+//! The page: names, labels and help texts. Where existing boards for Kafka have a name for the same
+//! thing, that is the name: those of `kafka_exporter` and `kafka-lag-exporter` for topics and
+//! groups, those that the JMX exporter makes of Kafka's own for the broker.
+
+mod broker;
+mod groups;
+mod topics;
+
+use std::fmt;
+
+use ottla_runtime::{BOUNDS, TimeTotals};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelSet, MetricEncoder,
+    NoLabelSet, prometheus_text,
+};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+
+use super::gather::Seen;
+
+/// Writes the page.
+///
+/// # Errors
+/// It cannot be written to memory.
+pub(super) fn write(seen: Seen) -> Result<String, fmt::Error> {
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(seen));
+    let mut text = String::with_capacity(64 * 1024);
+    prometheus_text::encode(&mut text, &registry)?;
+    Ok(text)
+}
+
+impl Collector for Seen {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut page = Page(encoder);
+        page.process(self)?;
+        let Some(broker) = &self.broker else { return Ok(()) };
+        page.groups(broker)?;
+        page.topics(broker)?;
+        page.partitions(broker)?;
+        page.cluster(broker)?;
+        page.requests(broker)?;
+        page.disks(broker)?;
+        page.actors(broker)
+    }
+}
+
+/// No label.
+const NONE: [(&str, &str); 0] = [];
+
+/// The page as it is written. A name without values is left out.
+struct Page<'a>(DescriptorEncoder<'a>);
+
+impl Page<'_> {
+    fn family<T>(
+        &mut self,
+        (name, help, kind): (&str, &str, MetricType),
+        values: impl IntoIterator<Item = T>,
+        write: impl Fn(&mut MetricEncoder<'_>, T) -> fmt::Result,
+    ) -> fmt::Result {
+        let mut values = values.into_iter().peekable();
+        if values.peek().is_none() {
+            return Ok(());
+        }
+        let mut family = self.0.encode_descriptor(name, help, None, kind)?;
+        values.try_for_each(|value| write(&mut family, value))
+    }
+
+    /// Values that go up and down.
+    fn gauges<L: EncodeLabelSet, V: EncodeGaugeValue>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (L, V)>,
+    ) -> fmt::Result {
+        self.family((name, help, MetricType::Gauge), values, |family, (labels, value)| {
+            family.encode_family(&labels)?.encode_gauge(&value)
+        })
+    }
+
+    /// One value that goes up and down.
+    fn gauge<V: EncodeGaugeValue>(&mut self, name: &str, help: &str, value: V) -> fmt::Result {
+        self.gauges(name, help, [(NONE, value)])
+    }
+
+    /// Values that grow until the broker ends; `_total` is added to the name.
+    fn counters<L: EncodeLabelSet, V: EncodeCounterValue>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (L, V)>,
+    ) -> fmt::Result {
+        self.family((name, help, MetricType::Counter), values, |family, (labels, value)| {
+            family.encode_family(&labels)?.encode_counter::<NoLabelSet, V, f64>(&value, None)
+        })
+    }
+
+    /// How long things took.
+    fn times<'t, L: EncodeLabelSet>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (L, &'t TimeTotals)>,
+    ) -> fmt::Result {
+        self.family((name, help, MetricType::Histogram), values, |family, (labels, times)| {
+            let bounds = BOUNDS.iter().map(|micros| *micros as f64 / 1e6);
+            let buckets: Vec<_> =
+                bounds.chain([f64::INFINITY]).zip(times.buckets.iter().copied()).collect();
+            let (seconds, count) = (times.seconds, times.count());
+            let mut family = family.encode_family(&labels)?;
+            family.encode_histogram::<NoLabelSet>(seconds, count, &buckets, None)
+        })
+    }
+}
+
+#[cfg(test)]
+#[path = "../page_tests.rs"]
+mod tests;

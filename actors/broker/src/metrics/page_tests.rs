@@ -1,0 +1,93 @@
+//! How large the page of a large broker is.
+
+use std::sync::Arc;
+
+use ottla_coordinator::group::{GroupState, GroupView};
+use ottla_wire::base::{BrokerId, Offset, TopicName, TopicPartition};
+
+use super::*;
+use crate::metrics::gather::{Broker, ClusterView, TopicView, Trouble};
+use crate::metrics::lag::GroupLag;
+use crate::metrics::process::Process;
+use crate::partition::Totals;
+
+/// A broker with 100 topics of 100 partitions, each read by a group, and many of them not in sync.
+fn large() -> Seen {
+    let names = (0..100).map(|n| TopicName::from(format!("a-topic-of-usual-length-{n:03}")));
+    let names: Vec<TopicName> = names.collect();
+    let totals = Totals {
+        records_in: 123_456_789_012,
+        bytes_in: 123_456_789_012_345,
+        bytes_out: 123_456_789_012_345,
+        ..Totals::default()
+    };
+    let view = TopicView { totals, bytes: 123_456_789_012, records: 12_345_678_901 };
+    let groups = names.iter().map(|name| GroupView {
+        id: Arc::clone(name),
+        state: GroupState::Stable,
+        members: 10,
+        offsets: Vec::new(),
+    });
+    let lags = names.iter().flat_map(|name| {
+        (0..100).map(|index| GroupLag {
+            group: Arc::clone(name),
+            partition: TopicPartition::new(Arc::clone(name), index),
+            committed: Offset(123_456_789_012),
+            end: Offset(123_456_799_012),
+            seconds: Some(1_234.567),
+        })
+    });
+    let troubles = (0..250).map(|index| {
+        (TopicPartition::new("a-topic-of-usual-length-000", index), Trouble::UnderReplicated)
+    });
+    let broker = Broker {
+        id: BrokerId(1),
+        cluster_id: "a-cluster".into(),
+        cluster: Some(ClusterView {
+            topics: names.iter().map(|name| (Arc::clone(name), 100)).collect(),
+            ..ClusterView::default()
+        }),
+        metadata: (Offset(1), 1),
+        hosted: 10_000,
+        led: 10_000,
+        topics: names.iter().map(|name| (Arc::clone(name), view)).collect(),
+        partitions: Vec::new(),
+        troubles: troubles.collect(),
+        trouble_counts: [0; Trouble::ALL.len()],
+        groups: groups.collect(),
+        lags: lags.collect(),
+        least_lag: i64::MAX,
+        dirs: Vec::new(),
+        requests: Vec::new(),
+        errors: Vec::new(),
+        closings: Vec::new(),
+        connections: Vec::new(),
+        memory: (0, 0, 0),
+        actors: Vec::new(),
+        ends: Vec::new(),
+        cores: Vec::new(),
+        answers: Vec::new(),
+    };
+    Seen { ready: true, process: Process::default(), broker: Some(broker) }
+}
+
+#[test]
+fn ten_thousand_partitions_fit_into_200_kilobytes() {
+    let page = write(large()).expect("written");
+    assert!(page.contains("kafka_consumergroup_lag_sum{"));
+    assert!(page.len() < 200_000, "{} bytes", page.len());
+}
+
+#[test]
+fn errors_have_kafkas_names_and_labels_are_quoted() {
+    let mut seen = large();
+    if let Some(broker) = &mut seen.broker {
+        broker.errors = vec![((0, 6), 7), ((3, 29_000), 8)];
+        broker.connections = vec![("A\"B\\C".to_owned(), 9)];
+    }
+    let page = write(seen).expect("written");
+    let errors = "kafka_network_requestmetrics_errors_total";
+    let known = "{request=\"Produce\",error=\"NOT_LEADER_OR_FOLLOWER\"} 7\n";
+    assert!(page.contains(&format!("{errors}{known}")), "{page}");
+    assert!(page.contains("{listener=\"A\\\"B\\\\C\"} 9\n"));
+}

@@ -1,0 +1,169 @@
+//! Partitions that other brokers lead, of which groups that are coordinated here read: their
+//! leaders are asked, as any client asks them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{
+    BrokerId as WireId, FetchRequest, ListOffsetsRequest, TopicName as WireName,
+};
+use kafka_protocol::protocol::{Request, StrBytes};
+use ottla_client::{ClientError, Connection};
+use ottla_wire::base::{BrokerId, HashMap, Offset, TopicPartition};
+
+use super::lag::written;
+use crate::node::Node;
+
+/// How long a connection, or an answer, may take.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The most bytes of records that come with an answer: what is wanted is the head of each batch.
+const MOST_BYTES: i32 = 4 << 20;
+/// A batch that is longer comes only where it is the first of its answer.
+const BATCH_BYTES: i32 = 64 << 10;
+/// Versions in which topics have names.
+const LIST_OFFSETS: (i16, i16) = (4, 7);
+const FETCH: (i16, i16) = (4, 12);
+/// Kafka's timestamp for the end of a partition.
+const LATEST: i64 = -1;
+
+/// Connections to the other brokers, kept from one page to the next.
+#[derive(Default)]
+pub(super) struct Remote(HashMap<BrokerId, Connection>);
+
+impl Remote {
+    /// What is committed in each of these partitions, as far as their leaders say.
+    pub(super) async fn ends(
+        &mut self,
+        node: &Node,
+        wanted: BTreeSet<TopicPartition>,
+    ) -> Vec<(TopicPartition, Offset)> {
+        let mut found = Vec::new();
+        for (leader, wanted) in by_leader(node, wanted.into_iter().map(|it| (it, Offset::NONE))) {
+            let topics = topics(&wanted, |index, _| {
+                ListOffsetsPartition::default()
+                    .with_partition_index(index)
+                    .with_current_leader_epoch(-1)
+                    .with_timestamp(LATEST)
+            });
+            let topics = topics.into_iter().map(|(name, partitions)| {
+                ListOffsetsTopic::default().with_name(name).with_partitions(partitions)
+            });
+            let request = ListOffsetsRequest::default()
+                .with_replica_id(WireId(-1))
+                .with_topics(topics.collect());
+            let Ok(answer) = self.ask(node, leader, LIST_OFFSETS, &request).await else { continue };
+            for topic in &answer.topics {
+                let good = topic.partitions.iter().filter(|it| it.error_code == 0);
+                found.extend(good.map(|it| {
+                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
+                    (partition, Offset(it.offset))
+                }));
+            }
+        }
+        found
+    }
+
+    /// When the records at these places were written, as far as their leaders say.
+    pub(super) async fn written(
+        &mut self,
+        node: &Node,
+        wanted: BTreeSet<(TopicPartition, Offset)>,
+    ) -> Vec<((TopicPartition, Offset), i64)> {
+        let mut found = Vec::new();
+        for (leader, wanted) in by_leader(node, wanted.into_iter()) {
+            let topics = topics(&wanted, |index, offset| {
+                FetchPartition::default()
+                    .with_partition(index)
+                    .with_fetch_offset(offset.0)
+                    .with_partition_max_bytes(BATCH_BYTES)
+            });
+            let topics = topics.into_iter().map(|(name, partitions)| {
+                FetchTopic::default().with_topic(name).with_partitions(partitions)
+            });
+            let request = FetchRequest::default()
+                .with_replica_id(WireId(-1))
+                .with_max_bytes(MOST_BYTES)
+                .with_session_epoch(-1)
+                .with_topics(topics.collect());
+            let Ok(answer) = self.ask(node, leader, FETCH, &request).await else { continue };
+            for topic in &answer.responses {
+                for data in &topic.partitions {
+                    let partition = TopicPartition::new(topic.topic.as_str(), data.partition_index);
+                    let at = data.records.as_deref().and_then(written);
+                    if let (Some(at), Some(offset)) = (at, wanted.get(&partition)) {
+                        found.push(((partition, *offset), at));
+                    }
+                }
+            }
+        }
+        found
+    }
+
+    async fn ask<R: Request>(
+        &mut self,
+        node: &Node,
+        broker: BrokerId,
+        (least, most): (i16, i16),
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let open = self.0.remove(&broker).filter(|connection| !connection.is_closed());
+        let connection = match open {
+            Some(open) => open,
+            None => connect(node, broker).await?,
+        };
+        let version = connection.version_within::<R>(least, most)?;
+        // one that fails is made anew the next time
+        let answer = connection.call(version, request, PATIENCE).await?;
+        self.0.insert(broker, connection);
+        Ok(answer)
+    }
+}
+
+async fn connect(node: &Node, broker: BrokerId) -> Result<Connection, ClientError> {
+    let image = node.image.load_full();
+    let listener = &node.settings.inter_broker_listener_name;
+    let endpoint = image.broker(broker).and_then(|broker| broker.endpoint(listener));
+    let endpoint = endpoint.ok_or(ClientError::Disconnected)?;
+    let place = (endpoint.host.as_str(), endpoint.port);
+    let cluster = node.controller.cluster().ok_or(ClientError::Disconnected)?;
+    let opened = Connection::make(cluster.transport(), place, "ottla-metrics", PATIENCE);
+    tokio::time::timeout(PATIENCE, opened).await.unwrap_or(Err(ClientError::TimedOut))
+}
+
+/// What is wanted of each broker that leads something of it and is alive.
+fn by_leader(
+    node: &Node,
+    wanted: impl Iterator<Item = (TopicPartition, Offset)>,
+) -> BTreeMap<BrokerId, BTreeMap<TopicPartition, Offset>> {
+    let image = node.image.load_full();
+    let mut leaders: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for (partition, offset) in wanted {
+        let known = image.partition(&partition.topic, partition.partition);
+        let leader = known.map(|known| known.leader);
+        if let Some(leader) = leader.filter(|it| *it != node.broker_id && image.is_alive(*it)) {
+            leaders.entry(leader).or_default().insert(partition, offset);
+        }
+    }
+    leaders
+}
+
+/// Partitions as requests name them: by topic.
+fn topics<T>(
+    wanted: &BTreeMap<TopicPartition, Offset>,
+    make: impl Fn(i32, Offset) -> T,
+) -> Vec<(WireName, Vec<T>)> {
+    let mut topics: Vec<(WireName, Vec<T>)> = Vec::new();
+    for (partition, offset) in wanted {
+        let made = make(partition.partition, *offset);
+        match topics.last_mut().filter(|(name, _)| name.as_str() == &*partition.topic) {
+            Some((_, partitions)) => partitions.push(made),
+            None => {
+                let name = WireName(StrBytes::from_string(partition.topic.to_string()));
+                topics.push((name, vec![made]));
+            }
+        }
+    }
+    topics
+}

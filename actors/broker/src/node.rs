@@ -1,0 +1,125 @@
+//! All handles of one broker, for the code on top of its actors: request handlers, metrics, start-up
+//! and the embedded engine. Actors never see a [`Node`]: each is given only the handles it uses.
+
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use kafka_protocol::error::ResponseError;
+use ottla_config::Settings;
+use ottla_coordinator::group::{Caller, Request, Response};
+use ottla_log::storage::Disk;
+use ottla_metadata::MetadataImage;
+use ottla_runtime::{Cores, Credits, Guardian};
+use ottla_wire::base::BrokerId;
+
+use crate::controller::{ControllerHandle, ProducerIds};
+use crate::group::{CoordinatorHost, GroupsHandle};
+use crate::partition::{FetchSessionCache, Partitions};
+use crate::protocol::{Listener, RequestCounts};
+use crate::replica::relocate::RelocationHandles;
+use crate::replica::{FetcherHandles, Fetchers, LostDirs, ReplicaHandles};
+use crate::storage::Storage;
+
+/// One broker, as its requests and actors see it.
+pub struct Node {
+    /// Its id in the cluster.
+    pub broker_id: BrokerId,
+    /// The cluster's id, from `meta.properties`.
+    pub cluster_id: Arc<str>,
+    /// The settings it was started with.
+    pub settings: Arc<Settings>,
+    /// The settings in force: those it was started with, and what was changed since.
+    pub dynamic: Arc<ArcSwap<Settings>>,
+    /// The cluster's metadata: immutable, swapped whole.
+    pub image: Arc<ArcSwap<MetadataImage>>,
+    /// The arbiters.
+    pub cores: Arc<Cores>,
+    /// Starts and restarts actors.
+    pub guardian: Guardian,
+    /// The file system.
+    pub disk: Arc<dyn Disk>,
+    /// The directory in which the metadata log lies.
+    pub metadata_dir: PathBuf,
+    /// The log directories that were found lost at the start.
+    pub lost_dirs: Arc<LostDirs>,
+    /// The log directories and their actors.
+    pub storage: Arc<Storage>,
+    /// The partitions this broker hosts.
+    pub partitions: Arc<Partitions>,
+    /// Incremental fetch sessions.
+    pub fetch_sessions: FetchSessionCache,
+    /// Ids for idempotent producers.
+    pub producer_ids: ProducerIds,
+    /// The coordinators of groups.
+    pub groups: GroupsHandle,
+    /// The way to the controller.
+    pub controller: ControllerHandle,
+    /// The memory requests may hold.
+    pub credits: Arc<Credits>,
+    /// What became of requests, if somebody is to see it.
+    pub requests: Option<Arc<RequestCounts>>,
+    /// The bound listeners, once they are.
+    pub listeners: OnceLock<Vec<Arc<Listener>>>,
+}
+
+impl Node {
+    /// Sends a request to the coordinator of `group`; `done` gets the response or the error.
+    pub fn call_group(
+        &self,
+        group: &str,
+        caller: Caller,
+        request: Request,
+        done: impl FnOnce(Response) + Send + 'static,
+    ) {
+        // A broker that may have been fenced does not know what another coordinator has stored since.
+        if self.controller.cluster().is_some_and(|cluster| !cluster.is_in_touch()) {
+            return done(request.refusal(ResponseError::NotCoordinator));
+        }
+        self.groups.call(&self.image.load(), group, caller, request, done);
+    }
+
+    pub(crate) fn replica_handles(&self) -> ReplicaHandles {
+        ReplicaHandles {
+            broker_id: self.broker_id,
+            settings: Arc::clone(&self.settings),
+            dynamic: Arc::clone(&self.dynamic),
+            image: Arc::clone(&self.image),
+            partitions: Arc::clone(&self.partitions),
+            storage: Arc::clone(&self.storage),
+            lost_dirs: Arc::clone(&self.lost_dirs),
+            groups: self.groups.clone(),
+            coordinators: CoordinatorHost {
+                broker_id: self.broker_id,
+                settings: Arc::clone(&self.settings),
+                partitions: Arc::clone(&self.partitions),
+                guardian: self.guardian.clone(),
+            },
+            relocation: self.relocation_handles(),
+        }
+    }
+
+    pub(crate) fn relocation_handles(&self) -> RelocationHandles {
+        RelocationHandles {
+            broker_id: self.broker_id,
+            settings: Arc::clone(&self.settings),
+            image: Arc::clone(&self.image),
+            partitions: Arc::clone(&self.partitions),
+            storage: Arc::clone(&self.storage),
+            controller: self.controller.clone(),
+            cores: Arc::clone(&self.cores),
+        }
+    }
+
+    /// A new, empty set of replica fetchers.
+    pub(crate) fn fetchers(&self) -> Fetchers {
+        let handles = FetcherHandles {
+            broker_id: self.broker_id,
+            settings: Arc::clone(&self.settings),
+            image: Arc::clone(&self.image),
+            partitions: Arc::clone(&self.partitions),
+            controller: self.controller.clone(),
+        };
+        Fetchers::new(handles, self.guardian.clone(), Arc::clone(&self.dynamic))
+    }
+}

@@ -1,0 +1,163 @@
+//! The fetch sessions of brokers that follow this one, and which of them have stopped fetching.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_log::partition::{FollowerSession, SessionError, SessionRequest};
+use ottla_runtime::random;
+use ottla_wire::base::BrokerId;
+use parking_lot::Mutex;
+
+use super::News;
+
+/// Beyond so many sessions the oldest is closed, and its follower opens another.
+const MOST: usize = 4_096;
+
+/// How long a follower whose connection has ended may take to make another.
+const RECONNECT_MS: u64 = 300;
+
+/// The session of one fetcher of a follower.
+struct Kept {
+    id: i32,
+    follower: BrokerId,
+    /// The client id of the fetcher.
+    fetcher: String,
+    /// None while a request has it.
+    session: Option<OpenSession>,
+    /// How long no request has come.
+    idle_ms: u64,
+}
+
+/// The session of a follower, as one request has it.
+#[derive(Default)]
+pub(crate) struct OpenSession {
+    /// 0 if it ends with the request.
+    pub(crate) id: i32,
+    /// That of the next request.
+    epoch: i32,
+    /// What it remembers.
+    pub(crate) session: FollowerSession,
+    /// What partitions have to tell.
+    pub(crate) news: Arc<News>,
+    /// Whether the connection of its last request has ended.
+    pub(crate) hung_up: bool,
+}
+
+/// All of them.
+#[derive(Default)]
+pub(crate) struct FollowerSessions(Mutex<Vec<Kept>>);
+
+impl FollowerSessions {
+    /// The session that the request of a follower belongs to, with what that says; a new one if it
+    /// says everything. It has to be [given back](Self::give_back).
+    ///
+    /// # Errors
+    /// When it names a session it cannot use.
+    pub(crate) fn open(
+        &self,
+        (follower, fetcher): (BrokerId, &str),
+        request: SessionRequest,
+    ) -> Result<OpenSession, SessionError> {
+        let mut kept = self.0.lock();
+        let mut open = if request.epoch > 0 {
+            let known = kept.iter_mut().find(|it| it.id == request.id && it.follower == follower);
+            let known = known.ok_or(SessionError::NotFound)?;
+            let is_next = |open: &mut OpenSession| open.epoch == request.epoch;
+            known.session.take_if(is_next).ok_or(SessionError::InvalidEpoch)?
+        } else {
+            // What a fetcher said before may not be true any more.
+            kept.retain(|it| it.follower != follower || it.fetcher != fetcher);
+            let id = if request.epoch < 0 { 0 } else { ((random() >> 33) as i32).max(1) };
+            if id != 0 {
+                if kept.len() == MOST {
+                    kept.remove(0);
+                }
+                let fetcher = fetcher.to_owned();
+                kept.push(Kept { id, follower, fetcher, session: None, idle_ms: 0 });
+            }
+            OpenSession { id, ..OpenSession::default() }
+        };
+        drop(kept);
+        open.epoch = request.epoch.checked_add(1).unwrap_or(1);
+        // A partition that moved away and came back may be both forgotten and named.
+        for (topic, partition) in request.forgotten {
+            open.session.forget(topic, partition);
+        }
+        request.partitions.into_iter().for_each(|partition| open.session.name(partition));
+        Ok(open)
+    }
+
+    /// Whether the fetcher has not opened another session meanwhile.
+    pub(crate) fn is_current(&self, open: &OpenSession) -> bool {
+        open.id == 0 || self.0.lock().iter().any(|it| it.id == open.id)
+    }
+
+    /// A request of a follower is over.
+    pub(crate) fn give_back(&self, open: OpenSession) {
+        if let Some(kept) = self.0.lock().iter_mut().find(|it| it.id == open.id) {
+            (kept.session, kept.idle_ms) = (Some(open), 0);
+        }
+    }
+
+    /// Lets `passed_ms` pass: the followers of which every fetcher has hung up, or has been silent
+    /// for `silence_ms`. After `forget_ms` a session is closed.
+    ///
+    /// No clock is read, so that a broker that stood still does not blame that on the others.
+    pub(crate) fn absent(&self, passed_ms: u64, silence_ms: u64, forget_ms: u64) -> Vec<BrokerId> {
+        let mut absent = BTreeMap::new();
+        self.0.lock().retain_mut(|kept| {
+            let is_absent = absent.entry(kept.follower).or_insert(true);
+            let Some(session) = &kept.session else {
+                *is_absent = false;
+                return true;
+            };
+            *is_absent &= kept.idle_ms >= if session.hung_up { RECONNECT_MS } else { silence_ms };
+            kept.idle_ms += passed_ms;
+            kept.idle_ms <= forget_ms
+        });
+        absent.into_iter().filter_map(|(id, is_absent)| is_absent.then_some(id)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FOLLOWER: BrokerId = BrokerId(2);
+
+    fn open(sessions: &FollowerSessions, fetcher: &str) -> OpenSession {
+        let request = SessionRequest {
+            id: 0,
+            epoch: 0,
+            uses_topic_ids: true,
+            privileged: false,
+            partitions: Vec::new(),
+            forgotten: Vec::new(),
+        };
+        sessions.open((FOLLOWER, fetcher), request).expect("a new session")
+    }
+
+    /// In which of the next twenty looks, half a second apart, the follower is absent.
+    fn absences(sessions: &FollowerSessions) -> Vec<u32> {
+        (0..20).filter(|_| sessions.absent(500, 2_000, 3_000) == [FOLLOWER]).collect()
+    }
+
+    #[test]
+    fn each_fetcher_has_one_session() {
+        let sessions = FollowerSessions::default();
+        let opened = ["a", "b", "a"].map(|fetcher| open(&sessions, fetcher));
+        assert_eq!(opened.map(|it| sessions.is_current(&it)), [false, true, true]);
+    }
+
+    #[test]
+    fn a_follower_is_absent_when_none_of_its_fetchers_asks() {
+        let sessions = FollowerSessions::default();
+        sessions.give_back(open(&sessions, "a"));
+        let waiting = open(&sessions, "b");
+        assert!(absences(&sessions).is_empty());
+        sessions.give_back(waiting);
+        assert_eq!(absences(&sessions), [4, 5, 6]);
+        sessions.give_back(OpenSession { hung_up: true, ..open(&sessions, "a") });
+        assert_eq!(absences(&sessions), [1, 2, 3, 4, 5, 6]);
+    }
+}

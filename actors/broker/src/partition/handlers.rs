@@ -1,0 +1,371 @@
+//! Each message: translate, ask the machine, send on.
+
+use std::sync::Arc;
+
+use actix::{ActorContext, Context, Handler};
+use ottla_log::partition::{AppendEffect, ReadPlan, Refusal};
+use ottla_log::storage::{AppendContext, AppendOrigin, FoundOffset, OffsetQuery};
+use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms};
+use ottla_wire::base::{LeaderEpoch, Offset};
+
+use super::messages::{
+    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, ReadCopy, SpecChanged,
+    Stop, TrimLog, Unwatch, Watch, WhenOpen,
+};
+use super::wait::Watcher;
+use super::{ParkedAck, PartitionActor, Relocated};
+use crate::storage::events::{Attached, LogAppended, LogLost, LogStartMoved, NotOpenYet};
+use crate::storage::replies::{ReadOutcome, ReadReply};
+use crate::storage::{
+    AckPort, AppendLog, FindEpochEnd, FindOffset, ListProducers, MoveLogStart, ReadLog, Reconfigure,
+};
+
+impl Handler<Append> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: Append, _: &mut Context<Self>) {
+        let welcome = match msg.origin {
+            AppendOrigin::Client => self.machine.admit_client(),
+            AppendOrigin::Admin | AppendOrigin::Coordinator => Ok(()),
+        };
+        let admitted = welcome
+            .and_then(|()| self.machine.admit(msg.acks))
+            .and_then(|epoch| self.log().map(|_| epoch));
+        let leader_epoch = match admitted {
+            Ok(epoch) => epoch,
+            Err(refusal) => return msg.reply.send(Err(refusal.into())),
+        };
+        let deadline_ms = monotonic_ms().saturating_add(u64::from(msg.timeout_ms));
+        let ack = AckPort { acks: msg.acks, deadline_ms, reply: msg.reply };
+        let context = AppendContext { leader_epoch, origin: msg.origin };
+        let records = msg.records;
+        self.tell_log(move |log| AppendLog { log, records, context, ack });
+    }
+}
+
+impl Handler<LogAppended> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: LogAppended, ctx: &mut Context<Self>) {
+        let LogAppended { result, ack } = msg;
+        let info = match result {
+            Ok(info) => info,
+            Err(refused) => return ack.reply.send(Err(refused)),
+        };
+        self.cell.traffic.appended(&info);
+        let effect =
+            AppendEffect { log_end: info.log_end, log_start: info.log_start, bytes: info.bytes };
+        let parked = if ack.acks == -1 {
+            let required = info.last_offset.plus(1);
+            Some((required, ack.deadline_ms, ParkedAck { reply: ack.reply, info }))
+        } else {
+            ack.reply.send(Ok(info));
+            None
+        };
+        self.machine.on_appended(effect, parked, &mut self.out);
+        self.run(ctx);
+    }
+}
+
+impl Handler<Read> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: Read, _: &mut Context<Self>) {
+        let plan = self.machine.plan_read(&msg.request);
+        self.read(msg, plan);
+    }
+}
+
+impl Handler<ReadCopy> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, ReadCopy(msg): ReadCopy, _: &mut Context<Self>) {
+        let plan = self.machine.plan_read_of_copy(&msg.request);
+        self.read(msg, plan);
+    }
+}
+
+impl PartitionActor {
+    fn read(&mut self, msg: Read, plan: Result<ReadPlan, Refusal>) {
+        let Read { request, max_bytes, reply } = msg;
+        match plan {
+            Ok(plan) if plan.lookup => {
+                let from = (request.fetch_offset, request.last_fetched_epoch);
+                self.read_log(from, max_bytes, plan, reply);
+            }
+            Ok(plan) => reply.send(self.log().map(|_| ReadOutcome::of(&plan))),
+            Err(refusal) => reply.send(Err(refusal)),
+        }
+    }
+
+    /// Has the log's owner look up what follows an offset and the epoch of the record before it.
+    pub(super) fn read_log(
+        &mut self,
+        (start, last_fetched_epoch): (Offset, LeaderEpoch),
+        max_bytes: u32,
+        plan: ReadPlan,
+        reply: ReplyPort<ReadReply>,
+    ) {
+        if let Err(refusal) = self.log() {
+            return reply.send(Err(refusal));
+        }
+        self.tell_log(move |log| ReadLog {
+            log,
+            start,
+            last_fetched_epoch,
+            max_bytes,
+            short: false,
+            plan,
+            reply,
+        });
+    }
+}
+
+impl Handler<Watch> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: Watch, ctx: &mut Context<Self>) {
+        let Watch { seen, watcher } = msg;
+        let (deadline_ms, request) = (watcher.deadline_ms, watcher.wait.id());
+        let watcher = Watcher::Fetch(watcher);
+        self.machine.on_watch(seen, deadline_ms, request, watcher, &mut self.out);
+        self.run(ctx);
+    }
+}
+
+impl Handler<Unwatch> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, Unwatch(wait): Unwatch, _: &mut Context<Self>) {
+        // it may have been woken meanwhile
+        drop(self.machine.on_request_over(wait.id()));
+    }
+}
+
+/// Kafka's timestamps with a meaning (`ListOffsetsRequest`).
+mod special {
+    pub(super) const LATEST: i64 = -1;
+    pub(super) const EARLIEST: i64 = -2;
+    pub(super) const MAX_TIMESTAMP: i64 = -3;
+    pub(super) const EARLIEST_LOCAL: i64 = -4;
+    pub(super) const LATEST_TIERED: i64 = -5;
+    pub(super) const EARLIEST_PENDING_UPLOAD: i64 = -6;
+}
+
+impl Handler<ListOffset> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: ListOffset, _: &mut Context<Self>) {
+        let has_end = !matches!(msg.timestamp, special::EARLIEST | special::EARLIEST_LOCAL);
+        let checked = self.machine.check_leader(msg.current_leader_epoch);
+        let checked =
+            checked.and_then(|()| if has_end { self.machine.check_end() } else { Ok(()) });
+        if let Err(refusal) = checked.and_then(|()| self.log()) {
+            return msg.reply.send(Err(refusal));
+        }
+        let limit = self.machine.limit(msg.isolation);
+        let found =
+            |offset, leader_epoch| Some(FoundOffset { timestamp: -1, offset, leader_epoch });
+        let query = match msg.timestamp {
+            special::LATEST => {
+                return msg.reply.send(Ok(found(limit, self.machine.leader_epoch())));
+            }
+            // nothing is tiered here
+            special::LATEST_TIERED | special::EARLIEST_PENDING_UPLOAD => {
+                return msg.reply.send(Ok(found(Offset::NONE, LeaderEpoch::NONE)));
+            }
+            special::EARLIEST | special::EARLIEST_LOCAL => OffsetQuery::Earliest,
+            special::MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
+            timestamp => OffsetQuery::Timestamp(timestamp),
+        };
+        self.tell_log(move |log| FindOffset { log, query, limit, reply: msg.reply });
+    }
+}
+
+impl Handler<DeleteRecords> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: DeleteRecords, _: &mut Context<Self>) {
+        let planned = self.machine.plan_delete(msg.before).and_then(|to| self.log().map(|_| to));
+        match planned {
+            Ok(to) => {
+                self.tell_log(move |log| MoveLogStart { log, to, synced: false, reply: msg.reply });
+            }
+            Err(refusal) => msg.reply.send(Err(refusal)),
+        }
+    }
+}
+
+impl Handler<TrimLog> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: TrimLog, _: &mut Context<Self>) {
+        let planned = self.machine.plan_trim(msg.before).and_then(|to| self.log().map(|_| to));
+        match planned {
+            Ok(to) => {
+                self.tell_log(move |log| MoveLogStart { log, to, synced: true, reply: msg.reply });
+            }
+            Err(refusal) => msg.reply.send(Err(refusal)),
+        }
+    }
+}
+
+impl Handler<EpochEnd> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: EpochEnd, _: &mut Context<Self>) {
+        let checked = self.machine.check_leader(msg.current_leader_epoch);
+        match checked.and_then(|()| self.log()) {
+            Ok(_) => {
+                self.tell_log(move |log| FindEpochEnd { log, epoch: msg.epoch, reply: msg.reply });
+            }
+            Err(refusal) => msg.reply.send(Err(refusal)),
+        }
+    }
+}
+
+impl Handler<DescribeProducers> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: DescribeProducers, _: &mut Context<Self>) {
+        let checked = self.machine.check_leader(LeaderEpoch::NONE);
+        match checked.and_then(|()| self.log()) {
+            Ok(_) => self.tell_log(move |log| ListProducers { log, reply: msg.reply }),
+            Err(refusal) => msg.reply.send(Err(refusal)),
+        }
+    }
+}
+
+impl Handler<SpecChanged> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, _: SpecChanged, ctx: &mut Context<Self>) {
+        let spec = self.cell.spec.load_full();
+        self.machine.on_rules(spec.rules);
+        if self.log().is_ok() {
+            let (config, rules) = (Arc::clone(&spec.log), spec.records.clone());
+            self.tell_log(move |log| Reconfigure { log, config, rules });
+        }
+        let is_settled = Arc::strong_count(&self.steps) == 1;
+        if !is_settled && self.machine.is_promoted_by(&spec.leadership) {
+            // what waits for the log is told that it is gone
+            self.hold = None;
+            self.machine.on_detached(&mut self.out);
+            self.attach(ctx);
+        }
+        self.machine.on_leadership(spec.leadership.clone(), &mut self.out);
+        self.begin_epoch(false);
+        self.run(ctx);
+    }
+}
+
+impl Handler<WhenOpen> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: WhenOpen, _: &mut Context<Self>) {
+        if self.failed {
+            msg.0.send(Err(Refusal::StorageError));
+        } else if self.log.is_some() {
+            msg.0.send(Ok(self.machine.bounds()));
+        } else {
+            self.starters.push(msg.0);
+        }
+    }
+}
+
+impl Handler<Stop> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: Stop, ctx: &mut Context<Self>) {
+        self.stopping = Some(msg);
+        self.stop_if_asked(ctx);
+    }
+}
+
+impl Handler<Attached> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: Attached, ctx: &mut Context<Self>) {
+        if !self.storage.as_ref().is_some_and(|storage| Arc::ptr_eq(storage, &msg.storage)) {
+            // from a storage actor that has been replaced since
+            return;
+        }
+        match msg.log {
+            Some((log, bounds)) => {
+                self.log = Some(log);
+                // a log that has only changed its directory is as the machine knows it
+                let is_moved = self.hold.is_some();
+                self.log_is_back(Relocated::Done);
+                if !is_moved {
+                    self.machine.on_attached(bounds, &mut self.out);
+                }
+                self.begin_epoch(false);
+                let opened = Ok(self.machine.bounds());
+                self.starters.drain(..).for_each(|starter| starter.send(opened));
+            }
+            None => self.log_failed(),
+        }
+        self.run(ctx);
+        if self.failed && self.stopping.is_none() && self.cell.dir.load().is_online() {
+            // the directory is well, so it is this log that is damaged, and stays so
+            self.epitaph.because(ExitReason::DiskFailed);
+            return ctx.stop();
+        }
+        self.stop_if_asked(ctx);
+    }
+}
+
+impl Handler<NotOpenYet> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: NotOpenYet, ctx: &mut Context<Self>) {
+        if self.storage.as_ref().is_some_and(|storage| Arc::ptr_eq(storage, &msg.storage)) {
+            self.log_failed();
+            self.run(ctx);
+            self.stop_if_asked(ctx);
+        }
+    }
+}
+
+impl Handler<LogStartMoved> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: LogStartMoved, ctx: &mut Context<Self>) {
+        self.machine.on_log_start(msg.0, &mut self.out);
+        self.run(ctx);
+    }
+}
+
+impl Handler<LogLost> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: LogLost, ctx: &mut Context<Self>) {
+        self.hold = None;
+        match msg {
+            LogLost::Rebuilt => {
+                self.failed = false;
+                self.machine.on_detached(&mut self.out);
+                self.attach(ctx);
+            }
+            LogLost::Failed => {
+                self.log = None;
+                self.log_failed();
+            }
+        }
+        self.run(ctx);
+        self.stop_if_asked(ctx);
+    }
+}
+
+impl PartitionActor {
+    /// There is no log: whoever waits for it, or asks for it from now on, is told so.
+    fn log_failed(&mut self) {
+        if self.hold.take().is_some() {
+            self.log = None;
+        }
+        self.failed = true;
+        self.machine.on_log_failed(&mut self.out);
+        let failed = Err(Refusal::StorageError);
+        self.starters.drain(..).for_each(|starter| starter.send(failed));
+    }
+}

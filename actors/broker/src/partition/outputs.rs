@@ -1,0 +1,50 @@
+//! What the machine decided, carried out.
+
+use actix::Context;
+use ottla_log::partition::{Output, WakeReason};
+
+use super::wait::Watcher;
+use super::{ParkedAck, PartitionActor, deadline};
+
+impl PartitionActor {
+    pub(super) fn run(&mut self, ctx: &mut Context<Self>) {
+        let mut out = std::mem::take(&mut self.out);
+        while !out.is_empty() {
+            for output in out.drain(..) {
+                self.carry_out(output);
+            }
+            // a watcher that wants more has been parked again, or was refused
+            std::mem::swap(&mut out, &mut self.out);
+        }
+        self.out = out;
+        let bounds = self.machine.bounds();
+        self.high_watermark.set(bounds.high_watermark);
+        self.cell.traffic.stand(bounds);
+        self.driver.arm(ctx, self.machine.next_deadline(), deadline);
+    }
+
+    fn carry_out(&mut self, output: Output<ParkedAck, Watcher>) {
+        match output {
+            Output::Acked { port, result } => {
+                port.reply.send(result.map(|()| port.info).map_err(Into::into));
+            }
+            // it tells by being dropped
+            Output::Wake { watcher: Watcher::Follower(watcher), .. } => drop(watcher),
+            Output::Wake { watcher: Watcher::Fetch(watcher), reason } => match reason {
+                WakeReason::Data { bytes, from } => {
+                    if watcher.more(bytes) {
+                        let (deadline_ms, request) = (watcher.deadline_ms, watcher.wait.id());
+                        let watcher = Watcher::Fetch(watcher);
+                        self.machine.on_watch(from, deadline_ms, request, watcher, &mut self.out);
+                    }
+                }
+                WakeReason::Moved => watcher.moved(),
+                WakeReason::Expired => {}
+                WakeReason::Crowded => {
+                    let spec = self.cell.spec.load();
+                    tracing::debug!(partition = %spec.partition, "no more long polls fit here");
+                }
+            },
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Whoever appends and reads does not notice that a log changes its directory.
+
+use std::sync::Arc;
+
+use ottla_log::storage::RealDisk;
+use ottla_log::storage::relocation::LogCopy;
+use ottla_runtime::{ReplyPort, new_id, now, tell};
+use ottla_wire::base::{Offset, TopicPartition};
+
+use super::super::testing::{PanicNow, Rig, batch, spec, until};
+use super::{Relocate, Relocated};
+use crate::storage::messages::PanicNow as StoragePanicNow;
+use crate::storage::{StorageDir, StorageOptions};
+
+/// Lets an empty copy in `to` take the place of a partition's log.
+async fn relocate(rig: &Rig, partition: &TopicPartition, to: &Arc<StorageDir>) -> bool {
+    let spec = rig.partitions.spec(partition).expect("it runs");
+    let settings = (Arc::clone(&spec.log), spec.records.clone());
+    let of = (partition, spec.topic_id);
+    let copy = LogCopy::open(to.log_dir(), of, settings, None, (now(), new_id()));
+    let (reply, answer) = ReplyPort::oneshot();
+    let copy = Box::new(copy.expect("a copy"));
+    rig.partitions.send(partition, Relocate { copy, to: Arc::clone(to), reply });
+    matches!(answer.await, Some(Relocated::Done))
+}
+
+#[test]
+fn appends_and_reads_wait_for_a_log_on_its_way() {
+    let roots = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let paths = roots.each_ref().map(tempfile::TempDir::path);
+    actix_rt::System::new().block_on(async {
+        let rig = Rig::over(Arc::new(RealDisk), &paths, StorageOptions::default());
+        let a0 = TopicPartition::new("a", 0);
+        rig.open(spec("a", 0)).await;
+        for _ in 0..10 {
+            rig.append(&a0, 1, batch(2)).await.expect("appended");
+        }
+        let mut end = 20;
+        for turn in 0..4 {
+            let here = rig.partitions.dir(&a0).expect("it has a log");
+            let mut others = rig.storage.dirs().iter().filter(|dir| dir.id() != here.id());
+            let to = others.next().expect("another directory");
+            let moved = relocate(&rig, &a0, to);
+            let writes = async {
+                for at in 0..50 {
+                    let info = rig.append(&a0, -1, batch(2)).await.expect("no append is refused");
+                    assert_eq!(info.first_offset, Offset(end + at * 2));
+                    assert!(
+                        rig.read(&a0, end + at * 2).await.expect("no read is").records.is_some()
+                    );
+                }
+            };
+            let (moved, ()) = futures_util::join!(moved, writes);
+            assert!(moved, "turn {turn}");
+            end += 100;
+            assert_eq!(rig.partitions.dir(&a0).expect("it has a log").id(), to.id());
+            assert!(!here.log_dir().has_partition_dir(&a0).expect("asked"));
+            let expected: Vec<i64> = (0..end / 2).map(|at| at * 2).collect();
+            assert_eq!(rig.offsets(&a0).await, expected);
+            // whoever of them dies finds the log in its new place
+            if turn == 1 {
+                tell(&rig.partitions.route(&a0).expect("it runs").addr, PanicNow);
+            }
+            for storage in here.storages().into_iter().chain(to.storages()) {
+                if turn == 2 {
+                    tell(&storage, StoragePanicNow);
+                }
+            }
+            until(async || rig.append(&a0, 1, batch(2)).await.is_ok()).await;
+            end += 2;
+        }
+        assert!(rig.close().await);
+
+        let rig = Rig::over(Arc::new(RealDisk), &paths, StorageOptions::default());
+        let holder = rig.storage.holder(&a0).expect("one of them has it");
+        let bounds = rig.partitions.start(spec("a", 0), holder).await.expect("it opens");
+        assert_eq!(bounds.log_end, Offset(end));
+        assert!(rig.close().await);
+    });
+}

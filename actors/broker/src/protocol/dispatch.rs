@@ -1,0 +1,75 @@
+//! The interface between a connection and the request handlers, which it does not depend on.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
+use ottla_wire::codec::{RequestHeader, WireError};
+
+use super::{ConnectionInfo, Listener, ReplySlot};
+
+/// Makes the dispatcher for a new connection. The APIs that are served depend on the listener.
+pub type Dispatchers = Arc<dyn Fn(&Listener) -> Box<dyn Dispatcher> + Send + Sync>;
+
+/// Routes the requests of one connection to their handlers.
+pub trait Dispatcher {
+    /// Parses the header of `frame` and finds the handler.
+    ///
+    /// # Errors
+    /// The request cannot be served, and the connection must be closed.
+    fn route(&self, frame: Bytes) -> Result<Routed, RequestError>;
+
+    /// Starts the handler, which responds through `reply`.
+    fn handle(&self, request: Routed, connection: &Arc<ConnectionInfo>, reply: ReplySlot);
+}
+
+/// A request whose handler is known.
+pub struct Routed {
+    /// The parsed header.
+    pub header: RequestHeader,
+    /// The bytes after the header.
+    pub body: Bytes,
+    /// When the next request of the connection may start.
+    pub stage: Stage,
+    /// The index of the handler in the dispatcher's table.
+    pub handler: usize,
+}
+
+/// When the next request of the same connection may start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// When this one is answered. Kafka does so for every request.
+    One,
+    /// As soon as the handler has returned: it has fixed its place in every queue it goes to, and
+    /// only the answer is outstanding.
+    Two,
+}
+
+/// Why a request gets no answer but a closed connection, as Kafka does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RequestError {
+    /// Its header does not parse, or names no API of Kafka's.
+    Header(WireError),
+    /// The API is Kafka's but not served here.
+    NotServed(ApiKey),
+    /// A version that is not served.
+    UnsupportedVersion(ApiKey, i16),
+    /// The body does not parse.
+    Body(ApiKey, WireError),
+}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Header(error) => error.fmt(f),
+            Self::NotServed(key) => write!(f, "api {key:?} is not served"),
+            Self::UnsupportedVersion(key, version) => {
+                write!(f, "version {version} of api {key:?} is not served")
+            }
+            Self::Body(key, error) => write!(f, "{key:?}: {error}"),
+        }
+    }
+}
+
+impl std::error::Error for RequestError {}

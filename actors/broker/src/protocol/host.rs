@@ -1,0 +1,253 @@
+//! The connections of one core: adopts sockets, closes idle ones, drains all at the end.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::*;
+use ottla_runtime::{
+    Cores, Credits, Epitaph, ReplyPort, monotonic_ms, run_interval, run_later, start_here, tell,
+};
+use ottla_wire::base::HashMap;
+
+use super::connection::{CloseReason, Connection, Parts};
+use super::lodging::Lodging;
+use super::messages::{Adopt, Close, Closed, Drain, DrainAll};
+use super::outbox::Outbox;
+use super::transport::Transport;
+use super::{ConnectionId, Dispatchers, Hosts, RequestCounts, buffers};
+
+/// How often connections are looked at, at least.
+const SWEEP_MS: u64 = 5_000;
+/// How long a connection that seems idle has for reading what may have come.
+const READ_FIRST: Duration = Duration::from_millis(10);
+
+/// The bounds a connection lives under.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConnectionRules {
+    /// `socket.request.max.bytes`.
+    pub max_frame: usize,
+    /// Requests one connection may have in flight.
+    pub max_in_flight: usize,
+    /// `connections.max.idle.ms`; none closes no connection for being idle.
+    pub max_idle_ms: Option<u64>,
+    /// Nobody set `socket.send.buffer.bytes`: a connection may fit its send buffer to its peer.
+    pub fit_send_buffer: bool,
+}
+
+/// The parts of a broker that its connections use.
+pub struct ConnectionHandles {
+    /// The arbiters, between which a connection can move.
+    pub cores: Arc<Cores>,
+    /// The memory budget of requests and responses.
+    pub credits: Arc<Credits>,
+    /// The request metrics, if they are exported.
+    pub requests: Option<Arc<RequestCounts>>,
+    /// The route to the request handlers.
+    pub dispatchers: Dispatchers,
+}
+
+struct OpenConnection {
+    peer: SocketAddr,
+    addr: Addr<Connection>,
+    outbox: Arc<Outbox>,
+}
+
+/// The connections of one core.
+///
+/// Lives on that core; owned by the broker's guardian; blocks on nothing. When it panics its
+/// connections live on, unswept, and new ones go to the host that is started next.
+pub struct ConnectionHost {
+    handles: Arc<ConnectionHandles>,
+    core: usize,
+    hosts: Arc<Hosts>,
+    rules: ConnectionRules,
+    connections: HashMap<ConnectionId, OpenConnection>,
+    sweep: Option<SpawnHandle>,
+    /// It is about to look again for those that hold up others.
+    looks_again: bool,
+    draining: bool,
+    drained: Option<ReplyPort<()>>,
+    _epitaph: Epitaph,
+}
+
+impl ConnectionHost {
+    /// A host with no connections, on core `core`; `hosts` are those of all cores.
+    #[must_use]
+    pub fn new(
+        handles: Arc<ConnectionHandles>,
+        core: usize,
+        hosts: Arc<Hosts>,
+        rules: ConnectionRules,
+        epitaph: Epitaph,
+    ) -> Self {
+        Self {
+            handles,
+            core,
+            hosts,
+            rules,
+            connections: HashMap::default(),
+            sweep: None,
+            looks_again: false,
+            draining: false,
+            drained: None,
+            _epitaph: epitaph,
+        }
+    }
+
+    fn adopt(&mut self, adopt: Adopt, ctx: &mut Context<Self>) -> std::io::Result<()> {
+        let transport = Arc::new(Transport::new(adopt.incoming)?);
+        let (id, peer) = (adopt.info.id, adopt.info.peer);
+        let lodging = Lodging::new(self.core, adopt.moves);
+        let outbox = Outbox::new(Arc::clone(&transport), lodging);
+        let outbox = Arc::new(outbox.counted_in(self.handles.requests.clone()));
+        let connection = Connection::new(Parts {
+            info: adopt.info,
+            handles: Arc::clone(&self.handles),
+            host: ctx.address().downgrade(),
+            hosts: Arc::clone(&self.hosts),
+            transport,
+            outbox: Arc::clone(&outbox),
+            permit: adopt.permit,
+            moves: adopt.moves,
+            settled: adopt.settled,
+            begun: adopt.begun,
+            max_frame: self.rules.max_frame,
+            max_in_flight: self.rules.max_in_flight,
+            fit_send_buffer: self.rules.fit_send_buffer,
+        });
+        let addr = start_here(format!("connection {peer}"), connection);
+        self.connections.insert(id, OpenConnection { peer, addr, outbox });
+        self.arm_sweep(ctx);
+        Ok(())
+    }
+
+    /// One timer for all connections of a core, and none when there are none.
+    fn arm_sweep(&mut self, ctx: &mut Context<Self>) {
+        if self.sweep.is_none() {
+            let max_idle_ms = self.rules.max_idle_ms;
+            let every = max_idle_ms.map_or(SWEEP_MS, |idle_ms| (idle_ms / 8).clamp(10, SWEEP_MS));
+            self.sweep = Some(run_interval(ctx, Duration::from_millis(every), move |host, ctx| {
+                if let Some(max_idle_ms) = max_idle_ms
+                    && host.idle(max_idle_ms).next().is_some()
+                {
+                    // after a pause of the machine, what came meanwhile is read first
+                    run_later(ctx, READ_FIRST, move |host, _| host.close_idle(max_idle_ms));
+                }
+                host.make_room(ctx);
+                buffers::tidy();
+                if host.connections.is_empty()
+                    && let Some(sweep) = host.sweep.take()
+                {
+                    // the last buffers go as well
+                    buffers::tidy();
+                    ctx.cancel_future(sweep);
+                }
+            }));
+        }
+    }
+
+    fn idle(&self, max_idle_ms: u64) -> impl Iterator<Item = &OpenConnection> {
+        let now = monotonic_ms();
+        let all = self.connections.values();
+        all.filter(move |connection| connection.outbox.is_idle(now, max_idle_ms))
+    }
+
+    fn close_idle(&self, max_idle_ms: u64) {
+        for connection in self.idle(max_idle_ms) {
+            tell(&connection.addr, Close(CloseReason::Idle));
+        }
+    }
+
+    /// Where others wait for memory, closes those that hold some and do not get on, and says so.
+    /// Looks again soon, until nobody waits.
+    fn make_room(&mut self, ctx: &mut Context<Self>) {
+        if self.handles.credits.waiting() == 0 {
+            return;
+        }
+        if !std::mem::replace(&mut self.looks_again, true) {
+            run_later(ctx, Duration::from_secs(1), |host, ctx| {
+                host.looks_again = false;
+                host.make_room(ctx);
+            });
+        }
+        let now = monotonic_ms();
+        let (mut closed, mut most) = (0, None);
+        for connection in self.connections.values() {
+            let (bytes, is_too_slow) = connection.outbox.held_up(now);
+            most = most.max(Some((bytes, connection.peer)));
+            if is_too_slow {
+                closed += 1;
+                tell(&connection.addr, Close(CloseReason::TooSlow));
+            }
+        }
+        let credits = &self.handles.credits;
+        if let Some((bytes @ 1.., peer)) = most
+            && credits.may_say(now)
+        {
+            tracing::warn!(
+                waiting = credits.waiting(),
+                used = credits.used(),
+                limit = credits.limit(),
+                closed,
+                %peer,
+                held_by_peer = bytes,
+                "memory for requests and answers is used up: connections wait for it, and those \
+                 that hold much of it without getting on are closed",
+            );
+        }
+    }
+
+    fn answer_if_drained(&mut self) {
+        if self.connections.is_empty()
+            && let Some(done) = self.drained.take()
+        {
+            done.send(());
+        }
+    }
+}
+
+impl Actor for ConnectionHost {
+    type Context = Context<Self>;
+}
+
+impl Handler<Adopt> for ConnectionHost {
+    type Result = ();
+
+    fn handle(&mut self, adopt: Adopt, ctx: &mut Self::Context) {
+        let peer = adopt.info.peer;
+        if self.draining {
+            return;
+        }
+        if let Err(error) = self.adopt(adopt, ctx) {
+            tracing::warn!(%peer, %error, "connection could not be served");
+        }
+    }
+}
+
+impl Handler<Closed> for ConnectionHost {
+    type Result = ();
+
+    fn handle(&mut self, Closed(id): Closed, _: &mut Self::Context) {
+        self.connections.remove(&id);
+        self.answer_if_drained();
+    }
+}
+
+impl Handler<DrainAll> for ConnectionHost {
+    type Result = ();
+
+    fn handle(&mut self, drain: DrainAll, ctx: &mut Self::Context) {
+        self.draining = true;
+        self.drained = Some(drain.done);
+        for connection in self.connections.values() {
+            tell(&connection.addr, Drain);
+        }
+        ctx.run_later(Duration::from_millis(drain.deadline_ms), |host, _| {
+            for connection in host.connections.values() {
+                tell(&connection.addr, Close(CloseReason::Stopping));
+            }
+        });
+        self.answer_if_drained();
+    }
+}

@@ -1,0 +1,145 @@
+//! All listeners and hosts of a broker, started and stopped together.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use actix::Addr;
+use ottla_client::ByteStream;
+use ottla_runtime::{Child, Guardian, LastResort, ReplyPort, Route, tell};
+use parking_lot::Mutex;
+
+use super::acceptor::{Acceptor, AcceptorParts, admit};
+use super::host::{ConnectionHost, ConnectionRules};
+use super::messages::{Adopt, DrainAll, StopAccepting};
+use super::quotas::ConnectionQuotas;
+use super::transport::Incoming;
+use super::{ConnectionHandles, Hosts, Listener};
+
+/// Where the guardian publishes the acceptor of one listener.
+type AcceptorSlot = Arc<Mutex<Option<Arc<Addr<Acceptor>>>>>;
+
+/// The listeners and connections of a broker.
+pub struct Server {
+    acceptors: Vec<AcceptorSlot>,
+    hosts: Arc<Hosts>,
+    quotas: Arc<ConnectionQuotas>,
+}
+
+impl Server {
+    /// Starts to accept on `sockets`, each already bound.
+    #[must_use]
+    pub fn start(
+        guardian: &Guardian,
+        handles: ConnectionHandles,
+        quotas: Arc<ConnectionQuotas>,
+        sockets: Vec<(std::net::TcpListener, Arc<Listener>)>,
+        rules: ConnectionRules,
+    ) -> Self {
+        let hosts = start_hosts(guardian, &Arc::new(handles), rules);
+        let acceptors = sockets.into_iter().map(|(socket, listener)| {
+            let parts = AcceptorParts {
+                socket,
+                listener,
+                quotas: Arc::clone(&quotas),
+                hosts: Arc::clone(&hosts),
+            };
+            start_acceptor(guardian, parts)
+        });
+        let acceptors = acceptors.collect();
+        Self { acceptors, hosts, quotas }
+    }
+
+    /// Serves `stream` like a connection that `listener` has accepted from `peer`. The listener
+    /// needs no socket.
+    ///
+    /// Waits while `max.connections` is reached. The stream is dropped if its peer has too many
+    /// connections, or the server has stopped.
+    pub async fn connect(
+        &self,
+        listener: &Arc<Listener>,
+        stream: Box<dyn ByteStream + Send>,
+        peer: SocketAddr,
+    ) {
+        self.quotas.room(listener).await;
+        let Some((info, permit)) = admit(&self.quotas, listener, peer) else { return };
+        let incoming = Incoming::Stream(stream);
+        // it cannot move: this is its core for good
+        let adopt = Adopt { incoming, info, permit, moves: 0, settled: true, begun: None };
+        if let Some(host) = self.hosts.get(self.hosts.next_core()) {
+            tell(&host.addr, adopt);
+        }
+    }
+
+    /// Connections open now.
+    #[must_use]
+    pub fn connections(&self) -> usize {
+        self.quotas.open()
+    }
+
+    /// Connections open now at each listener, by name.
+    pub(crate) fn by_listener(&self) -> Vec<(String, usize)> {
+        self.quotas.by_listener()
+    }
+
+    /// Connections that have stayed for long enough to be given a core for good.
+    #[must_use]
+    pub fn settled(&self) -> usize {
+        self.hosts.settled()
+    }
+
+    /// How often a connection has moved to where its answers come from.
+    #[must_use]
+    pub fn moves(&self) -> u64 {
+        self.quotas.moves()
+    }
+
+    /// Stops accepting, lets requests in flight finish for up to `deadline_ms`, closes all.
+    pub async fn stop(&self, deadline_ms: u64) {
+        for acceptor in &self.acceptors {
+            if let Some(acceptor) = acceptor.lock().take() {
+                tell(&acceptor, StopAccepting);
+            }
+        }
+        for host in self.hosts.all() {
+            let (done, drained) = ReplyPort::oneshot();
+            tell(&host.addr, DrainAll { deadline_ms, done });
+            drained.await;
+        }
+    }
+}
+
+fn start_hosts(
+    guardian: &Guardian,
+    handles: &Arc<ConnectionHandles>,
+    rules: ConnectionRules,
+) -> Arc<Hosts> {
+    let hosts = Arc::new(Hosts::default());
+    for core in 0..handles.cores.count() {
+        let owner = Arc::clone(handles);
+        let published = Arc::clone(&hosts);
+        let all = Arc::clone(&hosts);
+        let name = format!("host {core}");
+        let child = Child::new(name, core, LastResort::KeepTrying, move |_, epitaph| {
+            ConnectionHost::new(Arc::clone(&owner), core, Arc::clone(&all), rules, epitaph)
+        });
+        guardian.start(child.publish(move |route| published.publish(core, route)));
+    }
+    hosts
+}
+
+fn start_acceptor(guardian: &Guardian, parts: AcceptorParts) -> AcceptorSlot {
+    let current = Arc::new(Mutex::new(None));
+    let published = Arc::clone(&current);
+    let name = format!("acceptor {}", parts.listener.name);
+    let parts = Arc::new(parts);
+    let child = Child::new(name, 0, LastResort::KeepTrying, move |_, epitaph| {
+        Acceptor::new(Arc::clone(&parts), epitaph)
+    });
+    let publish = move |route: Route<Acceptor>| *published.lock() = Some(route.addr);
+    guardian.start(child.publish(publish));
+    current
+}
+
+#[cfg(test)]
+#[path = "server_tests.rs"]
+mod tests;

@@ -1,0 +1,132 @@
+//! The reading side of a socket that others write to; turns of the core between sockets.
+
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+use futures_util::FutureExt;
+use rustix::net::RecvFlags;
+use tokio::io::{AsyncRead, Interest, ReadBuf};
+use tokio::net::TcpStream;
+
+/// Reads from a shared socket.
+pub(super) struct ReadEnd<'a> {
+    pub(super) stream: &'a TcpStream,
+    /// Bytes may lie there that the event loop has been told to forget, see [`await_more`].
+    pub(super) forgotten: &'a mut bool,
+}
+
+impl AsyncRead for ReadEnd<'_> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { stream, forgotten } = &mut *self;
+        if **forgotten {
+            let room = buf.remaining();
+            match rustix::net::recv(*stream, buf.initialize_unfilled(), RecvFlags::DONTWAIT) {
+                Ok((read, _)) => {
+                    buf.advance(read);
+                    **forgotten = read == room;
+                    return Poll::Ready(Ok(()));
+                }
+                Err(rustix::io::Errno::WOULDBLOCK) => **forgotten = false,
+                Err(error) => return Poll::Ready(Err(error.into())),
+            }
+        }
+        loop {
+            ready!(stream.poll_read_ready(cx))?;
+            let room = buf.remaining();
+            match stream.try_read_buf(buf) {
+                Ok(read) => {
+                    if 0 < read && read < room {
+                        // that was all there is: the next poll waits for the socket instead of
+                        // asking it once more. What comes later makes it ready again
+                        let empty = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
+                        _ = stream.try_io(Interest::READABLE, empty);
+                    }
+                    return Poll::Ready(Ok(()));
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Poll::Ready(Err(error)),
+            }
+        }
+    }
+}
+
+/// Bytes that have arrived and not been read.
+pub(super) fn arrived(stream: &TcpStream) -> usize {
+    rustix::io::ioctl_fionread(stream).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or(0)
+}
+
+/// Wakes the task when more arrives than lies there unread, or the peer ends the stream: the event
+/// loop forgets what lies there, so who reads next must look for itself.
+pub(super) fn await_more(stream: &TcpStream, cx: &mut Context<'_>) {
+    let forget = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
+    _ = stream.try_io(Interest::READABLE, forget);
+    if stream.poll_read_ready(cx).is_ready() && !has_hung_up(stream) {
+        // More arrived between the two calls.
+        cx.waker().wake_by_ref();
+    }
+}
+
+/// Resolves when the peer has said that it sends no more, or is gone.
+pub(super) async fn hung_up(stream: &TcpStream) {
+    // of what this waits for, only the end of the stream ever comes
+    while let Ok(ready) = stream.ready(Interest::PRIORITY).await {
+        if ready.is_read_closed() {
+            return;
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Whether the peer has said that it sends no more, or is gone.
+pub(super) fn has_hung_up(stream: &TcpStream) -> bool {
+    hung_up(stream).now_or_never().is_some()
+}
+
+/// Wakes the task when the other sockets of this core have been looked at. A plain wake would bring
+/// its turn before that, dozens of times.
+pub(super) fn wake_behind_others(cx: &mut Context<'_>) {
+    let mut turn = pin!(tokio::task::yield_now());
+    if turn.as_mut().poll(cx).is_ready() {
+        cx.waker().wake_by_ref();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::poll_fn;
+    use std::io::Write;
+    use std::rc::Rc;
+
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[test]
+    fn others_are_looked_at_between_the_turns_of_one() {
+        actix::System::new().block_on(async {
+            let (client, server) = std::os::unix::net::UnixStream::pair().unwrap();
+            server.set_nonblocking(true).unwrap();
+            let mut server = tokio::net::UnixStream::from_std(server).unwrap();
+            let (turns, served) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
+            let (counted, done) = (Rc::clone(&turns), Rc::clone(&served));
+            let busy = actix_rt::spawn(poll_fn(move |cx| {
+                counted.set(counted.get() + 1);
+                if counted.get() == 100 {
+                    (&client).write_all(b"x").unwrap();
+                }
+                wake_behind_others(cx);
+                if done.get() { Poll::Ready(()) } else { Poll::Pending }
+            }));
+            server.read_u8().await.unwrap();
+            served.set(true);
+            assert!((100..110).contains(&turns.get()), "{} turns", turns.get());
+            busy.await.unwrap();
+        });
+    }
+}

@@ -1,0 +1,74 @@
+//! Which log directory a replica lies in.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_wire::base::{HashMap, TopicPartition};
+use uuid::Uuid;
+
+use crate::partition::Relocations;
+use crate::storage::{Storage, StorageDir};
+
+/// The log directories that the broker found permanently lost when it started. Their replicas are
+/// placed again.
+#[derive(Debug, Default)]
+pub struct LostDirs {
+    /// The ids of directories that were replaced.
+    pub ids: BTreeSet<Uuid>,
+    /// The broker started without metadata: every directory that the cluster knows for it, and
+    /// that is not present, is lost too.
+    pub all_others: bool,
+}
+
+/// Chooses directories, counting those chosen before: logs are opened later than they are placed.
+pub(super) struct Placement<'a> {
+    storage: &'a Storage,
+    lost: &'a LostDirs,
+    relocations: &'a Relocations,
+    logs: HashMap<Uuid, usize>,
+}
+
+impl<'a> Placement<'a> {
+    pub(super) fn new(
+        storage: &'a Storage,
+        relocations: &'a Relocations,
+        lost: &'a LostDirs,
+    ) -> Self {
+        let logs = storage.dirs().iter().map(|dir| (dir.id(), dir.log_count())).collect();
+        Self { storage, lost, relocations, logs }
+    }
+
+    /// Whether a directory will not come back.
+    pub(super) fn is_gone(&self, id: Uuid) -> bool {
+        let is_lost = self.lost.all_others && !id.is_nil() && self.storage.dir(id).is_none();
+        is_lost || self.lost.ids.contains(&id)
+    }
+
+    /// Where `partition` lies: where somebody wanted it before it was here, else where it was found
+    /// at start, else where it is assigned to, else the directory with the fewest logs
+    /// (`LogManager.nextLogDirs`). `None` if that is offline.
+    pub(super) fn of(
+        &mut self,
+        partition: &TopicPartition,
+        assigned: Uuid,
+    ) -> Option<Arc<StorageDir>> {
+        let wished = self.relocations.take_wish(partition).filter(|dir| {
+            // a log that is here already stays where it is
+            let has = |dir: &Arc<StorageDir>| dir.log_dir().has_partition_dir(partition);
+            dir.is_online() && self.storage.dirs().iter().all(|dir| matches!(has(dir), Ok(false)))
+        });
+        let found = self.storage.holder(partition).filter(|dir| dir.is_online());
+        let dir = match wished.as_ref().or(found) {
+            Some(found) => found,
+            None if !assigned.is_nil() && !self.is_gone(assigned) => {
+                self.storage.dir(assigned).filter(|dir| dir.is_online())?
+            }
+            None => {
+                let online = self.storage.dirs().iter().filter(|dir| dir.is_online());
+                online.min_by_key(|dir| self.logs.get(&dir.id()).copied().unwrap_or(0))?
+            }
+        };
+        *self.logs.entry(dir.id()).or_default() += 1;
+        Some(Arc::clone(dir))
+    }
+}

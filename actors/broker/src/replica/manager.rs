@@ -1,0 +1,181 @@
+//! The actor that carries images out.
+
+use std::sync::Arc;
+
+use actix::prelude::*;
+use arc_swap::ArcSwap;
+use ottla_config::Settings;
+use ottla_metadata::{ImageDelta, MetadataImage, ResourceType};
+use ottla_runtime::{Epitaph, ReplyPort, log_levels};
+use ottla_wire::base::{BrokerId, Bug, Offset, TopicId};
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::dirs::{LostDirs, Placement};
+use super::fetcher::Fetchers;
+use super::plan::{Hosted, Plan, Planner};
+use super::relocate::{self, RelocationHandles};
+use crate::controller::{ApplyImage, Carried, settings_under};
+use crate::group::{CoordinatorHost, GroupsHandle};
+use crate::partition::Partitions;
+use crate::storage::Storage;
+
+/// The parts of a broker that the replica manager uses.
+#[derive(Clone)]
+pub(crate) struct ReplicaHandles {
+    pub(crate) broker_id: BrokerId,
+    /// The static settings.
+    pub(crate) settings: Arc<Settings>,
+    /// The effective settings, which the manager replaces when the image changes them.
+    pub(crate) dynamic: Arc<ArcSwap<Settings>>,
+    pub(crate) image: Arc<ArcSwap<MetadataImage>>,
+    pub(crate) partitions: Arc<Partitions>,
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) lost_dirs: Arc<LostDirs>,
+    pub(crate) groups: GroupsHandle,
+    pub(crate) coordinators: CoordinatorHost,
+    pub(crate) relocation: RelocationHandles,
+}
+
+/// Starts, changes and stops this broker's partitions as the metadata says.
+///
+/// Lives on the control core, owned by the guardian. It carries out one image at a time: its
+/// mailbox rests until logs are open and directories out of the way. Rebuilt after a panic, it
+/// compares the next image with what is running.
+pub struct ReplicaManager {
+    handles: ReplicaHandles,
+    /// Whether an image was carried out: only then does a delta say all that changed.
+    current: bool,
+    fetchers: Arc<Mutex<Fetchers>>,
+    _epitaph: Epitaph,
+}
+
+impl ReplicaManager {
+    /// A manager that takes over the `fetchers` that its previous incarnation started.
+    pub(crate) fn new(
+        handles: ReplicaHandles,
+        fetchers: Arc<Mutex<Fetchers>>,
+        epitaph: Epitaph,
+    ) -> Self {
+        Self { handles, current: false, fetchers, _epitaph: epitaph }
+    }
+
+    /// Puts dynamic settings of brokers in force.
+    fn reconfigure(&self, image: &MetadataImage, delta: Option<&ImageDelta>) {
+        let changed = |delta: &ImageDelta| {
+            delta.changed_configs.iter().any(|resource| resource.kind == ResourceType::Broker)
+        };
+        if delta.is_none_or(changed) {
+            let settings = settings_under(&self.handles.settings, image, self.handles.broker_id);
+            let before = self.handles.dynamic.load();
+            if let Some(levels) = log_levels()
+                && before.ottla_log_level != settings.ottla_log_level
+            {
+                levels.follow(&settings.ottla_log_level);
+            }
+            self.handles.dynamic.store(Arc::new(settings));
+        }
+    }
+
+    fn plan(&mut self, image: &MetadataImage, delta: Option<&ImageDelta>) -> Plan {
+        let settings = self.handles.dynamic.load();
+        let planner = Planner { broker: self.handles.broker_id, image, settings: &settings };
+        match delta.filter(|_| self.current) {
+            Some(delta) => planner.changes(delta),
+            None => planner.everything(&self.handles.partitions.list()),
+        }
+    }
+}
+
+impl Actor for ReplicaManager {
+    type Context = Context<Self>;
+
+    /// A manager that was rebuilt does not know what the one before it had carried out.
+    fn started(&mut self, ctx: &mut Self::Context) {
+        let image = self.handles.image.load_full();
+        if image.offset() > Offset::ZERO {
+            let (done, _) = ReplyPort::oneshot();
+            self.apply(ApplyImage { image, delta: None, done }, ctx);
+        }
+    }
+}
+
+impl Handler<ApplyImage> for ReplicaManager {
+    type Result = ();
+
+    fn handle(&mut self, message: ApplyImage, ctx: &mut Context<Self>) {
+        self.apply(message, ctx);
+    }
+}
+
+impl ReplicaManager {
+    fn apply(&mut self, message: ApplyImage, ctx: &mut Context<Self>) {
+        let ApplyImage { image, delta, done } = message;
+        self.reconfigure(&image, delta.as_ref());
+        let plan = self.plan(&image, delta.as_ref());
+        let delta = delta.filter(|_| self.current);
+        self.current = true;
+        // a partition refuses until it is there, and is asked again
+        {
+            let mut fetchers = self.fetchers.lock();
+            plan.delete.iter().for_each(|partition| fetchers.remove(partition));
+            for hosted in &plan.host {
+                fetchers.update(&hosted.spec);
+            }
+        }
+        let handles = self.handles.clone();
+        let carried = async move {
+            let directories = carry_out(&handles, plan).await;
+            relocate::go_on(&handles.relocation, &image);
+            handles.groups.on_image(&handles.coordinators, &image, delta.as_ref());
+            done.send(Some(Carried { directories }));
+        };
+        ctx.wait(carried.into_actor(self));
+    }
+}
+
+/// Deletes, then starts; returns the directories chosen for replicas that had none, or another.
+async fn carry_out(handles: &ReplicaHandles, plan: Plan) -> Vec<(TopicId, i32, Uuid)> {
+    let stopping: Vec<_> =
+        plan.delete.iter().map(|partition| handles.partitions.stop(partition, true)).collect();
+    futures_util::future::join_all(stopping).await;
+    let mut placement =
+        Placement::new(&handles.storage, handles.partitions.relocations(), &handles.lost_dirs);
+    let mut chosen = Vec::new();
+    let mut starting = Vec::new();
+    for Hosted { spec, directory } in plan.host {
+        if handles.partitions.spec(&spec.partition).is_some() {
+            handles.partitions.update(spec);
+            continue;
+        }
+        let partition = spec.partition.clone();
+        let led = &spec.leadership;
+        let is_lost = placement.is_gone(directory) && !Bug::LostDiskLeads.is_planted();
+        if led.leader == handles.broker_id && led.replicas.len() > 1 && is_lost {
+            // the cluster has yet to hear of the loss: whoever followed this one would lose it, too
+            continue;
+        }
+        let Some(dir) = placement.of(&partition, directory) else {
+            tracing::error!(%partition, "its log directory is offline");
+            continue;
+        };
+        let choice = (spec.topic_id, partition.partition, dir.id());
+        let choice = Some(choice).filter(|_| dir.id() != directory);
+        let opened = handles.partitions.start(spec, &dir);
+        starting.push(async move { (partition, choice, opened.await) });
+    }
+    for (partition, choice, opened) in futures_util::future::join_all(starting).await {
+        match opened {
+            Ok(_) => chosen.extend(choice),
+            // what is not on disk must not be missed there at the next start
+            Err(refusal) => {
+                tracing::error!(%partition, ?refusal, "partition could not be started");
+            }
+        }
+    }
+    chosen
+}
+
+#[cfg(test)]
+#[path = "manager_tests.rs"]
+mod tests;

@@ -1,0 +1,149 @@
+//! Fetch (key 1), versions 4–18: reads record batches, waiting for them if there are none.
+//!
+//! | version | added |
+//! |---|---|
+//! | 5 | log start offset |
+//! | 7 | incremental sessions (KIP-227) |
+//! | 9 | leader epochs are checked (KIP-320) |
+//! | 11 | preferred read replica (KIP-392) |
+//! | 12 | flexible; last fetched epoch (KIP-595) |
+//! | 13 | topics by id (KIP-516) |
+//! | 15, 17, 18 | fields for replicas |
+//! | 16 | leader and endpoints on NOT_LEADER_OR_FOLLOWER (KIP-951) |
+//!
+//! All partitions are read at once; each answers with a range of a file. If that is not enough, a
+//! watcher is left in each, and only those that have news are read again. Brokers that follow this
+//! one are served apart (`follower.rs`).
+
+mod answer;
+mod budget;
+mod closest;
+mod encode;
+mod follower;
+mod read;
+
+use encode::FetchAnswer;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::FetchRequest;
+use ottla_log::partition::{FetchRequestPartition, Isolation, SessionRequest, TopicRef, each_once};
+use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
+
+use super::Request;
+
+/// From this version on topics are named by id.
+const TOPIC_IDS: i16 = 13;
+
+/// From this version on consumers can be sent to other replicas than the leader, and read there.
+const COPIES: i16 = 11;
+
+/// The longest that any client is kept waiting: one that asks for more is answered by then, with
+/// nothing, and asks again.
+const LONGEST_WAIT_MS: u64 = 10 * 60 * 1_000;
+
+/// What it takes to read a partition, to watch it, and to answer for it, its records left out.
+const PARTITION_BYTES: usize = 512;
+/// The longest wait of a fetch that others may wait for: it holds memory for many partitions at a
+/// time when there is little.
+const RATIONED_WAIT_MS: u64 = 500;
+
+/// What a request asks for beside its partitions.
+#[derive(Clone, Copy, Debug)]
+struct Limits {
+    max_wait_ms: u64,
+    min_bytes: u64,
+    max_bytes: u32,
+    isolation: Isolation,
+    /// The broker that asks, if it is one: a follower reads up to the end of the log.
+    replica: Option<BrokerId>,
+    /// The epoch of that broker's registration, if it has one.
+    broker_epoch: Option<i64>,
+    /// Whether the consumer may be served by a broker that does not lead.
+    reads_copies: bool,
+}
+
+/// Reads, perhaps later.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<FetchRequest>() else { return };
+    let version = request.header.version;
+    let limits = limits(&request, &body);
+    let rack = body.rack_id.clone();
+    let asked = session_request(version, body);
+    if let Some(replica) = limits.replica {
+        let bytes = PARTITION_BYTES * asked.partitions.len();
+        return request.when_room(bytes, move |request| {
+            actix_rt::spawn(follower::serve(request, asked, limits, replica));
+        });
+    }
+    match request.node.fetch_sessions.begin(asked) {
+        Ok(context) => {
+            let bytes = PARTITION_BYTES * context.partitions.len();
+            request.when_room(bytes, move |request| {
+                actix_rt::spawn(answer::serve(request, context, limits, rack));
+            });
+        }
+        Err(error) => refuse(request, error.code()),
+    }
+}
+
+fn refuse(request: Request, error: ResponseError) {
+    if let Some(counts) = &request.node.requests {
+        counts.told(request.header.api_key, error.code());
+    }
+    let answer = FetchAnswer { error: error.code(), ..FetchAnswer::default() };
+    let segments = answer.encode(request.header.version, request.header.correlation_id);
+    request.reply.send(segments);
+}
+
+fn limits(request: &Request, body: &FetchRequest) -> Limits {
+    let positive = |value: i32| u64::try_from(value).unwrap_or(0);
+    let most = request.node.settings.fetch_max_bytes.min(body.max_bytes).max(0);
+    // a connection on which nothing moves for longer is one that nobody needs
+    let idle_ms = u64::try_from(request.node.settings.connections_max_idle_ms);
+    let longest_ms = idle_ms.unwrap_or(LONGEST_WAIT_MS).min(LONGEST_WAIT_MS);
+    let replica = body.replica_id.0.max(body.replica_state.replica_id.0);
+    let replica = (replica >= 0).then_some(BrokerId(replica));
+    Limits {
+        max_wait_ms: positive(body.max_wait_ms).min(longest_ms),
+        min_bytes: positive(body.min_bytes.min(most)),
+        max_bytes: u32::try_from(most).unwrap_or(0),
+        isolation: match replica {
+            Some(_) => Isolation::LogEnd,
+            None => Isolation::from_wire(body.isolation_level),
+        },
+        replica,
+        broker_epoch: Some(body.replica_state.replica_epoch).filter(|epoch| *epoch >= 0),
+        reads_copies: request.header.version >= COPIES,
+    }
+}
+
+fn session_request(version: i16, body: FetchRequest) -> SessionRequest {
+    let uses_topic_ids = version >= TOPIC_IDS;
+    let topic_ref = |name: &str, id| {
+        if uses_topic_ids { TopicRef::Id(id) } else { TopicRef::Name(name.into()) }
+    };
+    let mut partitions = Vec::new();
+    for topic in body.topics {
+        let named = topic_ref(topic.topic.as_str(), topic.topic_id);
+        partitions.extend(topic.partitions.iter().map(|asked| FetchRequestPartition {
+            topic: named.clone(),
+            partition: asked.partition,
+            fetch_offset: Offset(asked.fetch_offset),
+            max_bytes: asked.partition_max_bytes,
+            current_leader_epoch: LeaderEpoch(asked.current_leader_epoch),
+            last_fetched_epoch: LeaderEpoch(asked.last_fetched_epoch),
+        }));
+    }
+    let mut forgotten = Vec::new();
+    for topic in body.forgotten_topics_data {
+        let named = topic_ref(topic.topic.as_str(), topic.topic_id);
+        forgotten.extend(topic.partitions.iter().map(|partition| (named.clone(), *partition)));
+    }
+    SessionRequest {
+        id: body.session_id,
+        epoch: body.session_epoch,
+        uses_topic_ids,
+        privileged: false,
+        partitions: each_once(partitions),
+        forgotten,
+    }
+}

@@ -1,0 +1,202 @@
+//! Reading the partitions of a fetch, and waiting until there is enough.
+
+use std::future::Future;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_log::partition::{FetchRequestPartition, ReadRequest, Refusal};
+use ottla_metadata::MetadataImage;
+use ottla_runtime::{monotonic_ms, timeout};
+use ottla_wire::base::BrokerId;
+
+use super::super::targets::{self, Target};
+use super::Limits;
+use crate::node::Node;
+use crate::partition::messages::{Read, ReadCopy, Unwatch, Watch};
+use crate::partition::{FetchWait, FetchWatcher, FollowerRead};
+use crate::storage::replies::ReadReply;
+
+/// How often one fetch may wait. It waits again if it was woken and there is still too little: an
+/// append between its read and its watch wakes it whatever it brought.
+const ROUNDS: usize = 16;
+
+/// The partitions of one fetch and what has been found in them.
+pub(super) struct Reading<'a> {
+    node: &'a Node,
+    asked: &'a [FetchRequestPartition],
+    limits: Limits,
+    targets: Vec<Result<Target, Refusal>>,
+    pub(super) found: Vec<ReadReply>,
+}
+
+impl<'a> Reading<'a> {
+    /// Reads every partition once.
+    pub(super) async fn begin(
+        node: &'a Node,
+        image: &MetadataImage,
+        asked: &'a [FetchRequestPartition],
+        limits: Limits,
+    ) -> Option<Self> {
+        let targets = asked.iter().map(|asked| resolve(image, asked, limits.replica)).collect();
+        let mut reading = Self { node, asked, limits, targets, found: Vec::new() };
+        let all: Vec<u32> = (0u32..).zip(asked).map(|(index, _)| index).collect();
+        reading.found = reading.read(&all).await?;
+        Some(reading)
+    }
+
+    /// The partitions, in the order in which they were asked for.
+    pub(super) fn targets(&self) -> &[Result<Target, Refusal>] {
+        &self.targets
+    }
+
+    /// The core that its partitions live on, if that is one.
+    pub(super) fn core(&self) -> Option<usize> {
+        let mut known = self.targets.iter().flatten();
+        let core = |target: &Target| self.node.cores.core_of(&target.partition);
+        let first = core(known.next()?);
+        known.all(|target| core(target) == first).then_some(first)
+    }
+
+    /// Waits until there is as much as the request wants, its time is over or its client has
+    /// `hung_up`, and reads anew what has changed.
+    pub(super) async fn wait(&mut self, hung_up: impl Future<Output = ()>) -> Option<()> {
+        let mut hung_up = pin!(hung_up);
+        let deadline_ms = monotonic_ms().saturating_add(self.limits.max_wait_ms);
+        for _ in 0..ROUNDS {
+            let Some(missing) = self.missing() else { break };
+            let left_ms = deadline_ms.saturating_sub(monotonic_ms());
+            if left_ms == 0 {
+                break;
+            }
+            let waiting = self.wait_once(missing, deadline_ms, left_ms, hung_up.as_mut());
+            if waiting.await? == End::HungUp {
+                break;
+            }
+        }
+        Some(())
+    }
+
+    async fn wait_once(
+        &mut self,
+        missing: u64,
+        deadline_ms: u64,
+        left_ms: u64,
+        hung_up: impl Future<Output = ()>,
+    ) -> Option<End> {
+        let (wait, woken) = FetchWait::new(missing);
+        for (index, (target, found)) in (0u32..).zip(self.targets.iter().zip(&self.found)) {
+            let Ok(outcome) = found else { continue };
+            let (seen, wait) = (outcome.limit, Arc::clone(&wait));
+            let watcher = FetchWatcher { wait, index, deadline_ms };
+            targets::deliver(self.node, target, Watch { seen, watcher });
+        }
+        // however it ends, what has news is read
+        let end = async {
+            tokio::select! {
+                biased;
+                _ = woken => End::Woken,
+                () = hung_up => End::HungUp,
+            }
+        };
+        let end = timeout(Duration::from_millis(left_ms), end).await.unwrap_or(End::TimedOut);
+        let waited = wait.close();
+        if end != End::TimedOut {
+            self.unwatch(&wait, waited.ended_by);
+        }
+        let fresh = self.read(&waited.news).await?;
+        for (index, reply) in waited.news.iter().zip(fresh) {
+            if let Some(found) = self.found.get_mut(*index as usize) {
+                *found = reply;
+            }
+        }
+        Some(end)
+    }
+
+    /// Takes out the watchers that nobody will wake any more, all but that of the partition which
+    /// ended the wait. At the deadline the partitions do so by themselves.
+    fn unwatch(&self, wait: &Arc<FetchWait>, ended_by: Option<u32>) {
+        for (index, (target, found)) in (0u32..).zip(self.targets.iter().zip(&self.found)) {
+            if found.is_ok() && ended_by != Some(index) {
+                targets::deliver(self.node, target, Unwatch(Arc::clone(wait)));
+            }
+        }
+    }
+
+    /// How many bytes are missing; none if the answer must not wait.
+    fn missing(&self) -> Option<u64> {
+        if self.limits.max_wait_ms == 0 || self.asked.is_empty() {
+            return None;
+        }
+        let mut bytes = 0;
+        for found in &self.found {
+            let outcome = found.as_ref().ok()?;
+            if outcome.diverging.is_some() || outcome.more {
+                return None;
+            }
+            bytes += outcome.records.as_ref().map_or(0, |slice| u64::from(slice.length));
+        }
+        self.limits.min_bytes.checked_sub(bytes).filter(|missing| *missing > 0)
+    }
+
+    /// Reads the partitions with these indexes; none if the broker is stopping.
+    async fn read(&self, indexes: &[u32]) -> Option<Vec<ReadReply>> {
+        if indexes.is_empty() {
+            return Some(Vec::new());
+        }
+        let (ports, answers) = targets::gather(indexes.len());
+        for (index, reply) in indexes.iter().zip(ports) {
+            let index = *index as usize;
+            let (Some(asked), Some(target)) = (self.asked.get(index), self.targets.get(index))
+            else {
+                continue;
+            };
+            let max_bytes = u32::try_from(asked.max_bytes).unwrap_or(0);
+            let request = ReadRequest {
+                fetch_offset: asked.fetch_offset,
+                current_leader_epoch: asked.current_leader_epoch,
+                last_fetched_epoch: asked.last_fetched_epoch,
+                isolation: self.limits.isolation,
+            };
+            let max_bytes = max_bytes.min(self.limits.max_bytes);
+            match self.limits.replica {
+                Some(replica) => {
+                    let broker_epoch = self.limits.broker_epoch;
+                    let read = FollowerRead { replica, broker_epoch, request, max_bytes, reply };
+                    targets::deliver(self.node, target, read);
+                }
+                None => {
+                    let read = Read { request, max_bytes, reply };
+                    match self.limits.reads_copies {
+                        true => targets::deliver(self.node, target, ReadCopy(read)),
+                        false => targets::deliver(self.node, target, read),
+                    }
+                }
+            }
+        }
+        answers.await.ok()
+    }
+}
+
+/// How a wait ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    /// There is enough, or a partition is not what it was.
+    Woken,
+    /// The client sends nothing more, and may be gone.
+    HungUp,
+    TimedOut,
+}
+
+fn resolve(
+    image: &MetadataImage,
+    asked: &FetchRequestPartition,
+    replica: Option<BrokerId>,
+) -> Result<Target, Refusal> {
+    let target = targets::by_ref(image, &asked.topic, asked.partition)?;
+    let partition = &target.partition;
+    let found = image.partition(&partition.topic, partition.partition);
+    let may_read = |id| found.is_some_and(|partition| partition.replicas.contains(&id));
+    // a broker that holds no replica has nothing to fetch
+    if replica.is_none_or(may_read) { Ok(target) } else { Err(target.missing) }
+}

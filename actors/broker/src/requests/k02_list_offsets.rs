@@ -1,0 +1,160 @@
+//! ListOffsets (key 2), versions 1–10: offsets by time, and the ends of a log.
+//!
+//! | version | added |
+//! |---|---|
+//! | 2 | isolation level |
+//! | 4 | leader epochs |
+//! | 6 | flexible |
+//! | 7 | the largest timestamp, -3 (KIP-734) |
+//! | 8 | the earliest local offset, -4 (KIP-405) |
+//! | 9 | the latest tiered offset, -5 (KIP-1005) |
+//! | 10 | time-out |
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_log::partition::Isolation;
+use ottla_wire::base::{HashMap, LeaderEpoch};
+
+use super::{Request, targets};
+use crate::partition::messages::ListOffset;
+use crate::storage::replies::ListOffsetReply;
+
+/// Kafka's timestamps with a meaning, and the version that brought each.
+const SPECIAL: [(i64, i16); 6] = [(-1, 1), (-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11)];
+
+/// From this version on an answer has the leader epoch.
+const LEADER_EPOCHS: i16 = 4;
+
+/// Answers when every partition has.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<ListOffsetsRequest>() else { return };
+    actix_rt::spawn(serve(request, body));
+}
+
+async fn serve(request: Request, body: ListOffsetsRequest) {
+    let version = request.header.version;
+    let isolation = Isolation::from_wire(body.isolation_level);
+    let image = request.node.image.load_full();
+    let refused = refused(&body.topics, version);
+    // only what is not refused is looked up: a time may lie in a batch that unpacks to a lot
+    let asked = partitions(&body.topics).zip(&refused).filter(|(_, refused)| refused.is_none());
+    let (ports, answers) = targets::gather(asked.clone().count());
+    for (((topic, partition), _), reply) in asked.zip(ports) {
+        let target = targets::by_name(&image, topic.name.as_str(), partition.partition_index);
+        let timestamp = partition.timestamp;
+        let current_leader_epoch = LeaderEpoch(partition.current_leader_epoch);
+        let message = ListOffset { timestamp, isolation, current_leader_epoch, reply };
+        targets::deliver(&request.node, &target, message);
+    }
+    let Ok(answers) = answers.await else { return };
+    let (mut answers, mut refused) = (answers.into_iter(), refused.into_iter());
+    let one = |partition: &ListOffsetsPartition| {
+        let index = partition.partition_index;
+        match refused.next().flatten() {
+            Some(code) => failed(index, code),
+            None => answers.next().map_or_else(
+                || failed(index, ResponseError::UnknownServerError),
+                |answer| partition_response(index, version, answer),
+            ),
+        }
+    };
+    let topics = responses(&body.topics, one);
+    request.respond(&ListOffsetsResponse::default().with_topics(topics));
+}
+
+fn partitions(
+    topics: &[ListOffsetsTopic],
+) -> impl Iterator<Item = (&ListOffsetsTopic, &ListOffsetsPartition)> + Clone {
+    topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)))
+}
+
+/// What is refused before anything is looked up, in the order of the partitions: all mentions of a
+/// partition that is named more than once, and times that the version does not know.
+fn refused(topics: &[ListOffsetsTopic], version: i16) -> Vec<Option<ResponseError>> {
+    let mut named: HashMap<(&str, i32), bool> = HashMap::default();
+    for (topic, partition) in partitions(topics) {
+        let place = (topic.name.as_str(), partition.partition_index);
+        named.entry(place).and_modify(|twice| *twice = true).or_default();
+    }
+    let refused = |(topic, partition): (&ListOffsetsTopic, &ListOffsetsPartition)| {
+        let place = (topic.name.as_str(), partition.partition_index);
+        let too_new =
+            SPECIAL.iter().any(|(code, since)| partition.timestamp == *code && version < *since);
+        if named.get(&place).is_some_and(|twice| *twice) {
+            Some(ResponseError::InvalidRequest)
+        } else {
+            too_new.then_some(ResponseError::UnsupportedVersion)
+        }
+    };
+    partitions(topics).map(refused).collect()
+}
+
+fn responses(
+    topics: &[ListOffsetsTopic],
+    mut one: impl FnMut(&ListOffsetsPartition) -> ListOffsetsPartitionResponse,
+) -> Vec<ListOffsetsTopicResponse> {
+    let topic = |topic: &ListOffsetsTopic| {
+        ListOffsetsTopicResponse::default()
+            .with_name(topic.name.clone())
+            .with_partitions(topic.partitions.iter().map(&mut one).collect())
+    };
+    topics.iter().map(topic).collect()
+}
+
+fn partition_response(
+    index: i32,
+    version: i16,
+    answer: ListOffsetReply,
+) -> ListOffsetsPartitionResponse {
+    let response = ListOffsetsPartitionResponse::default().with_partition_index(index);
+    match answer {
+        Ok(Some(found)) => response
+            .with_timestamp(found.timestamp)
+            .with_offset(found.offset.0)
+            .with_leader_epoch(if version >= LEADER_EPOCHS { found.leader_epoch.0 } else { -1 }),
+        // no record is like that: no error, and nothing found
+        Ok(None) => response.with_timestamp(-1).with_offset(-1).with_leader_epoch(-1),
+        Err(refusal) => failed(index, refusal.code()),
+    }
+}
+
+fn failed(index: i32, code: ResponseError) -> ListOffsetsPartitionResponse {
+    ListOffsetsPartitionResponse::default()
+        .with_partition_index(index)
+        .with_error_code(code.code())
+        .with_timestamp(-1)
+        .with_offset(-1)
+        .with_leader_epoch(-1)
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::protocol::StrBytes;
+
+    use super::*;
+
+    #[test]
+    fn what_is_named_twice_is_not_looked_up() {
+        let topic = |name: &'static str, partitions: &[(i32, i64)]| {
+            let partition = |(index, time): &(i32, i64)| {
+                ListOffsetsPartition::default().with_partition_index(*index).with_timestamp(*time)
+            };
+            ListOffsetsTopic::default()
+                .with_name(StrBytes::from_static_str(name).into())
+                .with_partitions(partitions.iter().map(partition).collect())
+        };
+        let topics = [
+            topic("a", &[(0, 5), (1, 5), (0, 6)]),
+            topic("b", &[(1, -3)]),
+            topic("a", &[(1, 9), (2, 9)]),
+        ];
+        let (twice, new) = (ResponseError::InvalidRequest, ResponseError::UnsupportedVersion);
+        let expected = [Some(twice), Some(twice), Some(twice), Some(new), Some(twice), None];
+        assert_eq!(refused(&topics, 6), expected);
+        assert_eq!(refused(&topics, 7)[3], None);
+    }
+}

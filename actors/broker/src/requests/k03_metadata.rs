@@ -1,0 +1,318 @@
+//! Metadata (key 3), versions 0–13: brokers, topics, and where partitions live.
+//!
+//! | version | added |
+//! |---|---|
+//! | 1 | null means all topics (an empty list did in 0); controller, racks, internal flag |
+//! | 2 | cluster id |
+//! | 4 | the client may forbid automatic creation |
+//! | 5 | offline replicas |
+//! | 7 | leader epochs (KIP-320) |
+//! | 8 | authorised operations; 11 takes those of the cluster away again |
+//! | 9 | flexible |
+//! | 10 | topic ids in the response, 12 in the request (KIP-516) |
+//! | 13 | an error for the whole response |
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{BrokerId as WireBroker, MetadataRequest, MetadataResponse};
+use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::{
+    ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, MetadataImage, OPERATIONS_OMITTED,
+    PartitionImage, TopicImage, is_internal_topic, validate_topic_name,
+};
+use ottla_wire::base::{BrokerId, TopicName};
+use uuid::Uuid;
+
+use super::beside::aside;
+use super::{Request, told};
+use crate::node::Node;
+
+/// Answers from the image; creates topics first where that is asked for and allowed.
+pub(crate) fn handle(request: Request) {
+    request.when_settled(describe);
+}
+
+fn describe(mut request: Request) {
+    let Ok(body) = request.decode::<MetadataRequest>() else { return };
+    let version = request.header.version;
+    if let Some(code) = refused_whole(&body, version) {
+        let response = whole_error(&body, code);
+        return request.respond(&response);
+    }
+    let many = body.topics.as_ref().is_some_and(|topics| topics.len() > MANY);
+    if !many {
+        let missing = missing(&request, &body);
+        if missing.is_empty() {
+            return respond(request, body);
+        }
+        actix::spawn(create(request, body, missing));
+        return;
+    }
+    actix::spawn(async move {
+        let look = move || {
+            let missing = missing(&request, &body);
+            (request, body, missing)
+        };
+        if let Ok((request, body, missing)) = aside(look).await {
+            create(request, body, missing).await;
+        }
+    });
+}
+
+/// More names than this are looked up beside the core.
+const MANY: usize = 1_000;
+/// Bytes of a topic or partition in an answer, roughly.
+const STEP_BYTES: usize = 64;
+
+/// Creates topics, if there are any to create, and answers.
+async fn create(request: Request, body: MetadataRequest, missing: Vec<TopicName>) {
+    if !missing.is_empty() {
+        match request.node.controller.auto_create(missing).await {
+            Ok(created) => {
+                let created = created.iter().filter(|(_, outcome)| outcome.is_ok());
+                created.for_each(|(topic, _)| request.asker().created_by_asking(topic));
+            }
+            // which topics were refused, and why, the controller has told the log
+            Err(error) => tracing::debug!(%error, "topics were not created automatically"),
+        }
+    }
+    respond(request, body);
+}
+
+/// Answers when there is memory for as much as is asked for.
+fn respond(request: Request, body: MetadataRequest) {
+    let bytes = estimate(&request, &body);
+    request.when_room(bytes, move |request| {
+        request.beside(bytes / STEP_BYTES, move |request| {
+            let response = answer(&request, &body);
+            request.respond(&response);
+        });
+    });
+}
+
+/// About what the answer takes on the wire.
+fn estimate(request: &Request, body: &MetadataRequest) -> usize {
+    let image = request.node.image.load();
+    let topic = |topic: &TopicImage| {
+        let partition = |partition: &PartitionImage| 32 + 8 * partition.replicas.len();
+        64 + topic.name.len() + topic.partitions.iter().map(partition).sum::<usize>()
+    };
+    if asks_for_all(body, request.header.version) {
+        return image.topics().map(|found| topic(found)).sum();
+    }
+    let asked = body.topics.as_deref().unwrap_or_default().iter().map(|asked| {
+        let name = asked.name.as_ref().map_or("", |name| -> &str { name });
+        let found = image.topic(name).or_else(|| image.topic_by_id(asked.topic_id));
+        found.map_or(64 + name.len(), |found| topic(found))
+    });
+    asked.sum()
+}
+
+fn asks_for_all(body: &MetadataRequest, version: i16) -> bool {
+    body.topics.as_ref().is_none_or(|topics| version == 0 && topics.is_empty())
+}
+
+/// Ids may be asked for from version 12 on; before, every topic has a name.
+fn refused_whole(body: &MetadataRequest, version: i16) -> Option<ResponseError> {
+    let topics = body.topics.as_deref().unwrap_or_default();
+    if version < 12 && topics.iter().any(|t| t.name.is_none() || !t.topic_id.is_nil()) {
+        return Some(ResponseError::InvalidRequest);
+    }
+    let nothing = |t: &MetadataRequestTopic| t.name.is_none() && t.topic_id.is_nil();
+    topics.iter().any(nothing).then_some(ResponseError::UnknownServerError)
+}
+
+fn whole_error(body: &MetadataRequest, code: ResponseError) -> MetadataResponse {
+    let topics = body.topics.as_deref().unwrap_or_default().iter().map(|topic| {
+        MetadataResponseTopic::default()
+            .with_error_code(code.code())
+            .with_name(Some(topic.name.clone().unwrap_or_default()))
+            .with_topic_id(topic.topic_id)
+    });
+    MetadataResponse::default()
+        .with_controller_id(WireBroker(-1))
+        .with_error_code(code.code())
+        .with_topics(topics.collect())
+}
+
+/// Topics that do not exist and shall be created.
+fn missing(request: &Request, body: &MetadataRequest) -> Vec<TopicName> {
+    if !body.allow_auto_topic_creation || !request.node.dynamic.load().auto_create_topics_enable {
+        return Vec::new();
+    }
+    let topics = body.topics.as_deref().unwrap_or_default();
+    if topics.iter().any(|t| !t.topic_id.is_nil()) {
+        return Vec::new();
+    }
+    let image = request.node.image.load();
+    let names = topics.iter().filter_map(|t| t.name.as_ref()).map(|name| -> &str { name });
+    let names: BTreeSet<&str> = names.collect();
+    let wanted = |name: &&str| image.topic(name).is_none() && validate_topic_name(name).is_ok();
+    names.into_iter().filter(wanted).map(TopicName::from).collect()
+}
+
+fn answer(request: &Request, body: &MetadataRequest) -> MetadataResponse {
+    let image = request.node.image.load();
+    let version = request.header.version;
+    let view = View {
+        image: &image,
+        node: &request.node,
+        listener: &request.listener.name,
+        peer: request.peer,
+        version,
+        operations: match body.include_topic_authorized_operations {
+            true => ALL_TOPIC_OPERATIONS,
+            false => OPERATIONS_OMITTED,
+        },
+    };
+    let topics = match &body.topics {
+        Some(topics) if !asks_for_all(body, version) => view.asked(topics),
+        _ => view.all(),
+    };
+    let cluster_operations = match body.include_cluster_authorized_operations {
+        true => ALL_CLUSTER_OPERATIONS,
+        false => OPERATIONS_OMITTED,
+    };
+    // librdkafka forgets the new leader of a partition if the old one vanishes from the list in the
+    // same answer, and asks again only a second later.
+    let seeks_leaders = body.topics.as_ref().is_some_and(|topics| !topics.is_empty());
+    let with_just_gone = seeks_leaders && request.session.is_librdkafka();
+    MetadataResponse::default()
+        .with_brokers(view.brokers(with_just_gone))
+        .with_cluster_id(Some(StrBytes::from_string(request.node.cluster_id.to_string())))
+        .with_controller_id(WireBroker(view.controller().0))
+        .with_topics(topics)
+        .with_cluster_authorized_operations(cluster_operations)
+}
+
+struct View<'a> {
+    image: &'a MetadataImage,
+    node: &'a Node,
+    listener: &'a str,
+    peer: SocketAddr,
+    version: i16,
+    operations: i32,
+}
+
+fn wire(ids: &[BrokerId]) -> Vec<WireBroker> {
+    ids.iter().map(|id| WireBroker(id.0)).collect()
+}
+
+fn text(s: &str) -> StrBytes {
+    StrBytes::from_string(s.to_owned())
+}
+
+impl View<'_> {
+    fn brokers(&self, with_just_gone: bool) -> Vec<MetadataResponseBroker> {
+        let cluster = self.node.controller.cluster().filter(|_| with_just_gone);
+        self.image
+            .brokers()
+            .filter(|broker| {
+                !broker.fenced || cluster.is_some_and(|it| it.has_just_gone(broker.id))
+            })
+            .filter_map(|broker| {
+                let endpoint = broker.endpoint(self.listener)?;
+                let broker = MetadataResponseBroker::default()
+                    .with_node_id(WireBroker(broker.id.0))
+                    .with_host(text(told::host(self.node, self.peer, broker.id, endpoint)))
+                    .with_port(i32::from(endpoint.port))
+                    .with_rack(broker.rack.as_deref().map(text));
+                Some(broker)
+            })
+            .collect()
+    }
+
+    /// Any broker that is alive will do: it passes controller requests on.
+    fn controller(&self) -> BrokerId {
+        let mut alive = self.image.brokers().filter(|broker| !broker.fenced);
+        alive.next().map_or(BrokerId(-1), |broker| broker.id)
+    }
+
+    fn all(&self) -> Vec<MetadataResponseTopic> {
+        let mut topics: Vec<&Arc<TopicImage>> = self.image.topics().collect();
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        topics.into_iter().map(|topic| self.topic(topic)).collect()
+    }
+
+    /// If any topic is asked for by id, only ids count.
+    fn asked(&self, topics: &[MetadataRequestTopic]) -> Vec<MetadataResponseTopic> {
+        let ids: Vec<Uuid> = topics.iter().map(|t| t.topic_id).filter(|id| !id.is_nil()).collect();
+        if !ids.is_empty() {
+            let ids: BTreeSet<Uuid> = ids.into_iter().collect();
+            return ids.into_iter().map(|id| self.by_id(id)).collect();
+        }
+        let mut seen = BTreeSet::new();
+        let names = topics.iter().filter_map(|t| t.name.as_ref()).map(|name| -> &str { name });
+        names.filter(|name| seen.insert(*name)).map(|name| self.by_name(name)).collect()
+    }
+
+    fn by_id(&self, id: Uuid) -> MetadataResponseTopic {
+        match self.image.topic_by_id(id) {
+            Some(topic) => self.topic(topic),
+            None => MetadataResponseTopic::default()
+                .with_error_code(ResponseError::UnknownTopicId.code())
+                .with_name(None)
+                .with_topic_id(id),
+        }
+    }
+
+    fn by_name(&self, name: &str) -> MetadataResponseTopic {
+        let Some(topic) = self.image.topic(name) else {
+            let code = match validate_topic_name(name) {
+                Ok(()) => ResponseError::UnknownTopicOrPartition,
+                Err(_) => ResponseError::InvalidTopicException,
+            };
+            return MetadataResponseTopic::default()
+                .with_error_code(code.code())
+                .with_name(Some(text(name).into()))
+                .with_is_internal(is_internal_topic(name));
+        };
+        self.topic(topic)
+    }
+
+    fn topic(&self, topic: &TopicImage) -> MetadataResponseTopic {
+        let partitions = topic.partitions.iter().zip(0..);
+        MetadataResponseTopic::default()
+            .with_name(Some(text(&topic.name).into()))
+            .with_topic_id(topic.id)
+            .with_is_internal(is_internal_topic(&topic.name))
+            .with_partitions(partitions.map(|(p, index)| self.partition(topic, p, index)).collect())
+            .with_topic_authorized_operations(self.operations)
+    }
+
+    fn partition(
+        &self,
+        topic: &TopicImage,
+        partition: &PartitionImage,
+        index: i32,
+    ) -> MetadataResponsePartition {
+        let mut view = self.image.partition_view(partition, self.listener);
+        if self.node.partitions.is_offline(&topic.name, index) {
+            // no other broker knows, and there is no other leader: this one says so itself
+            view.error = Some(ResponseError::KafkaStorageError);
+            view.offline_replicas.push(self.node.broker_id);
+        }
+        let error = view.error.map_or(0, |error| match error {
+            // the code is younger than the request (KIP-302)
+            ResponseError::ListenerNotFound if self.version < 6 => {
+                ResponseError::LeaderNotAvailable.code()
+            }
+            other => other.code(),
+        });
+        MetadataResponsePartition::default()
+            .with_error_code(error)
+            .with_partition_index(index)
+            .with_leader_id(WireBroker(view.leader.0))
+            .with_leader_epoch(partition.leader_epoch.0)
+            .with_replica_nodes(wire(&partition.replicas))
+            .with_isr_nodes(wire(&partition.isr))
+            .with_offline_replicas(wire(&view.offline_replicas))
+    }
+}

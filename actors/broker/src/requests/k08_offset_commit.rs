@@ -1,0 +1,115 @@
+//! OffsetCommit (key 8), versions 2–9: answered when the offsets are in the log.
+//!
+//! | version | added |
+//! |---|---|
+//! | 3 | throttle time |
+//! | 5 | no retention time any more |
+//! | 6 | leader epochs (KIP-320) |
+//! | 7 | static members (KIP-345) |
+//! | 8 | flexible |
+//! | 9 | GROUP_ID_NOT_FOUND; member epochs (KIP-848) |
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicName};
+use ottla_coordinator::group::{self, Response};
+use ottla_metadata::MetadataImage;
+use ottla_runtime::monotonic_ms;
+use ottla_wire::base::HashMap;
+use uuid::Uuid;
+
+use super::{Request, group_call};
+use crate::changes::Asker;
+
+/// Refuses partitions that do not exist and hands the rest to the group's coordinator.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(mut body) = request.decode::<OffsetCommitRequest>() else { return };
+    let unknown = split_unknown(&mut body, &request.node.image.load());
+    if body.topics.is_empty() {
+        return request.respond(&OffsetCommitResponse::default().with_topics(unknown));
+    }
+    let group_id = body.group_id.clone();
+    let by_hand = by_hand(&request, &body);
+    let what = group::Request::Commit(body);
+    group_call::forward(request, &group_id, Uuid::nil(), what, move |answer, _| {
+        let Response::Commit(answer) = answer else { return None };
+        if let Some((asker, group, offsets)) = by_hand {
+            asker.set_offsets(&group, &offsets, &answer);
+        }
+        Some(merge(answer, unknown))
+    });
+}
+
+/// Who sets offsets, of which group, and to what.
+type ByHand = (Asker, String, Vec<(String, i32, i64)>);
+
+/// What the log is to say of offsets that no member of the group commits. An administrator sets
+/// them once; a consumer that does without the group's protocol does so all the time.
+fn by_hand(request: &Request, body: &OffsetCommitRequest) -> Option<ByHand> {
+    let is_member = body.generation_id_or_member_epoch >= 0 || !body.member_id.is_empty();
+    if is_member || !request.session.set_by_hand.is_news(monotonic_ms()) {
+        return None;
+    }
+    let offsets = body.topics.iter().flat_map(|topic| {
+        let name = topic.name.as_str();
+        let parts = topic.partitions.iter();
+        parts.map(move |it| (name.to_owned(), it.partition_index, it.committed_offset))
+    });
+    Some((request.asker(), body.group_id.to_string(), offsets.collect()))
+}
+
+/// Takes the partitions that do not exist out of a request; what is left may be empty. The topics
+/// that do exist get their ids, which are stored with the offsets.
+fn split_unknown(
+    body: &mut OffsetCommitRequest,
+    image: &MetadataImage,
+) -> Vec<OffsetCommitResponseTopic> {
+    let code = ResponseError::UnknownTopicOrPartition.code();
+    let mut unknown = Vec::new();
+    for topic in &mut body.topics {
+        topic.topic_id = image.topic(&topic.name).map(|topic| topic.id).unwrap_or_default();
+        let mut partitions = Vec::new();
+        topic.partitions.retain(|partition| {
+            let index = partition.partition_index;
+            let exists = image.partition(&topic.name, index).is_some();
+            if !exists {
+                let part = OffsetCommitResponsePartition::default().with_partition_index(index);
+                partitions.push(part.with_error_code(code));
+            }
+            exists
+        });
+        if !partitions.is_empty() {
+            let name = topic.name.clone();
+            let topic = OffsetCommitResponseTopic::default().with_name(name);
+            unknown.push(topic.with_partitions(partitions));
+        }
+    }
+    body.topics.retain(|topic| !topic.partitions.is_empty());
+    unknown
+}
+
+/// One entry for each topic, refused partitions first, as Kafka puts them together.
+fn merge(
+    mut answer: OffsetCommitResponse,
+    unknown: Vec<OffsetCommitResponseTopic>,
+) -> OffsetCommitResponse {
+    let answered = std::mem::replace(&mut answer.topics, unknown);
+    let names = answer.topics.iter().map(|topic| topic.name.clone());
+    let mut places: HashMap<TopicName, usize> = HashMap::default();
+    for (place, name) in names.enumerate() {
+        // of a topic that was named twice the first entry counts
+        places.entry(name).or_insert(place);
+    }
+    for topic in answered {
+        match places.get(&topic.name).and_then(|place| answer.topics.get_mut(*place)) {
+            Some(refused) => refused.partitions.extend(topic.partitions),
+            None => {
+                places.insert(topic.name.clone(), answer.topics.len());
+                answer.topics.push(topic);
+            }
+        }
+    }
+    answer
+}

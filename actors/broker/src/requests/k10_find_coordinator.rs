@@ -1,0 +1,185 @@
+//! FindCoordinator (key 10), versions 0–6: which broker coordinates a group.
+//!
+//! | version | added |
+//! |---|---|
+//! | 1 | key types; throttle time; error message |
+//! | 3 | flexible |
+//! | 4 | several keys (KIP-699) |
+//! | 6 | share groups (KIP-932) |
+//!
+//! The first request creates `__consumer_offsets`, and is answered when it is there.
+//!
+//! A coordinator that will be there soon is "not available", which clients take as a reason to ask
+//! again. What will not be there at all is refused for good, with the reason.
+
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
+use kafka_protocol::protocol::StrBytes;
+use ottla_coordinator::group::{OFFSETS_TOPIC, partition_for};
+use ottla_metadata::{BrokerEndpoint, MetadataImage, Refusal};
+
+use super::{Request, no_transactions, told};
+
+/// From this version on a request has several keys.
+const BATCHED: i16 = 4;
+
+/// From this version on a response has an error message.
+const WITH_MESSAGE: i16 = 1;
+
+/// From this version on a key may be that of a share partition.
+const SHARE: i16 = 6;
+
+/// A refusal names no node.
+const NO_NODE: i32 = -1;
+
+/// Looks the coordinators up, after creating the offsets topic if need be.
+pub(crate) fn handle(request: Request) {
+    request.when_settled(look_up);
+}
+
+fn look_up(mut request: Request) {
+    let Ok(body) = request.decode::<FindCoordinatorRequest>() else { return };
+    let exists = request.node.image.load().topic(OFFSETS_TOPIC).is_some();
+    if exists || body.key_type != GROUP {
+        return answer(request, &body);
+    }
+    actix::spawn(async move {
+        let created = request.node.controller.auto_create(vec![Arc::from(OFFSETS_TOPIC)]).await;
+        let refusal = match created {
+            Ok(outcomes) => outcomes.into_iter().find_map(|(_, outcome)| outcome.err()),
+            Err(error) => Some(Refusal::new(error.code(), error.to_string())),
+        };
+        let Some(refusal) = refusal else { return answer(request, &body) };
+        tracing::warn!(code = ?refusal.code, reason = %refusal, "offsets topic is not created");
+        // the brokers that are to have replicas may still come
+        if refusal.code.is_retriable() || refusal.code == ResponseError::InvalidReplicationFactor {
+            answer(request, &body);
+        } else {
+            refuse(request, &body, refusal);
+        }
+    });
+}
+
+/// The key type of groups; 1 is transactions, 2 is share partitions.
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+const SHARE_PARTITION: i8 = 2;
+
+fn answer(request: Request, body: &FindCoordinatorRequest) {
+    let version = request.header.version;
+    let refusal = match body.key_type {
+        GROUP => {
+            let image = request.node.image.load_full();
+            let (node, peer) = (Arc::clone(&request.node), request.peer);
+            let listener = Arc::clone(&request.listener);
+            return respond(request, body, "", |key| {
+                let (leader, endpoint) = find(&image, &listener.name, key)?;
+                let broker = ottla_wire::base::BrokerId(leader);
+                let host = told::host(&node, peer, broker, &endpoint).to_owned();
+                Ok((leader, BrokerEndpoint { host, ..endpoint }))
+            });
+        }
+        TRANSACTION => {
+            let code = no_transactions::refuse(&request);
+            Refusal::new(code, no_transactions::REASON)
+        }
+        SHARE_PARTITION if version >= SHARE => {
+            return respond(request, body, NO_SHARE_GROUPS, |key| match is_share_key(key) {
+                true => Err(ResponseError::UnsupportedVersion),
+                false => Err(ResponseError::InvalidRequest),
+            });
+        }
+        SHARE_PARTITION => Refusal::new(ResponseError::InvalidRequest, ""),
+        _ => Refusal::new(ResponseError::InvalidRequest, INVALID_REQUEST),
+    };
+    refuse(request, body, refusal);
+}
+
+/// The same refusal for every key.
+fn refuse(request: Request, body: &FindCoordinatorRequest, refusal: Refusal) {
+    let message = refusal.message.unwrap_or_default();
+    respond(request, body, &message, |_| Err(refusal.code));
+}
+
+/// Answers for each key, with `message` where none was found.
+fn respond(
+    request: Request,
+    body: &FindCoordinatorRequest,
+    message: &str,
+    find: impl Fn(&str) -> Found,
+) {
+    let version = request.header.version;
+    let response = if version >= BATCHED {
+        let found = body.coordinator_keys.iter().map(|key| {
+            let found = coordinator(key, find(key));
+            let text = if found.error_code == 0 { "" } else { message };
+            found.with_error_message(Some(StrBytes::from_string(text.to_owned())))
+        });
+        FindCoordinatorResponse::default().with_coordinators(found.collect())
+    } else {
+        single(coordinator(&body.key, find(&body.key)), version, message)
+    };
+    request.respond(&response);
+}
+
+/// A broker and where to reach it.
+type Found = Result<(i32, BrokerEndpoint), ResponseError>;
+
+fn find(image: &MetadataImage, listener: &str, key: &str) -> Found {
+    let unavailable = ResponseError::CoordinatorNotAvailable;
+    let topic = image.topic(OFFSETS_TOPIC).ok_or(unavailable)?;
+    let count = i32::try_from(topic.partitions.len()).unwrap_or(0);
+    let partition = image.partition(OFFSETS_TOPIC, partition_for(key, count));
+    let leader = partition.filter(|partition| partition.has_leader()).ok_or(unavailable)?.leader;
+    let broker = image.broker(leader).filter(|broker| broker.is_active()).ok_or(unavailable)?;
+    let endpoint = broker.endpoint(listener).ok_or(unavailable)?;
+    Ok((leader.0, endpoint.clone()))
+}
+
+/// `group:topicId:partition`, as Kafka's `SharePartitionKey` has it.
+fn is_share_key(key: &str) -> bool {
+    let mut parts = key.rsplitn(3, ':');
+    let partition = parts.next().is_some_and(|part| part.parse::<i32>().is_ok_and(|n| n >= 0));
+    let topic = parts.next().is_some_and(|part| part.len() == 22);
+    partition && topic && parts.next().is_some_and(|group| !group.is_empty())
+}
+
+fn coordinator(key: &StrBytes, found: Found) -> Coordinator {
+    let answer = Coordinator::default().with_key(key.clone());
+    match found {
+        Ok((node, endpoint)) => answer
+            .with_node_id(BrokerId(node))
+            .with_host(StrBytes::from_string(endpoint.host))
+            .with_port(i32::from(endpoint.port)),
+        Err(error) => {
+            answer.with_node_id(BrokerId(NO_NODE)).with_port(-1).with_error_code(error.code())
+        }
+    }
+}
+
+/// The form of one key; Kafka's message for success is the name of its code.
+fn single(found: Coordinator, version: i16, message: &str) -> FindCoordinatorResponse {
+    let message = match ResponseError::try_from_code(found.error_code) {
+        None => "NONE",
+        Some(ResponseError::InvalidRequest) => INVALID_REQUEST,
+        Some(ResponseError::CoordinatorNotAvailable) => {
+            "the group has no coordinator right now; try again"
+        }
+        Some(_) => message,
+    };
+    let message = StrBytes::from_string(message.to_owned());
+    let message = if version >= WITH_MESSAGE { Some(message) } else { Some(StrBytes::default()) };
+    FindCoordinatorResponse::default()
+        .with_error_code(found.error_code)
+        .with_error_message(message)
+        .with_node_id(found.node_id)
+        .with_host(found.host)
+        .with_port(found.port)
+}
+
+const NO_SHARE_GROUPS: &str = "this broker has no share groups";
+
+const INVALID_REQUEST: &str = "there is no such kind of key";

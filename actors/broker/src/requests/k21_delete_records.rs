@@ -1,0 +1,72 @@
+//! DeleteRecords (key 21), versions 0–2: moves the start of logs forward (KIP-107).
+//!
+//! Version 2 is flexible.
+
+use kafka_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use ottla_wire::base::{HashMap, Offset};
+
+use super::{Request, targets};
+use crate::partition::messages::DeleteRecords;
+use crate::storage::replies::DeleteRecordsReply;
+
+/// Answers when every partition has.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(mut body) = request.decode::<DeleteRecordsRequest>() else { return };
+    each_once(&mut body);
+    actix_rt::spawn(serve(request, body));
+}
+
+/// Leaves one mention of each partition, with the last offset that is asked for, as Kafka does.
+fn each_once(body: &mut DeleteRecordsRequest) {
+    let mut offsets = HashMap::default();
+    for topic in &body.topics {
+        for partition in &topic.partitions {
+            let place = (topic.name.clone(), partition.partition_index);
+            offsets.insert(place, partition.offset);
+        }
+    }
+    for topic in &mut body.topics {
+        let name = &topic.name;
+        topic.partitions.retain_mut(|partition| {
+            let last = offsets.remove(&(name.clone(), partition.partition_index));
+            last.map(|offset| partition.offset = offset).is_some()
+        });
+    }
+}
+
+async fn serve(request: Request, body: DeleteRecordsRequest) {
+    let image = request.node.image.load_full();
+    let (ports, answers) = targets::gather(body.topics.iter().map(|t| t.partitions.len()).sum());
+    let asked =
+        body.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
+    for ((topic, partition), reply) in asked.zip(ports) {
+        let target = targets::by_name(&image, topic.name.as_str(), partition.partition_index);
+        let message = DeleteRecords { before: Offset(partition.offset), reply };
+        targets::deliver(&request.node, &target, message);
+    }
+    let Ok(answers) = answers.await else { return };
+    let mut answers = answers.into_iter();
+    let topics = body.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().zip(&mut answers);
+        let results = partitions.map(|(asked, answer)| result(asked.partition_index, answer));
+        DeleteRecordsTopicResult::default().with_partitions(results.collect()).with_name(topic.name)
+    });
+    let response = DeleteRecordsResponse::default().with_topics(topics.collect());
+    let begins = response.topics.iter().flat_map(|topic| {
+        let done = topic.partitions.iter().filter(|it| it.error_code == 0);
+        done.map(|it| (topic.name.as_str(), it.partition_index, it.low_watermark))
+    });
+    request.asker().deleted_records(begins);
+    request.respond(&response);
+}
+
+fn result(index: i32, answer: DeleteRecordsReply) -> DeleteRecordsPartitionResult {
+    let result = DeleteRecordsPartitionResult::default().with_partition_index(index);
+    match answer {
+        Ok(low) => result.with_low_watermark(low.0),
+        Err(refusal) => result.with_low_watermark(-1).with_error_code(refusal.code().code()),
+    }
+}

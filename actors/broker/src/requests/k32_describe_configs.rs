@@ -1,0 +1,210 @@
+//! DescribeConfigs (key 32), versions 1–4: what is in force for a resource, and who said so.
+//!
+//! | version | added |
+//! |---|---|
+//! | 1 | the source of each value, and the layers below it (synonyms) |
+//! | 3 | types and documentation (KIP-569) |
+//! | 4 | flexible |
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use kafka_protocol::protocol::StrBytes;
+use ottla_config::Scope;
+use ottla_metadata::{ConfigResource, MetadataImage, Refusal, ResourceType, validate_topic_name};
+use ottla_wire::base::{HashMap, HashSet};
+
+use super::Request;
+use crate::controller::config_entries::{
+    Entry, broker_entries, default_broker_entries, logger_entries, resource_entries, topic_entries,
+};
+use crate::node::Node;
+
+/// What a resource has settings of, roughly.
+const SETTINGS: usize = 100;
+/// Bytes of a setting with its documentation, roughly.
+const SETTING_BYTES: usize = 300;
+
+/// A resource, and the settings that are wanted of it; none for all.
+struct Asked {
+    kind: i8,
+    name: StrBytes,
+    keys: Option<HashSet<StrBytes>>,
+}
+
+/// Answers from the image and the settings in force.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(mut body) = request.decode::<DescribeConfigsRequest>() else { return };
+    let asked = each_once(std::mem::take(&mut body.resources));
+    let steps = asked.len().saturating_mul(SETTINGS);
+    request.when_room(steps.saturating_mul(SETTING_BYTES), move |request| {
+        request.beside(steps, move |request| {
+            let image = request.node.image.load_full();
+            let results = asked.iter().map(|resource| describe(&request, &image, resource, &body));
+            let response = DescribeConfigsResponse::default().with_results(results.collect());
+            request.respond(&response);
+        });
+    });
+}
+
+/// The resources in the order in which they are first named. One that is named again is described
+/// once, with all that any mention asks for: a few bytes each would ask for all settings anew.
+fn each_once(resources: Vec<DescribeConfigsResource>) -> Vec<Asked> {
+    let mut places: HashMap<(i8, StrBytes), usize> = HashMap::default();
+    let mut all: Vec<Asked> = Vec::new();
+    for resource in resources {
+        let DescribeConfigsResource { resource_type: kind, resource_name: name, .. } = resource;
+        let keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
+        let at = *places.entry((kind, name.clone())).or_insert(all.len());
+        match (all.get_mut(at), keys) {
+            (None, keys) => {
+                let keys = keys.map(|keys| keys.into_iter().collect());
+                all.push(Asked { kind, name, keys });
+            }
+            (Some(asked), None) => asked.keys = None,
+            (Some(asked), Some(more)) => asked.keys.iter_mut().for_each(|keys| {
+                keys.extend(more.iter().cloned());
+            }),
+        }
+    }
+    all
+}
+
+fn describe(
+    request: &Request,
+    image: &MetadataImage,
+    asked: &Asked,
+    body: &DescribeConfigsRequest,
+) -> DescribeConfigsResult {
+    let result = DescribeConfigsResult::default()
+        .with_resource_type(asked.kind)
+        .with_resource_name(asked.name.clone())
+        .with_error_message(Some(StrBytes::default()));
+    match entries(&request.node, image, asked) {
+        Ok(entries) => result.with_configs(shown(entries, asked, body)),
+        Err(refusal) => result
+            .with_error_code(refusal.code.code())
+            .with_error_message(Some(text(refusal.message.unwrap_or_default()))),
+    }
+}
+
+fn text(text: String) -> StrBytes {
+    StrBytes::from_string(text)
+}
+
+fn invalid<T>(text: impl Into<String>) -> Result<T, Refusal> {
+    Err(Refusal::new(ResponseError::InvalidRequest, text))
+}
+
+fn entries(node: &Node, image: &MetadataImage, asked: &Asked) -> Result<Vec<Entry>, Refusal> {
+    let name = asked.name.to_string();
+    let Some(kind) = ResourceType::from_code(asked.kind) else {
+        return invalid(format!("nothing of type {} has settings", asked.kind));
+    };
+    let settings = node.dynamic.load();
+    let own = |kind| -> Arc<BTreeMap<String, String>> {
+        image.config(&ConfigResource { kind, name: name.clone() }).cloned().unwrap_or_default()
+    };
+    match kind {
+        ResourceType::Topic => {
+            validate_topic_name(&name)?;
+            if image.topic(&name).is_none() {
+                return Err(Refusal::bare(ResponseError::UnknownTopicOrPartition));
+            }
+            Ok(topic_entries(&settings, &own(kind)))
+        }
+        ResourceType::Broker if name.is_empty() => {
+            Ok(default_broker_entries(&settings, &own(kind)))
+        }
+        ResourceType::Broker => {
+            this_broker(node, &name)?;
+            Ok(broker_entries(&settings))
+        }
+        ResourceType::BrokerLogger if name.is_empty() => invalid("which broker? Its id is missing"),
+        ResourceType::BrokerLogger => this_broker(node, &name).map(|()| logger_entries()),
+        ResourceType::ClientMetrics if name.is_empty() => {
+            invalid("which subscription? Its name is missing")
+        }
+        ResourceType::ClientMetrics => {
+            Ok(resource_entries(&settings, Scope::ClientMetrics, &own(kind)))
+        }
+        ResourceType::Group if name.is_empty() => invalid("which group? Its id is missing"),
+        ResourceType::Group => Ok(resource_entries(&settings, Scope::Group, &own(kind))),
+    }
+}
+
+fn this_broker(node: &Node, name: &str) -> Result<(), Refusal> {
+    match name.parse::<i32>() {
+        Ok(id) if id == node.broker_id.0 => Ok(()),
+        Ok(id) => invalid(format!("this is broker {}, not {id}", node.broker_id)),
+        Err(_) => invalid(format!("'{name}' is not a broker id")),
+    }
+}
+
+/// The entries that were asked for, with as much detail as was asked for.
+fn shown(
+    entries: Vec<Entry>,
+    asked: &Asked,
+    request: &DescribeConfigsRequest,
+) -> Vec<DescribeConfigsResourceResult> {
+    let key = |entry: &Entry| StrBytes::from_string(entry.name.clone());
+    let wanted = |entry: &Entry| asked.keys.as_ref().is_none_or(|keys| keys.contains(&key(entry)));
+    entries
+        .into_iter()
+        .filter(wanted)
+        .map(|entry| {
+            let layers = if request.include_synonyms { entry.layers } else { Vec::new() };
+            let synonyms = layers.into_iter().map(|layer| {
+                DescribeConfigsSynonym::default()
+                    .with_name(text(layer.name))
+                    .with_value(layer.value.map(text))
+                    .with_source(layer.source)
+            });
+            let doc = request.include_documentation.then(|| text(entry.doc.to_owned()));
+            DescribeConfigsResourceResult::default()
+                .with_name(text(entry.name))
+                .with_value(entry.value.map(text))
+                .with_read_only(entry.read_only)
+                .with_config_source(entry.source)
+                .with_is_sensitive(entry.sensitive)
+                .with_synonyms(synonyms.collect())
+                .with_config_type(entry.kind)
+                .with_documentation(doc)
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_is_described_once_with_all_that_is_asked_for() {
+        let resource = |kind, name: &'static str, keys: Option<&[&'static str]>| {
+            let keys = keys.map(|keys| keys.iter().copied().map(StrBytes::from_static_str));
+            DescribeConfigsResource::default()
+                .with_resource_type(kind)
+                .with_resource_name(StrBytes::from_static_str(name))
+                .with_configuration_keys(keys.map(Iterator::collect))
+        };
+        let asked = each_once(vec![
+            resource(2, "b", Some(&["x"])),
+            resource(4, "b", Some(&["x"])),
+            resource(2, "a", None),
+            resource(2, "b", Some(&["y", "x"])),
+            resource(2, "a", Some(&["x"])),
+            resource(4, "b", Some(&[])),
+        ]);
+        let seen: Vec<_> = asked
+            .iter()
+            .map(|it| (it.kind, &*it.name, it.keys.as_ref().map(HashSet::len)))
+            .collect();
+        assert_eq!(seen, [(2, "b", Some(2)), (4, "b", None), (2, "a", None)]);
+    }
+}

@@ -1,0 +1,52 @@
+//! AlterReplicaLogDirs (key 34), versions 1–2: sends replicas of this broker to other log
+//! directories (KIP-113).
+//!
+//! | version | added |
+//! |---|---|
+//! | 2 | flexible |
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::alter_replica_log_dirs_response::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
+};
+use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
+use kafka_protocol::protocol::StrBytes;
+use ottla_wire::base::TopicPartition;
+
+use super::Request;
+use crate::replica::relocate;
+
+/// Answered when the copies have begun; DescribeLogDirs tells how far they are.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<AlterReplicaLogDirsRequest>() else { return };
+    // of several directories for one replica the last one counts
+    let mut wanted = BTreeMap::new();
+    for dir in &body.dirs {
+        for topic in &dir.topics {
+            for index in &topic.partitions {
+                wanted.insert(TopicPartition::new(topic.name.as_str(), *index), &dir.path);
+            }
+        }
+    }
+    let mut topics: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut sent = Vec::new();
+    for (partition, path) in wanted {
+        let done = relocate::send(&request.node.relocation_handles(), &partition, path);
+        let result = AlterReplicaLogDirPartitionResult::default()
+            .with_partition_index(partition.partition)
+            .with_error_code(done.err().map_or(0, |error| error.code()));
+        topics.entry(partition.topic.to_string()).or_default().push(result);
+        if done.is_ok() {
+            sent.push(format!("{partition} to {path}"));
+        }
+    }
+    request.asker().moved("replicas change their log directory", sent.into_iter());
+    let results = topics.into_iter().map(|(name, partitions)| {
+        AlterReplicaLogDirTopicResult::default()
+            .with_topic_name(StrBytes::from_string(name).into())
+            .with_partitions(partitions)
+    });
+    let response = AlterReplicaLogDirsResponse::default().with_results(results.collect());
+    request.respond(&response);
+}

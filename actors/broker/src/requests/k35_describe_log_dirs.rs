@@ -1,0 +1,144 @@
+//! DescribeLogDirs (key 35), versions 1–4: log directories and the sizes of their logs (KIP-113).
+//!
+//! | version | added |
+//! |---|---|
+//! | 2 | flexible |
+//! | 3 | error code of the whole answer |
+//! | 4 | total and usable bytes (KIP-827) |
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use kafka_protocol::protocol::StrBytes;
+use ottla_wire::base::{HashMap, HashSet, TopicPartition};
+
+use super::Request;
+use crate::partition::FutureLog;
+use crate::storage::{DirListing, LogSize};
+
+/// Answers when every storage actor has.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<DescribeLogDirsRequest>() else { return };
+    actix_rt::spawn(serve(request, body));
+}
+
+/// The partitions asked for; none for all.
+type Wanted = Option<HashMap<String, HashSet<i32>>>;
+
+async fn serve(request: Request, body: DescribeLogDirsRequest) {
+    let wanted: Wanted = body.topics.map(|topics| {
+        let wanted =
+            |topic: kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic| {
+                (topic.topic.to_string(), topic.partitions.into_iter().collect())
+            };
+        topics.into_iter().map(wanted).collect()
+    });
+    let node = std::sync::Arc::clone(&request.node);
+    let mut listed = node.storage.list(&node.settings.log_dirs).await;
+    let futures = settle(&mut listed, node.partitions.relocations().list());
+    let steps = listed.iter().flat_map(|dir| &dir.logs).map(Vec::len).sum();
+    request.beside(steps, move |request| {
+        let results = listed.into_iter().map(|dir| describe(dir, &futures, &wanted)).collect();
+        request.respond(&DescribeLogDirsResponse::default().with_results(results));
+    });
+}
+
+/// Puts right what changes while one directory is asked after the other. A copy that has just taken
+/// the place of its log may be open in neither: it lies in the new one. One that is listed where it
+/// was to go is no copy any more.
+fn settle(listed: &mut [DirListing], futures: Vec<FutureLog>) -> Vec<FutureLog> {
+    let mut left = Vec::new();
+    for future in futures {
+        let has = |dir: &DirListing| {
+            dir.logs.iter().flatten().any(|log| log.partition == future.partition)
+        };
+        let is_here = listed.iter().any(|dir| has(dir) && is_in(&future, &dir.path));
+        if is_here {
+            continue;
+        }
+        if listed.iter().any(has) {
+            left.push(future);
+            continue;
+        }
+        let dir = listed.iter_mut().find(|dir| is_in(&future, &dir.path));
+        if let Some(logs) = dir.and_then(|dir| dir.logs.as_mut()) {
+            let FutureLog { partition, bytes, .. } = future;
+            logs.push(LogSize { partition, bytes, lag: 0 });
+        }
+    }
+    left
+}
+
+fn is_in(future: &FutureLog, path: &Path) -> bool {
+    std::path::absolute(future.dir.log_dir().path()).is_ok_and(|dir| dir == path)
+}
+
+fn describe(dir: DirListing, futures: &[FutureLog], wanted: &Wanted) -> DescribeLogDirsResult {
+    let path = dir.path;
+    let Some(logs) = dir.logs else { return offline(&path) };
+    let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
+    for log in logs.into_iter().filter(|log| is_wanted(wanted, &log.partition)) {
+        topics.entry(log.partition.topic.to_string()).or_default().push(partition(&log));
+    }
+    for future in futures.iter().filter(|it| is_in(it, &path) && is_wanted(wanted, &it.partition)) {
+        topics.entry(future.partition.topic.to_string()).or_default().push(copy(future));
+    }
+    let (total, usable) = space(&path);
+    let topics = topics.into_iter().map(|(name, partitions)| {
+        DescribeLogDirsTopic::default()
+            .with_name(StrBytes::from_string(name).into())
+            .with_partitions(partitions)
+    });
+    DescribeLogDirsResult::default()
+        .with_log_dir(name_of(&path))
+        .with_topics(topics.collect())
+        .with_total_bytes(total)
+        .with_usable_bytes(usable)
+}
+
+fn is_wanted(wanted: &Wanted, partition: &TopicPartition) -> bool {
+    wanted.as_ref().is_none_or(|topics| {
+        topics.get(&*partition.topic).is_some_and(|wanted| wanted.contains(&partition.partition))
+    })
+}
+
+fn partition(log: &LogSize) -> DescribeLogDirsPartition {
+    DescribeLogDirsPartition::default()
+        .with_partition_index(log.partition.partition)
+        .with_partition_size(i64::try_from(log.bytes).unwrap_or(i64::MAX))
+        .with_offset_lag(log.lag)
+}
+
+/// A replica that is on its way to the directory.
+fn copy(future: &FutureLog) -> DescribeLogDirsPartition {
+    DescribeLogDirsPartition::default()
+        .with_partition_index(future.partition.partition)
+        .with_partition_size(i64::try_from(future.bytes).unwrap_or(i64::MAX))
+        .with_offset_lag(future.missing)
+        .with_is_future_key(true)
+}
+
+fn offline(path: &Path) -> DescribeLogDirsResult {
+    DescribeLogDirsResult::default()
+        .with_error_code(ResponseError::KafkaStorageError.code())
+        .with_log_dir(name_of(path))
+        .with_total_bytes(-1)
+        .with_usable_bytes(-1)
+}
+
+fn name_of(path: &Path) -> StrBytes {
+    StrBytes::from_string(path.to_string_lossy().into_owned())
+}
+
+/// Bytes of the volume and bytes left for us; -1 if the system does not say.
+fn space(path: &Path) -> (i64, i64) {
+    let Ok(volume) = rustix::fs::statvfs(path) else { return (-1, -1) };
+    let bytes =
+        |blocks: u64| i64::try_from(blocks.saturating_mul(volume.f_frsize)).unwrap_or(i64::MAX);
+    (bytes(volume.f_blocks), bytes(volume.f_bavail))
+}

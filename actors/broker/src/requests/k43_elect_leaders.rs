@@ -1,0 +1,86 @@
+//! ElectLeaders (key 43), versions 0–2: the preferred leaders, or any that live.
+//!
+//! | version | added |
+//! |---|---|
+//! | 1 | unclean elections (KIP-460); an error code of the whole |
+//! | 2 | flexible |
+
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
+
+use super::Request;
+use super::moves::{asked_within, message};
+use crate::controller::{Move, MoveKind};
+
+/// Decides for each partition, all of them if none is named.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<ElectLeadersRequest>() else { return };
+    let what = MoveKind::Elect(body.election_type == 1);
+    let is_for_all = body.topic_partitions.is_none();
+    let moves: Vec<Move> = match body.topic_partitions {
+        Some(topics) => topics
+            .iter()
+            .flat_map(|topic| {
+                let (name, what): (Arc<str>, _) = (topic.topic.as_str().into(), &what);
+                topic.partitions.iter().map(move |partition| Move {
+                    topic: Arc::clone(&name),
+                    partition: *partition,
+                    what: what.clone(),
+                })
+            })
+            .collect(),
+        None => {
+            let image = request.node.image.load();
+            let all = image.topics().flat_map(|topic| {
+                (0..)
+                    .zip(&topic.partitions)
+                    .map(|(partition, _)| (Arc::clone(&topic.name), partition))
+            });
+            all.map(|(topic, partition)| Move { topic, partition, what: what.clone() }).collect()
+        }
+    };
+    actix_rt::spawn(async move {
+        let done = Move::all(
+            &request.node.controller,
+            request.node.image.load_full(),
+            moves.clone(),
+            asked_within(body.timeout_ms),
+        )
+        .await;
+        let mut response = ElectLeadersResponse::default();
+        let results = done.unwrap_or_else(|refusal| {
+            if request.header.version > 0 {
+                response.error_code = refusal.code.code();
+            }
+            moves.iter().map(|_| Err(refusal.clone())).collect()
+        });
+        let elected = moves.iter().zip(&results).filter(|(_, result)| result.is_ok());
+        let elected = elected.map(|(it, _)| format!("{}-{}", it.topic, it.partition));
+        request.asker().moved("leaders elected", elected);
+        for (it, result) in moves.into_iter().zip(results) {
+            let refusal = result.err();
+            let is_needless =
+                refusal.as_ref().is_some_and(|it| it.code == ResponseError::ElectionNotNeeded);
+            if is_for_all && is_needless {
+                continue;
+            }
+            let result = PartitionResult::default()
+                .with_partition_id(it.partition)
+                .with_error_code(refusal.as_ref().map_or(0, |it| it.code.code()))
+                .with_error_message(message(refusal));
+            let topics = &mut response.replica_election_results;
+            match topics.last_mut().filter(|topic| topic.topic.as_str() == &*it.topic) {
+                Some(topic) => topic.partition_result.push(result),
+                None => topics.push(
+                    ReplicaElectionResult::default()
+                        .with_topic(super::moves::name(&it.topic))
+                        .with_partition_result(vec![result]),
+                ),
+            }
+        }
+        request.respond(&response);
+    });
+}

@@ -1,0 +1,81 @@
+//! OffsetDelete (key 47), version 0: offsets of topics that nobody in the group reads (KIP-496).
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName};
+use ottla_coordinator::group::{self, Response};
+use ottla_metadata::MetadataImage;
+use ottla_wire::base::HashMap;
+use uuid::Uuid;
+
+use super::{Request, group_call};
+
+/// Refuses partitions that do not exist and hands the rest to the group's coordinator.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(mut body) = request.decode::<OffsetDeleteRequest>() else { return };
+    let unknown = split_unknown(&mut body, &request.node.image.load());
+    let group_id = body.group_id.clone();
+    let (asker, group) = (request.asker(), group_id.clone());
+    let what = group::Request::DeleteOffsets(body);
+    group_call::forward(request, &group_id, Uuid::nil(), what, move |answer, _| {
+        let Response::DeleteOffsets(answer) = answer else { return None };
+        asker.deleted_offsets(&group, &answer);
+        Some(merge(answer, unknown))
+    });
+}
+
+fn split_unknown(
+    body: &mut OffsetDeleteRequest,
+    image: &MetadataImage,
+) -> Vec<OffsetDeleteResponseTopic> {
+    let code = ResponseError::UnknownTopicOrPartition.code();
+    let mut unknown = Vec::new();
+    for topic in &mut body.topics {
+        let mut partitions = Vec::new();
+        topic.partitions.retain(|partition| {
+            let index = partition.partition_index;
+            let exists = image.partition(&topic.name, index).is_some();
+            if !exists {
+                let part = OffsetDeleteResponsePartition::default().with_partition_index(index);
+                partitions.push(part.with_error_code(code));
+            }
+            exists
+        });
+        if !partitions.is_empty() {
+            let name = topic.name.clone();
+            let topic = OffsetDeleteResponseTopic::default().with_name(name);
+            unknown.push(topic.with_partitions(partitions));
+        }
+    }
+    body.topics.retain(|topic| !topic.partitions.is_empty());
+    unknown
+}
+
+/// An error of the whole group says it all.
+fn merge(
+    mut answer: OffsetDeleteResponse,
+    unknown: Vec<OffsetDeleteResponseTopic>,
+) -> OffsetDeleteResponse {
+    if answer.error_code != 0 {
+        return answer;
+    }
+    let answered = std::mem::replace(&mut answer.topics, unknown);
+    let names = answer.topics.iter().map(|topic| topic.name.clone());
+    let mut places: HashMap<TopicName, usize> = HashMap::default();
+    for (place, name) in names.enumerate() {
+        // of a topic that was named twice the first entry counts
+        places.entry(name).or_insert(place);
+    }
+    for topic in answered {
+        match places.get(&topic.name).and_then(|place| answer.topics.get_mut(*place)) {
+            Some(refused) => refused.partitions.extend(topic.partitions),
+            None => {
+                places.insert(topic.name.clone(), answer.topics.len());
+                answer.topics.push(topic);
+            }
+        }
+    }
+    answer
+}

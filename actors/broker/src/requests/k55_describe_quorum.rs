@@ -1,0 +1,121 @@
+//! DescribeQuorum (key 55), versions 0–2: who agrees on the metadata, and how far each is.
+//!
+//! | version | added |
+//! |---|---|
+//! | 1 | when each was heard (KIP-836) |
+//! | 2 | directories and addresses of voters (KIP-853) |
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_quorum_response::{
+    Listener, Node as Voter, PartitionData, ReplicaState, TopicData,
+};
+use kafka_protocol::messages::{
+    BrokerId as WireBroker, DescribeQuorumRequest, DescribeQuorumResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::CLUSTER_METADATA;
+use ottla_quorum::Standing;
+use ottla_runtime::now;
+use ottla_wire::base::BrokerId;
+use uuid::Uuid;
+
+use super::Request;
+use super::moves::name;
+use crate::node::Node;
+
+/// From this version on an answer says when each voter was heard.
+const TIMES: i16 = 1;
+/// From this version on it says where voters listen.
+const ADDRESSES: i16 = 2;
+
+/// A node that agrees with itself.
+fn alone(node: &Node) -> Standing {
+    let (image, me) = (node.image.load(), node.broker_id.0);
+    let committed = image.offset().0 + 1;
+    let voters = vec![(me, committed, 0)];
+    let (epoch, observers) = (image.epoch().0, Vec::new());
+    Standing { leader: me, epoch, committed, voters, observers }
+}
+
+/// The log directory of a node, if it has one: the metadata lies in it.
+fn directory_of(node: &Node, id: i32) -> Option<Uuid> {
+    let image = node.image.load();
+    let dirs = &image.broker(BrokerId(id))?.log_dirs;
+    dirs.first().copied().filter(|_| dirs.len() == 1)
+}
+
+/// Asks the leader of the quorum how far the others are.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<DescribeQuorumRequest>() else { return };
+    actix_rt::spawn(async move {
+        let version = request.header.version;
+        let found = match request.node.controller.cluster() {
+            Some(cluster) => cluster.standing().await,
+            None => Some(alone(&request.node)),
+        };
+        let partition = |index: i32| {
+            let partition = PartitionData::default().with_partition_index(index);
+            if index != 0 {
+                let code = ResponseError::UnknownTopicOrPartition.code();
+                return partition.with_error_code(code);
+            }
+            let Some(found) = &found else {
+                let code = ResponseError::NotLeaderOrFollower.code();
+                return partition.with_error_code(code).with_leader_id(WireBroker(-1));
+            };
+            let wall_ms = now().wall_ms;
+            let state = |(id, end, silent_ms): &(i32, i64, i64)| {
+                let state = ReplicaState::default()
+                    .with_replica_id(WireBroker(*id))
+                    .with_log_end_offset(*end);
+                let state = match directory_of(&request.node, *id).filter(|_| version >= ADDRESSES)
+                {
+                    Some(directory) => state.with_replica_directory_id(directory),
+                    None => state,
+                };
+                let heard_ms = if *silent_ms < 0 { -1 } else { wall_ms - silent_ms };
+                match version >= TIMES {
+                    true => {
+                        state.with_last_fetch_timestamp(heard_ms).with_last_caught_up_timestamp(
+                            if *end < found.committed { -1 } else { heard_ms },
+                        )
+                    }
+                    false => state,
+                }
+            };
+            partition
+                .with_leader_id(WireBroker(found.leader))
+                .with_leader_epoch(found.epoch)
+                .with_high_watermark(found.committed)
+                .with_current_voters(found.voters.iter().map(state).collect())
+                .with_observers(found.observers.iter().map(state).collect())
+        };
+        let topics = body.topics.iter().map(|topic| {
+            let is_metadata = topic.topic_name.as_str() == CLUSTER_METADATA;
+            let partitions = topic.partitions.iter().map(|it| match is_metadata {
+                true => partition(it.partition_index),
+                false => partition(-1).with_partition_index(it.partition_index),
+            });
+            TopicData::default()
+                .with_topic_name(name(&topic.topic_name))
+                .with_partitions(partitions.collect())
+        });
+        let mut response = DescribeQuorumResponse::default().with_topics(topics.collect());
+        if version >= ADDRESSES {
+            let cluster = request.node.controller.cluster();
+            let voters = found.iter().flat_map(|found| &found.voters);
+            let addresses = voters.filter_map(|(id, ..)| {
+                let cluster = cluster?;
+                let address = cluster.address_of(BrokerId(*id))?;
+                let listener = Listener::default()
+                    .with_name(StrBytes::from_string(cluster.controllers_listener().to_owned()))
+                    .with_host(StrBytes::from_string(address.host))
+                    .with_port(address.port);
+                let voter = Voter::default().with_node_id(WireBroker(*id));
+                Some(voter.with_listeners(vec![listener]))
+            });
+            response.nodes = addresses.collect();
+        }
+        request.respond(&response);
+    });
+}

@@ -1,0 +1,42 @@
+//! UnregisterBroker (key 64), version 0: forgets a broker that will not come back.
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use ottla_metadata::{Refusal, unregister_broker};
+use ottla_quorum::Part;
+use ottla_runtime::timeout;
+use ottla_wire::base::BrokerId;
+
+use super::Request;
+use super::moves::{UNSAID_MS, asked_within, message};
+use crate::controller::Wish;
+
+/// Forgets it as a broker, and as a node that has the metadata.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<UnregisterBrokerRequest>() else { return };
+    let broker = BrokerId(body.broker_id.0);
+    actix_rt::spawn(async move {
+        let decided = unregister_broker(&request.node.image.load(), broker).map(drop);
+        let done = match decided {
+            Ok(()) => {
+                let forgotten = request.node.controller.insist(Wish::Forget(broker));
+                let forgotten = timeout(asked_within(UNSAID_MS), forgotten).await;
+                (forgotten == Some(true))
+                    .then_some(())
+                    .ok_or_else(|| Refusal::bare(ResponseError::RequestTimedOut))
+            }
+            refused => refused,
+        };
+        if done.is_ok()
+            && let Some(cluster) = request.node.controller.cluster()
+        {
+            // it may have had no part; a voter among few keeps it until it is removed as such
+            _ = cluster.give_part(broker, Part::Nothing).await;
+        }
+        let code = done.as_ref().err().map_or(0, |refusal| refusal.code.code());
+        let response = UnregisterBrokerResponse::default()
+            .with_error_code(code)
+            .with_error_message(message(done.err()));
+        request.respond(&response);
+    });
+}

@@ -1,0 +1,25 @@
+//! AddRaftVoter (key 80), version 0: a node that follows the metadata votes from now on (KIP-853).
+
+use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use ottla_quorum::Part;
+use ottla_wire::base::BrokerId;
+
+use super::Request;
+use super::moves::message;
+use super::parts::{check_cluster, give_part};
+
+/// Lets it vote. Where it listens is known from itself.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<AddRaftVoterRequest>() else { return };
+    actix_rt::spawn(async move {
+        let what = (BrokerId(body.voter_id), Part::Voter);
+        let done = match check_cluster(&request, body.cluster_id.as_ref()) {
+            Ok(()) => give_part(&request, what, body.timeout_ms).await,
+            refused => refused,
+        };
+        let response = AddRaftVoterResponse::default()
+            .with_error_code(done.as_ref().err().map_or(0, |refusal| refusal.code.code()))
+            .with_error_message(message(done.err()));
+        request.respond(&response);
+    });
+}

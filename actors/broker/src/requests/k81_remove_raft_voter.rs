@@ -1,0 +1,26 @@
+//! RemoveRaftVoter (key 81), version 0: a node votes no more (KIP-853). If it runs, it goes on
+//! following the metadata.
+
+use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use ottla_quorum::Part;
+use ottla_wire::base::BrokerId;
+
+use super::Request;
+use super::moves::{UNSAID_MS, message};
+use super::parts::{check_cluster, give_part};
+
+/// Takes the vote from it.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<RemoveRaftVoterRequest>() else { return };
+    actix_rt::spawn(async move {
+        let what = (BrokerId(body.voter_id), Part::Observer);
+        let done = match check_cluster(&request, body.cluster_id.as_ref()) {
+            Ok(()) => give_part(&request, what, UNSAID_MS).await,
+            refused => refused,
+        };
+        let response = RemoveRaftVoterResponse::default()
+            .with_error_code(done.as_ref().err().map_or(0, |refusal| refusal.code.code()))
+            .with_error_message(message(done.err()));
+        request.respond(&response);
+    });
+}

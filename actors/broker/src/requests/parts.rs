@@ -1,0 +1,94 @@
+//! What the requests about voters share: a node gets another part in the metadata quorum.
+
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::Refusal;
+use ottla_quorum::{NotChanged, Part, Standing};
+use ottla_runtime::{sleep, timeout};
+use ottla_wire::base::BrokerId;
+
+use super::Request;
+use super::moves::asked_within;
+use crate::controller::is_heard;
+
+/// How soon the quorum is asked again that changes just now.
+const TRY_AGAIN: Duration = Duration::from_millis(50);
+
+/// Why a node does not get another part, as clients are told.
+fn refusal(why: NotChanged, (node, part): (BrokerId, Part)) -> Refusal {
+    let (code, text) = match why {
+        NotChanged::Later => return Refusal::bare(ResponseError::RequestTimedOut),
+        NotChanged::Unknown => (
+            ResponseError::InvalidRequest,
+            format!(
+                "node {node} does not follow the metadata: start it with \
+                 controller.quorum.bootstrap.servers, and with a listener for controllers"
+            ),
+        ),
+        NotChanged::Nothing if part == Part::Voter => {
+            (ResponseError::DuplicateVoter, format!("node {node} votes"))
+        }
+        NotChanged::Nothing => (ResponseError::VoterNotFound, format!("node {node} does not vote")),
+        NotChanged::Last => {
+            (ResponseError::InvalidRequest, format!("node {node} is the only one that votes"))
+        }
+    };
+    Refusal::new(code, text)
+}
+
+/// Gives a node another part, as soon as that is possible.
+pub(super) async fn give_part(
+    request: &Request,
+    (node, part): (BrokerId, Part),
+    timeout_ms: i32,
+) -> Result<(), Refusal> {
+    let Some(cluster) = request.node.controller.cluster() else {
+        let text = "this node is alone: it has no listener for other controllers";
+        return Err(Refusal::new(ResponseError::InvalidRequest, text));
+    };
+    if let Some(standing) = cluster.standing().await {
+        check_majority(&standing, (node, part), |id| cluster.has_just_gone(id))?;
+    }
+    let given = async {
+        loop {
+            match cluster.give_part(node, part).await {
+                Err(NotChanged::Later) => sleep(TRY_AGAIN).await,
+                given => return given,
+            }
+        }
+    };
+    let given = timeout(asked_within(timeout_ms), given).await;
+    given.unwrap_or(Err(NotChanged::Later)).map_err(|why| refusal(why, (node, part)))
+}
+
+/// Refuses a change after which most voters would be down: nothing could be agreed on any more, not
+/// even to take it back.
+fn check_majority(
+    standing: &Standing,
+    (node, part): (BrokerId, Part),
+    has_just_gone: impl Fn(BrokerId) -> bool,
+) -> Result<(), Refusal> {
+    let stay = standing.voters.iter().filter(|(id, ..)| part == Part::Voter || *id != node.0);
+    let comes = standing.observers.iter().filter(|(id, ..)| part == Part::Voter && *id == node.0);
+    let voters: Vec<_> = stay.chain(comes).collect();
+    let is_down = |id, silent_ms| !is_heard(silent_ms) || has_just_gone(BrokerId(id));
+    let down = voters.iter().filter(|(id, _, silent_ms)| is_down(*id, *silent_ms));
+    let down: Vec<_> = down.map(|(id, ..)| id.to_string()).collect();
+    if down.is_empty() || down.len() * 2 < voters.len() {
+        return Ok(());
+    }
+    let (count, down) = (voters.len(), down.join(", "));
+    let text = format!(
+        "{count} voters would have no majority (down: {down}): start or remove those first"
+    );
+    Err(Refusal::new(ResponseError::InvalidRequest, text))
+}
+
+/// Refuses what is meant for another cluster.
+pub(super) fn check_cluster(request: &Request, id: Option<&StrBytes>) -> Result<(), Refusal> {
+    let is_other = id.is_some_and(|id| **id != *request.node.cluster_id);
+    let refusal = || Refusal::bare(ResponseError::InconsistentClusterId);
+    if is_other { Err(refusal()) } else { Ok(()) }
+}

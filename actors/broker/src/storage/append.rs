@@ -1,0 +1,247 @@
+//! Appends. Those that wait in the mailbox for one log are written together: the first of them
+//! tells this very actor to write, and what comes before that message is its company.
+
+use actix::{Context, Handler};
+use kafka_protocol::error::ResponseError;
+use ottla_log::partition::SequenceError;
+use ottla_log::storage::{AppendError, AppendInfo, AppendOutcome, Trouble};
+use ottla_runtime::{now, tell};
+use ottla_wire::base::{Bug, Offset, Tick};
+
+use super::StorageActor;
+use super::data::NOT_OPEN;
+use super::events::LogAppended;
+use super::lending::Errand;
+use super::messages::{AckPort, AppendLog, LogId, WriteOut};
+use super::replies::AppendRefused;
+use super::slot::{Answer, Slot, Synced};
+
+/// The most appends that are written together.
+const TOGETHER: usize = 64;
+
+/// More bytes than this are not written together: other logs wait meanwhile.
+const TOGETHER_BYTES: usize = 1 << 20;
+
+impl Handler<AppendLog> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: AppendLog, _: &mut Context<Self>) {
+        self.soon(msg.log, move |this| this.append(msg));
+    }
+}
+
+impl Handler<WriteOut> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: WriteOut, _: &mut Context<Self>) {
+        self.soon(msg.0, move |this| this.write_some(msg.0));
+    }
+}
+
+impl StorageActor {
+    fn append(&mut self, msg: AppendLog) {
+        let id = msg.log;
+        let Some(slot) = self.slots.get_mut(id) else {
+            return msg.ack.reply.send(Err(NOT_OPEN.into()));
+        };
+        slot.inbox.push(msg);
+        match (slot.inbox.len(), &self.me) {
+            (1, Some(me)) => tell(me, WriteOut(id)),
+            (TOGETHER.., _) | (_, None) => self.write_some(id),
+            _ => {}
+        }
+    }
+
+    /// Writes the first of what has come for a log, or has a helper write it all if the disk lets
+    /// who writes wait. Much may have come: other logs have their turns in between.
+    pub(super) fn write_some(&mut self, id: LogId) {
+        let now = now();
+        let lends = self.lends(now);
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        if slot.dirty.is_held || slot.inbox.is_empty() {
+            return;
+        }
+        // What consumers commit does not count: it is little, and never ends.
+        if slot.inbox.iter().any(|append| append.context.origin.is_client()) {
+            self.appending.note(now);
+        }
+        if lends {
+            return self.lend(id, Errand::Write);
+        }
+        let work = self.dir.pace().begin(now);
+        let written = slot.write(now, &mut self.outcomes);
+        if let (false, Some(me)) = (slot.inbox.is_empty(), &self.me) {
+            tell(me, WriteOut(id));
+        }
+        self.dir.pace().end(work);
+        self.written(id, written);
+    }
+
+    /// Writes all that has come for a log, however long it takes.
+    pub(super) fn write_out(&mut self, id: LogId) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        if !slot.inbox.is_empty() {
+            let written = slot.write_all(&mut self.outcomes);
+            self.written(id, written);
+        }
+    }
+
+    /// Sees to what a write leaves to be done.
+    pub(super) fn written(&mut self, id: LogId, written: Written) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        self.sweep.touched(id, slot);
+        self.handles.used(id, &mut self.slots);
+        if written.flush {
+            self.flush(id);
+        }
+        self.hand_over(id);
+        if written.failed {
+            self.check_health();
+        }
+    }
+
+    /// Writes what has come for every log.
+    pub(super) fn write_all_out(&mut self) {
+        for id in self.slots.ids() {
+            self.write_out(id);
+        }
+    }
+}
+
+/// What a client is told that can do nothing about it but wait.
+const NO_ROOM: &str = "there is no room on the broker's disk: it takes records again when there is";
+
+/// What is to be done after a write.
+#[derive(Default)]
+pub(super) struct Written {
+    /// The directory may be at fault.
+    failed: bool,
+    /// What was written is to be synced.
+    flush: bool,
+}
+
+impl Slot {
+    /// Writes the first of what waits, and says so; `outcomes` is empty room.
+    fn write(&mut self, now: Tick, outcomes: &mut Vec<AppendOutcome>) -> Written {
+        match self.inbox.len() {
+            1 => self.write_one(now),
+            _ => self.write_together(now, outcomes),
+        }
+    }
+
+    /// Writes all that waits.
+    pub(super) fn write_all(&mut self, outcomes: &mut Vec<AppendOutcome>) -> Written {
+        let mut all = Written::default();
+        while !self.inbox.is_empty() {
+            let Written { failed, flush } = self.write(now(), outcomes);
+            all.failed |= failed;
+            all.flush |= flush;
+        }
+        all
+    }
+
+    /// Writes an append that nobody joined.
+    fn write_one(&mut self, now: Tick) -> Written {
+        let mut written = Written::default();
+        if let Some(AppendLog { records, context, ack, .. }) = self.inbox.pop() {
+            let outcome = self.log.append_as_leader(now, records, context);
+            self.answer(outcome, ack, &mut written);
+        }
+        written
+    }
+
+    /// Writes the first of those that wait.
+    fn write_together(&mut self, now: Tick, outcomes: &mut Vec<AppendOutcome>) -> Written {
+        let mut written = Written::default();
+        let mut bytes = 0;
+        let small = self.inbox.iter().take(TOGETHER).take_while(|append| {
+            bytes += append.records.size();
+            bytes <= TOGETHER_BYTES
+        });
+        let count = small.count().max(1);
+        let mut acks = Vec::with_capacity(count);
+        let appends = self.inbox.drain(..count).map(|append| {
+            acks.push(append.ack);
+            (append.records, append.context)
+        });
+        self.log.append_gathered(now, appends, outcomes);
+        for (outcome, ack) in outcomes.drain(..).zip(acks) {
+            self.answer(outcome, ack, &mut written);
+        }
+        written
+    }
+
+    fn answer(&mut self, outcome: AppendOutcome, ack: AckPort, written: &mut Written) {
+        written.failed |= matches!(outcome, Err(AppendError::Storage(_)));
+        let result = outcome.map_err(|error| refused(error, self));
+        written.flush |= self.answer_in_order(LogAppended { result, ack });
+    }
+
+    /// Answers the appends that will not be written any more.
+    pub(super) fn refuse_inbox(&mut self) {
+        for append in self.inbox.drain(..) {
+            append.ack.reply.send(Err(NOT_OPEN.into()));
+        }
+    }
+
+    /// Answers an append, behind those before it that wait for a sync; true if a sync is needed.
+    pub(super) fn answer_in_order(&mut self, appended: LogAppended) -> bool {
+        let (upto, rolled) = match &appended.result {
+            Ok(AppendInfo { last_offset, rolled, .. }) => (last_offset.plus(1), *rolled),
+            Err(_) => (Offset::ZERO, false),
+        };
+        self.answer_when_synced(upto, Answer::Appended(appended)) || rolled
+    }
+
+    /// Gives an answer, if so many records are not on disk that they must be only when it is on
+    /// disk up to an offset, and never before earlier ones; true if a sync is needed.
+    pub(super) fn answer_when_synced(&mut self, upto: Offset, answer: Answer) -> bool {
+        let log = self.log.log();
+        let due =
+            log.unflushed_records() > 0 && log.unflushed_records() >= log.config().flush_messages;
+        if (due || !self.waiting.is_empty()) && !Bug::EarlyAnswer.is_planted() {
+            let upto = if due { upto } else { Offset::ZERO };
+            self.waiting.push_back(Synced { upto, answer });
+        } else {
+            answer.give(&*self.partition);
+        }
+        due
+    }
+}
+
+/// The refusal a client sees, and a log line where the broker is at fault.
+fn refused(error: AppendError, slot: &Slot) -> AppendRefused {
+    let code = match &error {
+        AppendError::Invalid(invalid) => invalid.response_error(),
+        AppendError::Sequence(SequenceError::OutOfOrder { .. }) => {
+            ResponseError::OutOfOrderSequenceNumber
+        }
+        AppendError::Sequence(SequenceError::InvalidProducerEpoch { .. }) => {
+            ResponseError::InvalidProducerEpoch
+        }
+        AppendError::NoTransaction => ResponseError::InvalidTxnState,
+        AppendError::LargerThanSegment { .. } => ResponseError::RecordListTooLarge,
+        AppendError::Storage(_) => ResponseError::KafkaStorageError,
+    };
+    let partition = slot.log.log().partition();
+    let may_pass = matches!(&error, AppendError::Storage(error) if error.may_pass());
+    // of what may pass the directory tells, and not with every request
+    if code == ResponseError::KafkaStorageError && !may_pass {
+        tracing::error!(%partition, %error, "append failed");
+    } else {
+        tracing::debug!(%partition, %error, "append refused");
+    }
+    let (message, record_errors) = match &error {
+        AppendError::Invalid(invalid) => {
+            let records = invalid.record_errors().iter();
+            let at_fault = records.map(|r| (r.batch_index(), Some(r.message(partition))));
+            (invalid.message(partition), at_fault.collect())
+        }
+        AppendError::Storage(error) if error.trouble() == Some(Trouble::Full) => {
+            (Some(NO_ROOM.to_owned()), Vec::new())
+        }
+        _ => (None, Vec::new()),
+    };
+    let log_start = slot.log.log().log_start_offset();
+    AppendRefused { code, message, record_errors, leader: None, log_start }
+}

@@ -1,0 +1,221 @@
+//! Logs of followers: they take over what their leader has, and give up what it has not.
+
+use actix::{Context, Handler, Message};
+use bytes::Bytes;
+use ottla_log::storage::{LogDir, StorageError};
+use ottla_runtime::{ReplyPort, now};
+use ottla_wire::base::{Bug, LeaderEpoch, Offset};
+
+use super::StorageActor;
+use super::data::NOT_OPEN;
+use super::events::{LogAppended, LogFollowed};
+use super::lending::Errand;
+use super::messages::{AckPort, LogId};
+use super::replies::{ReplicateReply, Standing};
+use super::slot::{Answer, Slot};
+
+/// What a follower does with its log.
+#[derive(Clone, Debug)]
+pub(crate) enum Step {
+    /// Nothing: it says where it stands.
+    Look,
+    /// These batches follow.
+    Append(Bytes),
+    /// The histories part: the leader's largest epoch not above the last one here, and its end.
+    Cut(LeaderEpoch, Offset),
+    /// The leader has nothing before this offset.
+    Restart(Offset),
+}
+
+/// Partition → storage, tell: answered by `LogFollowed`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct FollowLog {
+    pub(crate) log: LogId,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) step: Step,
+    pub(crate) committed: Offset,
+    pub(crate) leader_start: Offset,
+    pub(crate) reply: ReplyPort<ReplicateReply>,
+}
+
+/// Partition → storage, tell: this broker leads from the end of the log on.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct BeginEpoch {
+    pub(crate) log: LogId,
+    pub(crate) epoch: LeaderEpoch,
+    /// Whether it may write by itself, too.
+    pub(crate) writes: bool,
+}
+
+/// What a follower's log has come to, with what is still to be answered.
+pub(super) struct Followed {
+    message: FollowLog,
+    result: Result<(), StorageError>,
+    rolled: bool,
+}
+
+impl Handler<FollowLog> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: FollowLog, _: &mut Context<Self>) {
+        self.soon(msg.log, move |this| this.follow(msg));
+    }
+}
+
+impl Handler<BeginEpoch> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: BeginEpoch, _: &mut Context<Self>) {
+        self.soon(msg.log, move |this| this.begin_epoch(&msg));
+    }
+}
+
+impl StorageActor {
+    fn begin_epoch(&mut self, msg: &BeginEpoch) {
+        // what this broker was given before comes first
+        self.write_out(msg.log);
+        let Some(slot) = self.slots.get_mut(msg.log) else { return };
+        slot.log.begin_epoch(msg.epoch);
+        if !msg.writes {
+            return;
+        }
+        let flush = match slot.log.mark_lost_end(now(), msg.epoch) {
+            Ok(None) => return,
+            Ok(Some(info)) => {
+                let ack = AckPort { acks: 1, deadline_ms: 0, reply: ReplyPort::new(drop) };
+                slot.answer_in_order(LogAppended { result: Ok(info), ack })
+            }
+            Err(error) => {
+                self.read_failed(msg.log, error);
+                return;
+            }
+        };
+        self.sweep.touched(msg.log, slot);
+        self.handles.used(msg.log, &mut self.slots);
+        if flush {
+            self.flush(msg.log);
+        }
+    }
+
+    fn follow(&mut self, msg: FollowLog) {
+        let (id, now) = (msg.log, now());
+        // what this broker was given while it led comes first
+        self.write_out(id);
+        let lends = self.lends(now);
+        let Some(slot) = self.slots.get_mut(id) else { return msg.reply.send(Err(NOT_OPEN)) };
+        // its leader is not to count on it, which it does as soon as it says where it stands
+        if slot.log.check_room().is_err() {
+            return msg.reply.send(Err(NOT_OPEN));
+        }
+        // a cut waits for syncs
+        let waits = match &msg.step {
+            Step::Cut(..) | Step::Restart(_) => true,
+            Step::Append(records) => slot.log.begins_inside(records).is_some(),
+            Step::Look => Bug::CutToOwnMark.is_planted(),
+        } || slot.log.log().lost_end().is_some();
+        slot.following = Some(msg);
+        if waits || lends {
+            return self.lend(id, Errand::Follow);
+        }
+        let work = self.dir.pace().begin(now);
+        let followed = slot.follow(self.dir.log_dir());
+        self.dir.pace().end(work);
+        self.followed(id, followed);
+    }
+
+    /// Sees to what a step leaves to be done, and answers.
+    pub(super) fn followed(&mut self, id: LogId, followed: Option<Followed>) {
+        let Some(Followed { message, result, rolled }) = followed else { return };
+        let result = match result {
+            Ok(()) => Ok(()),
+            Err(error) => {
+                let name = |slot: &mut Slot| slot.log.log().partition().to_string();
+                let partition = self.slots.get_mut(id).map(name).unwrap_or_default();
+                tracing::warn!(partition, %error, "a follower cannot go on");
+                Err(self.read_failed(id, error))
+            }
+        };
+        let Some(slot) = self.slots.get_mut(id) else { return message.reply.send(Err(NOT_OPEN)) };
+        let FollowLog { epoch, committed, reply, .. } = message;
+        let result = result.map(|()| slot.standing());
+        let log_start = slot.log.log().log_start_offset();
+        let answer = Answer::Followed(LogFollowed { epoch, log_start, committed, result, reply });
+        let end = slot.log.log().log_end_offset();
+        let flush = slot.answer_when_synced(end, answer) || rolled;
+        self.sweep.touched(id, slot);
+        self.handles.used(id, &mut self.slots);
+        if flush {
+            self.flush(id);
+        }
+        self.hand_over(id);
+    }
+}
+
+impl Slot {
+    /// Does the step that waits for this log, on whatever thread has it.
+    pub(super) fn follow(&mut self, dir: &LogDir) -> Option<Followed> {
+        let message = self.following.take()?;
+        let (now, mut rolled) = (now(), false);
+        // what was lost with the power comes from the leader again
+        let lost_end = self.log.log().lost_end();
+        let begun = lost_end.map_or(Ok(()), |end| self.log.truncate_in(dir, now, end).map(drop));
+        let result = begun.and_then(|()| match &message.step {
+            Step::Look if Bug::CutToOwnMark.is_planted() => {
+                let mark = self.high_watermark.get().unwrap_or_default();
+                self.log.truncate_in(dir, now, mark).map(drop)
+            }
+            Step::Look => Ok(()),
+            Step::Append(records) => {
+                let begun = self.log.begins_inside(records);
+                let begun = begun.map_or(Ok(()), |at| self.log.restart_at(dir, now, at));
+                begun.and_then(|()| self.log.append_as_follower(now, records)).map(|done| {
+                    rolled = done.rolled;
+                    if let Some(damage) = done.damage {
+                        let partition = self.log.log().partition();
+                        tracing::warn!(%partition, %damage, "what the leader sent is damaged");
+                    }
+                })
+            }
+            Step::Cut(epoch, end) => {
+                let common = self.log.common_end(*epoch, *end);
+                let (partition, end) =
+                    (self.log.log().partition(), self.log.log().log_end_offset());
+                let (end, to) = (end.0, common.0);
+                match self.high_watermark.get().is_some_and(|committed| common < committed) {
+                    true => tracing::warn!(
+                        %partition, end, to,
+                        "cut: committed records are lost, as its leader lacks them"
+                    ),
+                    false => tracing::info!(%partition, end, to, "cut: its leader differs"),
+                }
+                self.log.truncate_in(dir, now, common).map(drop)
+            }
+            Step::Restart(at) => {
+                let partition = self.log.log().partition();
+                tracing::info!(%partition, at = at.0, "begun anew: the leader has nothing before");
+                self.log.restart_at(dir, now, *at)
+            }
+        });
+        let result = result.and_then(|()| {
+            let start = message.leader_start.min(self.log.log().log_end_offset());
+            if start > self.log.log().log_start_offset() {
+                self.log.advance_log_start(start)?;
+            }
+            Ok(())
+        });
+        Some(Followed { message, result, rolled })
+    }
+
+    fn standing(&self) -> Standing {
+        Standing {
+            end: self.log.log().log_end_offset(),
+            last_epoch: self
+                .log
+                .last_epoch()
+                .filter(|_| !Bug::KeepsOtherHistory.is_planted())
+                .unwrap_or(LeaderEpoch::NONE),
+        }
+    }
+}

@@ -1,0 +1,390 @@
+//! Opening, syncing, releasing and closing logs.
+
+use std::sync::Arc;
+
+use actix::{Context, Handler};
+use ottla_log::storage::{Checkpoint, PartitionLog, StorageError};
+use ottla_runtime::{ReplyPort, new_id, now};
+use ottla_wire::base::TopicPartition;
+
+use super::StorageActor;
+use super::events::{Attached, LogLost, NotOpenYet};
+use super::messages::{
+    Attach, CloseAll, Closing, DirectoryFailed, Evict, Job, JobDone, LaneName, LogId, Opened,
+    Reconfigure, Release,
+};
+use super::slot::Slot;
+
+impl StorageActor {
+    pub(super) fn push_job(&mut self, job: Job) {
+        if let Some(me) = &self.me {
+            self.jobs.push(job, me, &self.dir);
+        }
+    }
+
+    /// Syncs a log, or notes that it must be synced again when the sync under way is done.
+    pub(super) fn flush(&mut self, id: LogId) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        if slot.flushing {
+            slot.flush_again = true;
+            return;
+        }
+        slot.flush_again = false;
+        let job = if !slot.awaits_sync() && !slot.log.log().flush_due(now()) {
+            slot.log.take_closed_flush_job(now())
+        } else {
+            slot.log.take_flush_job(now())
+        };
+        self.handles.used(id, &mut self.slots);
+        match job {
+            Ok(Some(job)) => {
+                if let Some(slot) = self.slots.get_mut(id) {
+                    slot.flushing = true;
+                }
+                self.push_job(Job::Flush(id, job));
+            }
+            Ok(None) => self.release_synced(id),
+            Err(_) => {
+                // what is short now may be had a second later
+                if !self.sweep.later.contains(&id) {
+                    self.sweep.later.push(id);
+                }
+                self.check_health();
+            }
+        }
+    }
+
+    fn flushed(&mut self, id: LogId, result: Result<ottla_wire::base::Offset, StorageError>) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        slot.flushing = false;
+        match result {
+            Ok(upto) => {
+                slot.log.flushed(upto);
+                self.sweep.touched(id, slot);
+                self.release_synced(id);
+            }
+            Err(error) => {
+                tracing::error!(partition = %slot.log.log().partition(), %error, "sync failed");
+                self.check_health();
+            }
+        }
+    }
+
+    /// Answers the appends whose sync is done; the rest wait for another.
+    fn release_synced(&mut self, id: LogId) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        while let Some(answer) = slot.pop_synced() {
+            answer.give(&*slot.partition);
+        }
+        let moving = slot.take_synced_move();
+        if slot.awaits_sync() && !slot.flushing || slot.flush_again {
+            self.flush(id);
+        }
+        if let Some(message) = moving {
+            self.move_log_start(message);
+        }
+    }
+
+    fn opened(&mut self, opened: Opened) {
+        let Opened { attach, log } = opened;
+        let name = attach.spec.partition.clone();
+        let later = self.opening.remove(&name).flatten();
+        if let Some(Evict { delete, reply, .. }) = self.evicted.remove(&name) {
+            return match log {
+                Ok(log) => self.release(log, delete.is_some(), reply),
+                Err(_) => self.delete_unopened(&name, delete, reply),
+            };
+        }
+        let attach = later.unwrap_or(attach);
+        if log.is_err() && self.dir.has_left(&name) {
+            // its partition knows by now where to look
+            self.dir.detach(self.core, &name);
+            return attach.partition.notify(LogLost::Rebuilt);
+        }
+        match log {
+            Ok(log) if !self.closed => {
+                let bounds =
+                    log.bounds(self.dir.log_dir().checkpoint(Checkpoint::HighWatermark, &name));
+                let topic_id = attach.spec.topic_id;
+                let partition = Arc::clone(&attach.partition);
+                let slot =
+                    Slot::new(log, topic_id, partition, attach.high_watermark, self.dir.dirty());
+                let id = self.slots.insert(slot);
+                if let Some(slot) = self.slots.get_mut(id) {
+                    self.sweep.touched(id, slot);
+                }
+                self.answer(&*attach.partition, Some((id, bounds)));
+            }
+            Ok(_) => self.answer(&*attach.partition, None),
+            Err(error) if error.may_pass() => {
+                tracing::warn!(partition = %name, %error, "cannot open the log yet");
+                self.dir.log_dir().health().judge(error);
+                if let Some(storage) = self.me.clone() {
+                    attach.partition.notify(NotOpenYet { storage });
+                }
+                self.sweep.reopen.push(attach.partition);
+            }
+            Err(error) => {
+                tracing::error!(partition = %name, %error, "cannot open the log");
+                self.dir.log_dir().health().judge(error);
+                self.answer(&*attach.partition, None);
+                self.check_health();
+            }
+        }
+    }
+
+    /// Closes or deletes an open log.
+    fn release_open(&mut self, id: LogId, delete: bool, reply: ReplyPort<Option<()>>) {
+        self.write_out(id);
+        let Some(slot) = self.slots.remove(id) else {
+            // what went to another directory is to be asked for there
+            let is_elsewhere = self.moved.iter().any(|(log, _)| *log == id);
+            return reply.send((!is_elsewhere).then_some(()));
+        };
+        self.handles.gone(&slot);
+        self.release(slot.log, delete, reply);
+    }
+
+    pub(super) fn release(
+        &mut self,
+        mut log: PartitionLog,
+        delete: bool,
+        reply: ReplyPort<Option<()>>,
+    ) {
+        let now = now();
+        self.dir.detach(self.core, log.log().partition());
+        if delete {
+            let log_dir = Arc::clone(self.dir.log_dir());
+            let name = log.log().partition().to_string();
+            if let Err(error) = log_dir.delete_log(log.into_log(), new_id(), now) {
+                tracing::error!(partition = name, %error, "cannot delete the log");
+                self.check_health();
+            }
+            return reply.send(Some(()));
+        }
+        match log.close(now) {
+            Ok(job) => {
+                self.dir.log_dir().note_log(log.log());
+                self.push_job(Job::Release(job, reply));
+            }
+            Err(_) => {
+                reply.send(Some(()));
+                self.check_health();
+            }
+        }
+    }
+
+    /// Deletes a log that is not open, if it is to be deleted and there is one.
+    fn delete_unopened(
+        &mut self,
+        partition: &TopicPartition,
+        delete: Option<u64>,
+        reply: ReplyPort<Option<()>>,
+    ) {
+        self.dir.detach(self.core, partition);
+        if let Some(delay_ms) = delete {
+            let log_dir = Arc::clone(self.dir.log_dir());
+            let deleted = match log_dir.has_partition_dir(partition) {
+                Ok(false) => Ok(()),
+                Ok(true) => log_dir.delete_unopened(partition, delay_ms, new_id(), now()),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = deleted {
+                tracing::error!(%partition, %error, "cannot delete the log");
+                self.check_health();
+            }
+        }
+        reply.send(Some(()));
+    }
+
+    fn answer(
+        &self,
+        partition: &dyn super::events::LogOwner,
+        log: Option<(LogId, ottla_log::partition::LogBounds)>,
+    ) {
+        if let Some(storage) = self.me.clone() {
+            partition.notify(Attached { log, storage });
+        }
+    }
+
+    fn job_panicked(&mut self) {
+        let source = std::io::Error::other("a job panicked");
+        let path = self.dir.log_dir().path().to_owned();
+        let error = StorageError::Io { action: "work in", path, source };
+        self.dir.log_dir().health().fail(error);
+        self.check_health();
+        for (_, later) in std::mem::take(&mut self.opening) {
+            if let Some(attach) = later {
+                self.answer(&*attach.partition, None);
+            }
+        }
+        for partition in self.dir.attached(self.core) {
+            partition.notify(LogLost::Failed);
+        }
+    }
+}
+
+impl Handler<Attach> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: Attach, _: &mut Context<Self>) {
+        let name = &msg.spec.partition;
+        self.dir.attach(self.core, name, &msg.partition);
+        match self.slots.by_name(name) {
+            Some(id) => self.soon(id, move |this| this.attach(msg)),
+            None => self.attach(msg),
+        }
+    }
+}
+
+impl StorageActor {
+    fn attach(&mut self, msg: Attach) {
+        if self.closed {
+            return self.answer(&*msg.partition, None);
+        }
+        let name = &msg.spec.partition;
+        let known = self.slots.by_name(name);
+        if let Some(id) = known {
+            self.write_out(id);
+        }
+        if let Some((id, slot)) = known.and_then(|id| Some((id, self.slots.get_mut(id)?))) {
+            let bounds = slot.log.bounds(slot.high_watermark.get());
+            let same = slot.topic_id == msg.spec.topic_id;
+            slot.partition = Arc::clone(&msg.partition);
+            slot.high_watermark = Arc::clone(&msg.high_watermark);
+            return self.answer(&*msg.partition, same.then_some((id, bounds)));
+        }
+        if let Some(later) = self.opening.get_mut(name) {
+            *later = Some(msg);
+            return;
+        }
+        self.opening.insert(name.clone(), None);
+        self.push_job(Job::Open(Box::new(msg)));
+    }
+}
+
+impl Handler<JobDone> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: JobDone, _: &mut Context<Self>) {
+        if let Some(me) = &self.me {
+            self.jobs.done(msg.lane(), me, &self.dir);
+        }
+        match msg {
+            JobDone::Opened(opened) => self.opened(*opened),
+            JobDone::Flushed(id, result) => {
+                self.soon(id, move |this| this.flushed(id, result));
+            }
+            JobDone::Swept(result) => {
+                self.sweep.running = false;
+                if let Err(error) = result {
+                    tracing::error!(%error, "housekeeping failed");
+                    self.check_health();
+                }
+            }
+            JobDone::Closed(good, reply) => reply.send(Some(good)),
+            JobDone::Released(reply) => reply.send(Some(())),
+            JobDone::WrittenBack(id, result) => {
+                self.soon(id, move |this| this.handed_over(id, result));
+            }
+            JobDone::Warmed(range, read) => {
+                self.soon(read.log, move |this| this.read_warmed(&range, *read));
+            }
+            JobDone::Looked(id, found) => self.soon(id, move |this| this.looked(id, *found)),
+            JobDone::GivenBack(loan, done) => self.given_back(loan, done),
+            JobDone::Panicked(LaneName::Lend) => panic!("a helper panicked over a log it had"),
+            JobDone::Panicked(_) => self.job_panicked(),
+        }
+    }
+}
+
+impl Handler<Reconfigure> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: Reconfigure, _: &mut Context<Self>) {
+        self.soon(msg.log, move |this| this.reconfigure(msg));
+    }
+}
+
+impl StorageActor {
+    fn reconfigure(&mut self, msg: Reconfigure) {
+        self.write_out(msg.log);
+        if let Some(slot) = self.slots.get_mut(msg.log) {
+            slot.log.set_config(msg.config, msg.rules);
+            self.sweep.touched(msg.log, slot);
+        }
+    }
+}
+
+impl Handler<Release> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: Release, _: &mut Context<Self>) {
+        self.soon(msg.log, move |this| this.release_open(msg.log, msg.delete, msg.reply));
+    }
+}
+
+impl Handler<Evict> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: Evict, _: &mut Context<Self>) {
+        if let Some(id) = self.slots.by_name(&msg.partition) {
+            let Evict { delete, reply, .. } = msg;
+            return self.soon(id, move |this| this.release_open(id, delete.is_some(), reply));
+        }
+        if let Some(later) = self.opening.get_mut(&msg.partition) {
+            // whoever else wanted it is dead too
+            *later = None;
+            self.evicted.insert(msg.partition.clone(), msg);
+            return;
+        }
+        if self.dir.has_left(&msg.partition) {
+            // it is to be asked for in another directory
+            return msg.reply.send(None);
+        }
+        self.delete_unopened(&msg.partition, msg.delete, msg.reply);
+    }
+}
+
+impl Handler<CloseAll> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: CloseAll, _: &mut Context<Self>) {
+        if self.slots.any_lent() {
+            self.close_later = Some(msg);
+        } else {
+            self.close_all(msg);
+        }
+    }
+}
+
+impl StorageActor {
+    pub(super) fn close_all(&mut self, msg: CloseAll) {
+        if self.closed {
+            return msg.0.send(Some(false));
+        }
+        self.write_all_out();
+        // a write that failed has given everything up
+        let good = !std::mem::replace(&mut self.closed, true) && self.opening.is_empty();
+        let closing = |slot: Slot| Closing { log: slot.log, high: slot.high_watermark.get() };
+        let logs = self.slots.drain().0.into_iter().map(closing).collect();
+        self.push_job(Job::Close(logs, good, msg.0));
+    }
+}
+
+impl Handler<DirectoryFailed> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, _: DirectoryFailed, _: &mut Context<Self>) {
+        self.fail(true);
+    }
+}
+
+#[cfg(test)]
+impl Handler<super::messages::PanicNow> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, _: super::messages::PanicNow, _: &mut Context<Self>) {
+        panic!("asked to");
+    }
+}

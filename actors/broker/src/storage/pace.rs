@@ -1,0 +1,95 @@
+//! Whether a directory's disk is slow, judged by how long work with its files takes.
+//!
+//! Work also takes long when its thread waits for a processor. Helper threads would only make that
+//! worse, and then take long themselves. So work counts only if its thread has slept. Asking for
+//! that costs a system call, which is spared as long as nothing takes long.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ottla_log::storage::Disk;
+use ottla_runtime::monotonic_ms;
+use ottla_wire::base::Tick;
+
+/// A disk that lets a core wait for so many milliseconds is slow.
+pub(super) const SLOW_MS: u64 = 8;
+
+/// It is taken for slow until it has not been for so many milliseconds.
+const CALM_MS: u64 = 1_000;
+
+/// For so many milliseconds after work took long, sleeps are counted.
+const WATCH_MS: u64 = 30_000;
+
+/// How fast a directory's disk takes what is written, as its storage actors meet it.
+pub(super) struct Pace {
+    disk: Arc<dyn Disk>,
+    slow_until_ms: AtomicU64,
+    watched_until_ms: AtomicU64,
+}
+
+/// Work with files that has begun on this thread.
+#[derive(Clone, Copy)]
+pub(super) struct Work {
+    begun_ms: u64,
+    sleeps: Option<u64>,
+}
+
+impl Pace {
+    pub(super) fn of(disk: Arc<dyn Disk>) -> Self {
+        Self { disk, slow_until_ms: 0.into(), watched_until_ms: 0.into() }
+    }
+
+    pub(super) fn begin(&self, now: Tick) -> Work {
+        let is_watched = now.monotonic_ms < self.watched_until_ms.load(Ordering::Relaxed);
+        let sleeps = if is_watched { self.disk.thread_sleeps() } else { None };
+        Work { begun_ms: now.monotonic_ms, sleeps }
+    }
+
+    pub(super) fn end(&self, work: Work) {
+        self.judge(work, monotonic_ms(), || self.disk.thread_sleeps());
+    }
+
+    fn judge(&self, work: Work, now_ms: u64, sleeps: impl FnOnce() -> Option<u64>) {
+        if now_ms.saturating_sub(work.begun_ms) < SLOW_MS {
+            return;
+        }
+        self.watched_until_ms.store(now_ms + WATCH_MS, Ordering::Relaxed);
+        if work.sleeps.is_some() && work.sleeps == sleeps() {
+            return;
+        }
+        if self.slow_until_ms.swap(now_ms + CALM_MS, Ordering::Relaxed) < now_ms {
+            tracing::debug!("the disk is slow: helper threads wait for it");
+        }
+    }
+
+    pub(super) fn is_slow(&self, now: Tick) -> bool {
+        now.monotonic_ms < self.slow_until_ms.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_log::storage::ScratchDisk;
+    use ottla_runtime::now;
+
+    use super::*;
+
+    #[test]
+    fn long_work_is_blamed_on_the_disk_unless_its_thread_has_not_slept() {
+        for (took_ms, before, after, is_slow) in [
+            (SLOW_MS - 1, Some(1), Some(2), false),
+            (SLOW_MS, Some(1), Some(1), false),
+            (SLOW_MS, Some(1), Some(2), true),
+            (SLOW_MS, None, Some(1), true),
+            (SLOW_MS, None, None, true),
+        ] {
+            let (pace, begun) = (Pace::of(Arc::new(ScratchDisk)), now());
+            let work = Work { begun_ms: begun.monotonic_ms, sleeps: before };
+            let ended = begun.plus_ms(took_ms);
+            pace.judge(work, ended.monotonic_ms, || after);
+            assert_eq!(pace.is_slow(ended), is_slow, "{took_ms} ms, {before:?} to {after:?}");
+            assert!(!pace.is_slow(ended.plus_ms(CALM_MS)));
+            assert_eq!(pace.begin(ended.plus_ms(WATCH_MS)).sleeps, None);
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! A disk for tests that lets who uses it wait.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_log::storage::{Disk, DiskCall, DiskFile, DiskLayer, FileCall, ScratchDisk};
+use parking_lot::{Condvar, Mutex};
+
+/// Whoever comes waits while it is shut.
+#[derive(Debug, Default)]
+pub(crate) struct Gate {
+    shut: Mutex<bool>,
+    opened: Condvar,
+    pub(crate) waiting: Mutex<usize>,
+}
+
+impl Gate {
+    fn pass(&self) {
+        let mut shut = self.shut.lock();
+        *self.waiting.lock() += 1;
+        while *shut {
+            self.opened.wait(&mut shut);
+        }
+        *self.waiting.lock() -= 1;
+    }
+
+    pub(crate) fn set(&self, shut: bool) {
+        *self.shut.lock() = shut;
+        self.opened.notify_all();
+    }
+}
+
+/// A disk that can be slow with the logs of topic `heavy`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SlowDisk {
+    /// For who writes to them or renames their files.
+    pub(crate) writes: Arc<Gate>,
+    /// For who waits until the disk has what was written.
+    pub(crate) write_backs: Arc<Gate>,
+    /// How many bytes may be written that it does not have.
+    pub(crate) dirty_allowance: Option<u64>,
+}
+
+fn is_heavy(path: &Path) -> bool {
+    path.to_string_lossy().contains("/heavy-")
+}
+
+impl DiskLayer for SlowDisk {
+    fn below(&self) -> &dyn Disk {
+        &ScratchDisk
+    }
+
+    fn before(&self, call: DiskCall<'_>) -> io::Result<()> {
+        if let DiskCall::Rename(from, _) = call
+            && is_heavy(from)
+        {
+            self.writes.pass();
+        }
+        Ok(())
+    }
+
+    fn before_file(&self, path: &Path, _: &dyn DiskFile, call: FileCall<'_>) -> io::Result<()> {
+        match call {
+            FileCall::Write(..) if is_heavy(path) => self.writes.pass(),
+            FileCall::WriteBack if is_heavy(path) => self.write_backs.pass(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn dirty_allowance(&self) -> u64 {
+        self.dirty_allowance.unwrap_or(u64::MAX)
+    }
+}

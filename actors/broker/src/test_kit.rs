@@ -1,0 +1,44 @@
+//! A node for tests: real cores, an empty image, no controller.
+
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use ottla_config::Settings;
+use ottla_log::storage::RealDisk;
+use ottla_runtime::{Clock, Cores, Credits, Guardian, RestartPolicy};
+use ottla_wire::base::BrokerId;
+
+use crate::controller::{ControllerHandle, ProducerIds};
+use crate::node::Node;
+use crate::partition::{FetchSessionCache, Partitions};
+use crate::storage::{Storage, StorageOptions};
+
+/// A node with `cores` cores that go by `clock`; to be called inside an actix system.
+pub(crate) fn node_by(clock: Clock, cores: usize, settings: Settings) -> Arc<Node> {
+    let cores = Arc::new(Cores::start_by(clock, cores, false).unwrap());
+    let memory = u64::try_from(settings.request_memory_bytes()).unwrap();
+    let settings = Arc::new(settings);
+    let guardian = Guardian::new(Arc::clone(&cores), RestartPolicy::default());
+    let broker_id = BrokerId(settings.node_id);
+    Arc::new(Node {
+        broker_id,
+        cluster_id: "test-cluster".into(),
+        dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),
+        settings,
+        image: Arc::default(),
+        storage: Storage::start(&guardian, Vec::new(), StorageOptions::default()),
+        partitions: Partitions::new(broker_id, guardian.clone()),
+        fetch_sessions: FetchSessionCache::new(1_000),
+        producer_ids: ProducerIds::default(),
+        controller: ControllerHandle::new(guardian.lost().clone()),
+        guardian,
+        cores,
+        disk: Arc::new(RealDisk),
+        metadata_dir: Default::default(),
+        lost_dirs: Arc::default(),
+        groups: Default::default(),
+        credits: Credits::new(memory),
+        requests: None,
+        listeners: OnceLock::new(),
+    })
+}

@@ -1,0 +1,83 @@
+//! Deadlines that passed while nothing ran.
+
+use std::time::Duration;
+
+use actix::{Actor, Context, Handler, Message};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::{DeadlineDriver, heard_within};
+use crate::{monotonic_ms, tell};
+
+/// Somebody who has until a deadline to be heard.
+struct Judge {
+    driver: DeadlineDriver,
+    heard: bool,
+    verdict: Option<oneshot::Sender<bool>>,
+}
+
+impl Actor for Judge {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.driver.arm(ctx, Some(monotonic_ms() + 20), |judge, _| {
+            judge.driver.fired();
+            if let Some(verdict) = judge.verdict.take() {
+                verdict.send(judge.heard).expect("the test waits");
+            }
+        });
+    }
+}
+
+/// Test → judge, tell: here I am.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Here;
+
+impl Handler<Here> for Judge {
+    type Result = ();
+
+    fn handle(&mut self, _: Here, _: &mut Context<Self>) {
+        self.heard = true;
+    }
+}
+
+/// Nothing else runs on this thread meanwhile.
+fn stand_still(duration: Duration) {
+    let begun = Instant::now();
+    while begun.elapsed() < duration {
+        std::hint::spin_loop();
+    }
+}
+
+#[test]
+fn who_could_not_be_heard_is_heard_before_the_verdict() {
+    actix_rt::System::new().block_on(async {
+        let (verdict, told) = oneshot::channel();
+        let driver = DeadlineDriver::patient();
+        let judge = Judge { driver, heard: false, verdict: Some(verdict) }.start();
+        // it has begun to wait
+        tokio::task::yield_now().await;
+        tokio::task::yield_now().await;
+        stand_still(Duration::from_millis(600));
+        // the deadline is long past, and the first thing that happens is that it is noticed
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        tell(&judge, Here);
+        assert_eq!(told.await, Ok(true));
+    });
+}
+
+#[test]
+fn an_answer_that_came_while_nothing_ran_is_taken() {
+    actix_rt::System::new().block_on(async {
+        let (answer, asked) = oneshot::channel();
+        actix_rt::spawn(async move {
+            stand_still(Duration::from_millis(600));
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            answer.send(7).expect("somebody waits");
+        });
+        assert_eq!(heard_within(Duration::from_millis(20), asked).await, Some(Ok(7)));
+        let never = std::future::pending::<()>();
+        assert_eq!(heard_within(Duration::from_millis(1), never).await, None);
+    });
+}

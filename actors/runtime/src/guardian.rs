@@ -1,0 +1,296 @@
+//! Starts actors and reacts to each way in which they end.
+//!
+//! Why an actor ended is an [`ExitReason`], and what follows is its [`Reaction`]: it is forgotten,
+//! built anew, or given up. What giving up means differs from actor to actor, so nobody can start
+//! one without saying it, as a [`LastResort`].
+//!
+//! An actor that is built anew is a new value, from its factory, behind a new address that is
+//! published with a higher generation. actix's own `Supervisor` restarts an actor that stopped but
+//! not one that panicked, and it would keep the half-changed value.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use actix::{Actor, Addr, Context};
+use parking_lot::Mutex;
+
+use super::clock::monotonic_ms;
+use super::named::{self, ActorName};
+use super::registry::Wanted;
+use super::roster::{ActorEnd, Kind, KindView, Roster};
+use super::{
+    Cores, Epitaph, ExitReason, Generation, Lost, Reaction, RestartPolicy, Restarts, Route, Verdict,
+};
+
+type Factory<A> = Box<dyn Fn(&mut Context<A>, Epitaph) -> A + Send + Sync>;
+type Publish<A> = Box<dyn Fn(Route<A>) + Send + Sync>;
+
+/// What becomes of an actor's part of the broker when the actor cannot be kept running: its log
+/// failed, or it ended too often in a short time.
+pub enum LastResort {
+    /// It is built anew all the same, at the longest pause. For actors that hold nothing, so that
+    /// nothing they do can be wrong, and that may be well again later.
+    KeepTrying,
+    /// Its part is offline. The function is called once, with the reason of the last end; from then
+    /// on whoever needs that part must get an answer that says so, not one to come back later.
+    Offline(Box<dyn Fn(ExitReason) + Send + Sync>),
+    /// The broker is nothing without it: it ends, so that something starts it again.
+    EndBroker,
+}
+
+impl LastResort {
+    /// [`LastResort::Offline`], with what sees to it that everyone is told so.
+    pub fn offline(offline: impl Fn(ExitReason) + Send + Sync + 'static) -> Self {
+        Self::Offline(Box::new(offline))
+    }
+}
+
+/// One actor to guard.
+pub struct Child<A: Actor<Context = Context<A>>> {
+    name: ActorName,
+    core: usize,
+    mailbox: usize,
+    last_resort: LastResort,
+    factory: Factory<A>,
+    publish: Publish<A>,
+}
+
+impl<A: Actor<Context = Context<A>>> Child<A> {
+    /// An actor called `name` that lives on `core`; `factory` runs there, at every start.
+    pub fn new(
+        name: impl Into<ActorName>,
+        core: usize,
+        last_resort: LastResort,
+        factory: impl Fn(&mut Context<A>, Epitaph) -> A + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            name: name.into(),
+            core,
+            mailbox: DEFAULT_MAILBOX,
+            last_resort,
+            factory: Box::new(factory),
+            publish: Box::new(|_| {}),
+        }
+    }
+
+    /// The room in its mailbox, instead of 1,024 messages.
+    #[must_use]
+    pub fn mailbox(mut self, capacity: usize) -> Self {
+        self.mailbox = capacity;
+        self
+    }
+
+    /// Where its address is published, at every start and before the factory has run.
+    #[must_use]
+    pub fn publish(mut self, publish: impl Fn(Route<A>) + Send + Sync + 'static) -> Self {
+        self.publish = Box::new(publish);
+        self
+    }
+}
+
+/// The bound on data messages is the permits; a mailbox only has to have room for them.
+const DEFAULT_MAILBOX: usize = 1_024;
+
+/// Starts actors and reacts to how they end.
+#[derive(Clone)]
+pub struct Guardian(Arc<Shared>);
+
+struct Shared {
+    cores: Arc<Cores>,
+    policy: RestartPolicy,
+    closing: AtomicBool,
+    lost: Lost,
+    roster: Roster,
+    /// The names of the supervised actors, so that a test can inject a fault into each.
+    children: Mutex<Vec<Weak<str>>>,
+}
+
+impl Guardian {
+    /// A guardian over `cores`.
+    #[must_use]
+    pub fn new(cores: Arc<Cores>, policy: RestartPolicy) -> Self {
+        Self(Arc::new(Shared {
+            cores,
+            policy,
+            closing: AtomicBool::new(false),
+            lost: Lost::default(),
+            roster: Roster::default(),
+            children: Mutex::default(),
+        }))
+    }
+
+    /// Starts a child and guards it until it is asked to end, given up, or not wanted any more
+    /// because a [`Registry`](super::Registry) took its route away.
+    pub fn start<A: Actor<Context = Context<A>>>(&self, child: Child<A>) -> Arc<Addr<A>> {
+        let mut children = self.0.children.lock();
+        if children.len() == children.capacity() {
+            children.retain(|name| name.strong_count() > 0);
+            // Room for as many again keeps the cost of pruning constant for each start.
+            let living = children.len();
+            children.reserve(living);
+        }
+        children.push(Arc::downgrade(&child.name));
+        drop(children);
+        let watch = Watch {
+            kind: self.0.roster.kind(&child.name),
+            guardian: Arc::clone(&self.0),
+            child,
+            restarts: Mutex::default(),
+            wanted: Wanted::default(),
+        };
+        start(&Arc::new(watch), Generation(1))
+    }
+
+    /// From now on nothing is started again.
+    pub fn close(&self) {
+        self.0.closing.store(true, Ordering::Release);
+    }
+
+    /// The cores it starts actors on.
+    #[must_use]
+    pub fn cores(&self) -> &Arc<Cores> {
+        &self.0.cores
+    }
+
+    /// The names of the actors that are still supervised.
+    #[must_use]
+    pub fn children(&self) -> Vec<ActorName> {
+        self.0.children.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// From now on measures how long the turns of actors take that it starts.
+    pub fn measure(&self) {
+        self.0.roster.measure();
+    }
+
+    /// What is known of its actors by kind, and how some of them ended lately.
+    pub fn view(&self) -> (Vec<KindView>, Vec<ActorEnd>) {
+        self.0.roster.view()
+    }
+
+    /// Whether the broker of these actors can go on.
+    #[must_use]
+    pub fn lost(&self) -> &Lost {
+        &self.0.lost
+    }
+}
+
+/// A child and its history.
+struct Watch<A: Actor<Context = Context<A>>> {
+    guardian: Arc<Shared>,
+    kind: Arc<Kind>,
+    child: Child<A>,
+    restarts: Mutex<Restarts>,
+    wanted: Wanted,
+}
+
+impl<A: Actor<Context = Context<A>>> Watch<A> {
+    /// Whether it is to run at all.
+    fn is_wanted(&self) -> bool {
+        self.wanted.get() && !self.guardian.closing.load(Ordering::Acquire)
+    }
+}
+
+fn start<A: Actor<Context = Context<A>>>(
+    watch: &Arc<Watch<A>>,
+    generation: Generation,
+) -> Arc<Addr<A>> {
+    let child = &watch.child;
+    let (addr, receiver) = named::mailbox::<A>(child.mailbox);
+    let addr = Arc::new(addr);
+    let wanted = watch.wanted.clone();
+    (child.publish)(Route { addr: Arc::clone(&addr), generation, core: child.core, wanted });
+    if !watch.wanted.get() {
+        // its route was taken away in this moment: who sends to it finds nobody
+        return addr;
+    }
+    watch.kind.started();
+    let watched = Arc::clone(watch);
+    let epitaph = Epitaph::new(move |reason| {
+        watched.kind.ended();
+        ended(&watched, generation, reason);
+    });
+    let watched = Arc::clone(watch);
+    watch.guardian.cores.run_on(child.core, move || {
+        let child = &watched.child;
+        let name = Arc::clone(&child.name);
+        let stopwatch = watched.guardian.roster.stopwatch(&name, &watched.kind);
+        named::run(name, stopwatch, receiver, |context| (child.factory)(context, epitaph));
+    });
+    addr
+}
+
+fn ended<A: Actor<Context = Context<A>>>(
+    watch: &Arc<Watch<A>>,
+    generation: Generation,
+    reason: ExitReason,
+) {
+    let name = &*watch.child.name;
+    match reason.reaction() {
+        Reaction::Forget => tracing::debug!(actor = name, %reason, "actor ended"),
+        // its part is being stopped or deleted, or its core ends with all that lives there
+        _ if !watch.is_wanted() && reason != ExitReason::Panicked => {
+            tracing::debug!(actor = name, %reason, "actor ended with its part");
+        }
+        _ if !watch.is_wanted() => {
+            tracing::error!(actor = name, "actor panicked while it was being stopped");
+        }
+        Reaction::Rebuild => {
+            watch.guardian.roster.note(&watch.child.name, reason);
+            let verdict = watch.restarts.lock().on_end(monotonic_ms(), &watch.guardian.policy);
+            match verdict {
+                Verdict::RestartAfter(pause_ms) => rebuild(watch, generation, reason, pause_ms),
+                Verdict::GiveUp => give_up(watch, generation, reason),
+            }
+        }
+        Reaction::GiveUp => {
+            watch.guardian.roster.note(&watch.child.name, reason);
+            give_up(watch, generation, reason);
+        }
+    }
+}
+
+fn rebuild<A: Actor<Context = Context<A>>>(
+    watch: &Arc<Watch<A>>,
+    generation: Generation,
+    reason: ExitReason,
+    pause_ms: u64,
+) {
+    tracing::error!(actor = &*watch.child.name, %reason, pause_ms, "actor ended, building it anew");
+    let again = Arc::clone(watch);
+    watch.guardian.cores.run_on(watch.child.core, move || {
+        actix_rt::spawn(async move {
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            if again.is_wanted() {
+                again.kind.rebuilt();
+                start(&again, Generation(generation.0 + 1));
+            }
+        });
+    });
+}
+
+fn give_up<A: Actor<Context = Context<A>>>(
+    watch: &Arc<Watch<A>>,
+    generation: Generation,
+    reason: ExitReason,
+) {
+    let name = &*watch.child.name;
+    match &watch.child.last_resort {
+        LastResort::KeepTrying => {
+            rebuild(watch, generation, reason, watch.guardian.policy.longest_pause_ms);
+        }
+        LastResort::Offline(offline) => {
+            watch.kind.given_up();
+            tracing::error!(actor = name, %reason, "actor is given up, its part is offline");
+            offline(reason);
+        }
+        LastResort::EndBroker => {
+            watch.guardian.lost.report(&format!("{name} cannot be kept running: {reason}"));
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "guardian_tests.rs"]
+mod tests;

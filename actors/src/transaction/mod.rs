@@ -1,1 +1,0 @@
-//! Transaction coordinators. Empty until transactions are built.

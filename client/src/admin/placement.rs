@@ -1,0 +1,181 @@
+//! Where replicas are, who leads, and who agrees on the metadata.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use kafka_protocol::messages::{
+    AddRaftVoterRequest, AlterPartitionReassignmentsRequest, DescribeQuorumRequest,
+    DescribeQuorumResponse, ElectLeadersRequest, ListPartitionReassignmentsRequest,
+    RemoveRaftVoterRequest,
+};
+use ottla_wire::base::{TopicName, TopicPartition};
+use uuid::Uuid;
+
+use super::describe::{Reassignment, moving};
+use super::{Admin, Refusal, text};
+use crate::{ClientError, Route};
+
+/// How long the brokers may take to carry an order out.
+const ORDER_MS: i32 = 30_000;
+
+/// What became of each partition.
+type Results = Vec<(TopicPartition, Result<(), Refusal>)>;
+
+fn by_topic<'a, T>(
+    all: impl IntoIterator<Item = (&'a TopicPartition, T)>,
+) -> BTreeMap<TopicName, Vec<(i32, T)>> {
+    let mut topics: BTreeMap<TopicName, Vec<(i32, T)>> = BTreeMap::new();
+    for (at, what) in all {
+        topics.entry(TopicName::clone(&at.topic)).or_default().push((at.partition, what));
+    }
+    topics
+}
+
+impl Admin {
+    /// Gives partitions other brokers, the preferred leader first; none ends a move under way.
+    ///
+    /// # Errors
+    /// Nobody answered, or all was refused.
+    pub async fn reassign(
+        &self,
+        targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+        keeps_count: bool,
+    ) -> Result<Results, ClientError> {
+        let topics = by_topic(targets).into_iter().map(|(name, partitions)| {
+            let partitions = partitions.into_iter().map(|(index, brokers)| {
+                let brokers = brokers.as_ref();
+                let brokers = brokers.map(|all| all.iter().map(|id| (*id).into()).collect());
+                ReassignablePartition::default().with_partition_index(index).with_replicas(brokers)
+            });
+            ReassignableTopic::default()
+                .with_name(text(&name).into())
+                .with_partitions(partitions.collect())
+        });
+        let topics: Vec<_> = topics.collect();
+        let build = move |version: i16| {
+            let request = AlterPartitionReassignmentsRequest::default()
+                .with_timeout_ms(ORDER_MS)
+                .with_topics(topics.clone());
+            match version {
+                0 => request,
+                _ => request.with_allow_replication_factor_change(!keeps_count),
+            }
+        };
+        let answer = self.ask_as(Route::Controller, i16::MAX, build, |it| it.error_code).await?;
+        ClientError::check(answer.error_code)?;
+        let results = answer.responses.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|it| {
+                let at = TopicPartition::new(topic.name.as_str(), it.partition_index);
+                (at, Refusal::check(it.error_code, it.error_message.as_ref()))
+            })
+        });
+        Ok(results.collect())
+    }
+
+    /// Every partition whose replicas are being moved.
+    ///
+    /// # Errors
+    /// Nobody answered, or the answer is an error.
+    pub async fn all_reassignments(&self) -> Result<Vec<Reassignment>, ClientError> {
+        let request = ListPartitionReassignmentsRequest::default()
+            .with_timeout_ms(ORDER_MS)
+            .with_topics(None);
+        let answer = self.ask(Route::Controller, request).await?;
+        ClientError::check(answer.error_code)?;
+        Ok(moving(&answer))
+    }
+
+    /// Elects the preferred leaders of partitions, or with `unclean` any replica that lives; all
+    /// partitions if none is named.
+    ///
+    /// # Errors
+    /// Nobody answered, or all was refused.
+    pub async fn elect_leaders(
+        &self,
+        partitions: Option<&[TopicPartition]>,
+        unclean: bool,
+    ) -> Result<Results, ClientError> {
+        let named = partitions.map(|all| by_topic(all.iter().map(|at| (at, ()))));
+        let named = named.map(|topics| {
+            let topics = topics.into_iter().map(|(name, partitions)| {
+                TopicPartitions::default()
+                    .with_topic(text(&name).into())
+                    .with_partitions(partitions.into_iter().map(|(index, ())| index).collect())
+            });
+            topics.collect::<Vec<_>>()
+        });
+        let build = move |version: i16| {
+            let request = ElectLeadersRequest::default()
+                .with_timeout_ms(ORDER_MS)
+                .with_topic_partitions(named.clone());
+            // before version 1 there were only preferred ones
+            if version == 0 { request } else { request.with_election_type(i8::from(unclean)) }
+        };
+        let answer = self.ask_as(Route::Controller, i16::MAX, build, |it| it.error_code).await?;
+        ClientError::check(answer.error_code)?;
+        let results = answer.replica_election_results.iter().flat_map(|topic| {
+            topic.partition_result.iter().map(|it| {
+                let at = TopicPartition::new(topic.topic.as_str(), it.partition_id);
+                (at, Refusal::check(it.error_code, it.error_message.as_ref()))
+            })
+        });
+        Ok(results.collect())
+    }
+
+    /// Who agrees on the metadata, and how far each is.
+    ///
+    /// # Errors
+    /// Nobody answered, or the answer is an error.
+    pub async fn describe_quorum(&self) -> Result<DescribeQuorumResponse, ClientError> {
+        let topic = TopicData::default()
+            .with_topic_name(text("__cluster_metadata").into())
+            .with_partitions(vec![PartitionData::default().with_partition_index(0)]);
+        let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+        let answer = self.ask(Route::Any, request).await?;
+        ClientError::check(answer.error_code)?;
+        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        for partition in partitions {
+            ClientError::check(partition.error_code)?;
+        }
+        Ok(answer)
+    }
+
+    /// Lets a node that follows the metadata vote (KIP-853).
+    ///
+    /// # Errors
+    /// Nobody answered; within, what was refused.
+    pub async fn add_voter(
+        &self,
+        id: i32,
+        directory: Uuid,
+    ) -> Result<Result<(), Refusal>, ClientError> {
+        let request = AddRaftVoterRequest::default()
+            .with_cluster_id(None)
+            .with_timeout_ms(ORDER_MS)
+            .with_voter_id(id)
+            .with_voter_directory_id(directory);
+        let answer = self.ask(Route::Any, request).await?;
+        Ok(Refusal::check(answer.error_code, answer.error_message.as_ref()))
+    }
+
+    /// Lets a node vote no more (KIP-853).
+    ///
+    /// # Errors
+    /// Nobody answered; within, what was refused.
+    pub async fn remove_voter(
+        &self,
+        id: i32,
+        directory: Uuid,
+    ) -> Result<Result<(), Refusal>, ClientError> {
+        let request = RemoveRaftVoterRequest::default()
+            .with_cluster_id(None)
+            .with_voter_id(id)
+            .with_voter_directory_id(directory);
+        let answer = self.ask(Route::Any, request).await?;
+        Ok(Refusal::check(answer.error_code, answer.error_message.as_ref()))
+    }
+}

@@ -1,0 +1,70 @@
+//! Records as one replica has them, whether it leads or follows.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use ottla_wire::base::{BrokerId, Offset, TopicPartition};
+
+use super::calls::{Fanned, grouped};
+use super::{Admin, text};
+use crate::{ClientError, Route};
+
+/// The last version of Fetch with names of topics. Followers answer it, too.
+const BY_NAME: i16 = 12;
+
+/// What a replica has from some offset on.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ReplicaRecords {
+    /// Record batches as they lie there; the last may be cut short.
+    pub batches: Bytes,
+    /// Up to where it knows records to be committed.
+    pub high_watermark: Offset,
+}
+
+impl Admin {
+    /// Reads committed records from the replicas on `broker`, about `max_bytes` of each partition,
+    /// without waiting for new ones.
+    ///
+    /// # Errors
+    /// The broker did not answer.
+    pub async fn read_replicas(
+        &self,
+        broker: BrokerId,
+        from: &BTreeMap<TopicPartition, Offset>,
+        max_bytes: i32,
+    ) -> Result<Fanned<ReplicaRecords>, ClientError> {
+        let asked = |at: &TopicPartition| {
+            FetchPartition::default()
+                .with_partition(at.partition)
+                .with_fetch_offset(from[at].0)
+                .with_partition_max_bytes(max_bytes)
+        };
+        let partitions: Vec<_> = from.keys().cloned().collect();
+        let topics = grouped(&partitions).into_iter().map(|(topic, partitions)| {
+            let partitions = partitions.into_iter().map(asked).collect();
+            FetchTopic::default().with_topic(text(topic).into()).with_partitions(partitions)
+        });
+        let request = FetchRequest::default().with_topics(topics.collect());
+        let answer = self
+            .ask_as(Route::Broker(broker), BY_NAME, move |_| request.clone(), |it| it.error_code)
+            .await?;
+        ClientError::check(answer.error_code)?;
+        let mut found = Fanned::new();
+        for topic in answer.responses {
+            for data in topic.partitions {
+                let records = ClientError::check(data.error_code).map(|()| ReplicaRecords {
+                    batches: data.records.unwrap_or_default(),
+                    high_watermark: Offset(data.high_watermark),
+                });
+                found.insert(
+                    TopicPartition::new(topic.topic.as_str(), data.partition_index),
+                    records,
+                );
+            }
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,38 @@
+//! The Kafka client behind `ottla::client`, which brokers also use among themselves. The decisions
+//! are made by the pure state machines in [`machine`]; actors execute them.
+//!
+//! Internal to Ottla: only what `ottla::client` re-exports is a stable API.
+//!
+//! ```text
+//! Producer ─► inbox ─► ProducerActor ─► Accumulator (crate::machine) ─► Cluster ─► Connection
+//! Consumer ─► state ─► ConsumerActor ─► Fetcher (crate::machine) ─────► Cluster ─► Connection
+//! Admin ────────────► AdminActor ─────────────────────────────────────────► Cluster ─► Connection
+//! ```
+
+pub mod admin;
+mod cluster;
+mod config;
+mod connection;
+pub mod consumer;
+mod error;
+pub mod machine;
+pub mod producer;
+mod transport;
+
+pub use admin::Admin;
+pub use cluster::Route;
+pub use config::ClientConfig;
+pub use connection::Connection;
+pub use consumer::{Consumer, ConsumerConfig, ConsumerError};
+pub use error::ClientError;
+pub use kafka_protocol::messages;
+pub use ottla_wire::base::{Offset, TopicPartition};
+pub use ottla_wire::record::{Compression, Header};
+pub use producer::{Acks, Delivery, Producer, ProducerConfig};
+pub use transport::{ByteStream, Tcp, Transport};
+
+pub use crate::machine::accumulator::{NewRecord, ProduceError, RecordMetadata};
+pub use crate::machine::fetcher::{
+    ConsumerRecord, FetchError, IsolationLevel, Position, ResetPolicy, SeekTo,
+};
+pub use crate::machine::membership::{Identity, MembershipConfig, Partitions};

@@ -1,0 +1,242 @@
+//! What was answered is what a new coordinator finds: "stored" if and only if it is there.
+
+use kafka_protocol::messages::OffsetDeleteRequest;
+use kafka_protocol::messages::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
+use proptest::prelude::*;
+
+use super::*;
+
+/// One thing that happens to a coordinator.
+#[derive(Clone, Debug)]
+enum Step {
+    /// A commit of so many partitions from this one on, with so much metadata each.
+    Commit { group: u8, first: i32, count: i32, note: usize },
+    /// Offsets of these partitions are deleted.
+    DeleteOffsets { group: u8, first: i32, count: i32 },
+    /// The group is deleted.
+    Delete { group: u8 },
+    /// The append under way is over.
+    Append { fails: bool },
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        6 => (0u8..2, 0..20, 1..30, 0usize..80)
+            .prop_map(|(group, first, count, note)| Step::Commit { group, first, count, note }),
+        1 => (0u8..2, 0..20, 1..30)
+            .prop_map(|(group, first, count)| Step::DeleteOffsets { group, first, count }),
+        1 => (0u8..2).prop_map(|group| Step::Delete { group }),
+        12 => prop::bool::weighted(0.2).prop_map(|fails| Step::Append { fails }),
+    ]
+}
+
+/// A commit of several partitions of one topic.
+fn many(
+    group: &str,
+    partitions: std::ops::Range<i32>,
+    at: i64,
+    note: usize,
+) -> OffsetCommitRequest {
+    let mut request = committing(group, "", -1, "t", at);
+    let topic = &mut request.topics[0];
+    let like = topic.partitions[0].clone().with_committed_metadata(Some(text(&"x".repeat(note))));
+    topic.partitions = partitions.map(|n| like.clone().with_partition_index(n)).collect();
+    request
+}
+
+fn name(group: u8) -> String {
+    format!("g{group}")
+}
+
+/// What the answers say is stored.
+#[derive(Debug, Default)]
+struct Told {
+    offsets: BTreeMap<(String, i32), i64>,
+    /// A deletion that was refused may have begun.
+    doubtful: std::collections::BTreeSet<(String, i32)>,
+}
+
+impl Told {
+    fn hear(&mut self, asked: &Step, at: i64, answer: &Response) {
+        match (asked, answer) {
+            (Step::Commit { group, .. }, Response::Commit(answer)) => {
+                let stored = answer.topics[0].partitions.iter().filter(|p| p.error_code == 0);
+                for partition in stored {
+                    let key = (name(*group), partition.partition_index);
+                    self.doubtful.remove(&key);
+                    self.offsets.insert(key, at);
+                }
+            }
+            (Step::DeleteOffsets { group, .. }, Response::DeleteOffsets(answer)) => {
+                let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+                for partition in partitions.filter(|p| p.error_code == 0) {
+                    self.offsets.remove(&(name(*group), partition.partition_index));
+                }
+            }
+            (Step::Delete { group }, Response::Delete(result)) => {
+                let of_group = |key: &(String, i32)| key.0 == name(*group);
+                match result {
+                    Ok(()) => self.offsets.retain(|key, _| !of_group(key)),
+                    Err(ResponseError::GroupIdNotFound) => {
+                        assert!(!self.offsets.keys().any(of_group), "it has offsets");
+                    }
+                    Err(_) => {
+                        self.doubtful.extend(self.offsets.keys().filter(|k| of_group(k)).cloned());
+                    }
+                }
+            }
+            (asked, answer) => panic!("{answer:?} to {asked:?}"),
+        }
+    }
+
+    fn check(&self, found: &GroupCoordinator) {
+        let found: BTreeMap<(String, i32), i64> = found
+            .offsets
+            .after(None)
+            .map(|(key, offset)| ((key.group.to_string(), key.partition), offset.offset))
+            .collect();
+        let known = |key: &&(String, i32)| !self.doubtful.contains(*key);
+        for key in self.offsets.keys().chain(found.keys()).filter(known) {
+            assert_eq!(found.get(key), self.offsets.get(key), "{key:?}");
+        }
+    }
+}
+
+fn ask(bench: &mut Bench, step: &Step, at: i64) -> Option<Waiter> {
+    let request = match step {
+        Step::Commit { group, first, count, note } => {
+            Request::Commit(many(&name(*group), *first..first + count, at, *note))
+        }
+        Step::DeleteOffsets { group, first, count } => {
+            let partitions = (*first..first + count)
+                .map(|n| OffsetDeleteRequestPartition::default().with_partition_index(n));
+            let topic = OffsetDeleteRequestTopic::default()
+                .with_name(text("t").into())
+                .with_partitions(partitions.collect());
+            let request = OffsetDeleteRequest::default().with_group_id(text(&name(*group)).into());
+            Request::DeleteOffsets(request.with_topics(vec![topic]))
+        }
+        Step::Delete { group } => Request::Delete(Arc::from(name(*group))),
+        Step::Append { fails } => {
+            let result = if *fails { Err(ResponseError::RequestTimedOut) } else { Ok(()) };
+            bench.finish_append(result);
+            return None;
+        }
+    };
+    Some(bench.call("c", request))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
+    #[test]
+    fn stored_means_that_all_of_it_is_stored(
+        steps in prop::collection::vec(step(), 1..80),
+        rewrites in any::<bool>(),
+    ) {
+        let mut bench = Bench::with(GroupSettings {
+            rewrite_min_records: if rewrites { 30 } else { i64::MAX },
+            rewrite_ratio: 1,
+            append_max_bytes: 900,
+            ..GroupSettings::default()
+        });
+        bench.hold = true;
+        let (mut told, mut asked) = (Told::default(), BTreeMap::new());
+        for (at, step) in (1..).zip(steps) {
+            if let Some(waiter) = ask(&mut bench, &step, at) {
+                asked.insert(waiter, (step, at));
+            }
+        }
+        bench.hold = false;
+        bench.finish_append(Ok(()));
+        // operations are written and answered in the order in which they came, but for deletions,
+        // which wait: the order of the answers is that of the log
+        for waiter in std::mem::take(&mut bench.order) {
+            let (step, at) = &asked[&waiter];
+            told.hear(step, *at, &bench.answers[&waiter]);
+        }
+        told.check(&bench.machine);
+        told.check(&bench.reloaded().machine);
+    }
+}
+
+#[test]
+fn a_commit_larger_than_a_batch_is_answered_partition_by_partition() {
+    let settings = GroupSettings { append_max_bytes: 1_000, ..GroupSettings::default() };
+    let mut bench = Bench::with(settings);
+    bench.hold = true;
+    let waiter = bench.call("c", Request::Commit(many(GROUP, 0..100, 7, 20)));
+    let behind = bench.commit("", -1, "u", 1);
+    bench.finish_append(Ok(()));
+    let stored = bench.log.len();
+    assert!((1..100).contains(&stored), "{stored}");
+    assert!(bench.answers.is_empty(), "not before the fate of all is known");
+    bench.finish_append(Err(ResponseError::NotEnoughReplicas));
+    let Response::Commit(answer) = &bench.answers[&waiter] else { panic!() };
+    let codes: Vec<i16> = answer.topics[0].partitions.iter().map(|p| p.error_code).collect();
+    let refused = ResponseError::CoordinatorNotAvailable.code();
+    assert_eq!(codes, [vec![0; stored], vec![refused; 100 - stored]].concat());
+    bench.finish_append(Ok(()));
+    assert_eq!(bench.commit_code(behind), Some(0));
+    assert_eq!(bench.log.len(), stored + 1, "nothing more of it was written");
+}
+
+#[test]
+fn a_hundred_thousand_partitions_are_committed_at_once() {
+    let mut bench = Bench::new();
+    let waiter = bench.call("c", Request::Commit(many(GROUP, 0..100_000, 7, 0)));
+    let Response::Commit(answer) = &bench.answers[&waiter] else { panic!() };
+    assert!(answer.topics[0].partitions.iter().all(|partition| partition.error_code == 0));
+    assert_eq!(bench.machine.offsets.len(), 100_000);
+}
+
+#[test]
+fn a_commit_that_would_fill_the_disk_is_refused_before_any_of_it_is_written() {
+    let mut bench = Bench::new();
+    let group = "g".repeat(30_000);
+    let waiter = bench.call("c", Request::Commit(many(&group, 0..10_000, 7, 0)));
+    let code = ResponseError::InvalidCommitOffsetSize.code();
+    assert_eq!(bench.commit_code(waiter), Some(code));
+    assert!(bench.log.is_empty());
+}
+
+#[test]
+fn the_last_member_has_left_when_that_is_stored() {
+    let mut bench = Bench::new();
+    let member = bench.stable_one();
+    bench.hold = true;
+    let leaving = MemberIdentity::default().with_member_id(text(&member));
+    let request =
+        LeaveGroupRequest::default().with_group_id(text(GROUP).into()).with_members(vec![leaving]);
+    let before = bench.commit("", -1, "t", 1);
+    let waiter = bench.call("c", Request::Leave(request));
+    assert!(!bench.answers.contains_key(&waiter));
+    bench.finish_append(Err(ResponseError::NotEnoughReplicas));
+    let Response::Leave(answer) = &bench.answers[&waiter] else { panic!() };
+    assert_eq!(answer.error_code, ResponseError::CoordinatorNotAvailable.code());
+    assert!(bench.answers.contains_key(&before));
+}
+
+#[test]
+fn offsets_of_a_deleted_topic_go_at_the_next_try() {
+    let mut bench = Bench::new();
+    bench.commit("", -1, "gone", 1);
+    bench.call("c", Request::Commit(committing("other", "", -1, "gone", 1)));
+    bench.hold = true;
+    let gone: Arc<[ottla_wire::base::TopicName]> = Arc::from([Arc::from("gone")]);
+    let mut out = Outputs::new();
+    bench.machine.on_topics_deleted(bench.now, &gone, &mut out);
+    bench.run(out);
+    while bench.under_way.is_some() {
+        bench.finish_append(Err(ResponseError::NotEnoughReplicas));
+    }
+    bench.hold = false;
+    // a topic was made anew under its name, and one group has read it
+    bench.pass(1);
+    bench.commit("", -1, "gone", 2);
+    assert_eq!(bench.machine.offsets.len(), 2);
+    bench.pass(600_000);
+    assert_eq!(bench.fetch_all(false).unwrap(), [("gone".to_owned(), 0, 2)]);
+    assert_eq!(bench.machine.offsets.len(), 1);
+}

@@ -1,0 +1,5 @@
+//! Coordinator state machines: pure, with time as an input.
+//!
+//! Internal to Ottla: this crate has no stable API.
+
+pub mod group;

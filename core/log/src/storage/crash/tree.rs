@@ -1,0 +1,344 @@
+//! What a [`CrashDisk`](super::CrashDisk) holds: files and directories, each by its number.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Component, Path};
+
+use fastrand::Rng;
+use ottla_wire::base::HashMap;
+
+use super::{Fault, Locks, Survival};
+use crate::storage::disk::{DirEntry, FileStat};
+
+/// What a disk writes as a whole.
+const SECTOR: usize = 512;
+
+/// The disk and what is to happen to it.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub(super) tree: Tree,
+    pub(super) calls: u64,
+    pub(super) faults: HashMap<u64, Fault>,
+    pub(super) locks: Locks,
+    pub(super) dead: bool,
+    /// How often the power was lost.
+    pub(super) boots: u64,
+}
+
+/// The number of the directory that all others are in.
+const ROOT: u64 = 0;
+
+/// Files and directories.
+#[derive(Debug)]
+pub(super) struct Tree {
+    files: HashMap<u64, FileData>,
+    /// Those that were removed, too, for the removal may be lost: no name leads to them.
+    dirs: BTreeMap<u64, DirData>,
+    next_inode: u64,
+}
+
+impl Default for Tree {
+    fn default() -> Self {
+        let dirs = BTreeMap::from([(ROOT, DirData::default())]);
+        Self { files: HashMap::default(), dirs, next_inode: ROOT + 1 }
+    }
+}
+
+#[derive(Debug, Default)]
+struct FileData {
+    /// What a sync has covered.
+    synced: Vec<u8>,
+    /// What was done since.
+    pending: Vec<Op>,
+    /// What a reader sees.
+    live: Vec<u8>,
+}
+
+#[derive(Clone, Debug)]
+enum Op {
+    Write(usize, Vec<u8>),
+    SetLen(usize),
+}
+
+/// What a name stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Node {
+    File(u64),
+    Dir(u64),
+}
+
+#[derive(Debug, Default)]
+struct DirData {
+    synced: BTreeMap<String, Node>,
+    pending: Vec<Change>,
+    live: BTreeMap<String, Node>,
+}
+
+/// One change of a directory's names, atomic as in any journaling file system.
+#[derive(Clone, Debug)]
+enum Change {
+    Add(String, Node),
+    Remove(String),
+    Rename(String, String),
+}
+
+impl Op {
+    fn apply(&self, content: &mut Vec<u8>) {
+        match self {
+            Self::Write(at, bytes) => {
+                let end = at + bytes.len();
+                if content.len() < end {
+                    content.resize(end, 0);
+                }
+                if let Some(place) = content.get_mut(*at..end) {
+                    place.copy_from_slice(bytes);
+                }
+            }
+            Self::SetLen(len) => content.resize(*len, 0),
+        }
+    }
+
+    /// The first `count` bytes of a write; with `zeros` the file still grows to its full size, and
+    /// what is missing begins with a sector, which a disk writes as a whole.
+    fn torn(&self, count: usize, zeros: bool) -> Self {
+        match self {
+            Self::Write(at, bytes) => {
+                let mut bytes = bytes.clone();
+                let full = bytes.len();
+                if zeros {
+                    let end = (at + count) / SECTOR * SECTOR;
+                    bytes.truncate(end.saturating_sub(*at));
+                    bytes.resize(full, 0);
+                } else {
+                    bytes.truncate(count);
+                }
+                Self::Write(*at, bytes)
+            }
+            Self::SetLen(len) => Self::SetLen(*len),
+        }
+    }
+}
+
+impl Change {
+    fn apply(&self, names: &mut BTreeMap<String, Node>) {
+        match self {
+            Self::Add(name, node) => {
+                names.insert(name.clone(), *node);
+            }
+            Self::Remove(name) => {
+                names.remove(name);
+            }
+            Self::Rename(from, to) => {
+                if let Some(node) = names.remove(from) {
+                    names.insert(to.clone(), node);
+                }
+            }
+        }
+    }
+}
+
+fn not_found() -> io::Error {
+    io::Error::from(io::ErrorKind::NotFound)
+}
+
+/// A path's directory and name.
+fn split(path: &Path) -> io::Result<(&Path, String)> {
+    let name = path.file_name().and_then(|name| name.to_str()).ok_or_else(not_found)?;
+    Ok((path.parent().unwrap_or_else(|| Path::new("")), name.to_owned()))
+}
+
+impl Tree {
+    pub(super) fn is_dir(&self, path: &Path) -> bool {
+        self.dir(path).is_some()
+    }
+
+    fn dir_number(&self, path: &Path) -> Option<u64> {
+        let mut at = ROOT;
+        for part in path.components() {
+            let Component::Normal(name) = part else { continue };
+            let Node::Dir(number) = self.dirs.get(&at)?.live.get(name.to_str()?)? else {
+                return None;
+            };
+            at = *number;
+        }
+        Some(at)
+    }
+
+    fn dir(&self, path: &Path) -> Option<&DirData> {
+        self.dirs.get(&self.dir_number(path)?)
+    }
+
+    pub(super) fn file(&self, path: &Path) -> Option<u64> {
+        let (dir, name) = split(path).ok()?;
+        match self.dir(dir)?.live.get(&name)? {
+            Node::File(inode) => Some(*inode),
+            Node::Dir(_) => None,
+        }
+    }
+
+    pub(super) fn content(&self, inode: u64) -> &[u8] {
+        self.files.get(&inode).map_or(&[], |file| &file.live)
+    }
+
+    fn dir_mut(&mut self, path: &Path) -> io::Result<&mut DirData> {
+        let number = self.dir_number(path).ok_or_else(not_found)?;
+        self.dirs.get_mut(&number).ok_or_else(not_found)
+    }
+
+    fn change(&mut self, dir: &Path, change: Change) -> io::Result<()> {
+        let data = self.dir_mut(dir)?;
+        change.apply(&mut data.live);
+        data.pending.push(change);
+        Ok(())
+    }
+
+    fn op(&mut self, inode: u64, op: Op) -> io::Result<()> {
+        let file = self.files.get_mut(&inode).ok_or_else(not_found)?;
+        op.apply(&mut file.live);
+        file.pending.push(op);
+        Ok(())
+    }
+
+    pub(super) fn create_dir_all(&mut self, path: &Path) -> io::Result<()> {
+        if self.is_dir(path) {
+            return Ok(());
+        }
+        let (parent, name) = split(path)?;
+        self.create_dir_all(parent)?;
+        let number = self.next_inode;
+        self.next_inode += 1;
+        self.dirs.insert(number, DirData::default());
+        self.change(parent, Change::Add(name, Node::Dir(number)))
+    }
+
+    pub(super) fn create_file(&mut self, path: &Path) -> io::Result<u64> {
+        let (dir, name) = split(path)?;
+        let inode = self.next_inode;
+        self.change(dir, Change::Add(name, Node::File(inode)))?;
+        self.next_inode += 1;
+        self.files.insert(inode, FileData::default());
+        Ok(inode)
+    }
+
+    pub(super) fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
+        let data = self.dir(dir).ok_or_else(not_found)?;
+        let entry = |(name, node): (&String, &Node)| DirEntry {
+            name: name.clone(),
+            is_dir: matches!(node, Node::Dir(_)),
+            len: match node {
+                Node::File(inode) => self.content(*inode).len() as u64,
+                Node::Dir(_) => 0,
+            },
+        };
+        Ok(data.live.iter().map(entry).collect())
+    }
+
+    pub(super) fn stat(&self, path: &Path) -> Option<FileStat> {
+        let is_dir = self.is_dir(path);
+        let len = match self.file(path) {
+            Some(inode) => self.content(inode).len() as u64,
+            None if is_dir => 0,
+            None => return None,
+        };
+        Some(FileStat { len, modified_ms: 0, is_dir })
+    }
+
+    pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        let (dir, old) = split(from)?;
+        let (to_dir, new) = split(to)?;
+        let known = self.dir(dir).is_some_and(|data| data.live.contains_key(&old));
+        if !known || dir != to_dir {
+            return Err(not_found());
+        }
+        self.change(dir, Change::Rename(old, new))
+    }
+
+    pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
+        let (dir, name) = split(path)?;
+        if !self.dir(dir).is_some_and(|data| data.live.contains_key(&name)) {
+            return Err(not_found());
+        }
+        self.change(dir, Change::Remove(name))
+    }
+
+    pub(super) fn sync_dir(&mut self, dir: &Path) -> io::Result<()> {
+        let data = self.dir_mut(dir)?;
+        data.synced = data.live.clone();
+        data.pending.clear();
+        Ok(())
+    }
+
+    pub(super) fn write(&mut self, inode: u64, position: u64, bytes: Vec<u8>) -> io::Result<()> {
+        let at = usize::try_from(position).map_err(|_| not_found())?;
+        self.op(inode, Op::Write(at, bytes))
+    }
+
+    pub(super) fn set_len(&mut self, inode: u64, len: u64) -> io::Result<()> {
+        let len = usize::try_from(len).map_err(|_| not_found())?;
+        self.op(inode, Op::SetLen(len))
+    }
+
+    pub(super) fn sync_data(&mut self, inode: u64) -> io::Result<()> {
+        let FileData { synced, pending, .. } = self.files.get_mut(&inode).ok_or_else(not_found)?;
+        pending.drain(..).for_each(|op| op.apply(synced));
+        Ok(())
+    }
+
+    /// What is left after a loss of power.
+    pub(super) fn survive(&self, survival: Survival, dice: &mut Rng) -> Self {
+        let mut tree = Self { next_inode: self.next_inode, ..Self::default() };
+        // in the order of their numbers, so that a seed gives the same disk each time
+        let inodes: BTreeMap<_, _> = self.files.iter().collect();
+        for (inode, file) in inodes {
+            let content = file.survive(survival, dice);
+            let file = FileData { synced: content.clone(), pending: Vec::new(), live: content };
+            tree.files.insert(*inode, file);
+        }
+        let mut reached = vec![ROOT];
+        while let Some(number) = reached.pop() {
+            let names = self.dirs.get(&number).map(|data| data.survive(survival, dice));
+            let names = names.unwrap_or_default();
+            reached.extend(names.values().filter_map(|node| match node {
+                Node::Dir(number) => Some(*number),
+                Node::File(_) => None,
+            }));
+            let data = DirData { synced: names.clone(), pending: Vec::new(), live: names };
+            tree.dirs.insert(number, data);
+        }
+        tree
+    }
+}
+
+impl FileData {
+    fn survive(&self, survival: Survival, dice: &mut Rng) -> Vec<u8> {
+        let mut content = self.synced.clone();
+        match survival {
+            Survival::Written => return self.live.clone(),
+            Survival::Synced => {}
+            Survival::Random(_) => {
+                let kept = dice.usize(..=self.pending.len());
+                self.pending.iter().take(kept).for_each(|op| op.apply(&mut content));
+                if let Some(next @ Op::Write(_, bytes)) = self.pending.get(kept) {
+                    let torn = next.torn(dice.usize(..=bytes.len()), dice.bool());
+                    torn.apply(&mut content);
+                }
+            }
+        }
+        content
+    }
+}
+
+impl DirData {
+    fn survive(&self, survival: Survival, dice: &mut Rng) -> BTreeMap<String, Node> {
+        let mut names = self.synced.clone();
+        match survival {
+            Survival::Written => return self.live.clone(),
+            Survival::Synced => {}
+            Survival::Random(_) => {
+                let kept = dice.usize(..=self.pending.len());
+                self.pending.iter().take(kept).for_each(|change| change.apply(&mut names));
+            }
+        }
+        names
+    }
+}

@@ -1,0 +1,460 @@
+//! A file of fixed-size rising entries with a tail in memory.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_wire::base::Offset;
+
+use crate::storage::error::Problem;
+use crate::storage::mapped::Mapped;
+use crate::storage::names::{CLEANED, segment_file};
+use crate::storage::unsynced::Unsynced;
+use crate::storage::{Disk, DiskFile, OpenMode, StorageError, Trouble};
+
+/// The largest index that is read whole: as many entries as a segment can have.
+const MAX_FILE: usize = 512 << 20;
+/// Entries kept in memory before they are written together.
+const TAIL: usize = 64;
+
+/// Where a log's files are.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Place<'a> {
+    /// The file system.
+    pub(crate) disk: &'a dyn Disk,
+    /// The partition's directory.
+    pub(crate) dir: &'a Path,
+}
+
+impl Place<'_> {
+    /// The path of one of a segment's files.
+    pub(crate) fn path(&self, base: Offset, suffix: &str) -> PathBuf {
+        self.dir.join(segment_file(base, suffix))
+    }
+
+    /// Opens one of a segment's files.
+    pub(crate) fn open(
+        &self,
+        base: Offset,
+        suffix: &str,
+        mode: OpenMode,
+    ) -> Result<Arc<dyn DiskFile>, StorageError> {
+        let path = self.path(base, suffix);
+        self.disk.open(&path, mode).map_err(|error| StorageError::io("open", &path, error))
+    }
+}
+
+/// One entry of an index.
+pub(crate) trait Entry: Copy + PartialEq + std::fmt::Debug {
+    /// Bytes on disk.
+    const SIZE: usize;
+    /// The file's suffix.
+    const SUFFIX: &'static str;
+    /// Appends the bytes to `out`.
+    fn encode(self, out: &mut Vec<u8>);
+    /// Reads the bytes at the start of `bytes`.
+    fn decode(bytes: &[u8]) -> Option<Self>;
+    /// Whether this is what a preallocated file holds where nothing was written.
+    fn is_blank(self) -> bool;
+    /// Whether this entry may stand after `previous`.
+    fn follows(self, previous: Self) -> bool;
+    /// Whether this entry may stand anywhere.
+    fn is_sane(self) -> bool;
+}
+
+/// An index: entries on file, then entries in memory.
+#[derive(Debug)]
+pub(crate) struct IndexFile<E> {
+    pub(super) map: Option<Mapped>,
+    /// The file, from its first write until a sync covers it.
+    file: Option<Arc<dyn DiskFile>>,
+    /// Entries on file.
+    pub(super) written: u32,
+    /// Entries not on file yet.
+    pub(super) tail: Vec<E>,
+    last: Option<E>,
+    /// Whether `written` and `last` are known: closed segments are looked at when first needed.
+    loaded: bool,
+    /// Whether the file may hold what a sync has not covered.
+    dirty: bool,
+    /// Whether the file's pages were written or read of late, so that a look-up finds them in
+    /// memory.
+    warm: bool,
+}
+
+impl<E: Entry> IndexFile<E> {
+    /// The index of a new segment. Its file is made when it is first written.
+    pub(crate) fn new() -> Self {
+        Self {
+            map: None,
+            file: None,
+            written: 0,
+            tail: Vec::new(),
+            last: None,
+            loaded: true,
+            dirty: true,
+            warm: true,
+        }
+    }
+
+    /// An index whose file is there and is read when first needed.
+    pub(crate) fn on_disk() -> Self {
+        Self { loaded: false, dirty: false, warm: false, ..Self::new() }
+    }
+
+    /// Reads how many entries the file has and what the last one is; checks that it can be.
+    pub(crate) fn load(&mut self, place: Place<'_>, base: Offset) -> Result<(), StorageError> {
+        if self.loaded {
+            return Ok(());
+        }
+        let path = place.path(base, E::SUFFIX);
+        let unreadable = |error| unreadable(&path, error);
+        let file = open::<E>(place, base, OpenMode::Read)?;
+        let len = file.len().map_err(unreadable)?;
+        let entries = u32::try_from(len / E::SIZE as u64).unwrap_or(u32::MAX);
+        if !len.is_multiple_of(E::SIZE as u64) {
+            return Err(corrupt(&path, len));
+        }
+        let last_entry = entries.checked_sub(1).map(|at| read_entry::<E>(&*file, at));
+        let (written, last) = match last_entry.transpose().map_err(unreadable)? {
+            None => (0, None),
+            // a file of Kafka's that was not closed ends in zeros
+            Some(last) if last.is_blank() && entries > 1 => {
+                blank_tail::<E>(&*file, entries).map_err(unreadable)?
+            }
+            Some(last) => (entries, Some(last)),
+        };
+        if let Some(last) = last {
+            let first = read_entry::<E>(&*file, 0).map_err(unreadable)?;
+            let rising = written == 1 || last.follows(first);
+            if !first.is_sane() || !last.is_sane() || !rising {
+                return Err(corrupt(&path, 0));
+            }
+        }
+        self.written = written;
+        self.last = last;
+        self.loaded = true;
+        Ok(())
+    }
+
+    /// Every entry on file, which must rise: for a look at it that changes nothing.
+    pub(crate) fn read_all(place: Place<'_>, base: Offset) -> Result<Vec<E>, StorageError> {
+        let mut index = Self::on_disk();
+        index.load(place, base)?;
+        let path = place.path(base, E::SUFFIX);
+        let bytes = place.disk.read_small(&path, MAX_FILE);
+        let bytes = bytes.map_err(|error| StorageError::io("read", &path, error))?;
+        let bytes = bytes.unwrap_or_default();
+        let each = bytes.chunks_exact(E::SIZE).filter_map(E::decode);
+        let entries: Vec<E> = each.take(index.written as usize).collect();
+        for (at, pair) in entries.windows(2).enumerate() {
+            let [previous, entry] = pair else { continue };
+            if !entry.follows(*previous) || !entry.is_sane() {
+                let position = (at as u64 + 1) * E::SIZE as u64;
+                return Err(StorageError::Corrupt { path, position, problem: Problem::Index });
+            }
+        }
+        Ok(entries)
+    }
+
+    /// How many entries there are. Meaningful once loaded.
+    pub(crate) fn entries(&self) -> u32 {
+        self.written.saturating_add(u32::try_from(self.tail.len()).unwrap_or(u32::MAX))
+    }
+
+    /// The last entry. Meaningful once loaded.
+    pub(crate) fn last(&self) -> Option<E> {
+        self.last
+    }
+
+    /// Adds an entry that follows the last one; entries that do not are dropped, as a look-up can
+    /// do without any entry.
+    pub(crate) fn push(&mut self, entry: E) {
+        if !entry.is_sane() || self.last.is_some_and(|last| !entry.follows(last)) {
+            return;
+        }
+        self.tail.push(entry);
+        self.last = Some(entry);
+        self.dirty = true;
+    }
+
+    /// Whether the tail should be written before more is added.
+    pub(crate) fn tail_is_full(&self) -> bool {
+        self.tail.len() >= TAIL
+    }
+
+    /// Writes the tail to the file, which exists afterwards even if the index is empty.
+    pub(crate) fn write_tail(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+    ) -> Result<(), StorageError> {
+        if !self.loaded || (self.tail.is_empty() && self.written > 0) {
+            return Ok(());
+        }
+        let file = self.writable(place, base, OpenMode::Create)?;
+        if self.tail.is_empty() {
+            return Ok(());
+        }
+        let mut bytes = Vec::with_capacity(self.tail.len() * E::SIZE);
+        self.tail.iter().for_each(|entry| entry.encode(&mut bytes));
+        let end = self.written as usize * E::SIZE;
+        file.write_at(&[IoSlice::new(&bytes)], end as u64)
+            .map_err(|error| StorageError::io("write", &place.path(base, E::SUFFIX), error))?;
+        if let Some(map) = &mut self.map {
+            map.grown_behind(end);
+        }
+        self.written = self.entries();
+        self.tail.clear();
+        self.tail.shrink_to(TAIL);
+        Ok(())
+    }
+
+    /// Puts a new file, with the entries that are in memory, in place of the one that is there.
+    /// Readers of that one keep it.
+    pub(crate) fn replace_file(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+    ) -> Result<(), StorageError> {
+        let path = place.path(base, E::SUFFIX);
+        let mut beside = path.clone().into_os_string();
+        beside.push(CLEANED);
+        let beside = PathBuf::from(beside);
+        let mut bytes = Vec::with_capacity(self.tail.len() * E::SIZE);
+        self.tail.iter().for_each(|entry| entry.encode(&mut bytes));
+        let written = place.disk.open(&beside, OpenMode::Truncate).and_then(|file| {
+            file.write_at(&[IoSlice::new(&bytes)], 0)?;
+            file.sync_data()?;
+            place.disk.rename(&beside, &path)
+        });
+        written.map_err(|error| StorageError::io("write", &beside, error))?;
+        self.map = None;
+        self.file = None;
+        self.written = u32::try_from(self.tail.len()).unwrap_or(u32::MAX);
+        self.tail = Vec::new();
+        self.dirty = false;
+        Ok(())
+    }
+
+    /// The entries stay in memory: the file could not be written, and is not to be trusted.
+    pub(crate) fn keep_in_memory(&mut self) {
+        self.dirty = false;
+    }
+
+    /// The file, to be written to: it stays open until it is synced.
+    fn writable(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        mode: OpenMode,
+    ) -> Result<Arc<dyn DiskFile>, StorageError> {
+        if let Some(file) = &self.file {
+            return Ok(Arc::clone(file));
+        }
+        let file = open::<E>(place, base, mode)?;
+        self.file = Some(Arc::clone(&file));
+        Ok(file)
+    }
+
+    /// Frees what only look-ups and writes need; entries not on file must have been written. A file
+    /// with writes that no sync has covered stays open.
+    pub(crate) fn release(&mut self) {
+        if self.tail.is_empty() {
+            self.tail = Vec::new();
+        }
+        self.map = None;
+        self.warm = false;
+        if !self.dirty {
+            self.file = None;
+        }
+    }
+
+    /// Closes the file, whatever it has.
+    pub(crate) fn close(&mut self) {
+        self.release();
+        self.file = None;
+    }
+
+    /// Gives back the memory of look-ups if there were none since this was called last.
+    pub(crate) fn rest(&mut self) {
+        if self.map.as_mut().is_some_and(Mapped::rest) {
+            self.map = None;
+        }
+    }
+
+    /// The file, if a look-up might have to wait for its pages; nothing where there is none.
+    pub(crate) fn cold_file(
+        &self,
+        place: Place<'_>,
+        base: Offset,
+    ) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
+        if self.warm || (self.loaded && self.written == 0) {
+            return Ok(None);
+        }
+        open::<E>(place, base, OpenMode::Read).map(Some)
+    }
+
+    /// The file's pages are in memory now.
+    pub(crate) fn warmed(&mut self) {
+        self.warm = true;
+    }
+
+    /// Writes what a sync is to cover: all that can fail before [`Self::take_unsynced`].
+    pub(crate) fn prepare_sync(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+    ) -> Result<(), StorageError> {
+        if self.dirty && self.loaded {
+            self.write_tail(place, base)?;
+            // most logs are idle most of the time: give the memory back
+            self.tail = Vec::new();
+        }
+        Ok(())
+    }
+
+    /// Syncs and closes the file if it is open. Entries in memory stay there.
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        if let Some(file) = self.file.take() {
+            file.sync_data()?;
+            self.dirty = !self.tail.is_empty();
+        }
+        Ok(())
+    }
+
+    /// The file, if it may hold bytes that no sync has covered; they count as covered from now on.
+    pub(crate) fn take_unsynced(&mut self, place: Place<'_>, base: Offset) -> Option<Unsynced> {
+        if !self.dirty || !self.loaded {
+            return None;
+        }
+        self.dirty = false;
+        let closed = || Unsynced::Closed(place.path(base, E::SUFFIX));
+        Some(self.file.take().map_or_else(closed, Unsynced::Open))
+    }
+
+    /// Cuts the index to its first entries for which `keep` holds.
+    pub(crate) fn truncate(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        keep: impl Fn(&E) -> bool,
+    ) -> Result<(), StorageError> {
+        self.load(place, base)?;
+        let kept_tail = self.tail.partition_point(&keep);
+        if kept_tail == 0 {
+            let kept = u32::try_from(self.count_on_file(place, base, keep)?).unwrap_or(0);
+            if kept < self.written {
+                self.cut(place, base, kept)?;
+            }
+        }
+        self.tail.truncate(kept_tail);
+        self.last = match (self.tail.last(), self.written.checked_sub(1)) {
+            (Some(last), _) => Some(*last),
+            (None, Some(at)) => Some(self.on_file(place, base, at as usize)?),
+            (None, None) => None,
+        };
+        Ok(())
+    }
+
+    /// Forgets everything, to be built anew. What the file holds is overwritten or cut.
+    pub(crate) fn reset(&mut self, place: Place<'_>, base: Offset) -> Result<(), StorageError> {
+        *self = Self::new();
+        let path = place.path(base, E::SUFFIX);
+        let stat = place.disk.stat(&path).map_err(|e| StorageError::io("stat", &path, e))?;
+        match stat {
+            Some(stat) if stat.len > 0 => self.cut(place, base, 0),
+            _ => Ok(()),
+        }
+    }
+
+    /// Cuts the file behind so many entries.
+    pub(super) fn cut(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        entries: u32,
+    ) -> Result<(), StorageError> {
+        self.map = None;
+        let file = self.writable(place, base, OpenMode::Write)?;
+        let len = u64::from(entries) * E::SIZE as u64;
+        file.set_len(len)
+            .map_err(|error| StorageError::io("truncate", &place.path(base, E::SUFFIX), error))?;
+        self.written = entries;
+        self.dirty = true;
+        Ok(())
+    }
+
+    /// Cuts the index behind so many entries of those on file, the last of which is given.
+    pub(super) fn keep_first(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        (entries, last): (usize, Option<E>),
+    ) -> Result<(), StorageError> {
+        self.cut(place, base, u32::try_from(entries).unwrap_or(0))?;
+        self.last = last;
+        Ok(())
+    }
+}
+
+/// Opens an index file. One that is gone is as good as one that is wrong: it can be built anew.
+pub(super) fn open<E: Entry>(
+    place: Place<'_>,
+    base: Offset,
+    mode: OpenMode,
+) -> Result<Arc<dyn DiskFile>, StorageError> {
+    let path = place.path(base, E::SUFFIX);
+    place.disk.open(&path, mode).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => {
+            StorageError::Corrupt { path, position: 0, problem: Problem::Missing }
+        }
+        _ if mode == OpenMode::Read => unreadable(&path, error),
+        _ => StorageError::io("open", &path, error),
+    })
+}
+
+/// The error of an index that is not what it must be: it is built anew from the segment.
+pub(super) fn corrupt(path: &Path, position: u64) -> StorageError {
+    StorageError::Corrupt { path: path.to_owned(), position, problem: Problem::Index }
+}
+
+/// The error of an index that cannot be read. The segment has all that was in it, so a bad sector
+/// here is no more than a damaged index; a shortage is none.
+pub(super) fn unreadable(path: &Path, error: io::Error) -> StorageError {
+    if Trouble::of(&error) != Trouble::Damage {
+        return StorageError::io("read", path, error);
+    }
+    tracing::warn!(path = %path.display(), %error, "an index cannot be read");
+    corrupt(path, 0)
+}
+
+pub(super) fn read_entry<E: Entry>(file: &dyn DiskFile, at: u32) -> io::Result<E> {
+    let mut bytes = [0; 16];
+    let bytes = bytes.get_mut(..E::SIZE).unwrap_or_default();
+    read_exact(file, bytes, u64::from(at) * E::SIZE as u64)?;
+    E::decode(bytes).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+}
+
+/// Reads all of `bytes`; an error if the file ends before.
+pub(super) fn read_exact(file: &dyn DiskFile, bytes: &mut [u8], position: u64) -> io::Result<()> {
+    if file.read_at(bytes, position)? < bytes.len() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(())
+}
+
+/// Where the entries end in a file that ends in zeros, and the last of them.
+fn blank_tail<E: Entry>(file: &dyn DiskFile, entries: u32) -> io::Result<(u32, Option<E>)> {
+    let (mut low, mut high) = (0, entries);
+    while low < high {
+        let middle = low + (high - low) / 2;
+        if read_entry::<E>(file, middle)?.is_blank() {
+            high = middle;
+        } else {
+            low = middle + 1;
+        }
+    }
+    let last = low.checked_sub(1).map(|at| read_entry(file, at)).transpose()?;
+    Ok((low, last))
+}

@@ -1,0 +1,172 @@
+//! Finding entries of an index.
+
+use std::sync::Arc;
+
+use ottla_wire::base::Offset;
+
+use super::file::{Entry, IndexFile, Place, corrupt, open, read_exact, unreadable};
+use crate::storage::mapped::Mapped;
+use crate::storage::{DiskFile, OpenMode, StorageError};
+
+/// Read at a time where a whole index is walked over; as many bytes as whole entries of both kinds.
+const CHUNK: usize = 24 * 2048;
+
+impl<E: Entry> IndexFile<E> {
+    /// The last entry for which `holds` does; it must hold for a first part of the entries only.
+    pub(crate) fn last_where(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        holds: impl Fn(&E) -> bool,
+    ) -> Result<Option<E>, StorageError> {
+        self.load(place, base)?;
+        let in_tail = self.tail.partition_point(&holds);
+        if let Some(entry) = in_tail.checked_sub(1).and_then(|at| self.tail.get(at)) {
+            return Ok(Some(*entry));
+        }
+        let count = self.count_on_file(place, base, holds)?;
+        count.checked_sub(1).map(|at| self.on_file(place, base, at)).transpose()
+    }
+
+    /// The first entry for which `holds` does not, or the `nth` behind it.
+    pub(crate) fn beyond(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        nth: usize,
+        holds: impl Fn(&E) -> bool,
+    ) -> Result<Option<E>, StorageError> {
+        self.load(place, base)?;
+        let in_tail = self.tail.partition_point(&holds);
+        let written = self.written as usize;
+        if in_tail > 0 || written == 0 {
+            return Ok(self.tail.get(in_tail + nth).copied());
+        }
+        let at = self.count_on_file(place, base, holds)? + nth;
+        match at.checked_sub(written) {
+            None => self.on_file(place, base, at).map(Some),
+            Some(in_tail) => Ok(self.tail.get(in_tail).copied()),
+        }
+    }
+
+    /// How many entries at the start of those on file satisfy `holds`.
+    pub(super) fn count_on_file(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        holds: impl Fn(&E) -> bool,
+    ) -> Result<usize, StorageError> {
+        let (mut low, mut high) = (0, self.written as usize);
+        let mut file = None;
+        while low < high {
+            let middle = low + (high - low) / 2;
+            if holds(&self.look_at(place, base, middle, &mut file)?) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(low)
+    }
+
+    /// An entry on file.
+    pub(super) fn on_file(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        at: usize,
+    ) -> Result<E, StorageError> {
+        self.look_at(place, base, at, &mut None)
+    }
+
+    /// An entry on file; `file` is opened if it is not in memory.
+    fn look_at(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        at: usize,
+        file: &mut Option<Arc<dyn DiskFile>>,
+    ) -> Result<E, StorageError> {
+        let (start, end) = (at * E::SIZE, self.written as usize * E::SIZE);
+        let mut read = |bytes: &mut [u8], position| {
+            let file = match file {
+                Some(file) => file,
+                None => {
+                    let path = place.path(base, E::SUFFIX);
+                    file.insert(place.disk.open(&path, OpenMode::Read)?)
+                }
+            };
+            read_exact(&**file, bytes, position)
+        };
+        if !self.map.as_ref().is_some_and(|map| map.serves(end)) {
+            self.map = None;
+            self.map = Mapped::of(end, E::SIZE);
+        }
+        let mut alone = [0; 16];
+        let found = match &mut self.map {
+            Some(map) => map.get(start, end, read),
+            None => {
+                let bytes = alone.get_mut(..E::SIZE).unwrap_or_default();
+                read(bytes, start as u64).map(|()| &*bytes)
+            }
+        };
+        let entry = found.map(E::decode);
+        let entry = entry.map_err(|error| unreadable(&place.path(base, E::SUFFIX), error))?;
+        // zeros stand where what was written did not reach the disk
+        let whole = entry.filter(|entry| at == 0 || !entry.is_blank());
+        whole.ok_or_else(|| corrupt(&place.path(base, E::SUFFIX), start as u64))
+    }
+
+    /// The last of the entries that rise from the front without a fault and for which `keep` holds,
+    /// found by looking at each: after an unclean stop what was not synced may be anything.
+    pub(crate) fn last_trusted(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        keep: impl Fn(&E) -> bool,
+    ) -> Result<Option<E>, StorageError> {
+        Ok(self.trusted(place, base, keep)?.1)
+    }
+
+    /// Cuts the index behind [`IndexFile::last_trusted`].
+    pub(crate) fn keep_trusted(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        keep: impl Fn(&E) -> bool,
+    ) -> Result<(), StorageError> {
+        let trusted = self.trusted(place, base, keep)?;
+        self.keep_first(place, base, trusted)
+    }
+
+    /// How many entries can be trusted, of those on file, and the last of them.
+    fn trusted(
+        &mut self,
+        place: Place<'_>,
+        base: Offset,
+        keep: impl Fn(&E) -> bool,
+    ) -> Result<(usize, Option<E>), StorageError> {
+        self.load(place, base)?;
+        let (mut count, mut previous): (_, Option<E>) = (0, None);
+        let end = self.written as usize * E::SIZE;
+        if end == 0 {
+            return Ok((0, None));
+        }
+        let file = open::<E>(place, base, OpenMode::Read)?;
+        let mut chunk = vec![0; CHUNK.min(end)];
+        for start in (0..end).step_by(CHUNK) {
+            let bytes = chunk.get_mut(..CHUNK.min(end - start)).unwrap_or_default();
+            let read = read_exact(&*file, bytes, start as u64);
+            read.map_err(|error| unreadable(&place.path(base, E::SUFFIX), error))?;
+            for entry in bytes.chunks_exact(E::SIZE).filter_map(E::decode) {
+                let rises = previous.is_none_or(|previous| entry.follows(previous));
+                if !rises || !entry.is_sane() || !keep(&entry) {
+                    return Ok((count, previous));
+                }
+                previous = Some(entry);
+                count += 1;
+            }
+        }
+        Ok((count, previous))
+    }
+}

@@ -1,0 +1,101 @@
+//! Closing a log, and reading it from front to back.
+
+use ottla_wire::base::{Offset, Tick};
+use ottla_wire::record::BatchHeader;
+
+use super::Log;
+use crate::storage::segment::BatchVisitor;
+use crate::storage::{FlushJob, LogSlice, Problem, StorageError};
+
+impl Log {
+    /// Writes what the indexes hold in memory and gives the time index its last entry, as an
+    /// orderly stop leaves it. Returns the sync that must succeed before the directory may be
+    /// marked clean.
+    pub fn close(&mut self, now: Tick) -> Result<Option<FlushJob>, StorageError> {
+        self.env.health.check()?;
+        let (place, _, active) = self.parts();
+        match active.seal(place) {
+            // whoever reads the segment has its indexes built anew
+            Err(StorageError::Corrupt { .. }) | Ok(()) => {}
+            failed => self.poison(failed)?,
+        }
+        self.active.sealed();
+        self.flush.sealed();
+        self.take_flush_job(now, self.next_offset)
+    }
+
+    /// Shows `visitor` the headers of all batches from the one that holds `from` on: how producer
+    /// state is brought from a snapshot up to the log's end. Damaged ones are passed over. Blocks
+    /// where it meets damage for the first time.
+    pub fn visit(
+        &mut self,
+        from: Offset,
+        visitor: &mut dyn BatchVisitor,
+    ) -> Result<(), StorageError> {
+        let mut next = from.max(self.first_base_offset());
+        visitor.begin(next);
+        let held = self.open_files.len();
+        while next < self.next_offset {
+            // A log may have more segments than this process may open files.
+            self.close_opened_since(held);
+            let slice = match self.read_any(next, u32::MAX, self.next_offset, true) {
+                Ok(slice) if slice.is_empty() => break,
+                Ok(slice) => slice,
+                Err(StorageError::Damaged { next: behind, .. }) => {
+                    next = behind;
+                    continue;
+                }
+                Err(error) if self.look_now(&error)? => continue,
+                Err(error) => return Err(error),
+            };
+            match self.visit_slice(&slice, next, visitor) {
+                Ok(end) => next = end,
+                // from the front of the slice again, this time around the damage
+                Err(error) if self.look_now(&error)? => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.close_opened_since(held);
+        Ok(())
+    }
+
+    /// Closes the closed segments that were opened, for reading alone, since `held` were open.
+    fn close_opened_since(&mut self, held: usize) {
+        for base in self.open_files.split_off(held.min(self.open_files.len())) {
+            if let Some(segment) = self.closed_at(base) {
+                segment.close();
+            }
+        }
+    }
+
+    /// Shows the batches of a slice that holds `next`; one past their last offset.
+    fn visit_slice(
+        &self,
+        slice: &LogSlice,
+        mut next: Offset,
+        visitor: &mut dyn BatchVisitor,
+    ) -> Result<Offset, StorageError> {
+        let mut header = [0; BatchHeader::SIZE];
+        let mut position = slice.position;
+        let end = position + u64::from(slice.length);
+        let path = || self.segment_path(slice.segment_base_offset);
+        while position < end {
+            let read = slice.file.read_at(&mut header, position);
+            let read = read.map_err(|error| StorageError::io("read", &path(), error))?;
+            let parsed = header.get(..read).map(BatchHeader::parse);
+            let corrupt = |problem| StorageError::Corrupt { path: path(), position, problem };
+            let Some(Ok(parsed)) = parsed else { return Err(corrupt(Problem::Header)) };
+            if parsed.next_offset() <= next {
+                return Err(corrupt(Problem::Offsets));
+            }
+            let behind = position + parsed.size_in_bytes() as u64;
+            if behind > end {
+                return Err(corrupt(Problem::Truncated));
+            }
+            visitor.visit(&parsed);
+            position = behind;
+            next = parsed.next_offset();
+        }
+        Ok(next)
+    }
+}

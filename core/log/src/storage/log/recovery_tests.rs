@@ -1,0 +1,466 @@
+//! Opening logs that were not closed, whose indexes are wrong, or that Kafka left half cleaned.
+
+#![expect(clippy::indexing_slicing, reason = "a test may panic")]
+
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_wire::base::LeaderEpoch;
+use ottla_wire::record::{BatchBuilder, BatchHeader, Compression};
+
+use super::*;
+use crate::storage::{
+    BatchMeta, BatchVisitor, Disk, OpenLog, OpenMode, RealDisk, Recovery, RecoveryProgress, names,
+};
+
+fn config() -> Arc<LogConfig> {
+    Arc::new(LogConfig { segment_bytes: 8000, index_interval_bytes: 500, ..LogConfig::default() })
+}
+
+fn append(log: &mut Log, timestamp: i64) {
+    let mut builder = BatchBuilder::new();
+    builder.push(timestamp, None, Some(&[7; 100]), &[]);
+    builder.push(timestamp, None, Some(&[8; 20]), &[]);
+    let bytes = builder.build(log.log_end_offset(), LeaderEpoch(3), Compression::None);
+    let meta = BatchMeta::from(&BatchHeader::parse(&bytes).unwrap());
+    log.append(Tick::at(1), &bytes, &[meta]).unwrap();
+}
+
+/// A log of 100 batches of 2 records, three segments, in a directory of its own.
+struct Fixture {
+    _dir: tempfile::TempDir,
+    path: PathBuf,
+    seen: Seen,
+}
+
+#[derive(Default)]
+struct Seen {
+    from: Option<Offset>,
+    batches: Vec<Offset>,
+}
+
+impl BatchVisitor for Seen {
+    fn begin(&mut self, from: Offset) {
+        self.from = Some(from);
+    }
+
+    fn visit(&mut self, header: &BatchHeader) {
+        assert_eq!(header.partition_leader_epoch, LeaderEpoch(3));
+        self.batches.push(header.base_offset);
+    }
+}
+
+impl Fixture {
+    fn new() -> (Self, Log) {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("t-0");
+        let env = LogEnv { disk: Arc::new(RealDisk), health: DirHealth::new(dir.path()) };
+        let partition = TopicPartition::new("t", 0);
+        let mut log = Log::create(env, &path, partition, config(), Tick::at(1)).unwrap();
+        (0..100).for_each(|at| append(&mut log, 1000 + at));
+        assert_eq!(log.segment_count(), 3);
+        (Self { _dir: dir, path, seen: Seen::default() }, log)
+    }
+
+    fn open(&mut self, recovery_point: i64, clean: bool) -> (Log, Recovery) {
+        let recovery_point = Offset(recovery_point);
+        self.open_as(LogState { recovery_point, clean, ..LogState::default() })
+    }
+
+    fn open_as(&mut self, state: LogState) -> (Log, Recovery) {
+        let open = OpenLog {
+            env: LogEnv { disk: Arc::new(RealDisk), health: DirHealth::new(&self.path) },
+            dir: &self.path,
+            partition: TopicPartition::new("t", 0),
+            config: config(),
+            state,
+            now: Tick::at(1),
+            progress: &RecoveryProgress::default(),
+        };
+        self.seen = Seen::default();
+        Log::open(&open, &mut self.seen).unwrap()
+    }
+
+    fn segment(&self, base: Offset, suffix: &str) -> PathBuf {
+        self.path.join(names::segment_file(base, suffix))
+    }
+
+    fn read(&self, path: &Path) -> Vec<u8> {
+        RealDisk.read_small(path, 1 << 20).unwrap().unwrap()
+    }
+
+    fn write(&self, path: &Path, at: usize, bytes: &[u8]) {
+        let file = RealDisk.open(path, OpenMode::Create).unwrap();
+        file.write_at(&[IoSlice::new(bytes)], at as u64).unwrap();
+    }
+}
+
+/// Asks a log, and has a look where something is wrong, as its owner does.
+fn ask<T>(log: &mut Log, question: impl Fn(&mut Log) -> Result<T, StorageError>) -> T {
+    loop {
+        match question(log) {
+            Ok(answer) => return answer,
+            Err(error) => assert!(log.look_now(&error).unwrap(), "{error}"),
+        }
+    }
+}
+
+/// Every record's batch is found, by offset and by time.
+fn check(log: &mut Log, end: i64) {
+    assert_eq!(log.log_end_offset(), Offset(end));
+    for offset in 0..end {
+        let slice = ask(log, |log| log.read(Offset(offset), 1, Offset(end), true));
+        let header = BatchHeader::parse(&slice.read_to_vec().unwrap()).unwrap();
+        assert_eq!(header.base_offset.0, offset / 2 * 2);
+        let hit = ask(log, |log| log.offset_for_timestamp(1000 + offset / 2)).unwrap();
+        assert_eq!(hit.offset.0, offset / 2 * 2);
+        assert_eq!(hit.leader_epoch, LeaderEpoch(3));
+    }
+    assert_eq!(log.offset_for_timestamp(5000).unwrap(), None);
+    let newest = log.offset_of_max_timestamp().unwrap().unwrap();
+    assert_eq!((newest.timestamp, newest.offset.0), (1000 + end / 2 - 1, end - 2));
+}
+
+#[test]
+fn a_killed_log_is_scanned_from_its_recovery_point_only() {
+    let (mut fixture, mut log) = Fixture::new();
+    let middle = log.active_base_offset();
+    let job = log.take_flush_job(Tick::at(1), Offset(190)).unwrap().unwrap();
+    assert_eq!(job.run().unwrap(), Offset(190));
+    drop(log);
+
+    let (mut log, recovery) = fixture.open(190, false);
+    assert_eq!(recovery.segments, 1);
+    assert!(recovery.batches < 20, "{recovery:?}");
+    assert!(fixture.seen.from.unwrap() >= middle);
+    assert_eq!(fixture.seen.batches.first().copied(), fixture.seen.from);
+    check(&mut log, 200);
+    drop(log);
+
+    let (mut log, recovery) = fixture.open(0, false);
+    assert_eq!((recovery.segments, recovery.batches), (3, 100));
+    assert_eq!(fixture.seen.from, Some(Offset(0)));
+    assert_eq!(fixture.seen.batches.len(), 100);
+    check(&mut log, 200);
+    assert_eq!(log.recovery_point(), Offset(0), "nothing was synced");
+}
+
+/// The offsets that can be read, by the first of each batch.
+fn readable(log: &mut Log) -> Vec<i64> {
+    let (mut next, end) = (log.log_start_offset(), log.log_end_offset());
+    let mut found = Vec::new();
+    while next < end {
+        match log.read(next, 1, end, true) {
+            Ok(slice) if slice.is_empty() => break,
+            Ok(slice) => {
+                let header = BatchHeader::parse(&slice.read_to_vec().unwrap()).unwrap();
+                found.push(header.base_offset.0);
+                next = header.next_offset();
+            }
+            Err(StorageError::Damaged { next: behind, .. }) => next = behind,
+            Err(error) => assert!(log.look_now(&error).unwrap(), "{error}"),
+        }
+    }
+    found
+}
+
+fn files(fixture: &Fixture) -> Vec<String> {
+    let listed = RealDisk.list(&fixture.path).unwrap();
+    let mut names: Vec<String> = listed.into_iter().map(|entry| entry.name).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn recovery_cuts_a_torn_end_and_nothing_else() {
+    for damage in ["flip", "zeros", "short"] {
+        let (mut fixture, log) = Fixture::new();
+        let last = fixture.segment(log.active.base_offset(), names::LOG);
+        let size = usize::try_from(log.active.size()).unwrap();
+        drop(log);
+        let batch = size - 2 * (size / 40);
+        match damage {
+            "flip" => fixture.write(&last, size - 10, &[0xff]),
+            "zeros" => fixture.write(&last, batch, &vec![0; size - batch + 500]),
+            _ => RealDisk.open(&last, OpenMode::Write).unwrap().set_len(batch as u64).unwrap(),
+        }
+        let (mut log, recovery) = fixture.open(0, false);
+        assert_eq!((log.segment_count(), recovery.removed_segments), (3, 0), "{damage}");
+        assert!(recovery.truncated_bytes > 0);
+        let end = log.log_end_offset().0;
+        assert!(end > 190 && end < 200, "{damage}: {end}");
+        check(&mut log, end);
+        append(&mut log, 1000 + end / 2);
+        check(&mut log, end + 2);
+        drop(log);
+
+        // what was synced is not torn, whatever it looks like: it stays, and no offset comes twice
+        fixture.write(&last, 16, &[9]);
+        let before = RealDisk.stat(&last).unwrap().unwrap().len;
+        let state =
+            LogState { recovery_point: Offset(end), end: Offset(end), ..LogState::default() };
+        let (mut log, _) = fixture.open_as(state);
+        assert_eq!(log.log_end_offset(), Offset(end + 2));
+        assert_eq!(RealDisk.stat(&last).unwrap().unwrap().len, before);
+        append(&mut log, 5000);
+        assert_eq!(readable(&mut log).last(), Some(&(end + 2)));
+    }
+}
+
+#[test]
+fn a_hole_costs_what_is_missing() {
+    // somebody has deleted a segment, or the log was compacted before its policy changed
+    for recovery_point in [0, 100, 200] {
+        let (mut fixture, log) = Fixture::new();
+        let bases: Vec<Offset> = log.base_offsets().collect();
+        drop(log);
+        RealDisk.remove_file(&fixture.segment(bases[1], names::LOG)).unwrap();
+        let (mut log, recovery) = fixture.open(recovery_point, false);
+        assert_eq!(recovery.truncated_bytes, 0);
+        let kept = (0..200).step_by(2).filter(|at| *at < bases[1].0 || *at >= bases[2].0);
+        assert_eq!(readable(&mut log), kept.collect::<Vec<_>>());
+        append(&mut log, 5000);
+        assert_eq!(log.log_end_offset(), Offset(202));
+    }
+}
+
+#[test]
+fn behind_an_end_that_was_lost_with_the_power_the_rest_is_set_aside() {
+    let (mut fixture, log) = Fixture::new();
+    let bases: Vec<Offset> = log.base_offsets().collect();
+    let sizes: Vec<u32> = log.closed.iter().map(Segment::size).collect();
+    drop(log);
+    let second = fixture.segment(bases[1], names::LOG);
+    let file = RealDisk.open(&second, OpenMode::Write).unwrap();
+    file.set_len(u64::from(sizes[1]) - 10).unwrap();
+    let state = LogState { lost_power: true, ..LogState::default() };
+    let third = fixture.segment(bases[2], names::LOG);
+    let content = fixture.read(&third);
+    let (mut log, recovery) = fixture.open_as(LogState { end: bases[2], ..state });
+    assert_eq!(recovery.removed_segments, 1);
+    assert_eq!(readable(&mut log).last(), Some(&(bases[2].0 - 4)));
+    assert_eq!(log.log_end_offset(), bases[2], "the log is known to have come so far");
+    append(&mut log, 5000);
+    let recovery_point = log.recovery_point();
+    drop(log);
+    let aside = names::segment_file(bases[2], names::LOG) + names::ASIDE;
+    assert_eq!(fixture.read(&fixture.path.join(&aside)), content);
+    // and it is not found again
+    let (mut log, _) = fixture.open_as(LogState { recovery_point, ..state });
+    assert_eq!(readable(&mut log).last(), Some(&bases[2].0));
+    assert!(files(&fixture).contains(&aside));
+
+    // what was synced before did not go with the power
+    let (mut fixture, log) = Fixture::new();
+    drop(log);
+    RealDisk.remove_file(&fixture.segment(bases[1], names::LOG)).unwrap();
+    let (mut log, recovery) = fixture.open_as(LogState { recovery_point: Offset(199), ..state });
+    assert_eq!((recovery.removed_segments, readable(&mut log).last()), (0, Some(&198)));
+}
+
+#[test]
+fn no_offset_comes_twice_when_the_newest_segments_are_gone() {
+    let (mut fixture, log) = Fixture::new();
+    let bases: Vec<Offset> = log.base_offsets().collect();
+    drop(log);
+    for gone in [vec![2], vec![0, 1]] {
+        for at in gone {
+            RealDisk.remove_file(&fixture.segment(bases[at], names::LOG)).unwrap();
+        }
+        let state = LogState { end: Offset(200), ..LogState::default() };
+        let (mut log, _) = fixture.open_as(state);
+        assert_eq!(log.log_end_offset(), Offset(200));
+        assert_eq!(log.read(Offset(199), 1, Offset(200), true).unwrap().length, 0);
+        append(&mut log, 5000);
+        assert_eq!(readable(&mut log).last(), Some(&200));
+        drop(log);
+        RealDisk.remove_file(&fixture.segment(Offset(200), names::LOG)).unwrap();
+    }
+}
+
+#[test]
+fn a_lost_end_is_known_until_something_is_written_behind_it() {
+    let (mut fixture, log) = Fixture::new();
+    let last = log.base_offsets().last().unwrap();
+    drop(log);
+    RealDisk.remove_file(&fixture.segment(last, names::LOG)).unwrap();
+    let killed = LogState { end: Offset(200), ..LogState::default() };
+    let (log, _) = fixture.open_as(killed);
+    assert_eq!(log.lost_end(), Some(last));
+    drop(log);
+    let stopped = LogState { clean: true, recovery_point: Offset(200), ..killed };
+    let (mut log, _) = fixture.open_as(stopped);
+    assert_eq!((log.lost_end(), log.log_end_offset()), (Some(last), Offset(200)));
+    append(&mut log, 5000);
+    assert_eq!(log.lost_end(), None);
+    drop(log);
+    assert_eq!(fixture.open_as(stopped).0.lost_end(), None);
+}
+
+#[test]
+fn missing_and_wrong_indexes_are_built_anew() {
+    let (mut fixture, mut log) = Fixture::new();
+    log.close(Tick::at(2)).unwrap().unwrap().run().unwrap();
+    let bases: Vec<Offset> = log.closed.iter().map(Segment::base_offset).collect();
+    drop(log);
+    let first = fixture.segment(bases[0], names::INDEX);
+    let second = fixture.segment(bases[1], names::TIME_INDEX);
+    let good = (fixture.read(&first), fixture.read(&second));
+    assert!(!good.0.is_empty() && good.0.len() % 8 == 0);
+
+    // missing and of odd size are seen when the log is opened, wrong content when it is used
+    type Damage = fn(&Fixture, &Path);
+    let damages: [Damage; 3] = [
+        |_, path| RealDisk.remove_file(path).unwrap(),
+        |fixture, path| fixture.write(path, 1, &[9, 9, 9, 9]),
+        |_, path| RealDisk.open(path, OpenMode::Write).unwrap().set_len(13).unwrap(),
+    ];
+    for damage in damages {
+        damage(&fixture, &first);
+        damage(&fixture, &second);
+        let (mut log, _) = fixture.open(200, true);
+        check(&mut log, 200);
+        log.close(Tick::at(2)).unwrap();
+        drop(log);
+        assert_eq!((fixture.read(&first), fixture.read(&second)), good.clone());
+    }
+}
+
+#[test]
+fn a_clean_log_is_not_read() {
+    let (mut fixture, mut log) = Fixture::new();
+    log.close(Tick::at(2)).unwrap().unwrap().run().unwrap();
+    drop(log);
+    let (mut log, recovery) = fixture.open(200, true);
+    assert_eq!(recovery, Recovery::default());
+    assert_eq!(fixture.seen.from, None);
+    assert!(log.closed.iter().all(|segment| !segment.is_open()));
+    check(&mut log, 200);
+    assert_eq!(log.recovery_point(), Offset(200));
+}
+
+#[test]
+fn the_zeros_of_a_preallocated_index_are_ignored() {
+    let (mut fixture, mut log) = Fixture::new();
+    log.close(Tick::at(2)).unwrap();
+    let active = log.active_base_offset();
+    drop(log);
+    for (suffix, size) in [(names::INDEX, 8000), (names::TIME_INDEX, 12_000)] {
+        let path = fixture.segment(active, suffix);
+        RealDisk.open(&path, OpenMode::Write).unwrap().set_len(size).unwrap();
+    }
+    for clean in [true, false] {
+        let (mut log, _) = fixture.open(200, clean);
+        check(&mut log, 200);
+    }
+}
+
+#[test]
+fn what_cleaning_and_deletion_left_is_cleared() {
+    let (mut fixture, mut log) = Fixture::new();
+    log.close(Tick::at(2)).unwrap();
+    let bases: Vec<Offset> = log.closed.iter().map(Segment::base_offset).collect();
+    drop(log);
+    // the first two segments as one, which was about to take their place
+    let mut joined = fixture.read(&fixture.segment(bases[0], names::LOG));
+    joined.extend(fixture.read(&fixture.segment(bases[1], names::LOG)));
+    fixture.write(&fixture.path.join("00000000000000000000.log.swap"), 0, &joined);
+    fixture.write(&fixture.path.join("00000000000000000009.log.deleted"), 0, &[1]);
+    fixture.write(&fixture.path.join("00000000000000000500.index"), 0, &[1]);
+    let (mut log, _) = fixture.open(0, false);
+    assert_eq!(log.segment_count(), 2);
+    check(&mut log, 200);
+    drop(log);
+    let names: Vec<String> =
+        RealDisk.list(&fixture.path).unwrap().into_iter().map(|entry| entry.name).collect();
+    let left = |name: &&String| name.contains(".swap") || name.contains(".deleted");
+    assert_eq!(names.iter().find(left), None);
+    assert!(!names.contains(&"00000000000000000500.index".to_owned()));
+
+    // a swap behind a file that was still being written did not get that far
+    fixture.write(&fixture.path.join("00000000000000000000.log.cleaned"), 0, &[1]);
+    fixture.write(&fixture.path.join("00000000000000000000.log.swap"), 0, &[1]);
+    let (mut log, _) = fixture.open(0, false);
+    check(&mut log, 200);
+}
+
+#[test]
+fn a_log_that_ends_before_its_start_is_emptied() {
+    let (mut fixture, log) = Fixture::new();
+    drop(log);
+    let path = fixture.path.clone();
+    let open = OpenLog {
+        env: LogEnv { disk: Arc::new(RealDisk), health: DirHealth::new(&path) },
+        dir: &path,
+        partition: TopicPartition::new("t", 0),
+        config: config(),
+        state: LogState { log_start: Offset(500), ..LogState::default() },
+        now: Tick::at(1),
+        progress: &RecoveryProgress::default(),
+    };
+    let (log, _) = Log::open(&open, &mut fixture.seen).unwrap();
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(500), Offset(500)));
+    assert_eq!(log.size_in_bytes(), 0);
+}
+
+#[test]
+fn a_visitor_sees_every_batch_from_an_offset_on() {
+    let (mut fixture, mut log) = Fixture::new();
+    log.visit(Offset(51), &mut fixture.seen).unwrap();
+    assert_eq!(fixture.seen.batches.first(), Some(&Offset(50)));
+    assert_eq!(fixture.seen.batches.last(), Some(&Offset(198)));
+    assert_eq!(fixture.seen.batches.len(), 75);
+}
+
+#[test]
+fn messages_of_an_old_format_are_not_cut_off() {
+    let (fixture, log) = Fixture::new();
+    let active = fixture.segment(log.active_base_offset(), names::LOG);
+    let end = usize::try_from(log.active.size()).unwrap();
+    drop(log);
+    // offset, length, crc, magic 1, attributes, timestamp, no key, a value of one byte
+    let mut message = Vec::from(200_i64.to_be_bytes());
+    message.extend(23_i32.to_be_bytes());
+    let mut covered = vec![1, 0];
+    covered.extend(1000_i64.to_be_bytes());
+    covered.extend((-1_i32).to_be_bytes());
+    covered.extend([0, 0, 0, 1, 9]);
+    let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, &covered);
+    message.extend(u32::try_from(crc).unwrap().to_be_bytes());
+    message.extend(covered);
+    message.extend([0; 40]);
+    fixture.write(&active, end, &message);
+    let before = fixture.read(&active);
+    let open = OpenLog {
+        env: LogEnv { disk: Arc::new(RealDisk), health: DirHealth::new(&fixture.path) },
+        dir: &fixture.path,
+        partition: TopicPartition::new("t", 0),
+        config: config(),
+        state: LogState::default(),
+        now: Tick::at(1),
+        progress: &RecoveryProgress::default(),
+    };
+    let error = Log::open(&open, &mut ()).unwrap_err();
+    assert!(error.to_string().contains("message format 0 or 1"), "{error}");
+    assert_eq!(fixture.read(&active), before);
+}
+
+#[test]
+fn a_batch_larger_than_a_chunk_is_checked() {
+    let (mut fixture, mut log) = Fixture::new();
+    let mut builder = BatchBuilder::new();
+    builder.push(9000, None, Some(&vec![7; 600_000]), &[]);
+    let bytes = builder.build(log.log_end_offset(), LeaderEpoch(3), Compression::None);
+    let meta = BatchMeta::from(&BatchHeader::parse(&bytes).unwrap());
+    log.append(Tick::at(1), &bytes, &[meta]).unwrap();
+    drop(log);
+    let (log, recovery) = fixture.open(0, false);
+    assert_eq!((recovery.batches, recovery.truncated_bytes), (101, 0));
+    let base = log.active_base_offset();
+    drop(log);
+    fixture.write(&fixture.segment(base, names::LOG), 500_000, &[8]);
+    let (log, recovery) = fixture.open(0, false);
+    assert_eq!(recovery.truncated_bytes, bytes.len() as u64);
+    assert_eq!(log.log_end_offset(), Offset(200));
+}

@@ -1,0 +1,186 @@
+//! Each byte of the log turned over, each end torn off.
+#![expect(clippy::indexing_slicing, reason = "a test may panic")]
+
+use std::io::IoSlice;
+use std::path::Path;
+
+use ottla_metadata::{
+    LogEntry, Membership, MetadataRecord, SnapshotContent, TopicRecord, encode_entry,
+    encode_snapshot,
+};
+use ottla_wire::base::{LeaderEpoch, Offset};
+
+use super::*;
+use crate::storage::crash::{CrashDisk, Fault, Survival};
+use crate::storage::{Disk, OpenMode};
+
+const DIR: &str = "/logs/__cluster_metadata-0";
+
+fn topic(index: u128) -> MetadataRecord {
+    let name = format!("topic-{index}").into();
+    MetadataRecord::Topic(TopicRecord { name, topic_id: TopicId::from_u128(index + 1) })
+}
+
+/// The entries `from` to before `to`; each makes a topic.
+fn entries(from: i64, to: i64) -> Vec<Vec<u8>> {
+    let entry = |offset: i64| {
+        let record = topic(u128::try_from(offset).unwrap());
+        encode_entry(&LogEntry::Records(vec![record]), Offset(offset), LeaderEpoch(1), 7).to_vec()
+    };
+    (from..to).map(entry).collect()
+}
+
+fn put(disk: &CrashDisk, name: &str, content: &[u8]) {
+    disk.create_dir_all(Path::new(DIR)).unwrap();
+    let file = disk.open(&Path::new(DIR).join(name), OpenMode::Truncate).unwrap();
+    file.write_at(&[IoSlice::new(content)], 0).unwrap();
+    file.sync_data().unwrap();
+    for dir in ["/", "/logs", DIR] {
+        disk.sync_dir(Path::new(dir)).unwrap();
+    }
+}
+
+fn read(disk: &CrashDisk, was_closed: bool) -> MetadataSeen {
+    read_metadata(disk, Path::new(DIR), was_closed).unwrap().unwrap()
+}
+
+fn with_log(content: &[u8]) -> CrashDisk {
+    let disk = CrashDisk::new();
+    put(&disk, "00000000000000000000.log", content);
+    disk
+}
+
+/// A snapshot of the first `end` entries.
+fn put_snapshot(disk: &CrashDisk, end: i64) {
+    let records = (0..u128::try_from(end).unwrap()).map(topic).collect();
+    let content =
+        SnapshotContent { membership_at: None, membership: Membership::default(), records };
+    let bytes = encode_snapshot(&content, LeaderEpoch(1), 7);
+    put(disk, &format!("{end:020}-0000000001.checkpoint"), &bytes);
+}
+
+#[test]
+fn a_byte_that_was_turned_over_is_found_wherever_it_is() {
+    let entries = entries(0, 6);
+    let whole = entries.concat();
+    assert_eq!(read(&with_log(&whole), true).fault, None);
+    let last = whole.len() - entries.last().unwrap().len();
+    for at in 0..whole.len() {
+        let mut damaged = whole.clone();
+        damaged[at] ^= 0x10;
+        let seen = read(&with_log(&damaged), true);
+        let Some(MetadataFault::Damaged { position, .. }) = seen.fault else {
+            // no checksum covers the epoch: a higher one shows by the entry behind it
+            assert!((last + 12..last + 16).contains(&at), "byte {at}: {:?}", seen.fault);
+            continue;
+        };
+        assert!(position <= at as u64 + 200, "byte {at}, said to be at {position}");
+        assert!(seen.image.topic_count() >= 5, "byte {at}: the rest can be read");
+        // after a crash, too, but for the last entry
+        if at < last {
+            assert!(read(&with_log(&damaged), false).fault.is_some(), "byte {at}");
+        }
+    }
+}
+
+#[test]
+fn only_the_end_may_be_torn_and_only_after_a_crash() {
+    let entries = entries(0, 3);
+    let whole = entries.concat();
+    let before = whole.len() - entries[2].len();
+    for end in before + 1..whole.len() {
+        let disk = with_log(&whole[..end]);
+        let seen = read(&disk, false);
+        assert_eq!((seen.fault, seen.image.topic_count()), (None, 2));
+        assert!(read(&disk, true).fault.is_some());
+    }
+    // a sector that was never written
+    let mut zeros = whole.clone();
+    zeros[before..].fill(0);
+    assert_eq!(read(&with_log(&zeros), false).fault, None);
+}
+
+#[test]
+fn entries_that_are_gone_are_missed() {
+    let disk = CrashDisk::new();
+    put(&disk, "00000000000000000000.log", &entries(0, 3).concat());
+    put(&disk, "00000000000000000005.log", &entries(5, 7).concat());
+    assert!(matches!(read(&disk, false).fault, Some(MetadataFault::Damaged { .. })));
+    disk.remove_file(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
+    assert!(matches!(read(&disk, false).fault, Some(MetadataFault::Missing { .. })));
+    put_snapshot(&disk, 5);
+    let seen = read(&disk, false);
+    assert_eq!((seen.fault, seen.image.topic_count()), (None, 7));
+}
+
+#[test]
+fn a_deletion_is_remembered() {
+    let topic_id = TopicId::from_u128(1);
+    let deletion = LogEntry::Records(vec![MetadataRecord::RemoveTopic { topic_id }]);
+    let mut log = entries(0, 2).concat();
+    log.extend_from_slice(&encode_entry(&deletion, Offset(2), LeaderEpoch(1), 7));
+    let seen = read(&with_log(&log), true);
+    assert_eq!((seen.image.topic_count(), seen.deleted.len()), (1, 1));
+    assert!(seen.deleted.contains(&topic_id));
+}
+
+/// Nine entries, of which a snapshot holds six, and the third is damaged.
+fn covered() -> CrashDisk {
+    let mut log = entries(0, 9).concat();
+    let third = entries(0, 2).concat().len();
+    log[third + 70] ^= 1;
+    let disk = with_log(&log);
+    put_snapshot(&disk, 6);
+    disk
+}
+
+fn is_mended(disk: &CrashDisk) {
+    let seen = read(disk, false);
+    assert_eq!((seen.fault, seen.image.topic_count()), (None, 9));
+    let files = disk.list(Path::new(DIR)).unwrap();
+    let logs: Vec<&str> =
+        files.iter().map(|f| f.name.as_str()).filter(|n| n.ends_with(".log")).collect();
+    assert_eq!(logs, ["00000000000000000006.log"]);
+    assert!(!shed_covered(disk, Path::new(DIR)).unwrap(), "nothing is left to do");
+}
+
+#[test]
+fn what_the_snapshot_holds_may_be_damaged() {
+    let disk = covered();
+    assert_eq!(read(&disk, true).fault, None);
+    assert!(shed_covered(&disk, Path::new(DIR)).unwrap());
+    is_mended(&disk);
+}
+
+#[test]
+fn a_crash_while_damage_is_taken_away_costs_nothing() {
+    for at in 0.. {
+        let disk = covered();
+        let calls = disk.calls();
+        disk.fault_at(calls + at, Fault::PowerLoss);
+        let ended = shed_covered(&disk, Path::new(DIR)).is_ok();
+        for survival in [Survival::Written, Survival::Synced, Survival::Random(at)] {
+            let after = disk.restart(survival);
+            shed_covered(&after, Path::new(DIR)).unwrap();
+            is_mended(&after);
+        }
+        if ended {
+            assert!(at > 3);
+            return;
+        }
+    }
+}
+
+#[test]
+fn damage_behind_the_snapshot_is_refused_and_left_as_it_is() {
+    let mut log = entries(0, 9).concat();
+    let eighth = entries(0, 7).concat().len();
+    log[eighth + 70] ^= 1;
+    let disk = with_log(&log);
+    put_snapshot(&disk, 6);
+    let calls = disk.calls();
+    let error = shed_covered(&disk, Path::new(DIR)).unwrap_err();
+    let expected = format!("00000000000000000000.log at byte {eighth}: checksum mismatch");
+    assert!(error.to_string().ends_with(&expected), "{error}");
+    assert_eq!(disk.calls(), calls, "nothing was written");
+}

@@ -1,0 +1,89 @@
+//! Segment files, indexes, checkpoints and recovery, behind the trait [`Disk`].
+//!
+//! Everything here is Kafka's own layout, byte for byte, so that Kafka's tools read our files and
+//! either broker opens the other's directory:
+//!
+//! ```text
+//! <log.dirs entry>/                         LogDir
+//!   .lock                                   held while a process has the directory open
+//!   .kafka_cleanshutdown                    present only after an orderly stop
+//!   .boot                                   the start of the machine in which it was last used
+//!   meta.properties                         who owns the directory
+//!   ottla.directories                       where each log directory lay at the last start
+//!   ottla.reserve                           room for the broker when others have filled the disk
+//!   recovery-point-offset-checkpoint        up to where each partition is known to be on disk
+//!   log-start-offset-checkpoint             where each partition begins
+//!   replication-offset-checkpoint           each partition's high watermark
+//!   <topic>-<partition>/                    Log
+//!     00000000000000000000.log              batches, one after the other
+//!     00000000000000000000.index            offset -> position, sparse
+//!     00000000000000000000.timeindex        timestamp -> offset, sparse
+//!     00000000000000000042.snapshot         producer state (opaque here)
+//!     00000000000000000042.log.aside        batches that a recovery has taken out of the log
+//!     leader-epoch-checkpoint               where each leader epoch began
+//!     partition.metadata                    the topic's id
+//!     ottla.moved                           names the log directory that has the log now
+//!   <topic>-<partition>.<uuid>-future/      a copy of a log that comes from another log directory
+//! ```
+//!
+//! A [`Log`] is owned by one actor and does bounded work per call. What takes long is handed out:
+//! [`FlushJob`]s (fsync) and [`DeleteJob`]s run on another thread, recovery runs in
+//! [`LogDir::open_each`].
+#![deny(clippy::indexing_slicing)]
+
+pub mod check;
+mod config;
+pub mod crash;
+mod dir;
+mod direct;
+mod disk;
+mod error;
+mod health;
+mod index;
+mod layer;
+mod lock_file;
+mod log;
+mod mapped;
+mod metadata;
+pub mod names;
+mod page_cache;
+mod partition_log;
+mod patience;
+mod real_disk;
+pub mod relocation;
+mod room;
+mod scratch_disk;
+mod segment;
+mod slice;
+pub mod start;
+mod trouble;
+mod unsynced;
+
+pub use config::LogConfig;
+pub use dir::{
+    Checkpoint, EpochStart, LogDir, MetaProperties, Owner, base64_uuid, parse_base64_uuid,
+    read_leader_epochs, read_partition_metadata, settle_moves, write_leader_epochs,
+    write_partition_metadata,
+};
+pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};
+pub use error::{Problem, StorageError};
+pub use health::DirHealth;
+pub use layer::{DiskCall, DiskLayer, FileCall};
+pub use log::{
+    Appended, Appending, ColdRange, ColdRead, DeleteJob, FlushJob, Log, LogEnv, LogState, Look,
+    LookFound, LookJob, OpenLog, Recovery, RecoveryProgress, ReserveJob, Retired, TimestampHit,
+    WriteBackJob,
+};
+pub use metadata::{JoiningMark, MetadataFault, MetadataSeen, read_metadata, shed_covered};
+pub use partition_log::{
+    AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LogRead,
+    OffsetQuery, PartitionLog, PartitionLogRules, Replicated,
+};
+pub use patience::shortages;
+pub use real_disk::RealDisk;
+pub use room::{DiskSpace, RoomRules};
+pub use scratch_disk::ScratchDisk;
+pub use segment::{BatchMeta, BatchVisitor, TimestampOffset};
+pub use slice::LogSlice;
+pub use start::StartRefusal;
+pub use trouble::Trouble;

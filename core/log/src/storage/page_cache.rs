@@ -1,0 +1,112 @@
+//! What was written and is only in the system's memory yet: how much that may be, how the disk
+//! gets it, and whether a writer has had to wait.
+#![expect(unsafe_code, reason = "no safe wrapper has these calls; argued at each block")]
+
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::path::Path;
+use std::{fs, io};
+
+/// Where Linux shows the limits of control groups.
+const CGROUPS: &str = "/sys/fs/cgroup";
+
+/// How many bytes may be dirty before the system makes whoever writes wait, with some room for what
+/// others write.
+pub(super) fn allowance() -> u64 {
+    let system = rustix::system::sysinfo();
+    let memory = system.totalram.saturating_mul(system.mem_unit.into());
+    let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let memory = limits(&own, |path| fs::read_to_string(path).ok()).fold(memory, u64::min);
+    let number =
+        |name| fs::read_to_string(format!("/proc/sys/vm/{name}")).ok()?.trim().parse().ok();
+    waits_from(memory, number) / 10 * 9
+}
+
+/// From how many dirty bytes on Linux makes writers wait: halfway between its two thresholds, each
+/// of which is set in bytes or else as a part of the memory.
+fn waits_from(memory: u64, setting: impl Fn(&'static str) -> Option<u64>) -> u64 {
+    let threshold = |bytes, ratio, default| match setting(bytes) {
+        Some(bytes) if bytes > 0 => bytes,
+        _ => memory / 100 * setting(ratio).unwrap_or(default),
+    };
+    let background = threshold("dirty_background_bytes", "dirty_background_ratio", 10);
+    let all = threshold("dirty_bytes", "dirty_ratio", 20);
+    background.min(all) / 2 + all / 2
+}
+
+/// What the control groups of a process, given as in `/proc/self/cgroup`, allow it of memory.
+/// Only those of version 2 have a share of their own in what may be dirty.
+fn limits(own: &str, read: impl Fn(&Path) -> Option<String>) -> impl Iterator<Item = u64> {
+    let own = own.lines().find_map(|line| line.strip_prefix("0::/"));
+    let groups = own.map(|own| Path::new(CGROUPS).join(own));
+    let groups = groups.iter().flat_map(|group| group.ancestors());
+    let groups = groups.take_while(|group| group.starts_with(CGROUPS));
+    let limits: Vec<u64> =
+        groups.filter_map(|group| read(&group.join("memory.max"))?.trim().parse().ok()).collect();
+    limits.into_iter()
+}
+
+/// Has the disk take a part of a file, and waits until it has. Where that is not known, nothing is
+/// done: the system writes it later.
+pub(super) fn write_back(file: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
+    let (Ok(from), Ok(len)) = (from.try_into(), len.try_into()) else { return Ok(()) };
+    // in two steps, for what is waited for at once takes precedence over what others read
+    for step in [libc::SYNC_FILE_RANGE_WRITE, libc::SYNC_FILE_RANGE_WAIT_BEFORE] {
+        loop {
+            // SAFETY: the call takes numbers only, and the descriptor is open while it is borrowed.
+            let result = unsafe { libc::sync_file_range(file.as_raw_fd(), from, len, step) };
+            if result == 0 {
+                break;
+            }
+            let error = io::Error::last_os_error();
+            match error.raw_os_error() {
+                Some(libc::EINTR) => {}
+                Some(libc::ENOSYS | libc::EINVAL | libc::ESPIPE) => return Ok(()),
+                _ => return Err(error),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The voluntary context switches of this thread.
+pub(super) fn thread_sleeps() -> Option<u64> {
+    // SAFETY: `rusage` holds numbers only, so zeros are valid, and the call writes nowhere else.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        (libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage) == 0).then_some(usage)
+    };
+    // A sandbox that does not count them says 0 for ever.
+    u64::try_from(usage?.ru_nvcsw).ok().filter(|count| *count > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_least_that_any_control_group_allows_counts() {
+        let files = |path: &Path| match path.to_str()? {
+            "/sys/fs/cgroup/system.slice/log.service/memory.max" => Some("max\n".to_owned()),
+            "/sys/fs/cgroup/system.slice/memory.max" => Some("1000\n".to_owned()),
+            "/sys/fs/cgroup/memory.max" => Some("3000\n".to_owned()),
+            _ => None,
+        };
+        let own = "1:name=systemd:/x\n0::/system.slice/log.service\n";
+        assert_eq!(limits(own, files).min(), Some(1000));
+        // as a container sees itself
+        assert_eq!(limits("0::/\n", files).min(), Some(3000));
+        assert_eq!(limits("3:memory:/docker/1\n", files).min(), None);
+        assert!(allowance() > 0);
+    }
+
+    #[test]
+    fn thresholds_are_set_in_bytes_or_as_parts_of_the_memory() {
+        assert_eq!(waits_from(1_000, |_| None), 150);
+        let set = |name| match name {
+            "dirty_bytes" => Some(600),
+            "dirty_background_ratio" => Some(5),
+            _ => Some(0),
+        };
+        assert_eq!(waits_from(1_000, set), 325);
+    }
+}

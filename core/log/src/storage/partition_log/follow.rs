@@ -1,0 +1,240 @@
+//! Appending as a follower: batches at the offsets that the leader gave them, and the cut where
+//! this log parts from the leader's.
+
+use std::io::IoSlice;
+
+use ottla_metadata::is_internal_topic;
+use ottla_wire::base::{Bug, LeaderEpoch, Offset, Tick};
+use ottla_wire::record::{
+    Batch, BatchBuilder, BatchIter, Compression, NO_TIMESTAMP, RecordError, verify_crc,
+};
+
+use super::gather::Together;
+use super::{AppendInfo, BatchMeta, PartitionLog, StorageError};
+use crate::partition::ProducerBatch;
+use crate::storage::LogDir;
+
+/// What an append as a follower did.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Replicated {
+    /// Bytes written.
+    pub bytes: u64,
+    /// A new segment was started: the older ones should be synced.
+    pub rolled: bool,
+    /// Why not all was taken: what came is no batch, or not as its producer sent it.
+    pub damage: Option<RecordError>,
+}
+
+/// Batches that lie one after the other in what came, and are written together.
+#[derive(Default)]
+struct Run {
+    from: usize,
+    metas: Vec<BatchMeta>,
+    producers: Vec<ProducerBatch>,
+    bytes: usize,
+    epoch: LeaderEpoch,
+}
+
+impl PartitionLog {
+    /// Appends what was fetched from the leader. Batches that are here already are passed over, and
+    /// so is a last one that is cut short.
+    ///
+    /// # Errors
+    /// When the directory fails, or the batches do not continue this log.
+    pub fn append_as_follower(
+        &mut self,
+        now: Tick,
+        records: &[u8],
+    ) -> Result<Replicated, StorageError> {
+        self.check_room()?;
+        let mut done = Replicated::default();
+        let mut run = Run::default();
+        for batch in BatchIter::new(records) {
+            let checked = batch.and_then(|batch| verify_crc(batch.bytes).map(|()| batch));
+            let batch = match checked {
+                Ok(batch) => batch,
+                Err(RecordError::Truncated { .. }) => break,
+                Err(damage) => {
+                    done.damage = Some(damage);
+                    break;
+                }
+            };
+            // only at the front: a run is one piece of what came
+            if run.metas.is_empty() && batch.header.last_offset() < self.log.log_end_offset() {
+                continue;
+            }
+            if !self.continues(now, &run, &batch) {
+                self.write_run(now, records, &mut run, &mut done)?;
+            }
+            run.push(&batch);
+        }
+        self.write_run(now, records, &mut run, &mut done)?;
+        Ok(done)
+    }
+
+    /// Whether the directory takes what other brokers have for this log: where clients' records are
+    /// refused, what the broker itself needs goes on.
+    ///
+    /// # Errors
+    /// It does not.
+    pub fn check_room(&self) -> Result<(), StorageError> {
+        let health = self.log.health();
+        let is_own = is_internal_topic(&self.log.partition().topic);
+        if is_own && !health.is_full() { health.check() } else { health.check_room() }
+    }
+
+    /// Where the first batch that came begins, if this log is empty and was to begin in the middle
+    /// of it: the leader's records were deleted up to there.
+    #[must_use]
+    pub fn begins_inside(&self, records: &[u8]) -> Option<Offset> {
+        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        let first = BatchIter::new(records).next()?.ok()?.header;
+        let is_inside = first.base_offset < end && end <= first.last_offset();
+        (start == end && is_inside).then_some(first.base_offset)
+    }
+
+    /// Whether a batch goes into the same segment and the same write as those before it.
+    fn continues(&self, now: Tick, run: &Run, batch: &Batch<'_>) -> bool {
+        let (header, size) = (&batch.header, batch.bytes.len());
+        let before = Together { count: run.metas.len(), bytes: run.bytes, epoch: run.epoch };
+        let place = (header.max_timestamp, header.last_offset());
+        run.metas.is_empty() || self.takes(now, &before, size, header.partition_leader_epoch, place)
+    }
+
+    fn write_run(
+        &mut self,
+        now: Tick,
+        records: &[u8],
+        run: &mut Run,
+        done: &mut Replicated,
+    ) -> Result<(), StorageError> {
+        let Run { from, metas, producers, bytes, epoch } = std::mem::take(run);
+        let (Some(first), Some(batches)) = (metas.first(), records.get(from..from + bytes)) else {
+            return Ok(());
+        };
+        self.changed = true;
+        let written = self.log.append_parts(now, &[IoSlice::new(batches)], &metas)?;
+        self.appended(written, epoch, first.base_offset)?;
+        if !Bug::FollowerForgets.is_planted() {
+            producers.iter().for_each(|batch| self.producers.apply(batch));
+        }
+        done.bytes += bytes as u64;
+        done.rolled |= written.rolled.is_some();
+        Ok(())
+    }
+
+    /// This broker leads from here on: what it writes next is of this epoch. Followers that come
+    /// before the first record of it are told so.
+    pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
+        self.owes_epochs |= self.epochs.assign(epoch, self.log.log_end_offset());
+    }
+
+    /// Writes an empty batch where this log ends, if its last records were lost: followers have the
+    /// end of a log once they were given something that stands there, and without them a leader may
+    /// have to refuse all that could be written next.
+    ///
+    /// # Errors
+    /// When the directory fails.
+    pub fn mark_lost_end(
+        &mut self,
+        now: Tick,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<AppendInfo>, StorageError> {
+        if self.log.lost_end().is_none() {
+            return Ok(None);
+        }
+        let at = self.log.log_end_offset();
+        let bytes = BatchBuilder::new().build(at, epoch, Compression::None);
+        let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let meta =
+            BatchMeta { size, base_offset: at, last_offset: at, max_timestamp: NO_TIMESTAMP };
+        self.changed = true;
+        let written = self.log.append(now, &bytes, &[meta])?;
+        self.appended(written, epoch, at)?;
+        Ok(Some(AppendInfo {
+            first_offset: at,
+            last_offset: at,
+            log_append_time: NO_TIMESTAMP,
+            log_start: self.log.log_start_offset(),
+            log_end: self.log.log_end_offset(),
+            bytes: u64::from(size),
+            duplicate: false,
+            rolled: written.rolled.is_some(),
+        }))
+    }
+
+    /// The epoch of the last record; none of an empty log. An epoch in which this broker led and
+    /// wrote nothing does not count: no follower has heard of it.
+    #[must_use]
+    pub fn last_epoch(&self) -> Option<LeaderEpoch> {
+        let last = self.log.log_end_offset().plus(-1);
+        (last >= self.log.log_start_offset()).then(|| self.epochs.epoch_for_offset(last)).flatten()
+    }
+
+    /// Up to where this log may be what its leader has. `epoch` is the largest of the leader's that
+    /// is not above this log's last one, and ends at `end` there (KIP-101, KIP-279).
+    #[must_use]
+    pub fn common_end(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
+        let own_end = self.log.log_end_offset();
+        let own = self.epochs.end_offset_for(epoch, own_end);
+        own.map_or(own_end, |(_, own_until)| own_until).min(end).min(own_end)
+    }
+
+    /// As [`truncate_to`](Self::truncate_to), after the checkpoints of `dir` were lowered, so that
+    /// what is written next does not pass for checked. Blocks on syncs.
+    ///
+    /// # Errors
+    /// When the directory fails.
+    pub fn truncate_in(
+        &mut self,
+        dir: &LogDir,
+        now: Tick,
+        offset: Offset,
+    ) -> Result<bool, StorageError> {
+        let cut = dir.truncate(&mut self.log, now, offset)?;
+        if cut {
+            self.was_cut(now)?;
+        }
+        Ok(cut)
+    }
+
+    /// Empties the log, which then goes on at `offset`: its leader has nothing before that. Blocks
+    /// on syncs.
+    ///
+    /// # Errors
+    /// When the directory fails.
+    pub fn restart_at(
+        &mut self,
+        dir: &LogDir,
+        now: Tick,
+        offset: Offset,
+    ) -> Result<(), StorageError> {
+        dir.truncate_fully(&mut self.log, now, offset)?;
+        self.epochs.truncate_from_end(Offset::ZERO);
+        for snapshot in std::mem::take(&mut self.snapshots) {
+            self.log.delete_snapshot(snapshot)?;
+        }
+        self.was_cut(now)
+    }
+}
+
+impl Run {
+    fn push(&mut self, batch: &Batch<'_>) {
+        if self.metas.is_empty() {
+            (self.from, self.epoch) = (batch.position, batch.header.partition_leader_epoch);
+        }
+        self.bytes += batch.bytes.len();
+        self.metas.push(BatchMeta {
+            size: u32::try_from(batch.bytes.len()).unwrap_or(u32::MAX),
+            base_offset: batch.header.base_offset,
+            last_offset: batch.header.last_offset(),
+            max_timestamp: batch.header.max_timestamp,
+        });
+        self.producers.push(ProducerBatch::from(&batch.header));
+    }
+}
+
+#[cfg(test)]
+#[path = "follow_tests.rs"]
+mod tests;

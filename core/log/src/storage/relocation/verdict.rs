@@ -1,0 +1,112 @@
+//! What becomes of a replica for which somebody names a log directory.
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::TopicPartition;
+
+use crate::storage::names;
+
+/// A directory that a replica is to lie in, and what this broker knows of both.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wanted<'a, D> {
+    /// The replica.
+    pub partition: &'a TopicPartition,
+    /// The directory, if `log.dirs` has it under the very path that was named.
+    pub directory: Option<Directory<D>>,
+    /// Whether the metadata knows the partition.
+    pub is_known: bool,
+    /// Where its log lies now, if it is here.
+    pub here: Option<Directory<D>>,
+}
+
+/// A log directory of this broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Directory<D> {
+    /// It serves.
+    Online(D),
+    /// It has failed.
+    Offline,
+}
+
+/// What follows from a wish.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict<D> {
+    /// The replica shall be copied there, whatever was asked for before.
+    Move(D),
+    /// It lies there: a copy for another directory is given up.
+    Stay(D),
+    /// It is not here. Should it come, it begins in that directory; until then this is the answer.
+    Remember(D, ResponseError),
+    /// Nothing changes.
+    Refuse(ResponseError),
+}
+
+/// Decides what becomes of a replica for which a directory was named
+/// (`ReplicaManager.alterReplicaLogDirs`).
+#[must_use]
+pub fn decide<D: PartialEq>(wanted: Wanted<'_, D>) -> Verdict<D> {
+    let Wanted { partition, directory, is_known, here } = wanted;
+    if !names::has_future_dir(partition) {
+        return Verdict::Refuse(ResponseError::InvalidTopicException);
+    }
+    let directory = match directory {
+        None => return Verdict::Refuse(ResponseError::LogDirNotFound),
+        Some(Directory::Offline) => return Verdict::Refuse(ResponseError::KafkaStorageError),
+        Some(Directory::Online(directory)) => directory,
+    };
+    match here {
+        Some(Directory::Offline) => Verdict::Refuse(ResponseError::KafkaStorageError),
+        Some(Directory::Online(here)) if here == directory => Verdict::Stay(here),
+        Some(Directory::Online(_)) => Verdict::Move(directory),
+        None if is_known => Verdict::Remember(directory, ResponseError::ReplicaNotAvailable),
+        None => Verdict::Remember(directory, ResponseError::UnknownTopicOrPartition),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ask(
+        directory: Option<Directory<u8>>,
+        is_known: bool,
+        here: Option<Directory<u8>>,
+    ) -> Verdict<u8> {
+        let partition = TopicPartition::new("orders", 0);
+        decide(Wanted { partition: &partition, directory, is_known, here })
+    }
+
+    #[test]
+    fn a_replica_goes_where_it_is_sent_and_stays_where_it_is() {
+        use Directory::{Offline, Online};
+        assert_eq!(ask(Some(Online(2)), true, Some(Online(1))), Verdict::Move(2));
+        assert_eq!(ask(Some(Online(1)), true, Some(Online(1))), Verdict::Stay(1));
+        let refused = |error| Verdict::Refuse(error);
+        assert_eq!(ask(None, true, Some(Online(1))), refused(ResponseError::LogDirNotFound));
+        let offline = refused(ResponseError::KafkaStorageError);
+        assert_eq!(ask(Some(Offline), true, Some(Online(1))), offline);
+        assert_eq!(ask(Some(Online(2)), true, Some(Offline)), offline);
+    }
+
+    #[test]
+    fn a_directory_is_remembered_for_a_replica_that_may_come() {
+        let there = || Some(Directory::Online(2));
+        let elsewhere = Verdict::Remember(2, ResponseError::ReplicaNotAvailable);
+        assert_eq!(ask(there(), true, None), elsewhere);
+        let unknown = Verdict::Remember(2, ResponseError::UnknownTopicOrPartition);
+        assert_eq!(ask(there(), false, None), unknown);
+        // a directory that is not there is said first, as Kafka does
+        assert_eq!(ask(None, false, None), Verdict::Refuse(ResponseError::LogDirNotFound));
+    }
+
+    #[test]
+    fn a_name_that_leaves_no_room_for_the_copys_is_refused() {
+        let verdict = |length| {
+            let partition = TopicPartition::new("x".repeat(length), 0);
+            let directory = Some(Directory::Online(2));
+            decide(Wanted { partition: &partition, directory, is_known: false, here: None })
+        };
+        let unknown = Verdict::Remember(2, ResponseError::UnknownTopicOrPartition);
+        assert_eq!(verdict(213), unknown);
+        assert_eq!(verdict(214), Verdict::Refuse(ResponseError::InvalidTopicException));
+    }
+}

@@ -1,0 +1,146 @@
+//! Finding positions in a segment.
+
+use std::sync::Arc;
+
+use ottla_wire::base::Offset;
+
+use super::recent::Found;
+use super::{Damage, Segment, Step, Walk};
+use crate::storage::index::{OffsetEntry, Place};
+use crate::storage::{DiskFile, StorageError, names};
+
+impl Segment {
+    /// The first batch that ends at or after `offset`; `None` if there is none in this segment.
+    pub(crate) fn find(
+        &mut self,
+        place: Place<'_>,
+        offset: Offset,
+    ) -> Result<Option<Found>, StorageError> {
+        if let Some(found) = self.recent.as_ref().and_then(|recent| recent.find(offset)) {
+            return Ok(Some(found));
+        }
+        if self.size == 0 {
+            return Ok(None);
+        }
+        let start = self.offset_index.entry_before(place, self.base_offset, offset)?;
+        let file = self.file(place)?;
+        let mut walk = self.walk(&*file, start, self.size);
+        while let Some(step) = self.next_step(place, &mut walk)? {
+            if step.last_offset >= offset {
+                if step.base_offset > offset || !step.is_dense {
+                    // cleaning, or an offset that is wrong: then the next batch contradicts it
+                    self.next_step(place, &mut walk)?;
+                }
+                return Ok(Some(step.found()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The damage that `offset` is lost in, if it lies in this segment and is.
+    pub(crate) fn damage_at(&self, offset: Offset) -> Option<&Damage> {
+        let ends_before = |damage: &Damage| damage.next.is_some_and(|next| next <= offset);
+        let at = self.damage.partition_point(ends_before);
+        self.damage.get(at).filter(|damage| damage.from <= offset)
+    }
+
+    /// Where the first damage behind `position` begins, or the segment's end.
+    pub(crate) fn whole_until(&self, position: u32) -> u32 {
+        let at = self.damage.partition_point(|damage| damage.position < position);
+        self.damage.get(at).map_or(self.size, |damage| damage.position)
+    }
+
+    /// Whether `offset` is in one of the last few batches appended.
+    pub(crate) fn is_recent(&self, offset: Offset) -> bool {
+        self.recent.as_ref().is_some_and(|recent| recent.find(offset).is_some())
+    }
+
+    /// The offset index's file, if a look-up might have to wait for it.
+    pub(crate) fn cold_index(
+        &self,
+        place: Place<'_>,
+    ) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
+        self.offset_index.cold_file(place, self.base_offset)
+    }
+
+    /// The offset index is in memory now.
+    pub(crate) fn index_warmed(&mut self) {
+        self.offset_index.warmed();
+    }
+
+    /// Where to begin to look for `offset`: no later than its batch.
+    pub(crate) fn position_before(
+        &mut self,
+        place: Place<'_>,
+        offset: Offset,
+    ) -> Result<u32, StorageError> {
+        let entry = self.offset_index.entry_before(place, self.base_offset, offset)?;
+        Ok(entry.map_or(0, |entry| entry.position))
+    }
+
+    /// Where a read of up to `max_bytes` from `offset` ends at the latest.
+    pub(crate) fn reach(
+        &mut self,
+        place: Place<'_>,
+        offset: Offset,
+        max_bytes: u32,
+    ) -> Result<u64, StorageError> {
+        let reach = self.offset_index.reach(place, self.base_offset, offset, max_bytes)?;
+        Ok(reach.unwrap_or(u64::from(self.size)).min(u64::from(self.size)))
+    }
+
+    /// Bytes of whole batches from `start`, where a batch starts, that fit in `max_bytes` and end
+    /// by `end`.
+    pub(crate) fn whole_batches(
+        &mut self,
+        place: Place<'_>,
+        start: u32,
+        end: u32,
+        max_bytes: u32,
+    ) -> Result<u32, StorageError> {
+        let limit = start.saturating_add(max_bytes);
+        if end <= limit {
+            return Ok(end.saturating_sub(start));
+        }
+        let boundary = self.offset_index.boundary_before(place, self.base_offset, limit)?;
+        let boundary = boundary.filter(|boundary| boundary.position > start);
+        let mut last = boundary.map_or(start, |boundary| boundary.position);
+        let file = self.file(place)?;
+        let mut walk = match boundary {
+            Some(_) => self.walk(&*file, boundary, end),
+            None => self.walk_at(&*file, start, end),
+        };
+        while let Some(step) = self.next_step(place, &mut walk)? {
+            if step.end() > limit {
+                break;
+            }
+            last = step.end();
+        }
+        Ok(last - start)
+    }
+
+    /// Steps over its batches from the one that an index entry names, or the first, to `end`.
+    pub(super) fn walk<'a>(
+        &'a self,
+        file: &'a dyn DiskFile,
+        start: Option<OffsetEntry>,
+        end: u32,
+    ) -> Walk<'a> {
+        let Some(entry) = start else { return self.walk_at(file, 0, end) };
+        let named = self.base_offset.plus(i64::from(entry.relative_offset));
+        self.walk_at(file, entry.position, end).named(named)
+    }
+
+    /// Steps over its batches from `start`, where one begins, to `end`.
+    fn walk_at<'a>(&'a self, file: &'a dyn DiskFile, start: u32, end: u32) -> Walk<'a> {
+        Walk::new(file, start, end).of_segment(&self.damage, self.base_offset)
+    }
+
+    pub(super) fn next_step(
+        &self,
+        place: Place<'_>,
+        walk: &mut Walk<'_>,
+    ) -> Result<Option<Step>, StorageError> {
+        walk.next().map_err(|stop| stop.at(place.path(self.base_offset, names::LOG)))
+    }
+}

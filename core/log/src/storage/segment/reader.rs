@@ -1,0 +1,182 @@
+//! Reading a segment from front to back, with every byte checked.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_wire::record::{BatchHeader, crc32c};
+
+use crate::storage::DiskFile;
+use crate::storage::error::Problem;
+
+/// Read at a time; small enough to stay in a processor's cache between reading and checking.
+const CHUNK: usize = 256 * 1024;
+/// Where the bytes that a batch's checksum covers begin.
+const CRC_START: usize = 21;
+/// The first bytes of a batch, up to the format's number: enough to tell where one may begin.
+pub(super) const PEEK: usize = 17;
+
+/// A batch in a segment and whether it is whole.
+pub(super) enum Checked {
+    Good(BatchHeader),
+    Bad(Problem),
+    End,
+}
+
+/// Reads a file in chunks and checks one batch after the other.
+pub(super) struct Reader {
+    file: Arc<dyn DiskFile>,
+    position: u64,
+    end: u64,
+    chunk: Vec<u8>,
+    chunk_at: u64,
+    chunk_len: usize,
+}
+
+impl Reader {
+    pub(super) fn new(file: Arc<dyn DiskFile>, start: u32, end: u32) -> Self {
+        let size = CHUNK.min((end - start) as usize).max(BatchHeader::SIZE);
+        Self {
+            file,
+            position: u64::from(start),
+            end: u64::from(end),
+            chunk: vec![0; size],
+            chunk_at: 0,
+            chunk_len: 0,
+        }
+    }
+
+    /// Where the next batch is looked for.
+    pub(super) fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Where the segment ends.
+    pub(super) fn end(&self) -> u64 {
+        self.end
+    }
+
+    /// Goes on at `position`, which is not behind the end.
+    pub(super) fn seek(&mut self, position: u64) {
+        self.position = position.min(self.end);
+    }
+
+    /// What stands at `position`, if it has the form of a header.
+    pub(super) fn header_at(&mut self, position: u64) -> io::Result<Option<BatchHeader>> {
+        if position + BatchHeader::SIZE as u64 > self.end {
+            return Ok(None);
+        }
+        self.seek(position);
+        Ok(BatchHeader::parse(self.at_least(BatchHeader::SIZE)?).ok())
+    }
+
+    /// The first place from `position` on whose first bytes `may_begin` a batch, if there is one.
+    pub(super) fn find(
+        &mut self,
+        position: u64,
+        may_begin: impl Fn(&[u8; PEEK]) -> bool,
+    ) -> io::Result<Option<u64>> {
+        let mut at = position;
+        while at + BatchHeader::SIZE as u64 <= self.end {
+            self.seek(at);
+            let bytes = self.at_least(BatchHeader::SIZE)?;
+            let begins = |window: &[u8]| window.first_chunk().is_some_and(&may_begin);
+            if let Some(found) = bytes.windows(PEEK).position(begins) {
+                return Ok(Some(at + found as u64));
+            }
+            at += (bytes.len() - PEEK + 1) as u64;
+        }
+        Ok(None)
+    }
+
+    /// The next batch, with all of it checked. One that is not whole is not passed over.
+    pub(super) fn next(&mut self) -> io::Result<Checked> {
+        let left = self.end - self.position;
+        if left == 0 {
+            return Ok(Checked::End);
+        }
+        if left < BatchHeader::SIZE as u64 {
+            return Ok(Checked::Bad(Problem::Truncated));
+        }
+        let Ok(header) = BatchHeader::parse(self.at_least(BatchHeader::SIZE)?) else {
+            let old = self.is_old_message()?;
+            return Ok(Checked::Bad(if old { Problem::OldFormat } else { Problem::Header }));
+        };
+        let size = header.size_in_bytes();
+        if size as u64 > left {
+            return Ok(Checked::Bad(Problem::Truncated));
+        }
+        let crc = if size <= CHUNK {
+            self.at_least(size)?.get(CRC_START..size).map(crc32c)
+        } else {
+            let covered = self.position + CRC_START as u64..self.position + size as u64;
+            Some(self.digest(crc_fast::CrcAlgorithm::Crc32Iscsi, covered)?)
+        };
+        if crc != Some(header.crc) {
+            return Ok(Checked::Bad(Problem::Checksum));
+        }
+        self.position += size as u64;
+        Ok(Checked::Good(header))
+    }
+
+    /// Whether a whole message of format 0 or 1 stands here: not to be taken for damage and cut
+    /// off.
+    fn is_old_message(&mut self) -> io::Result<bool> {
+        let left = self.end - self.position;
+        let header = self.at_least(BatchHeader::SIZE)?;
+        let field = |at: usize| header.get(at..).and_then(<[u8]>::first_chunk);
+        let (Some(length), Some(crc)) = (field(8), field(12)) else { return Ok(false) };
+        let (length, crc) = (u32::from_be_bytes(*length), u32::from_be_bytes(*crc));
+        let size = u64::from(length) + BatchHeader::LOG_OVERHEAD as u64;
+        let fits = length >= 14 && size <= left;
+        if !fits || !matches!(header.get(16), Some(0 | 1)) {
+            return Ok(false);
+        }
+        let covered = self.position + 16..self.position + size;
+        Ok(self.digest(crc_fast::CrcAlgorithm::Crc32IsoHdlc, covered)? == crc)
+    }
+
+    /// The bytes at the position: at least `count` of them, which the file must have.
+    fn at_least(&mut self, count: usize) -> io::Result<&[u8]> {
+        let start =
+            self.position.checked_sub(self.chunk_at).and_then(|at| usize::try_from(at).ok());
+        let start = match start {
+            Some(start) if start + count <= self.chunk_len => start,
+            _ => {
+                self.fill(self.position)?;
+                0
+            }
+        };
+        let bytes = self.chunk.get(start..self.chunk_len).unwrap_or_default();
+        if bytes.len() < count {
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
+        }
+        Ok(bytes)
+    }
+
+    fn fill(&mut self, position: u64) -> io::Result<()> {
+        let rest = usize::try_from(self.end - position).unwrap_or(usize::MAX);
+        let size = self.chunk.len().min(rest);
+        let chunk = self.chunk.get_mut(..size).unwrap_or_default();
+        self.chunk_len = self.file.read_at(chunk, position)?;
+        self.chunk_at = position;
+        Ok(())
+    }
+
+    /// A checksum over bytes of the file, chunk by chunk; a length may be a lie, so no memory is
+    /// set aside for it.
+    fn digest(&mut self, kind: crc_fast::CrcAlgorithm, bytes: Range<u64>) -> io::Result<u32> {
+        let mut digest = crc_fast::Digest::new(kind);
+        let mut at = bytes.start;
+        while at < bytes.end {
+            self.fill(at)?;
+            let wanted = usize::try_from(bytes.end - at).unwrap_or(usize::MAX).min(self.chunk_len);
+            if wanted == 0 {
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
+            }
+            digest.update(self.chunk.get(..wanted).unwrap_or_default());
+            at += wanted as u64;
+        }
+        Ok(u32::try_from(digest.finalize()).unwrap_or(0))
+    }
+}

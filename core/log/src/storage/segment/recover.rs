@@ -1,0 +1,233 @@
+//! Reading a segment from front to back when its log is opened, or when a reader met damage.
+//!
+//! Every batch is checked: size, checksum, rising offsets. After an unclean stop the end may be
+//! torn, and is cut off; whatever else is wrong stays in the file and is known from then on. The
+//! indexes are built anew as appends would have built them.
+
+use ottla_wire::base::Offset;
+use ottla_wire::record::BatchHeader;
+
+use super::super::log::reserve::FIRST;
+use super::{
+    BatchMeta, Damage, Part, Segment, Step, Survey, TimestampOffset, relative, time_entry,
+};
+use crate::storage::error::Problem;
+use crate::storage::index::{OffsetEntry, Place};
+use crate::storage::{StorageError, names};
+
+/// Sees the headers of the batches that recovery reads, in order and without a gap.
+pub trait BatchVisitor {
+    /// Recovery starts to read at this offset; the headers follow up to the log's end. Not called
+    /// if nothing has to be read.
+    fn begin(&mut self, from: Offset);
+    /// The next batch.
+    fn visit(&mut self, header: &BatchHeader);
+}
+
+/// A visitor that does not look.
+impl BatchVisitor for () {
+    fn begin(&mut self, _from: Offset) {}
+    fn visit(&mut self, _header: &BatchHeader) {}
+}
+
+/// What a scan needs beside the segment.
+pub(crate) struct Scan<'a> {
+    pub(crate) place: Place<'a>,
+    /// `index.interval.bytes`.
+    pub(crate) interval: u32,
+    /// Base offset of the next segment, if there is one.
+    pub(crate) limit: Option<Offset>,
+    /// An end that is not whole is cut off if it begins here or behind: what lies before was
+    /// synced, and cannot be torn. None if the segment was written to its end.
+    pub(crate) torn_from: Option<Offset>,
+    pub(crate) visitor: &'a mut dyn BatchVisitor,
+    /// Counts bytes as they are read.
+    pub(crate) progress: &'a dyn Fn(u64),
+}
+
+/// What a scan found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Scanned {
+    /// Where the segment ends: one past the last offset.
+    pub(crate) end_offset: Offset,
+    /// Batches that were read.
+    pub(crate) batches: u64,
+    /// Bytes that were read.
+    pub(crate) bytes: u64,
+    /// The torn end that was cut off.
+    pub(crate) torn: Option<Damage>,
+}
+
+impl Scanned {
+    /// Bytes that were cut off.
+    pub(crate) fn cut(&self) -> u32 {
+        self.torn.map_or(0, |torn| torn.end - torn.position)
+    }
+}
+
+impl Segment {
+    /// Checks the segment from `recovery_point` on, or from its start if the indexes cannot be
+    /// trusted up to there; cuts off a torn end and rebuilds the indexes.
+    pub(crate) fn recover(
+        &mut self,
+        scan: &mut Scan<'_>,
+        recovery_point: Offset,
+    ) -> Result<Scanned, StorageError> {
+        let place = scan.place;
+        let base = self.base_offset;
+        self.recent = None;
+        let start = match self.trusted_start(place, recovery_point) {
+            Some((entry, step)) => {
+                let kept = entry.relative_offset;
+                self.offset_index.keep_trusted(place, base, |e| e.relative_offset <= kept)?;
+                self.time_index.keep_trusted(place, base, |e| e.relative_offset <= kept)?;
+                self.largest = None;
+                (step.position, step.base_offset)
+            }
+            None => {
+                self.offset_index.reset(place, base)?;
+                self.time_index.reset(place, base)?;
+                self.largest = Some(TimestampOffset { timestamp: -1, offset: base });
+                (0, base)
+            }
+        };
+        // what is trusted counts as done
+        (scan.progress)(u64::from(start.0));
+        let scanned = self.scan(scan, start)?;
+        self.refuse_old_format(place, scanned.torn)?;
+        if let Some(torn) = scanned.torn {
+            self.cut_file(place, torn.position)?;
+        } else if self.size >= FIRST {
+            // a crash leaves room behind the end
+            let path = place.path(base, names::LOG);
+            let given_back = self.file(place)?.set_len(self.size.into());
+            given_back.map_err(|error| StorageError::io("truncate", &path, error))?;
+        }
+        self.dirty = true;
+        self.first_timestamp = None;
+        self.write_indexes(place)?;
+        self.release_indexes();
+        Ok(scanned)
+    }
+
+    /// The last index entry at or before `recovery_point` and its batch, if the two agree.
+    /// Everything before the recovery point was synced, so it needs no second look.
+    fn trusted_start(
+        &mut self,
+        place: Place<'_>,
+        recovery_point: Offset,
+    ) -> Option<(OffsetEntry, Step)> {
+        if recovery_point <= self.base_offset {
+            return None;
+        }
+        let base = self.base_offset;
+        // an index that cannot be read is rebuilt like one that is wrong
+        self.time_index.load(place, base).ok()?;
+        let bound = relative(base, recovery_point);
+        let entry = self
+            .offset_index
+            .last_trusted(place, base, |entry| entry.relative_offset < bound)
+            .ok()
+            .flatten()?;
+        let file = self.file(place).ok()?;
+        let mut walk = super::Walk::new(&*file, entry.position, self.size);
+        let step = walk.next().ok().flatten()?;
+        let matches = step.last_offset == base.plus(i64::from(entry.relative_offset))
+            && step.base_offset > base;
+        matches.then_some((entry, step))
+    }
+
+    /// Messages of an old format are no damage, and their log is not to be opened without them.
+    pub(crate) fn refuse_old_format(
+        &self,
+        place: Place<'_>,
+        torn: Option<Damage>,
+    ) -> Result<(), StorageError> {
+        let problem = Problem::OldFormat;
+        match self.damage.iter().chain(&torn).find(|damage| damage.problem == problem) {
+            None => Ok(()),
+            Some(old) => {
+                let path = place.path(self.base_offset, names::LOG);
+                Err(StorageError::Corrupt { path, position: old.position.into(), problem })
+            }
+        }
+    }
+
+    /// Reads batches from `start` on: a position, and the offset that is expected there. Takes note
+    /// of damage and fills the indexes; changes no file.
+    pub(super) fn scan(
+        &mut self,
+        scan: &mut Scan<'_>,
+        start: (u32, Offset),
+    ) -> Result<Scanned, StorageError> {
+        let path = scan.place.path(self.base_offset, names::LOG);
+        let file = self.file(scan.place)?;
+        let mut survey = Survey::new(file, self.base_offset, start, self.size, scan.limit);
+        let mut largest = self.largest(scan.place)?;
+        self.bytes_since_index = 0;
+        let (mut batches, mut torn) = (0, None);
+        while let Some(part) =
+            survey.next().map_err(|error| StorageError::io("read", &path, error))?
+        {
+            match part {
+                Part::Batch(batch) => {
+                    scan.visitor.visit(&batch.header);
+                    let meta = meta_of(&batch.header);
+                    self.index_recovered(batch.position, &meta, &mut largest, scan.interval);
+                    batches += 1;
+                    (scan.progress)(u64::from(meta.size));
+                }
+                Part::Damage(damage) => {
+                    let may_be_torn = scan.torn_from.is_some_and(|from| damage.from >= from);
+                    if damage.next.is_none() && may_be_torn {
+                        torn = Some(damage);
+                    } else {
+                        self.damage.push(damage);
+                    }
+                }
+            }
+        }
+        self.largest = Some(largest);
+        if largest.timestamp >= 0 {
+            self.time_index.maybe_push(time_entry(self.base_offset, largest));
+        }
+        let bytes = u64::from(self.size - start.0);
+        Ok(Scanned { end_offset: survey.end_offset(), batches, bytes, torn })
+    }
+
+    /// What an append would have noted (`LogSegment.recover`).
+    fn index_recovered(
+        &mut self,
+        position: u32,
+        batch: &BatchMeta,
+        largest: &mut TimestampOffset,
+        interval: u32,
+    ) {
+        if batch.max_timestamp > largest.timestamp {
+            *largest =
+                TimestampOffset { timestamp: batch.max_timestamp, offset: batch.last_offset };
+        }
+        if self.bytes_since_index > interval {
+            let relative_offset = relative(self.base_offset, batch.last_offset);
+            self.offset_index.push(OffsetEntry { relative_offset, position });
+            self.time_index.maybe_push(time_entry(self.base_offset, *largest));
+            self.bytes_since_index = 0;
+        }
+        self.bytes_since_index = self.bytes_since_index.saturating_add(batch.size);
+    }
+}
+
+impl From<&BatchHeader> for BatchMeta {
+    fn from(header: &BatchHeader) -> Self {
+        meta_of(header)
+    }
+}
+
+fn meta_of(header: &BatchHeader) -> BatchMeta {
+    BatchMeta {
+        size: u32::try_from(header.size_in_bytes()).unwrap_or(u32::MAX),
+        base_offset: header.base_offset,
+        last_offset: header.last_offset(),
+        max_timestamp: header.max_timestamp,
+    }
+}

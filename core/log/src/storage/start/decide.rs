@@ -1,0 +1,232 @@
+//! From what was seen to what is done.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use ottla_wire::base::TopicPartition;
+
+use super::{Asked, DirSeen, FoundLog, Plan, Seen, StartRefusal, Unknown, lost};
+use crate::storage::MetadataSeen;
+
+/// The directory in which the metadata log lies, or will: the one that is named, else the one that
+/// has it, else the first. `has_metadata` looks into a directory that is not among `log.dirs`.
+///
+/// # Errors
+/// There are several, or the one that is named has none while another has; or the directories do
+/// not belong together.
+pub fn home(
+    asked: &Asked,
+    dirs: &[DirSeen],
+    has_metadata: &dyn Fn(&Path) -> bool,
+) -> Result<PathBuf, StartRefusal> {
+    for (at, dir) in dirs.iter().enumerate() {
+        if let Some(same) = dirs.iter().take(at).find(|other| other.real == dir.real) {
+            return Err(StartRefusal::Twice { first: same.path.clone(), second: dir.path.clone() });
+        }
+    }
+    owner(asked, dirs)?;
+    let found: Vec<&DirSeen> = dirs.iter().filter(|dir| dir.has_metadata).collect();
+    let named = asked.metadata_dir.as_ref();
+    match (named, found.as_slice()) {
+        (Some(named), []) => Ok(named.clone()),
+        (Some(named), [first, ..]) => {
+            if found.iter().any(|dir| dir.path == *named) || has_metadata(named) {
+                return Ok(named.clone());
+            }
+            Err(StartRefusal::MetadataElsewhere { named: named.clone(), found: first.path.clone() })
+        }
+        (None, [only]) => Ok(only.path.clone()),
+        (None, []) => Ok(dirs.first().map(|dir| dir.path.clone()).unwrap_or_default()),
+        (None, several) => Err(StartRefusal::TwoMetadata {
+            found: several.iter().map(|dir| (dir.path.clone(), 0)).collect(),
+        }),
+    }
+}
+
+/// Decides how the broker starts on what was seen.
+///
+/// # Errors
+/// The two sides disagree, and nothing was said about what to do then.
+pub fn decide(asked: &Asked, seen: &Seen) -> Result<Plan, StartRefusal> {
+    let cluster_id = owner(asked, &seen.dirs)?;
+    places(&seen.dirs)?;
+    let metadata = seen.metadata.as_ref();
+    let fault = metadata.and_then(|metadata| metadata.fault.as_ref());
+    if let Some(fault) = fault.filter(|_| asked.unknown == Unknown::Refuse) {
+        return Err(StartRefusal::Metadata(fault.clone()));
+    }
+    if metadata.is_none()
+        && asked.metadata_dir.is_none()
+        && let Some(dir) = seen.dirs.iter().find(|dir| dir.unusable.is_some())
+        && seen.dirs.iter().any(|dir| !dir.is_new())
+    {
+        // the metadata may lie in the one that cannot be read
+        let why = dir.unusable.clone().unwrap_or_default();
+        return Err(StartRefusal::Unusable { dir: dir.path.clone(), why });
+    }
+    let mut plan = Plan {
+        metadata_dir: seen.home.clone(),
+        cluster_id,
+        renew_metadata: fault.is_some(),
+        ..Plan::default()
+    };
+    sort_logs(asked, seen, &mut plan)?;
+    if let Some(metadata) = metadata {
+        // A node that has yet to join has never had the logs that its metadata speaks of.
+        if !metadata.is_joining {
+            lost::find(asked, seen, metadata, &mut plan)?;
+        }
+        // a new one knows how to begin
+        plan.renew_metadata |= metadata.is_empty;
+    }
+    Ok(plan)
+}
+
+/// Whether each directory is where it should be.
+fn places(dirs: &[DirSeen]) -> Result<(), StartRefusal> {
+    for new in dirs.iter().filter(|dir| dir.is_new()) {
+        let dir = new.path.clone();
+        if let Some(found) = new.beside.clone() {
+            return Err(StartRefusal::Level { dir, found });
+        }
+        if let Some(mount) = new.awaits_mount.clone() {
+            return Err(StartRefusal::Unmounted { dir, mount });
+        }
+    }
+    let ids = |dir: &DirSeen| dir.id().map(|id| (id, dir.path.clone()));
+    let mut known = BTreeMap::new();
+    for (id, second) in dirs.iter().filter_map(ids) {
+        if let Some(first) = known.insert(id, second.clone()) {
+            return Err(StartRefusal::Copy { first, second });
+        }
+    }
+    Ok(())
+}
+
+/// The cluster's id, if all directories that say so belong to this node of one cluster.
+fn owner(asked: &Asked, dirs: &[DirSeen]) -> Result<Option<String>, StartRefusal> {
+    let owned: Vec<_> =
+        dirs.iter().filter_map(|dir| Some((&dir.path, dir.meta.as_ref()?))).collect();
+    let Some((first, theirs)) = owned.first() else { return Ok(None) };
+    let other = owned
+        .iter()
+        .find(|(_, meta)| (&meta.cluster_id, meta.node_id) != (&theirs.cluster_id, theirs.node_id));
+    if let Some((second, other)) = other {
+        let whose = |meta: &crate::storage::MetaProperties| (meta.node_id, meta.cluster_id.clone());
+        return Err(StartRefusal::Owners {
+            first: ((*first).clone(), whose(theirs)),
+            second: ((*second).clone(), whose(other)),
+        });
+    }
+    // a start that was refused for its node.id leaves nothing else behind
+    let is_used = dirs.iter().any(|dir| dir.has_metadata || !dir.partitions.is_empty());
+    if theirs.node_id != asked.node_id && is_used {
+        let (found, asked) = (theirs.node_id, asked.node_id);
+        return Err(StartRefusal::OtherNode { dir: (*first).clone(), found, asked });
+    }
+    Ok(Some(theirs.cluster_id.clone()))
+}
+
+/// Finds logs that no topic claims, and partitions that lie in two places.
+fn sort_logs(asked: &Asked, seen: &Seen, plan: &mut Plan) -> Result<(), StartRefusal> {
+    let mut unknown = Vec::new();
+    let mut homes = BTreeMap::new();
+    for dir in &seen.dirs {
+        for (partition, topic_id) in &dir.partitions {
+            let (partition, topic_id) = (partition.clone(), *topic_id);
+            let log = FoundLog { dir: dir.path.clone(), partition, topic_id };
+            match claim(seen.metadata.as_ref(), &log) {
+                Claim::Deleted => plan.set_aside.push(log),
+                Claim::None => unknown.push(log),
+                Claim::Topic => {}
+            }
+        }
+    }
+    for dir in &seen.dirs {
+        for partition in dir.partitions.keys() {
+            let here = |log: &FoundLog| log.dir == dir.path && log.partition == *partition;
+            if plan.set_aside.iter().any(here) {
+                continue;
+            }
+            if let Some(first) = homes.insert(partition.clone(), &dir.path) {
+                return twofold(seen, partition, (first, &dir.path));
+            }
+        }
+    }
+    match asked.unknown {
+        Unknown::Refuse if !unknown.is_empty() => {
+            let metadata = seen.metadata.is_some().then(|| plan.metadata_dir.clone());
+            return Err(StartRefusal::Unknown { logs: unknown, metadata });
+        }
+        Unknown::Refuse => {}
+        Unknown::TakeIn => {
+            if let Some(logs) = namesakes(seen.metadata.as_ref(), &unknown) {
+                return Err(StartRefusal::Namesakes { logs });
+            }
+            plan.take_in = unknown;
+        }
+        Unknown::SetAside => plan.give_up = unknown,
+    }
+    Ok(())
+}
+
+/// Those that cannot be taken in, as their name belongs to a topic with another id.
+fn namesakes(metadata: Option<&MetadataSeen>, unknown: &[FoundLog]) -> Option<Vec<FoundLog>> {
+    let mut ids = BTreeMap::new();
+    for topic in metadata.iter().flat_map(|metadata| metadata.image.topics()) {
+        ids.insert(topic.name.clone(), topic.id);
+    }
+    let other = |log: &&FoundLog| {
+        let id = log.topic_id;
+        id.is_some_and(|id| *ids.entry(log.partition.topic.clone()).or_insert(id) != id)
+    };
+    let logs: Vec<FoundLog> = unknown.iter().filter(other).cloned().collect();
+    (!logs.is_empty()).then_some(logs)
+}
+
+/// A partition lies in two directories: the operator has to say which one counts.
+fn twofold(
+    seen: &Seen,
+    partition: &TopicPartition,
+    (first, second): (&Path, &Path),
+) -> Result<(), StartRefusal> {
+    let image = seen.metadata.as_ref().map(|metadata| &metadata.image);
+    let assigned = image
+        .and_then(|image| image.partition(&partition.topic, partition.partition))
+        .map(|partition| partition.directories.clone())
+        .unwrap_or_default();
+    let dir = |path: &Path| seen.dirs.iter().find(|dir| dir.path == path);
+    let current = [first, second]
+        .into_iter()
+        .find(|path| dir(path).and_then(DirSeen::id).is_some_and(|id| assigned.contains(&id)));
+    Err(StartRefusal::Twofold {
+        partition: partition.clone(),
+        first: first.to_owned(),
+        second: second.to_owned(),
+        current: current.map(Path::to_owned),
+    })
+}
+
+/// What the metadata has to do with a log.
+enum Claim {
+    /// It is a partition of a topic.
+    Topic,
+    /// Its topic was deleted.
+    Deleted,
+    /// Nothing.
+    None,
+}
+
+fn claim(metadata: Option<&MetadataSeen>, log: &FoundLog) -> Claim {
+    let Some(metadata) = metadata else { return Claim::None };
+    let FoundLog { partition, topic_id, .. } = log;
+    let topic = metadata.image.topic(&partition.topic);
+    // a log without an id is its namesake's: the file is not synced when it is made
+    let same = topic.filter(|topic| topic_id.is_none_or(|id| id == topic.id));
+    let index = usize::try_from(partition.partition).unwrap_or(usize::MAX);
+    match same {
+        Some(topic) if index < topic.partitions.len() => Claim::Topic,
+        _ if topic_id.is_some_and(|id| metadata.deleted.contains(&id)) => Claim::Deleted,
+        _ => Claim::None,
+    }
+}

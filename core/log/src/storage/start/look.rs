@@ -1,0 +1,217 @@
+//! Reads what decides about a start, and changes nothing.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use ottla_metadata::MetadataImage;
+use ottla_wire::base::{LeaderEpoch, TopicPartition};
+
+use super::{Asked, DirSeen, FoundLog, Seen, StartRefusal, Traces, home, read_notes};
+use crate::partition::decode_snapshot;
+use crate::storage::dir::{CLEAN_SHUTDOWN, LOCK, read_checkpoint, where_to};
+use crate::storage::metadata::read_metadata;
+use crate::storage::names::{self, DirKind, FileKind, METADATA_LOG_DIR};
+use crate::storage::{
+    Checkpoint, Disk, LogDir, MetadataSeen, StorageError, read_leader_epochs,
+    read_partition_metadata,
+};
+
+/// The file that makes a directory a log directory.
+const META: &str = "meta.properties";
+/// The largest snapshot of producers that is read.
+const MAX_SNAPSHOT: usize = 256 << 20;
+
+/// Looks at the log directories and at the metadata log.
+///
+/// # Errors
+/// A process has a directory open, the metadata cannot be found or read, or a directory is named
+/// twice.
+pub fn look(disk: &dyn Disk, asked: &Asked) -> Result<Seen, StorageError> {
+    let mut dirs = Vec::new();
+    for path in &asked.log_dirs {
+        dirs.push(dir(disk, path, asked)?);
+    }
+    let home = home(asked, &dirs, &|dir| has_metadata(disk, dir));
+    let home = home.map_err(|refusal| describe(disk, &dirs, refusal))?;
+    let was_closed = dirs.iter().any(|dir| dir.path == home && dir.was_closed);
+    let metadata = look_at_metadata(disk, &home, was_closed)?;
+    let mut seen = Seen { dirs, home, metadata, notes: Vec::new() };
+    for dir in &seen.dirs {
+        for note in read_notes(disk, &dir.path) {
+            if !seen.notes.iter().any(|known| known.id == note.id) {
+                seen.notes.push(note);
+            }
+        }
+    }
+    sort_out_foreign(disk, &mut seen);
+    sort_out_moved(disk, &mut seen);
+    Ok(seen)
+}
+
+/// Reads the metadata log that lies in `dir`, if one does.
+///
+/// # Errors
+/// It cannot be read.
+pub fn look_at_metadata(
+    disk: &dyn Disk,
+    dir: &Path,
+    was_closed: bool,
+) -> Result<Option<MetadataSeen>, StorageError> {
+    read_metadata(disk, &dir.join(METADATA_LOG_DIR), was_closed)
+}
+
+fn has_metadata(disk: &dyn Disk, dir: &Path) -> bool {
+    let entries = disk.list(&dir.join(METADATA_LOG_DIR)).unwrap_or_default();
+    entries.iter().any(|entry| {
+        matches!(names::classify(&entry.name), FileKind::Log(_))
+            || entry.name.ends_with(".checkpoint")
+            || entry.name == "quorum-state"
+    })
+}
+
+/// Says of each of two metadata logs how many topics it knows.
+fn describe(disk: &dyn Disk, dirs: &[DirSeen], refusal: StartRefusal) -> StorageError {
+    let StartRefusal::TwoMetadata { found } = refusal else { return refusal.into() };
+    let topics = |path: &PathBuf| {
+        let was_closed = dirs.iter().any(|dir| dir.path == *path && dir.was_closed);
+        let seen = look_at_metadata(disk, path, was_closed).ok().flatten();
+        seen.map_or(0, |seen| seen.image.topic_count())
+    };
+    let found = found.into_iter().map(|(path, _)| (path.clone(), topics(&path))).collect();
+    StartRefusal::TwoMetadata { found }.into()
+}
+
+fn dir(disk: &dyn Disk, path: &Path, asked: &Asked) -> Result<DirSeen, StorageError> {
+    let mut seen = DirSeen {
+        path: path.to_owned(),
+        real: disk.real_path(path).unwrap_or_else(|_| path.to_owned()),
+        mounted_at: disk.mounted_at(path),
+        ..DirSeen::default()
+    };
+    let unusable = |error: &dyn std::fmt::Display| Some(error.to_string());
+    match disk.stat(path) {
+        Ok(None) => {
+            seen.beside = beside(disk, path, &[], asked);
+            seen.awaits_mount = disk.awaits_mount(path);
+            return Ok(seen);
+        }
+        Ok(Some(_)) => seen.exists = true,
+        Err(error) => {
+            seen.unusable = unusable(&error);
+            return Ok(seen);
+        }
+    }
+    let entries = match disk.list(path) {
+        Ok(entries) => entries,
+        Err(error) => {
+            seen.unusable = unusable(&error);
+            return Ok(seen);
+        }
+    };
+    if entries.iter().any(|entry| entry.name == LOCK) {
+        match disk.lock(&path.join(LOCK)) {
+            Ok(Some(_)) => {}
+            Ok(None) => return Err(StorageError::Locked { dir: path.to_owned() }),
+            Err(error) => seen.unusable = unusable(&error),
+        }
+    }
+    match LogDir::peek(disk, path) {
+        Ok(meta) => seen.meta = meta,
+        Err(error @ StorageError::Io { .. }) => seen.unusable = unusable(&error),
+        Err(error) => return Err(error),
+    }
+    seen.was_closed = entries.iter().any(|entry| entry.name == CLEAN_SHUTDOWN);
+    seen.has_metadata = has_metadata(disk, path);
+    for entry in entries.iter().filter(|entry| entry.is_dir) {
+        if let DirKind::Partition(partition) = names::classify_dir(&entry.name) {
+            let id = read_partition_metadata(disk, &path.join(&entry.name)).unwrap_or_default();
+            seen.partitions.insert(partition, id);
+        }
+    }
+    // one that makes no sense is passed over when it is opened as well
+    seen.checkpointed = read_checkpoint(disk, path, Checkpoint::RecoveryPoint).unwrap_or_default();
+    if seen.meta.is_none() && !seen.has_metadata {
+        let inside: Vec<&str> =
+            entries.iter().filter(|e| e.is_dir).map(|entry| entry.name.as_str()).collect();
+        seen.beside = beside(disk, path, &inside, asked);
+        seen.awaits_mount = disk.awaits_mount(path);
+    }
+    Ok(seen)
+}
+
+/// A log directory one level above or below one that is new, and that is not named itself.
+fn beside(disk: &dyn Disk, path: &Path, inside: &[&str], asked: &Asked) -> Option<PathBuf> {
+    let below = inside.iter().map(|name| path.join(name));
+    let above = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let mut near = below.chain(above.map(Path::to_owned));
+    near.find(|dir| !asked.log_dirs.contains(dir) && disk.exists(&dir.join(META)).unwrap_or(false))
+}
+
+/// Takes out what has the name of a partition's directory, as `backup-2024`, but holds no log. A
+/// known partition's directory counts, whatever is in it.
+fn sort_out_foreign(disk: &dyn Disk, seen: &mut Seen) {
+    let image = seen.metadata.as_ref().map(|metadata| &metadata.image);
+    let known = |partition: &TopicPartition| {
+        image.is_some_and(|image: &MetadataImage| {
+            image.partition(&partition.topic, partition.partition).is_some()
+        })
+    };
+    for dir in &mut seen.dirs {
+        let path = &dir.path;
+        dir.partitions.retain(|partition, id| {
+            id.is_some() || known(partition) || holds_log(disk, &path.join(partition.dir_name()))
+        });
+    }
+}
+
+/// Takes out the logs whose copies have taken their places in other directories.
+fn sort_out_moved(disk: &dyn Disk, seen: &mut Seen) {
+    let mut moved = Vec::new();
+    for dir in &seen.dirs {
+        for partition in dir.partitions.keys() {
+            let is_other = |other: &&DirSeen| {
+                other.path != dir.path && other.partitions.contains_key(partition)
+            };
+            let mut others = seen.dirs.iter().filter(is_other).peekable();
+            // only where there are two is there anything to read
+            let target =
+                others.peek().and_then(|_| where_to(disk, &dir.path.join(partition.dir_name())));
+            if target.is_some() && others.any(|other| other.id() == target) {
+                moved.push((dir.path.clone(), partition.clone()));
+            }
+        }
+    }
+    for (path, partition) in moved {
+        let dir = seen.dirs.iter_mut().find(|dir| dir.path == path);
+        dir.and_then(|dir| dir.partitions.remove(&partition));
+    }
+}
+
+fn holds_log(disk: &dyn Disk, dir: &Path) -> bool {
+    let files = disk.list(dir).unwrap_or_default();
+    files.iter().any(|file| matches!(names::classify(&file.name), FileKind::Log(_)))
+}
+
+impl FoundLog {
+    /// What the log's own files say that its topic must not go behind.
+    #[must_use]
+    pub fn traces(&self, disk: &dyn Disk) -> Traces {
+        let dir = self.dir.join(self.partition.dir_name());
+        let epochs = read_leader_epochs(disk, &dir).unwrap_or_default();
+        let snapshots: BTreeMap<_, _> = disk
+            .list(&dir)
+            .unwrap_or_default()
+            .into_iter()
+            .filter_map(|file| match names::classify(&file.name) {
+                FileKind::Snapshot(offset) => Some((offset, file.name)),
+                _ => None,
+            })
+            .collect();
+        let newest = snapshots.last_key_value().and_then(|(_, name)| {
+            let content = disk.read_small(&dir.join(name), MAX_SNAPSHOT).ok()??;
+            decode_snapshot(&content).ok()?.into_iter().map(|(id, _)| id).max()
+        });
+        let epoch = epochs.last().map_or(LeaderEpoch(0), |last| last.epoch);
+        Traces { epoch, producer_id: newest }
+    }
+}

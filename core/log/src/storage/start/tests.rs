@@ -1,0 +1,333 @@
+//! Each way in which disk and metadata can disagree, and that nothing in use is ever given up.
+#![expect(clippy::indexing_slicing, reason = "a test may panic")]
+
+use std::path::Path;
+
+use ottla_metadata::{
+    MetadataImage, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+};
+use ottla_wire::base::{BrokerId, LeaderEpoch};
+use proptest::prelude::*;
+
+use super::*;
+use crate::storage::MetadataFault;
+
+const A: Uuid = Uuid::from_u128(0xa);
+const B: Uuid = Uuid::from_u128(0xb);
+
+fn topic_id(topic: u128) -> TopicId {
+    TopicId::from_u128(0x700 + topic)
+}
+
+/// Metadata of topics `t0`, `t1` …: each has its partitions in these directories.
+fn metadata(topics: &[&[Uuid]]) -> MetadataSeen {
+    let mut records = Vec::new();
+    for (topic, directories) in (0..).zip(topics) {
+        let topic_id = topic_id(topic);
+        let name = format!("t{topic}").into();
+        records.push(MetadataRecord::Topic(TopicRecord { name, topic_id }));
+        for (partition_id, directory) in (0..).zip(*directories) {
+            records.push(MetadataRecord::Partition(PartitionRecord {
+                partition_id,
+                topic_id,
+                replicas: vec![BrokerId(1)],
+                isr: vec![BrokerId(1)],
+                removing_replicas: Vec::new(),
+                adding_replicas: Vec::new(),
+                leader: BrokerId(1),
+                leader_recovery_state: 0,
+                leader_epoch: LeaderEpoch(0),
+                partition_epoch: 0,
+                directories: vec![*directory],
+            }));
+        }
+    }
+    let image = MetadataImage::default().apply(&records).unwrap().0;
+    MetadataSeen { image, ..MetadataSeen::default() }
+}
+
+fn partition(topic: u128, index: i32) -> TopicPartition {
+    TopicPartition::new(format!("t{topic}"), index)
+}
+
+/// A directory of node 1 with partitions of these topics.
+fn dir(path: &str, id: Uuid, partitions: &[(u128, i32)]) -> DirSeen {
+    let of = |(topic, index): &(u128, i32)| (partition(*topic, *index), Some(topic_id(*topic)));
+    DirSeen {
+        path: path.into(),
+        real: path.into(),
+        exists: true,
+        meta: Some(MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: id }),
+        partitions: partitions.iter().map(of).collect(),
+        ..DirSeen::default()
+    }
+}
+
+fn fresh(path: &str) -> DirSeen {
+    DirSeen { path: path.into(), real: path.into(), exists: true, ..DirSeen::default() }
+}
+
+fn note(id: Uuid, path: &str) -> Note {
+    Note { id, mounted_at: path.into(), path: path.into() }
+}
+
+fn asked() -> Asked {
+    Asked { node_id: 1, ..Asked::default() }
+}
+
+/// Decides as a start does: finds the metadata's home first.
+fn start(asked: &Asked, dirs: Vec<DirSeen>, known: MetadataSeen) -> Result<Plan, StartRefusal> {
+    let home = home(asked, &dirs, &|_| false)?;
+    let metadata = dirs.iter().any(|dir| dir.has_metadata).then_some(known);
+    let notes = vec![note(A, "/a"), note(B, "/b")];
+    decide(asked, &Seen { dirs, home, metadata, notes })
+}
+
+fn home_of(mut dir: DirSeen) -> DirSeen {
+    dir.has_metadata = true;
+    dir
+}
+
+#[test]
+fn the_order_of_directories_means_nothing() {
+    let old = || home_of(dir("/a", A, &[(0, 0)]));
+    for dirs in [vec![old(), fresh("/new")], vec![fresh("/new"), old()]] {
+        let plan = start(&asked(), dirs, metadata(&[&[A]])).unwrap();
+        assert_eq!(plan.metadata_dir, Path::new("/a"));
+        assert!(plan.set_aside.is_empty() && plan.anew.is_empty());
+    }
+}
+
+#[test]
+fn logs_without_metadata_are_not_hidden() {
+    let without = || vec![dir("/a", A, &[(0, 0), (1, 0)]), fresh("/new")];
+    let refused = start(&asked(), without(), MetadataSeen::default()).unwrap_err();
+    let text = refused.to_string();
+    assert!(
+        text.starts_with(
+            "there is no metadata log that knows the topics of 2 partitions (t0-0, t1-0)"
+        ),
+        "{text}"
+    );
+
+    let take_in = Asked { unknown: Unknown::TakeIn, ..asked() };
+    let plan = start(&take_in, without(), MetadataSeen::default()).unwrap();
+    assert_eq!((plan.take_in.len(), plan.give_up.len()), (2, 0));
+    let set_aside = Asked { unknown: Unknown::SetAside, ..asked() };
+    let plan = start(&set_aside, without(), MetadataSeen::default()).unwrap();
+    assert_eq!((plan.take_in.len(), plan.give_up.len()), (0, 2));
+}
+
+#[test]
+fn older_metadata_does_not_win_but_a_deletion_does() {
+    let dirs = || vec![home_of(dir("/a", A, &[(0, 0), (1, 0)]))];
+    let older = metadata(&[&[A]]);
+    let refused = start(&asked(), dirs(), older.clone()).unwrap_err();
+    assert!(
+        refused.to_string().starts_with("the metadata in /a does not know the topics of 1 "),
+        "{refused}"
+    );
+    let deleted = MetadataSeen { deleted: [topic_id(1)].into_iter().collect(), ..older };
+    let plan = start(&asked(), dirs(), deleted).unwrap();
+    assert_eq!(plan.set_aside.len(), 1);
+}
+
+#[test]
+fn a_replaced_disk_begins_anew_and_nothing_else_does() {
+    let known = || metadata(&[&[A, B]]);
+    let a = || home_of(dir("/a", A, &[(0, 0)]));
+    let plan = start(&asked(), vec![a(), fresh("/b")], known()).unwrap();
+    assert_eq!((plan.anew, plan.gone), (vec![partition(0, 1)], BTreeSet::from([B])));
+
+    let refusals = [
+        (vec![a()], "log.dirs does not name /b, which holds 1 partition (t0-1)"),
+        (vec![a(), fresh("/c")], "log.dirs does not name /b, which holds 1 partition (t0-1)"),
+        (
+            vec![a(), DirSeen { exists: false, ..fresh("/b") }],
+            "/b, which held 1 partition (t0-1), is not there",
+        ),
+        (
+            vec![a(), DirSeen { mounted_at: Some("/".into()), ..fresh("/b") }],
+            "nothing is mounted at /b, so /b lacks 1 partition (t0-1): mount it",
+        ),
+        (
+            vec![a(), DirSeen { mounted_at: Some("/b/new".into()), ..fresh("/b") }],
+            "which lie under what is now mounted at /b/new",
+        ),
+    ];
+    for (dirs, expected) in refusals {
+        let text = start(&asked(), dirs.clone(), known()).unwrap_err().to_string();
+        assert!(text.contains(expected), "{text}");
+        let anew = Asked { missing: Missing::MakeAnew, ..asked() };
+        assert_eq!(start(&anew, dirs, known()).unwrap().anew, [partition(0, 1)]);
+    }
+    // a disk that has failed keeps its partitions
+    let failed = DirSeen { unusable: Some("I/O error".into()), ..fresh("/b") };
+    let plan = start(&asked(), vec![a(), failed], known()).unwrap();
+    assert!(plan.anew.is_empty() && plan.gone.is_empty());
+}
+
+#[test]
+fn what_was_taken_out_of_a_directory_is_missed() {
+    let known = || metadata(&[&[A]]);
+    let empty = || home_of(dir("/a", A, &[]));
+    // a topic that was written down right before a crash
+    assert_eq!(start(&asked(), vec![empty()], known()).unwrap().anew, [partition(0, 0)]);
+    let closed = DirSeen { was_closed: true, ..empty() };
+    let flushed =
+        DirSeen { checkpointed: BTreeMap::from([(partition(0, 0), Offset(3))]), ..empty() };
+    for dir in [closed, flushed] {
+        let text = start(&asked(), vec![dir], known()).unwrap_err().to_string();
+        assert!(text.starts_with("/a has lost 1 partition (t0-0)"), "{text}");
+    }
+}
+
+#[test]
+fn a_partition_that_a_failed_disk_never_got_begins_there_later() {
+    let mut image = metadata(&[&[B]]).image;
+    for usable in [vec![A], vec![A, B]] {
+        let broker = MetadataRecord::RegisterBroker(RegisterBrokerRecord {
+            broker_id: BrokerId(1),
+            incarnation_id: Uuid::nil(),
+            broker_epoch: 0,
+            endpoints: Vec::new(),
+            features: Vec::new(),
+            rack: None,
+            fenced: false,
+            in_controlled_shutdown: false,
+            log_dirs: usable.clone(),
+        });
+        image = image.apply(&[broker]).unwrap().0;
+        let known = MetadataSeen { image: image.clone(), ..MetadataSeen::default() };
+        let closed = DirSeen { was_closed: true, ..home_of(dir("/a", A, &[])) };
+        let plan = start(&asked(), vec![closed, dir("/b", B, &[])], known);
+        match usable.contains(&B) {
+            false => assert_eq!(plan.unwrap().anew, [partition(0, 0)]),
+            true => assert!(plan.unwrap_err().to_string().starts_with("/b has lost 1 partition")),
+        }
+    }
+}
+
+#[test]
+fn directories_that_do_not_belong_together_are_refused() {
+    let mut other = dir("/b", B, &[]);
+    let meta = MetaProperties { cluster_id: "d".into(), node_id: 1, directory_id: B };
+    other.meta = Some(meta);
+    let twice = DirSeen { real: "/a".into(), ..fresh("/link") };
+    let level = DirSeen { beside: Some("/b/data".into()), ..fresh("/b") };
+    let a = || home_of(dir("/a", A, &[]));
+    let refusals = [
+        (vec![a(), other], "/a belongs to node 1 of cluster c, but /b to node 1 of cluster d"),
+        (vec![a(), twice], "log.dirs names one directory twice, as /a and as /link"),
+        (vec![a(), level], "/b is new, but /b/data holds data"),
+        (vec![a(), home_of(dir("/b", B, &[]))], "there is a metadata log in /a (0 topics) and in"),
+        (
+            vec![home_of(dir("/a", A, &[(0, 0)])), dir("/b", B, &[(0, 0)])],
+            "partition t0-0 lies in /a and in /b; the metadata names /a",
+        ),
+    ];
+    for (dirs, expected) in refusals {
+        let text = start(&asked(), dirs, metadata(&[&[A]])).unwrap_err().to_string();
+        assert!(text.starts_with(expected), "{text}");
+    }
+    let elsewhere = Asked { node_id: 2, ..asked() };
+    let text = start(&elsewhere, vec![a()], metadata(&[])).unwrap_err().to_string();
+    assert!(text.starts_with("/a belongs to node 1, but node.id is 2"), "{text}");
+    // nothing was kept there yet
+    start(&elsewhere, vec![dir("/a", A, &[])], metadata(&[])).unwrap();
+    let named = Asked { metadata_dir: Some("/new".into()), ..asked() };
+    let text = start(&named, vec![a(), fresh("/new")], metadata(&[])).unwrap_err().to_string();
+    assert!(
+        text.starts_with("metadata.log.dir is /new, but the metadata log lies in /a"),
+        "{text}"
+    );
+}
+
+#[test]
+fn damaged_metadata_is_renewed_only_if_asked_to() {
+    let fault = MetadataFault::Missing { path: "/a/x.log".into() };
+    let damaged = MetadataSeen { fault: Some(fault.clone()), ..metadata(&[&[A]]) };
+    let dirs = || vec![home_of(dir("/a", A, &[(0, 0), (1, 0)]))];
+    let refused = start(&asked(), dirs(), damaged.clone()).unwrap_err();
+    assert_eq!(refused, StartRefusal::Metadata(fault));
+    let take_in = Asked { unknown: Unknown::TakeIn, ..asked() };
+    let plan = start(&take_in, dirs(), damaged).unwrap();
+    assert!(plan.renew_metadata && plan.take_in.len() == 1);
+}
+
+/// Some directories, each with an id of its own, and partitions spread over them.
+fn worlds() -> impl Strategy<Value = (Vec<DirSeen>, MetadataSeen)> {
+    let ids = [A, B, Uuid::from_u128(0xc)];
+    let assigned = proptest::collection::vec(0..3_usize, 0..8);
+    let found = proptest::collection::vec((0..4_u128, 0..3_i32, 0..3_usize), 0..10);
+    let states = proptest::collection::vec(0..5_u8, 3);
+    (assigned, found, states, 0..4_usize).prop_map(move |(assigned, found, states, home)| {
+        let mut dirs = Vec::new();
+        for (at, (id, state)) in ids.into_iter().zip(states).enumerate() {
+            let path = ["/a", "/b", "/c"][at];
+            let here: Vec<_> =
+                found.iter().filter(|(_, _, dir)| *dir == at).map(|(t, p, _)| (*t, *p)).collect();
+            let mut seen = match state {
+                0 => fresh(path),
+                1 => DirSeen { exists: false, ..fresh(path) },
+                _ => dir(path, id, &here),
+            };
+            seen.was_closed = state == 2;
+            seen.has_metadata = home == at && seen.meta.is_some();
+            dirs.push(seen);
+        }
+        let topics: Vec<Vec<Uuid>> =
+            assigned.chunks(2).map(|dirs| dirs.iter().map(|dir| ids[*dir]).collect()).collect();
+        let topics: Vec<&[Uuid]> = topics.iter().map(Vec::as_slice).collect();
+        (dirs, metadata(&topics))
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(11),
+        ..ProptestConfig::with_cases(2_000)
+    })]
+
+    /// A start that nobody said anything to either finds every log in its place, or refuses.
+    #[test]
+    fn no_log_is_given_up_by_itself((dirs, known) in worlds()) {
+        let has_metadata = dirs.iter().any(|dir| dir.has_metadata);
+        if let Ok(plan) = start(&asked(), dirs.clone(), known.clone()) {
+            prop_assert!(plan.set_aside.is_empty() && plan.take_in.is_empty());
+            prop_assert!(!plan.renew_metadata);
+            for (partition, _) in dirs.iter().flat_map(|dir| &dir.partitions) {
+                prop_assert!(has_metadata, "{partition} is hidden");
+                let claimed = known.image.partition(&partition.topic, partition.partition);
+                prop_assert!(claimed.is_some(), "{partition} is hidden");
+                prop_assert!(!plan.anew.contains(partition), "{partition} is emptied");
+            }
+        }
+    }
+
+    /// Turned round, the same directories lead to the same end.
+    #[test]
+    fn order_decides_nothing((dirs, known) in worlds()) {
+        let mut turned = dirs.clone();
+        turned.reverse();
+        let one = start(&asked(), dirs.clone(), known.clone());
+        let other = start(&asked(), turned, known);
+        prop_assert_eq!(one.is_ok(), other.is_ok(), "{:?} {:?}", one, other);
+        if let (Ok(one), Ok(other)) = (one, other) {
+            prop_assert_eq!(one.anew, other.anew);
+            if dirs.iter().any(|dir| dir.has_metadata) {
+                prop_assert_eq!(one.metadata_dir, other.metadata_dir);
+            }
+        }
+    }
+
+    /// What a refusal names as the way on does lead on.
+    #[test]
+    fn there_is_a_way_on((dirs, known) in worlds()) {
+        let asked = Asked { unknown: Unknown::TakeIn, missing: Missing::MakeAnew, ..asked() };
+        match start(&asked, dirs, known) {
+            Ok(_) | Err(StartRefusal::Twofold { .. }) => {}
+            Err(refusal) => prop_assert!(false, "{refusal}"),
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Decides what a broker's coming, and the loss of a log directory, mean for its partitions.
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::{BrokerId, TopicId};
+use uuid::Uuid;
+
+use super::image::{MetadataImage, PartitionImage, ResourceType};
+use super::leaders::{for_each_partition, without};
+use super::names::is_internal_topic;
+use super::record::{
+    BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord,
+    RegisterBrokerRecord,
+};
+use super::refusal::Refusal;
+
+/// The level of `metadata.version` whose record forms are written: 4.3-IV0.
+const METADATA_VERSION: i16 = 30;
+
+/// A broker registers: its record, and on a new cluster the metadata version before it.
+///
+/// After an unclean stop what it led may have lost its end, so those partitions get a new leader
+/// epoch: clients then find out by themselves where histories part (KIP-320).
+#[must_use]
+pub fn register_broker(
+    image: &MetadataImage,
+    mut registration: RegisterBrokerRecord,
+    unclean: bool,
+    min_insync_replicas: i32,
+) -> Vec<MetadataRecord> {
+    let broker = registration.broker_id;
+    registration.broker_epoch = image.offset().0.saturating_add(1);
+    let mut records = Vec::new();
+    if image.features().is_empty() {
+        records.push(MetadataRecord::FeatureLevel {
+            name: "metadata.version".to_owned(),
+            level: METADATA_VERSION,
+        });
+        // Kafka 4 pins it for the whole cluster when that is formatted (KIP-966)
+        records.push(MetadataRecord::Config(ConfigRecord {
+            resource_type: ResourceType::Broker.code(),
+            resource_name: String::new(),
+            name: "min.insync.replicas".to_owned(),
+            value: Some(min_insync_replicas.to_string()),
+        }));
+    }
+    let log_dirs = registration.log_dirs.clone();
+    records.push(MetadataRecord::RegisterBroker(registration));
+    for_each_replica(image, broker, |topic, index, partition, directory| {
+        let usable = directory.is_nil() || log_dirs.contains(&directory);
+        let leads = partition.leader == broker;
+        let has_all =
+            partition.isr.contains(&broker) || image.eligible(topic, index).contains(&broker);
+        let may_lead = !partition.has_leader() && (has_all || image.lets_laggards_lead(topic));
+        if !usable {
+            // what lay there is lost, also for those who would follow it
+            let lost = [broker];
+            records.extend(without(image, (topic, index), partition, &lost, &lost));
+        } else if may_lead || (leads && unclean) {
+            let mut record = PartitionChangeRecord::new(topic, index);
+            record.leader = Some(broker);
+            if may_lead {
+                // the others that were in sync have gone, and may come back with less
+                let is_there = |id: &&BrokerId| **id == broker || image.is_alive(**id);
+                let mut isr: Vec<_> = partition.isr.iter().filter(is_there).copied().collect();
+                if !isr.contains(&broker) {
+                    isr = vec![broker];
+                }
+                record.isr = image.in_sync_change((topic, index), partition, &isr, &[]);
+            }
+            records.push(MetadataRecord::PartitionChange(record));
+        }
+    });
+    records
+}
+
+/// Takes a broker out of the cluster that will not come back. Its replicas stay listed until they
+/// are moved.
+///
+/// # Errors
+/// There is none with this id, or it runs.
+pub fn unregister_broker(
+    image: &MetadataImage,
+    broker: BrokerId,
+) -> Result<Vec<MetadataRecord>, Refusal> {
+    let Some(known) = image.broker(broker) else {
+        let text = format!("no broker has the id {broker}");
+        return Err(Refusal::new(ResponseError::BrokerIdNotRegistered, text));
+    };
+    if !known.fenced {
+        let text = format!("broker {broker} runs: stop it first, or it registers again");
+        return Err(Refusal::new(ResponseError::InvalidRequest, text));
+    }
+    let farewell = RegisterBrokerRecord::farewell(broker, known.epoch);
+    Ok(vec![MetadataRecord::RegisterBroker(farewell)])
+}
+
+/// Log directories of `broker` failed; `usable` are those that are left. Partitions it led there
+/// go to another replica in sync, or have no leader.
+#[must_use]
+pub fn log_dirs_failed(
+    image: &MetadataImage,
+    broker: BrokerId,
+    usable: Vec<Uuid>,
+) -> Vec<MetadataRecord> {
+    let Some(registered) = image.broker(broker) else { return Vec::new() };
+    let mut records =
+        vec![MetadataRecord::BrokerRegistrationChange(BrokerRegistrationChangeRecord {
+            broker_id: broker,
+            broker_epoch: registered.epoch,
+            fenced: None,
+            in_controlled_shutdown: false,
+            // an empty list means no change on disk: a broker without a directory is on its way out
+            log_dirs: (!usable.is_empty()).then(|| usable.clone()),
+        })];
+    for_each_replica(image, broker, |topic, index, partition, directory| {
+        if !directory.is_nil() && !usable.contains(&directory) {
+            let lost = [broker];
+            records.extend(without(image, (topic, index), partition, &lost, &lost));
+        }
+    });
+    records
+}
+
+/// Nothing can be written just now to these directories of a broker: others in sync lead instead of
+/// it, and do not wait for it. It has all that it had, and catches up when it can.
+#[must_use]
+pub fn step_back(image: &MetadataImage, broker: BrokerId, full: &[Uuid]) -> Vec<MetadataRecord> {
+    step_back_in(image, broker, full, |_| true)
+}
+
+/// As [`step_back`], for directories that take nothing more of clients: what the broker writes
+/// itself goes on there.
+#[must_use]
+pub fn step_back_for_clients(
+    image: &MetadataImage,
+    broker: BrokerId,
+    low: &[Uuid],
+) -> Vec<MetadataRecord> {
+    let is_theirs = |id| image.topic_by_id(id).is_some_and(|topic| !is_internal_topic(&topic.name));
+    step_back_in(image, broker, low, is_theirs)
+}
+
+fn step_back_in(
+    image: &MetadataImage,
+    broker: BrokerId,
+    dirs: &[Uuid],
+    concerns: impl Fn(TopicId) -> bool,
+) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    for_each_replica(image, broker, |topic, index, partition, directory| {
+        let mut in_sync = partition.isr.iter().filter(|id| **id != broker);
+        if dirs.contains(&directory)
+            && concerns(topic)
+            && partition.isr.contains(&broker)
+            && in_sync.any(|id| image.is_alive(*id))
+        {
+            records.extend(without(image, (topic, index), partition, &[broker], &[]));
+        }
+    });
+    records
+}
+
+/// A broker has chosen log directories for its replicas (KIP-858). A partition that had no leader
+/// for want of its directory gets one again.
+#[must_use]
+pub fn assign_directories(
+    image: &MetadataImage,
+    broker: BrokerId,
+    chosen: &[(TopicId, i32, Uuid)],
+) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    for (topic_id, index, directory) in chosen {
+        let partition = image
+            .topic_by_id(*topic_id)
+            .and_then(|topic| topic.partitions.get(usize::try_from(*index).ok()?));
+        let Some(partition) = partition else { continue };
+        let mut directories: Vec<Uuid> = partition
+            .replicas
+            .iter()
+            .enumerate()
+            .map(|(at, _)| partition.directories.get(at).copied().unwrap_or_default())
+            .collect();
+        let at = partition.replicas.iter().position(|id| *id == broker);
+        let Some(slot) = at.and_then(|at| directories.get_mut(at)) else { continue };
+        if slot == directory {
+            continue;
+        }
+        *slot = *directory;
+        let mut record = PartitionChangeRecord::new(*topic_id, *index);
+        record.directories = Some(directories);
+        let usable = image.broker(broker).is_some_and(|broker| broker.log_dirs.contains(directory));
+        if usable && !partition.has_leader() && partition.isr.contains(&broker) {
+            record.leader = Some(broker);
+        }
+        records.push(MetadataRecord::PartitionChange(record));
+    }
+    records
+}
+
+/// Calls `f` with each partition that has a replica on `broker`, and the directory it lies in.
+fn for_each_replica(
+    image: &MetadataImage,
+    broker: BrokerId,
+    mut f: impl FnMut(TopicId, i32, &PartitionImage, Uuid),
+) {
+    for_each_partition(image, |topic, index, partition| {
+        if let Some(at) = partition.replicas.iter().position(|id| *id == broker) {
+            let directory = partition.directories.get(at).copied().unwrap_or_default();
+            f(topic, index, partition, directory);
+        }
+    });
+}
+
+/// How many producer ids are handed out at a time (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
+pub const PRODUCER_ID_BLOCK: i64 = 1000;
+
+/// A broker asks for a block of producer ids: its first id, and the record that takes it.
+#[must_use]
+pub fn allocate_producer_ids(image: &MetadataImage, broker: BrokerId) -> (i64, MetadataRecord) {
+    let first = image.next_producer_id().0;
+    let record = MetadataRecord::ProducerIds {
+        broker_id: broker,
+        broker_epoch: image.broker(broker).map_or(-1, |b| b.epoch),
+        next_producer_id: ottla_wire::base::ProducerId(first.saturating_add(PRODUCER_ID_BLOCK)),
+    };
+    (first, record)
+}
+
+#[cfg(test)]
+#[path = "brokers_tests.rs"]
+mod tests;

@@ -1,0 +1,66 @@
+//! Metadata records are in Kafka's flexible encoding.
+
+use std::fmt;
+
+pub use fields::Writer;
+use ottla_wire::base::fields::{self, FieldError};
+
+/// Takes the fields of metadata records off the front of a byte slice.
+pub type Reader<'a> = fields::Reader<'a, CodecError>;
+
+/// Why bytes are not a metadata record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CodecError {
+    /// The bytes end inside a field.
+    Truncated {
+        /// How many more bytes the field needs.
+        needed: usize,
+    },
+    /// A varint has more than five bytes or overflows 32 bits.
+    BadVarint,
+    /// A string is not UTF-8.
+    BadString,
+    /// A field that may not be null is null.
+    UnexpectedNull,
+    /// The frame around the record has a version nobody has defined.
+    UnknownFrameVersion(u32),
+    /// No metadata record has this number.
+    UnknownRecord(u32),
+    /// The record is known, this version of it is not.
+    UnknownVersion {
+        /// The record's number.
+        api_key: u32,
+        /// The version found.
+        version: u32,
+    },
+}
+
+impl fmt::Display for CodecError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Truncated { needed } => write!(f, "metadata record ends {needed} bytes early"),
+            Self::BadVarint => f.write_str("malformed varint in a metadata record"),
+            Self::BadString => f.write_str("a string in a metadata record is not utf-8"),
+            Self::UnexpectedNull => f.write_str("null where a metadata record needs a value"),
+            Self::UnknownFrameVersion(v) => write!(f, "unknown metadata frame version {v}"),
+            Self::UnknownRecord(key) => write!(f, "unknown metadata record {key}"),
+            Self::UnknownVersion { api_key, version } => {
+                write!(f, "unknown version {version} of metadata record {api_key}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for CodecError {}
+
+impl From<FieldError> for CodecError {
+    fn from(error: FieldError) -> Self {
+        match error {
+            FieldError::Truncated { needed } => Self::Truncated { needed },
+            // only the classic encoding has lengths that are no varints
+            FieldError::BadVarint | FieldError::BadLength(_) => Self::BadVarint,
+            FieldError::NotUtf8 => Self::BadString,
+            FieldError::UnexpectedNull => Self::UnexpectedNull,
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Refusals as Kafka 4.3.0 words them: each text below is what it answered to the same request.
+
+use kafka_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use kafka_protocol::messages::{BrokerId as WireBroker, CreateTopicsRequest};
+use kafka_protocol::protocol::StrBytes;
+
+use super::super::testing::{FixedDice, cluster, world};
+use super::super::*;
+
+fn text(s: &str) -> StrBytes {
+    StrBytes::from_string(s.to_owned())
+}
+
+fn topic(name: &str, partitions: i32, replication_factor: i16) -> CreatableTopic {
+    CreatableTopic::default()
+        .with_name(text(name).into())
+        .with_num_partitions(partitions)
+        .with_replication_factor(replication_factor)
+}
+
+fn assigned(partitions: &[(i32, &[i32])]) -> CreatableTopic {
+    let assignment = |(index, brokers): &(i32, &[i32])| {
+        CreatableReplicaAssignment::default()
+            .with_partition_index(*index)
+            .with_broker_ids(brokers.iter().map(|id| WireBroker(*id)).collect())
+    };
+    topic("t", -1, -1).with_assignments(partitions.iter().map(assignment).collect())
+}
+
+fn with_config(key: &str, value: Option<&str>) -> CreatableTopic {
+    let config = CreatableTopicConfig::default().with_name(text(key)).with_value(value.map(text));
+    topic("t", 1, 1).with_configs(vec![config])
+}
+
+fn run(image: &MetadataImage, topics: Vec<CreatableTopic>) -> (MetadataImage, Vec<(i16, String)>) {
+    let request = CreateTopicsRequest::default().with_topics(topics);
+    let decision = create_topics(&mut world(image, &mut FixedDice::default()), &request);
+    let answers = decision.response.topics.iter().map(|t| {
+        (t.error_code, t.error_message.as_ref().map(ToString::to_string).unwrap_or_default())
+    });
+    (image.apply(&decision.records).unwrap().0, answers.collect())
+}
+
+fn refusal(topic: CreatableTopic) -> (i16, String) {
+    let (_, mut answers) = run(&cluster(1), vec![topic]);
+    answers.remove(0)
+}
+
+fn assert_refused(topic: CreatableTopic, code: i16, message: &str) {
+    assert_eq!(refusal(topic), (code, message.to_owned()));
+}
+
+#[test]
+fn numbers_are_refused_with_a_reason() {
+    assert_refused(topic("t", 1, 2), 38, "2 replicas need as many brokers, and there are 1");
+    let factor = "a topic needs at least 1 replica (-1: the default)";
+    assert_refused(topic("t", 1, 0), 38, factor);
+    assert_refused(topic("t", 1, -2), 38, factor);
+    assert_refused(topic("t", 0, 0), 38, factor);
+    let partitions = "a topic needs at least 1 partition (-1: the default)";
+    assert_refused(topic("t", 0, 1), 37, partitions);
+    assert_refused(topic("t", -2, 1), 37, partitions);
+    assert_refused(topic("t", 100_000, 1), 44, "too many partitions for one request");
+}
+
+#[test]
+fn names_are_refused_with_a_reason() {
+    let invalid = "Topic name is invalid: ";
+    let illegal = "may have only letters (a to z), digits, '.', '_' and '-'";
+    let long = "x".repeat(250);
+    let cases = [
+        ("", format!("{invalid}it is empty")),
+        (".", format!("{invalid}'.' is not allowed")),
+        ("..", format!("{invalid}'..' is not allowed")),
+        ("a b", format!("{invalid}'a b' {illegal}")),
+        ("é", format!("{invalid}'é' {illegal}")),
+        (long.as_str(), format!("{invalid}'{long}' has more than 249 characters")),
+    ];
+    for (name, message) in cases {
+        assert_refused(topic(name, 1, 1), 17, &message);
+    }
+    assert_eq!(refusal(topic(&long[..249], 1, 1)).0, 0);
+    assert_refused(
+        topic("__cluster_metadata", 1, 1),
+        42,
+        "__cluster_metadata belongs to the brokers",
+    );
+}
+
+#[test]
+fn existing_colliding_and_duplicate_names_are_refused() {
+    let (image, _) = run(&cluster(1), vec![topic("a_b", 1, 1)]);
+    let (_, answers) = run(&image, vec![topic("a_b", 1, 1), topic("a.b", 1, 1)]);
+    assert_eq!(answers[0], (36, "Topic 'a_b' already exists.".to_owned()));
+    assert_eq!(answers[1], (17, "Topic 'a.b' collides with existing topic: a_b".to_owned()));
+
+    let (image, answers) =
+        run(&cluster(1), vec![topic("d", 2, 1), topic("d", 1, 1), topic("e", 1, 1)]);
+    assert_eq!(answers[0].0, 0);
+    assert_eq!(answers[1], (42, "the topic is named twice".to_owned()));
+    assert!(image.topic("d").is_none() && image.topic("e").is_some());
+
+    // two that collide with each other in one request are both created, as Kafka does
+    let (image, _) = run(&cluster(1), vec![topic("c.x", 1, 1), topic("c_x", 1, 1)]);
+    assert_eq!(image.topic_count(), 2);
+}
+
+#[test]
+fn assignments_are_refused_with_a_reason() {
+    assert_refused(
+        assigned(&[(0, &[1]), (2, &[1])]),
+        39,
+        "partitions are numbered from 0 on, without gaps",
+    );
+    assert_refused(assigned(&[(-1, &[1])]), 39, "partitions are numbered from 0 on, without gaps");
+    assert_refused(
+        assigned(&[(0, &[1]), (0, &[1])]),
+        39,
+        "brokers are given twice for partition 0",
+    );
+    assert_refused(assigned(&[(0, &[99])]), 39, "there is no broker 99");
+    assert_refused(assigned(&[(0, &[])]), 39, "a partition needs at least one broker");
+    assert_refused(assigned(&[(0, &[1, 1])]), 39, "a partition cannot lie on broker 1 twice");
+    let mut both = assigned(&[(0, &[1])]);
+    both.replication_factor = 1;
+    assert_refused(
+        both,
+        42,
+        "brokers are given for each partition, so the replication factor has to be -1",
+    );
+    let mut both = assigned(&[(0, &[1])]);
+    both.num_partitions = 1;
+    assert_refused(
+        both,
+        42,
+        "brokers are given for each partition, so the number of partitions has to be -1",
+    );
+}
+
+#[test]
+fn settings_are_refused_with_a_reason() {
+    assert_refused(with_config("retention.ms", None), 40, "settings without a value: retention.ms");
+    assert_refused(with_config("foo.bar", Some("1")), 40, "Unknown topic config name: foo.bar");
+}
+
+#[test]
+fn defaults_fill_in_and_validate_only_writes_nothing() {
+    let image = cluster(1);
+    let (created, _) = run(&image, vec![topic("t", -1, -1)]);
+    let partition = created.partition("t", 0).unwrap();
+    assert_eq!(partition.leader.0, 1);
+    assert_eq!(partition.isr, partition.replicas);
+    assert_eq!(created.topic("t").unwrap().partitions.len(), 1);
+
+    let request =
+        CreateTopicsRequest::default().with_topics(vec![topic("t", 3, 1)]).with_validate_only(true);
+    let decision = create_topics(&mut world(&image, &mut FixedDice::default()), &request);
+    assert!(decision.records.is_empty());
+    let answer = &decision.response.topics[0];
+    assert_eq!((answer.error_code, answer.num_partitions, answer.replication_factor), (0, 3, 1));
+}
+
+#[test]
+fn replicas_are_striped_over_the_brokers() {
+    let (image, _) = run(&cluster(3), vec![topic("t", 3, 2)]);
+    let placed = &image.topic("t").unwrap().partitions;
+    let leaders: std::collections::BTreeSet<_> = placed.iter().map(|p| p.leader).collect();
+    assert_eq!(leaders.len(), 3, "each broker leads one partition");
+    for partition in placed {
+        assert_eq!(partition.replicas.len(), 2);
+        assert_ne!(partition.replicas[0], partition.replicas[1]);
+    }
+}

@@ -1,0 +1,263 @@
+//! Decides who leads partitions, and who is in sync, when brokers go, lag and come back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
+use uuid::Uuid;
+
+use super::image::{MetadataImage, PartitionImage};
+use super::moves::finish_move;
+use super::record::{BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord};
+
+/// Brokers have gone, or are about to: what they led goes to others in sync, and nobody waits for
+/// them any more. The last one in sync stays that, so that nothing is lost when it comes back.
+#[must_use]
+pub fn brokers_gone(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRecord> {
+    let fenced = gone.iter().filter_map(|id| image.broker(*id)).filter(|broker| !broker.fenced);
+    let mut records: Vec<_> = fenced
+        .map(|broker| {
+            MetadataRecord::BrokerRegistrationChange(BrokerRegistrationChangeRecord {
+                broker_id: broker.id,
+                broker_epoch: broker.epoch,
+                fenced: Some(true),
+                in_controlled_shutdown: false,
+                log_dirs: None,
+            })
+        })
+        .collect();
+    if records.is_empty() {
+        return records;
+    }
+    for_each_partition(image, |topic, index, partition| {
+        records.extend(without(image, (topic, index), partition, gone, &[]));
+    });
+    records
+}
+
+/// A broker has lost with the power what it had not synced: others that have everything are in sync
+/// and lead instead of it. What nobody else has stays with it.
+#[must_use]
+pub fn power_lost(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    if Bug::LossIgnored.is_planted() {
+        return records;
+    }
+    for_each_partition(image, |topic, index, partition| {
+        let mut holders = partition.isr.iter().chain(image.eligible(topic, index));
+        if holders.any(|id| *id != broker) {
+            let lost = [broker];
+            records.extend(without(image, (topic, index), partition, &lost, &lost));
+        }
+    });
+    records
+}
+
+/// Log directories of a broker are `gone` for good; all that it had if none are named. Others lead
+/// instead of it, and it is in sync nowhere before it has copied everything. What it alone had
+/// whole is lost: another replica leads with what that has, though it may lack the end.
+#[must_use]
+pub fn logs_lost(
+    image: &MetadataImage,
+    broker: BrokerId,
+    gone: Option<&BTreeSet<Uuid>>,
+) -> Vec<MetadataRecord> {
+    let mut records = power_lost(image, broker);
+    for_each_partition(image, |topic, index, partition| {
+        let holders = || partition.isr.iter().chain(image.eligible(topic, index));
+        let others: Vec<_> =
+            partition.replicas.iter().copied().filter(|id| *id != broker).collect();
+        if !lay_in(partition, broker, gone)
+            || others.is_empty()
+            || holders().any(|id| *id != broker)
+            || holders().count() == 0
+        {
+            return;
+        }
+        let next = others.iter().copied().find(|id| image.is_alive(*id));
+        let in_sync = next.map_or(others, |next| vec![next]);
+        let mut record = PartitionChangeRecord::new(topic, index);
+        record.leader = Some(next.unwrap_or(BrokerId(-1)));
+        record.isr = image.in_sync_change((topic, index), partition, &in_sync, &[broker]);
+        records.push(MetadataRecord::PartitionChange(record));
+    });
+    records
+}
+
+/// Whether the replica of a broker lay in one of these log directories; any if none are named.
+fn lay_in(partition: &PartitionImage, broker: BrokerId, gone: Option<&BTreeSet<Uuid>>) -> bool {
+    let at = partition.replicas.iter().position(|id| *id == broker);
+    let directory = at.and_then(|at| partition.directories.get(at)).copied();
+    gone.is_none_or(|gone| gone.contains(&directory.unwrap_or_default()))
+}
+
+/// The partitions that have no replica beside one that is [lost](logs_lost).
+#[must_use]
+pub fn only_copies(
+    image: &MetadataImage,
+    broker: BrokerId,
+    gone: Option<&BTreeSet<Uuid>>,
+) -> Vec<TopicPartition> {
+    let mut found = Vec::new();
+    for_each_partition(image, |topic, index, partition| {
+        if partition.replicas == [broker] && lay_in(partition, broker, gone) {
+            let topic = image.topic_by_id(topic);
+            found.extend(topic.map(|topic| TopicPartition::new(&*topic.name, index)));
+        }
+    });
+    found
+}
+
+/// A broker leaves the partitions of which one of the `running` brokers is in sync, as though it
+/// had gone. It keeps the others: who else has them may never come back.
+#[must_use]
+pub fn hand_over(
+    image: &MetadataImage,
+    broker: BrokerId,
+    running: &[BrokerId],
+) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    let takes_over = |id: &BrokerId| *id != broker && running.contains(id) && image.is_alive(*id);
+    for_each_partition(image, |topic, index, partition| {
+        if partition.isr.iter().any(takes_over) {
+            records.extend(without(image, (topic, index), partition, &[broker], &[]));
+        }
+    });
+    records
+}
+
+/// What it means for a partition that `gone` do not have it now, and that `lost` do not have any
+/// more what they had. Another in sync leads, or one that has everything all the same. Where nobody
+/// is left, those that had it last are waited for.
+pub(super) fn without(
+    image: &MetadataImage,
+    (topic, index): (TopicId, i32),
+    partition: &PartitionImage,
+    gone: &[BrokerId],
+    lost: &[BrokerId],
+) -> Option<MetadataRecord> {
+    let mut record = PartitionChangeRecord::new(topic, index);
+    let eligible = image.eligible(topic, index);
+    let mut isr: Vec<_> = partition.isr.iter().copied().filter(|id| !gone.contains(id)).collect();
+    if partition.has_leader() && gone.contains(&partition.leader) {
+        let may_lead = |from: &[BrokerId]| {
+            let may = |id: &&BrokerId| from.contains(id) || Bug::LaggardLeads.is_planted();
+            let mut candidates = partition.replicas.iter().filter(may);
+            candidates.find(|id| !gone.contains(id) && image.is_alive(**id)).copied()
+        };
+        let next = may_lead(&isr).or_else(|| {
+            let others = image.lets_laggards_lead(topic).then_some(&*partition.replicas);
+            let next = may_lead(eligible).or_else(|| may_lead(others?))?;
+            isr = vec![next];
+            Some(next)
+        });
+        record.leader = Some(next.unwrap_or(BrokerId(-1)));
+    }
+    if isr.is_empty() {
+        let holders = partition.isr.iter().chain(eligible).filter(|id| !lost.contains(id));
+        isr = holders.copied().collect();
+    }
+    if !isr.is_empty() {
+        record.isr = image.in_sync_change((topic, index), partition, &isr, lost);
+    }
+    let changes = record.leader.is_some() || record.isr.is_some();
+    changes.then_some(MetadataRecord::PartitionChange(record))
+}
+
+/// Leaders go back to where their partitions were placed first, as far as that is in sync. Where
+/// nobody leads and settings have come to allow it, a replica does that lacks something.
+#[must_use]
+pub fn prefer_leaders(image: &MetadataImage) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    for_each_partition(image, |topic, index, partition| {
+        if !partition.has_leader() && image.lets_laggards_lead(topic) {
+            let mut there = partition.replicas.iter().filter(|id| image.is_alive(**id));
+            if let Some(next) = there.next().copied() {
+                let mut record = PartitionChangeRecord::new(topic, index);
+                record.leader = Some(next);
+                record.isr = image.in_sync_change((topic, index), partition, &[next], &[]);
+                records.push(MetadataRecord::PartitionChange(record));
+            }
+            return;
+        }
+        let Some(preferred) = partition.replicas.first().copied() else { return };
+        let may_lead = image.is_alive(preferred) && partition.isr.contains(&preferred);
+        if partition.has_leader() && partition.leader != preferred && may_lead {
+            let mut record = PartitionChangeRecord::new(topic, index);
+            record.leader = Some(preferred);
+            records.push(MetadataRecord::PartitionChange(record));
+        }
+    });
+    records
+}
+
+/// What the leader of a partition wants its in-sync replicas to be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InSyncChange {
+    /// The topic.
+    pub topic_id: TopicId,
+    /// The partition's index.
+    pub partition: i32,
+    /// The epoch in which it leads.
+    pub leader_epoch: LeaderEpoch,
+    /// What they were when it decided.
+    pub from: Vec<BrokerId>,
+    /// What they shall be.
+    pub to: Vec<BrokerId>,
+    /// The broker epoch with which the one that joins has fetched (KIP-903). If it has registered
+    /// again since, it may have come back with less.
+    pub joining_epoch: Option<i64>,
+}
+
+/// `leader` wants other in-sync replicas for partitions that it leads. What has changed meanwhile
+/// is left as it is: it will hear of it.
+#[must_use]
+pub fn change_in_sync(
+    image: &MetadataImage,
+    leader: BrokerId,
+    changes: &[InSyncChange],
+) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    for change in changes {
+        let found = image
+            .topic_by_id(change.topic_id)
+            .and_then(|topic| topic.partitions.get(usize::try_from(change.partition).ok()?));
+        let Some(partition) = found else { continue };
+        let may_join = |id: &BrokerId| {
+            let is_the_same = image.broker(*id).map(|it| it.epoch) == change.joining_epoch;
+            partition.isr.contains(id)
+                || (partition.replicas.contains(id) && image.is_alive(*id) && is_the_same)
+        };
+        let holds = partition.leader == leader
+            && partition.leader_epoch == change.leader_epoch
+            && partition.isr == change.from
+            && change.to.contains(&leader)
+            && change.to.iter().all(may_join);
+        if !holds {
+            continue;
+        }
+        let at = (change.topic_id, change.partition);
+        records.extend(finish_move(image, at, partition, &change.to).or_else(|| {
+            let mut record = PartitionChangeRecord::new(at.0, at.1);
+            record.isr = Some(image.in_sync_change(at, partition, &change.to, &[])?);
+            Some(MetadataRecord::PartitionChange(record))
+        }));
+    }
+    records
+}
+
+/// Calls `f` with each partition, in the order of their names.
+pub(super) fn for_each_partition(
+    image: &MetadataImage,
+    mut f: impl FnMut(TopicId, i32, &PartitionImage),
+) {
+    let topics: BTreeMap<_, _> = image.topics().map(|topic| (&topic.name, topic)).collect();
+    for topic in topics.into_values() {
+        for (partition, index) in topic.partitions.iter().zip(0..) {
+            f(topic.id, index, partition);
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "leaders_tests.rs"]
+mod tests;

@@ -1,0 +1,177 @@
+//! Decides what people ask of single partitions: another leader, other brokers.
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::{BrokerId, TopicId};
+use uuid::Uuid;
+
+use super::image::{MetadataImage, PartitionImage};
+use super::record::{MetadataRecord, PartitionChangeRecord};
+use super::refusal::Refusal;
+
+fn find<'a>(
+    image: &'a MetadataImage,
+    topic: &str,
+    index: i32,
+) -> Result<((TopicId, i32), &'a PartitionImage), Refusal> {
+    let topic = image.topic(topic);
+    let partition = topic.and_then(|topic| {
+        let partition = topic.partitions.get(usize::try_from(index).ok()?)?;
+        Some(((topic.id, index), partition))
+    });
+    partition.ok_or_else(|| {
+        Refusal::new(ResponseError::UnknownTopicOrPartition, "there is no such partition")
+    })
+}
+
+/// Lets the preferred broker lead a partition, or where nobody can, with `unclean`, one that lacks
+/// records.
+///
+/// # Errors
+/// Why nothing changes.
+pub fn elect(
+    image: &MetadataImage,
+    topic: &str,
+    index: i32,
+    unclean: bool,
+) -> Result<MetadataRecord, Refusal> {
+    let (at, partition) = find(image, topic, index)?;
+    let mut record = PartitionChangeRecord::new(at.0, at.1);
+    let preferred = partition.replicas.first().copied().unwrap_or(BrokerId(-1));
+    let done = if unclean { partition.has_leader() } else { partition.leader == preferred };
+    if done {
+        return Err(Refusal::new(ResponseError::ElectionNotNeeded, "it has that leader already"));
+    }
+    let may_lead = |id: &&BrokerId| image.is_alive(**id);
+    if !unclean {
+        let is_ready = may_lead(&&preferred) && partition.isr.contains(&preferred);
+        record.leader = is_ready.then_some(preferred);
+        return match record.leader {
+            Some(_) => Ok(MetadataRecord::PartitionChange(record)),
+            None => Err(Refusal::new(
+                ResponseError::PreferredLeaderNotAvailable,
+                format!("broker {preferred} is down or not in sync"),
+            )),
+        };
+    }
+    let Some(next) = partition.replicas.iter().find(may_lead) else {
+        let text = "every broker that has a replica is down";
+        return Err(Refusal::new(ResponseError::EligibleLeadersNotAvailable, text));
+    };
+    record.leader = Some(*next);
+    // what the others have may be another history
+    record.isr = image.in_sync_change(at, partition, &[*next], &partition.replicas);
+    Ok(MetadataRecord::PartitionChange(record))
+}
+
+/// Begins to move a partition to the brokers `target`, the preferred leader first, or takes a move
+/// that is under way back. With `keeps_count` it stays on as many brokers as it was.
+///
+/// # Errors
+/// Why it cannot be moved there.
+pub fn reassign(
+    image: &MetadataImage,
+    topic: &str,
+    index: i32,
+    target: Option<&[BrokerId]>,
+    keeps_count: bool,
+) -> Result<MetadataRecord, Refusal> {
+    let (at, partition) = find(image, topic, index)?;
+    let PartitionImage { adding_replicas: adding, removing_replicas: removing, .. } = partition;
+    let without = |from: &[BrokerId], others: &[BrokerId]| -> Vec<BrokerId> {
+        from.iter().copied().filter(|id| !others.contains(id)).collect()
+    };
+    let before = without(&partition.replicas, adding);
+    let Some(target) = target else {
+        if adding.is_empty() && removing.is_empty() {
+            let text = "the partition is not being moved";
+            return Err(Refusal::new(ResponseError::NoReassignmentInProgress, text));
+        }
+        return finish(image, at, partition, &before, &partition.isr).ok_or_else(|| {
+            let text = "none of the brokers it was on is in sync";
+            Refusal::new(ResponseError::InvalidReplicaAssignment, text)
+        });
+    };
+    let wrong = |text: String| Err(Refusal::new(ResponseError::InvalidReplicaAssignment, text));
+    if target.is_empty() {
+        return wrong("a partition needs a broker".to_owned());
+    }
+    for (at, id) in target.iter().enumerate() {
+        if image.broker(*id).is_none() {
+            return wrong(format!("there is no broker {id}"));
+        }
+        if target.iter().take(at).any(|other| other == id) {
+            return wrong(format!("broker {id} is named twice"));
+        }
+    }
+    if keeps_count && target.len() != before.len() {
+        let text = "it would have another number of replicas";
+        return Err(Refusal::new(ResponseError::InvalidReplicationFactor, text));
+    }
+    if let Some(record) = finish(image, at, partition, target, &partition.isr) {
+        return Ok(record);
+    }
+    let (adding, removing) = (without(target, &before), without(&before, target));
+    let replicas: Vec<_> = target.iter().chain(&removing).copied().collect();
+    let mut record = PartitionChangeRecord::new(at.0, at.1);
+    record.directories = Some(directories(partition, &replicas));
+    record.replicas = Some(replicas);
+    record.adding_replicas = Some(adding);
+    record.removing_replicas = Some(removing);
+    Ok(MetadataRecord::PartitionChange(record))
+}
+
+/// The end of a move, once `isr` are in sync: none as long as some of the new ones are not.
+pub(super) fn finish_move(
+    image: &MetadataImage,
+    at: (TopicId, i32),
+    partition: &PartitionImage,
+    isr: &[BrokerId],
+) -> Option<MetadataRecord> {
+    if partition.adding_replicas.is_empty() && partition.removing_replicas.is_empty() {
+        return None;
+    }
+    let stays = |id: &&BrokerId| !partition.removing_replicas.contains(id);
+    let target: Vec<_> = partition.replicas.iter().filter(stays).copied().collect();
+    finish(image, at, partition, &target, isr)
+}
+
+/// A partition is on the brokers `target` alone, if those that are new there are in sync.
+fn finish(
+    image: &MetadataImage,
+    at: (TopicId, i32),
+    partition: &PartitionImage,
+    target: &[BrokerId],
+    isr: &[BrokerId],
+) -> Option<MetadataRecord> {
+    let is_new =
+        |id: &BrokerId| !partition.replicas.contains(id) || partition.adding_replicas.contains(id);
+    let isr: Vec<_> = isr.iter().copied().filter(|id| target.contains(id)).collect();
+    if isr.is_empty() || target.iter().any(|id| is_new(id) && !isr.contains(id)) {
+        return None;
+    }
+    let mut record = PartitionChangeRecord::new(at.0, at.1);
+    if !target.contains(&partition.leader) {
+        let next = target.iter().find(|id| isr.contains(id) && image.is_alive(**id));
+        record.leader = Some(next.copied().unwrap_or(BrokerId(-1)));
+    }
+    let moved = PartitionImage { replicas: target.to_vec(), ..partition.clone() };
+    record.isr = image.in_sync_change(at, &moved, &isr, &[]);
+    record.directories = Some(directories(partition, target));
+    record.replicas = Some(target.to_vec());
+    record.adding_replicas = Some(Vec::new());
+    record.removing_replicas = Some(Vec::new());
+    Some(MetadataRecord::PartitionChange(record))
+}
+
+/// Where the replicas lie, as far as it is known.
+fn directories(partition: &PartitionImage, replicas: &[BrokerId]) -> Vec<Uuid> {
+    let known = |id: &BrokerId| {
+        let at = partition.replicas.iter().position(|other| other == id)?;
+        partition.directories.get(at).copied()
+    };
+    replicas.iter().map(|id| known(id).unwrap_or_default()).collect()
+}
+
+#[cfg(test)]
+#[path = "moves_tests.rs"]
+mod tests;

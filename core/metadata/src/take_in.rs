@@ -1,0 +1,173 @@
+//! Makes topics again from their logs, for a metadata log that has lost them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
+use uuid::Uuid;
+
+use super::image::{MetadataImage, ResourceType, TopicImage};
+use super::placement::Dice;
+use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+
+/// A topic whose logs were found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TakenTopic {
+    /// Its name.
+    pub name: TopicName,
+    /// Its id, if a log says; another one is made up otherwise.
+    pub id: Option<TopicId>,
+    /// The last leader epoch of each partition that was found. Those in between are made anew.
+    pub partitions: BTreeMap<i32, LeaderEpoch>,
+    /// Its settings, if they are known.
+    pub configs: Option<BTreeMap<String, String>>,
+}
+
+/// What is taken in.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TakenIn {
+    /// The topics.
+    pub topics: Vec<TakenTopic>,
+    /// What a lost metadata log said beside topics: quotas, and settings of other resources.
+    pub others: Vec<MetadataRecord>,
+    /// The first producer id that nobody can have.
+    pub producer_id: ProducerId,
+}
+
+impl TakenIn {
+    /// What `broker` can still use of a metadata log that is not gone on with: the topics that it
+    /// has a part of, and what does not hang on other brokers or on features.
+    #[must_use]
+    pub fn from_image(image: &MetadataImage, broker: BrokerId) -> Self {
+        let hosted = |topic: &&Arc<TopicImage>| {
+            topic.partitions.iter().any(|partition| partition.replicas.contains(&broker))
+        };
+        let topics = image.topics().filter(hosted).map(|topic| TakenTopic {
+            name: topic.name.clone(),
+            id: Some(topic.id),
+            partitions: (0..).zip(topic.partitions.iter().map(|p| p.leader_epoch)).collect(),
+            configs: Some((*image.topic_config(&topic.name)).clone()),
+        });
+        let others = image.to_records().into_iter().filter(|record| match record {
+            MetadataRecord::Config(config) => config.resource_type != ResourceType::Topic.code(),
+            MetadataRecord::ClientQuota(_) => true,
+            _ => false,
+        });
+        let producer_id = image.next_producer_id();
+        Self { topics: topics.collect(), others: others.collect(), producer_id }
+    }
+
+    /// Adds a partition whose log was found.
+    pub fn add(&mut self, name: &TopicName, id: Option<TopicId>, index: i32, epoch: LeaderEpoch) {
+        let at = self.topics.iter().position(|topic| topic.name == *name);
+        let at = at.unwrap_or_else(|| {
+            let (name, partitions) = (name.clone(), BTreeMap::new());
+            self.topics.push(TakenTopic { name, id: None, partitions, configs: None });
+            self.topics.len() - 1
+        });
+        if let Some(topic) = self.topics.get_mut(at) {
+            topic.id = topic.id.or(id);
+            let known = topic.partitions.entry(index).or_insert(epoch);
+            *known = epoch.max(*known);
+        }
+    }
+}
+
+/// The records that make topics of what was found, all on `broker`. `configs_of` gives the settings
+/// of a topic that lost its own.
+#[must_use]
+pub fn take_in(
+    image: &MetadataImage,
+    broker: BrokerId,
+    taken: &TakenIn,
+    configs_of: &dyn Fn(&TopicName) -> Vec<(String, String)>,
+    dice: &mut dyn Dice,
+) -> Vec<MetadataRecord> {
+    let mut records = taken.others.clone();
+    for topic in &taken.topics {
+        let existing = image.topic(&topic.name);
+        let topic_id = match existing {
+            Some(existing) => existing.id,
+            None => {
+                let topic_id = topic.id.unwrap_or_else(|| dice.topic_id());
+                let name = topic.name.clone();
+                records.push(MetadataRecord::Topic(TopicRecord { name, topic_id }));
+                let known = topic.configs.clone().map(|configs| configs.into_iter().collect());
+                let configs: Vec<_> = known.unwrap_or_else(|| configs_of(&topic.name));
+                records.extend(configs.into_iter().map(|(name, value)| {
+                    MetadataRecord::Config(ConfigRecord {
+                        resource_type: ResourceType::Topic.code(),
+                        resource_name: topic.name.to_string(),
+                        name,
+                        value: Some(value),
+                    })
+                }));
+                topic_id
+            }
+        };
+        let known = existing.map_or(0, |topic| topic.partitions.len());
+        let known = i32::try_from(known).unwrap_or(i32::MAX);
+        let last = topic.partitions.last_key_value().map_or(-1, |(index, _)| *index);
+        for partition_id in known..=last {
+            let before = topic.partitions.get(&partition_id).copied().unwrap_or(LeaderEpoch::NONE);
+            records.push(MetadataRecord::Partition(PartitionRecord {
+                partition_id,
+                topic_id,
+                replicas: vec![broker],
+                isr: vec![broker],
+                removing_replicas: Vec::new(),
+                adding_replicas: Vec::new(),
+                leader: broker,
+                leader_recovery_state: 0,
+                // records of this epoch must not be taken for those of an earlier leader
+                leader_epoch: LeaderEpoch(before.0.saturating_add(1)),
+                partition_epoch: 0,
+                directories: vec![Uuid::nil()],
+            }));
+        }
+    }
+    if taken.producer_id > image.next_producer_id() {
+        records.push(MetadataRecord::ProducerIds {
+            broker_id: broker,
+            broker_epoch: image.broker(broker).map_or(-1, |broker| broker.epoch),
+            next_producer_id: taken.producer_id,
+        });
+    }
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{FixedDice, broker};
+    use super::*;
+
+    #[test]
+    fn a_topic_comes_back_with_its_id_and_goes_on_in_a_later_epoch() {
+        let image = MetadataImage::default().apply(&[broker(1, None)]).unwrap().0;
+        let id = Uuid::from_u128(77);
+        let mut taken = TakenIn { producer_id: ProducerId(5_000), ..TakenIn::default() };
+        taken.add(&"t".into(), None, 2, LeaderEpoch(4));
+        taken.add(&"t".into(), Some(id), 0, LeaderEpoch(0));
+        let configs = |_: &TopicName| vec![("retention.ms".to_owned(), "-1".to_owned())];
+        let dice = &mut FixedDice::default();
+        let records = take_in(&image, BrokerId(1), &taken, &configs, dice);
+        let after = image.apply(&records).unwrap().0;
+        let topic = after.topic("t").unwrap();
+        assert_eq!(topic.id, id);
+        let epochs: Vec<i32> = topic.partitions.iter().map(|p| p.leader_epoch.0).collect();
+        assert_eq!(epochs, [1, 0, 5]);
+        assert_eq!(after.topic_config("t").get("retention.ms").unwrap(), "-1");
+        assert_eq!(after.next_producer_id(), ProducerId(5_000));
+
+        // once more: nothing is left to do
+        assert!(take_in(&after, BrokerId(1), &taken, &configs, dice).is_empty());
+
+        // and what a whole image holds comes back as it was
+        let again = TakenIn::from_image(&after, BrokerId(1));
+        let records = take_in(&image, BrokerId(1), &again, &|_| Vec::new(), dice);
+        let restored = image.apply(&records).unwrap().0;
+        assert_eq!(restored.topic("t").unwrap().id, id);
+        assert_eq!(restored.topic_config("t"), after.topic_config("t"));
+        assert_eq!(restored.next_producer_id(), after.next_producer_id());
+    }
+}

@@ -1,1 +1,0 @@
-//! Transaction coordinator decisions. Empty until transactions are built.

@@ -1,0 +1,8 @@
+//! Types and formats that every other crate shares: ids, ticks and the timer wheel in [`base`],
+//! record batches in [`record`], and request and response framing in [`codec`].
+//!
+//! Internal to Ottla: this crate has no stable API.
+
+pub mod base;
+pub mod codec;
+pub mod record;

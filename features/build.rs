@@ -1,0 +1,5 @@
+//! Does nothing: Cargo only resolves the build dependencies of a package that has a build script.
+
+fn main() {
+    println!("cargo::rerun-if-changed=build.rs");
+}

@@ -1,0 +1,94 @@
+//! `ottla config --output markdown`: the page of the manual that explains the settings.
+//!
+//! What has an effect gets a row. Of the others that Kafka knows, only the names are there.
+
+use ottla_config::{Definition, Kind, Standing, Update, definitions, topic_definitions};
+
+const HEAD: &str = "\
+# All settings
+
+What you can set for a broker and for a topic, with the defaults. [Configure](configure.md) shows \
+where to set it.
+
+A star (\\*) marks what can be changed while the broker runs, with `ottla configs --alter`. The \
+other settings need a restart.
+
+This page is written by `ottla config --output markdown`.
+";
+const TOPICS: &str = "\
+For one topic: `ottla configs --alter --topic NAME --add-config KEY=VALUE`. Without a value of its \
+own, a topic follows the broker.
+";
+const OTHERS: &str = "\
+Ottla reads and checks them, so that a file written for Kafka can be used as it is. \
+`ottla config --all` says for each why it does nothing.
+";
+
+/// They say how several brokers find each other, and do nothing for one that stands alone.
+const IN_CLUSTERS: [&str; 3] =
+    ["controller.quorum.bootstrap.servers", "controller.quorum.voters", "process.roles"];
+
+/// The page; it depends on nothing but this release.
+pub(crate) fn page() -> String {
+    let broker = sorted(definitions().collect());
+    let topic = sorted(topic_definitions().iter().collect());
+    let changes = |one: &Definition| one.update != Update::ReadOnly;
+    let mut idle: Vec<&Definition> = broker.iter().copied().filter(|one| is_idle(one)).collect();
+    idle.extend(topic.iter().filter(|one| is_idle(one)));
+    let mut names: Vec<String> = idle.iter().map(|one| format!("`{}`", one.name)).collect();
+    names.sort_unstable();
+    names.dedup();
+    [
+        HEAD,
+        "\n## Brokers\n\n",
+        &table(&broker, changes),
+        "\n## Topics\n\n",
+        TOPICS,
+        "\n",
+        &table(&topic, |_| false),
+        "\n## Without effect\n\n",
+        OTHERS,
+        "\n",
+        &names.join(", "),
+        "\n",
+    ]
+    .concat()
+}
+
+/// Those that people are told of, by name.
+fn sorted(mut all: Vec<&'static Definition>) -> Vec<&'static Definition> {
+    all.retain(|one| !one.internal);
+    all.sort_unstable_by_key(|one| one.name);
+    all
+}
+
+fn is_idle(one: &Definition) -> bool {
+    matches!(one.standing, Standing::Noted(_)) && !IN_CLUSTERS.contains(&one.name)
+}
+
+fn table(all: &[&Definition], changes: impl Fn(&Definition) -> bool) -> String {
+    let mut text = "| setting | default | |\n|---|---|---|\n".to_owned();
+    let works =
+        |one: &&&Definition| one.standing == Standing::Honoured || IN_CLUSTERS.contains(&one.name);
+    for one in all.iter().filter(works) {
+        let star = if changes(one) { "\\*" } else { "" };
+        // what parts cells must not stand in one
+        let mut doc = one.doc.replace('|', "\\|");
+        if IN_CLUSTERS.contains(&one.name) {
+            doc.push_str(" For [clusters](clusters.md).");
+        }
+        text.push_str(&format!("| `{}`{star} | {} | {doc} |\n", one.name, default(one)));
+    }
+    text
+}
+
+/// The default, as somebody would say it.
+fn default(one: &Definition) -> String {
+    match one.default {
+        None | Some("") => String::new(),
+        Some(_) if one.kind == Kind::Password => String::new(),
+        // the greatest numbers stand for "as many as you like"
+        Some("2147483647" | "9223372036854775807") => "no limit".to_owned(),
+        Some(text) => format!("`{}`", text.replace(',', ", ")),
+    }
+}

@@ -1,0 +1,158 @@
+//! `ottla config`: every setting in force, and the layer it comes from.
+
+mod manual_page;
+mod reset;
+
+use std::io::{self, IsTerminal};
+
+use ottla_config::{Definition, Kind, Layer, Settings, Standing, definition_of, definitions};
+
+use crate::cli::failure::Failure;
+use crate::cli::output::print;
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    settings: super::settings::Arguments,
+    /// Also say what each setting is for, its type, and what is allowed
+    #[arg(long)]
+    all: bool,
+    /// Only the settings that somebody has set
+    #[arg(long)]
+    changed: bool,
+    /// How it is printed
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    output: Output,
+    /// Take back what clients changed at run time for this key, without a connection; the broker
+    /// must be stopped, and the settings be those it is started with
+    #[arg(long, value_name = "KEY")]
+    reset_dynamic: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Output {
+    /// A line `key=value` for each setting, with its layer
+    Text,
+    /// One JSON array of objects
+    Json,
+    /// The page of the manual that explains all settings, whatever is set
+    Markdown,
+}
+
+/// One setting, as it is printed.
+struct Row {
+    key: String,
+    value: Option<String>,
+    layer: Layer,
+    definition: Option<&'static Definition>,
+}
+
+/// Prints the settings in force.
+pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let loaded = arguments.settings.load()?;
+    for notice in &loaded.notices {
+        eprintln!("{notice}");
+    }
+    if !arguments.reset_dynamic.is_empty() {
+        return reset::run(loaded.settings, &arguments.reset_dynamic);
+    }
+    let mut rows = rows(&loaded.settings);
+    rows.retain(|row| !arguments.changed || row.layer != Layer::Default);
+    print(&match arguments.output {
+        Output::Text => text(&rows, arguments.all, io::stdout().is_terminal()),
+        Output::Json => json(&rows, arguments.all),
+        Output::Markdown => manual_page::page(),
+    })
+}
+
+/// Every key of today and every key that was given, by name.
+fn rows(settings: &Settings) -> Vec<Row> {
+    let today = definitions().filter(|definition| {
+        matches!(definition.standing, Standing::Honoured | Standing::Noted(_))
+            && !definition.internal
+    });
+    let mut keys: Vec<&str> = today.map(|definition| definition.name).collect();
+    keys.extend(settings.values().fixed().map(|(key, _)| key));
+    keys.sort_unstable();
+    keys.dedup();
+    keys.into_iter().map(|key| row(settings, key)).collect()
+}
+
+fn row(settings: &Settings, key: &str) -> Row {
+    let definition = definition_of(key).map(|(_, definition)| definition);
+    let hidden = definition.is_none_or(Definition::sensitive);
+    let value =
+        settings.get(key).map(|text| if hidden { "[hidden]".to_owned() } else { text.to_owned() });
+    Row { key: key.to_owned(), value, layer: settings.layer(key), definition }
+}
+
+/// A person is also told what has no effect; scripts get lines that end with the layer.
+fn text(rows: &[Row], all: bool, for_person: bool) -> String {
+    let mut out = String::new();
+    for row in rows {
+        let value = row.value.as_deref().unwrap_or("null");
+        if let (true, Some(definition)) = (all, row.definition) {
+            out.push_str(&format!("# {}\n", definition.doc));
+            let kind = definition.kind.name().to_lowercase();
+            let update = definition.update.name();
+            out.push_str(&format!("# {kind}, {}; {update}\n", definition.allowed()));
+            if let Standing::Noted(said) | Standing::Old(said) = definition.standing {
+                out.push_str(&format!("# {said}\n"));
+            }
+        }
+        let is_idle = row.definition.is_none_or(|it| matches!(it.standing, Standing::Noted(_)));
+        let mark = if for_person && is_idle { " no effect" } else { "" };
+        out.push_str(&format!("{}={value}\t({}){mark}\n", row.key, row.layer.name()));
+        if all {
+            out.push('\n');
+        }
+    }
+    out
+}
+
+fn json(rows: &[Row], all: bool) -> String {
+    let objects: Vec<String> = rows.iter().map(|row| json_row(row, all)).collect();
+    format!("[\n{}\n]\n", objects.join(",\n"))
+}
+
+fn json_row(row: &Row, all: bool) -> String {
+    let value = row.value.as_deref().map_or("null".to_owned(), quoted);
+    let mut fields = vec![
+        format!("\"key\":{}", quoted(&row.key)),
+        format!("\"value\":{value}"),
+        format!("\"layer\":{}", quoted(row.layer.name())),
+    ];
+    if let (true, Some(definition)) = (all, row.definition) {
+        let default = definition.default.filter(|_| definition.kind != Kind::Password);
+        fields.push(format!("\"type\":{}", quoted(&definition.kind.name().to_lowercase())));
+        fields.push(format!("\"default\":{}", default.map_or("null".to_owned(), quoted)));
+        fields.push(format!("\"allowed\":{}", quoted(&definition.allowed())));
+        fields.push(format!("\"update\":{}", quoted(definition.update.name())));
+        fields.push(format!("\"honoured\":{}", definition.standing == Standing::Honoured));
+        fields.push(format!("\"documentation\":{}", quoted(definition.doc)));
+        if let Standing::Noted(said) | Standing::Old(said) = definition.standing {
+            fields.push(format!("\"note\":{}", quoted(said)));
+        }
+    }
+    format!("  {{{}}}", fields.join(","))
+}
+
+/// `text` as a JSON string.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_person_is_told_what_has_no_effect() {
+        let rows =
+            ["num.partitions", "background.threads"].map(|key| row(&Settings::defaults(), key));
+        let plain = "num.partitions=1\t(default)\nbackground.threads=10\t(default)";
+        assert_eq!(text(&rows, false, false), format!("{plain}\n"));
+        assert_eq!(text(&rows, false, true), format!("{plain} no effect\n"));
+    }
+}

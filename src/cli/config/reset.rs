@@ -1,0 +1,83 @@
+//! `ottla config --reset-dynamic KEY`: takes back what clients changed, without a connection.
+//!
+//! A setting that clients changed may be the very reason why nobody can connect. So the broker is
+//! started here for a moment without a socket, on its own data, and the change is undone in its
+//! metadata log.
+
+use std::sync::Arc;
+
+use ottla_broker::broker::{Broker, Manner};
+use ottla_config::Settings;
+use ottla_log::storage::RealDisk;
+use ottla_metadata::{
+    ConfigAlteration, ConfigOperation, ConfigResource, ResourceAlteration, ResourceType,
+};
+
+use crate::cli::failure::Failure;
+use crate::cli::output::print;
+
+/// Takes `keys` back, for all brokers and for this one, and prints what they were.
+pub(crate) fn run(settings: Settings, keys: &[String]) -> Result<(), Failure> {
+    let text = actix::System::new().block_on(reset(settings, keys))?;
+    print(&text)
+}
+
+async fn reset(settings: Settings, keys: &[String]) -> Result<String, Failure> {
+    let manner = Manner { inside: true, ..Manner::default() };
+    let broker = Broker::start_as(Arc::new(settings), Arc::new(RealDisk), manner)
+        .await
+        .map_err(|error| Failure::Start { error, beside: Vec::new() })?;
+    let outcome = take_back(&broker, keys).await;
+    broker.stop().await;
+    outcome
+}
+
+async fn take_back(broker: &Broker, keys: &[String]) -> Result<String, Failure> {
+    let node = broker.node();
+    let image = node.image.load_full();
+    let own = ConfigResource::broker(node.broker_id);
+    let all = ConfigResource::all_brokers();
+    let is_known = |key: &&String| {
+        let changed = |of| image.config(of).is_some_and(|changed| changed.contains_key(*key));
+        ottla_config::definition_of(key).is_some() || changed(&all) || changed(&own)
+    };
+    if let Some(key) = keys.iter().find(|key| !is_known(key)) {
+        return Err(Failure::Reset(format!("there is no setting {key}; nothing was changed")));
+    }
+    let mut said = String::new();
+    let mut resources = Vec::new();
+    for (resource, whom) in [(all, "all brokers"), (own, "this broker")] {
+        let changed = image.config(&resource).cloned().unwrap_or_default();
+        let back: Vec<_> = keys.iter().filter(|key| changed.contains_key(*key)).collect();
+        for key in &back {
+            said += &format!("{key}: was {} for {whom}\n", shown(key, &changed[*key]));
+        }
+        if !back.is_empty() {
+            let delete = |key: &&String| ((*key).clone(), ConfigOperation::Delete);
+            resources.push(ResourceAlteration {
+                kind: ResourceType::Broker.code(),
+                name: resource.name,
+                alteration: Ok(ConfigAlteration::Incremental(back.iter().map(delete).collect())),
+            });
+        }
+    }
+    if !resources.is_empty() {
+        let answers = node.controller.alter_configs(resources, false).await;
+        let answers = answers.map_err(|error| Failure::Reset(error.to_string()))?;
+        if let Some(refusal) = answers.into_iter().find_map(Result::err) {
+            return Err(Failure::Reset(refusal.to_string()));
+        }
+    }
+    let settings = node.dynamic.load();
+    for key in keys {
+        let value = settings.get(key).map_or("null", |text| shown(key, text));
+        said += &format!("{key}={value}\t({})\n", settings.layer(key).name());
+    }
+    Ok(said)
+}
+
+/// A value, unless it is secret.
+fn shown<'a>(key: &str, text: &'a str) -> &'a str {
+    let known = ottla_config::definition_of(key);
+    if known.is_none_or(|(_, definition)| definition.sensitive()) { "[hidden]" } else { text }
+}

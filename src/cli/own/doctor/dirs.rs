@@ -1,0 +1,160 @@
+//! Data directories of a broker that need not run.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use ottla_log::storage::check::{Checked, Severity, check_dir_with, segment_bytes};
+use ottla_log::storage::{Disk, DiskSpace, RealDisk, RoomRules};
+use ottla_tools::kit::Progress;
+use ottla_wire::base::TopicPartition;
+
+use super::report::Section;
+
+/// Below this share of free space a disk is reported: one part in so many.
+pub(super) const FREE: u64 = 20;
+
+/// What is wrong with the room on a disk, if anything: how bad it is, what, and what to do.
+pub(super) fn room(space: DiskSpace, rules: RoomRules) -> Option<(Severity, String, &'static str)> {
+    if space.free < rules.on(space).least_free.max(1) {
+        let what = format!("the disk is full, {space}: records are refused");
+        let advice = "delete records or topics, lower retention, or give the disk more room; do \
+                      not remove files in the directory";
+        return Some((Severity::Error, what, advice));
+    }
+    (space.free < space.total / FREE).then(|| {
+        let advice = "lower retention, delete records, or give the disk more room";
+        (Severity::Warning, format!("the disk is nearly full, {space}"), advice)
+    })
+}
+
+/// Looks at each directory, and at whether they belong together; `node` is what the settings say
+/// the broker is, `rules` what room it leaves.
+pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: RoomRules) -> Vec<Section> {
+    let mut sections = Vec::new();
+    let total = dirs.iter().map(|dir| segment_bytes(&RealDisk, dir)).sum();
+    let progress = RefCell::new(Progress::of_bytes(Some(total)));
+    let read = |bytes| {
+        if let Some(progress) = progress.borrow_mut().as_mut() {
+            progress.add(bytes);
+        }
+    };
+    let mut owner: Option<(String, i32)> = None;
+    let mut homes: BTreeMap<TopicPartition, &PathBuf> = BTreeMap::new();
+    for dir in dirs {
+        let mut section = Section::new(dir.display().to_string());
+        if !dir.exists() {
+            section.seen = "is not there".to_owned();
+            let advice = "the broker makes it when it starts; is the path right?";
+            section.add(Severity::Note, dir.display().to_string(), "does not exist", advice);
+            sections.push(section);
+            continue;
+        }
+        let checked = check_dir_with(&RealDisk, dir, &read);
+        section.seen = seen(&checked);
+        // the cause of much that follows
+        if let Some(space) = RealDisk.space(dir) {
+            section.seen.push_str(&format!("; {space}"));
+            if let Some((severity, what, advice)) = room(space, rules) {
+                section.add(severity, dir.display().to_string(), what, advice);
+            }
+        }
+        for finding in &checked.findings {
+            let (what, advice) = (finding.wrong.to_string(), finding.wrong.advice());
+            section.add(finding.severity, finding.path.display().to_string(), what, advice);
+        }
+        if let Some(meta) = &checked.meta {
+            let wanted = owner
+                .get_or_insert_with(|| (meta.cluster_id.clone(), node.unwrap_or(meta.node_id)));
+            if *wanted != (meta.cluster_id.clone(), meta.node_id) {
+                let place = dir.join("meta.properties").display().to_string();
+                let (cluster, node) = wanted;
+                let what = format!(
+                    "belongs to node {} of cluster {}, not to node {node} of cluster {cluster}",
+                    meta.node_id, meta.cluster_id
+                );
+                let advice = "a wrong log directory, or a wrong node.id: the broker will not start";
+                section.add(Severity::Error, place, what, advice);
+            }
+        }
+        for partition in &checked.partitions {
+            if let Some(other) = homes.insert(partition.clone(), dir) {
+                let place = dir.join(partition.dir_name()).display().to_string();
+                let what = format!("the partition is also in {}", other.display());
+                let advice = "find out which copy is current and move the other away";
+                section.add(Severity::Error, place, what, advice);
+            }
+        }
+        sections.push(section);
+    }
+    sections
+}
+
+fn seen(checked: &Checked) -> String {
+    let whose = match &checked.meta {
+        Some(meta) => format!("node {} of cluster {}, ", meta.node_id, meta.cluster_id),
+        None => String::new(),
+    };
+    format!(
+        "{whose}{} partitions, {} segments, {} batches, {} bytes",
+        checked.partitions.len(),
+        checked.segments,
+        checked.batches,
+        checked.bytes
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn meta(node: i32) -> String {
+        format!("cluster.id=c\nnode.id={node}\nversion=1\n")
+    }
+
+    #[test]
+    fn directories_must_belong_together() {
+        let root = tempfile::tempdir().expect("a directory");
+        let dirs = [root.path().join("a"), root.path().join("b"), root.path().join("none")];
+        for (node, dir) in dirs.iter().take(2).enumerate() {
+            std::fs::create_dir_all(dir.join("t-0")).expect("a directory");
+            let node = i32::try_from(node).expect("small");
+            std::fs::write(dir.join("meta.properties"), meta(node)).expect("a file");
+        }
+        let sections = check(&dirs, None, RoomRules::default());
+        let errors: Vec<&str> = sections
+            .iter()
+            .flat_map(|section| &section.lines)
+            .filter(|line| line.severity == Severity::Error)
+            .map(|line| line.what.as_str())
+            .collect();
+        assert_eq!(errors.len(), 2, "{errors:?}");
+        assert!(errors[0].starts_with("belongs to node 1 of cluster c, not to node 0"));
+        assert!(errors[1].starts_with("the partition is also in "));
+        assert_eq!(sections[2].lines[0].severity, Severity::Note);
+    }
+
+    #[test]
+    fn the_settings_say_whose_a_directory_should_be() {
+        let root = tempfile::tempdir().expect("a directory");
+        std::fs::write(root.path().join("meta.properties"), meta(1)).expect("a file");
+        let wrong = check(&[root.path().to_owned()], Some(2), RoomRules::default());
+        assert!(wrong[0].lines.iter().any(|line| line.severity == Severity::Error));
+        let right = check(&[root.path().to_owned()], Some(1), RoomRules::default());
+        assert!(right[0].lines.is_empty());
+    }
+
+    #[test]
+    fn a_disk_is_full_when_the_broker_says_so() {
+        let rules = RoomRules { least_free: 64 << 20, reserve: 0 };
+        let of = |free| {
+            let found = room(DiskSpace { free, total: 10 << 30 }, rules);
+            found.map(|(severity, what, _)| (severity, what))
+        };
+        assert_eq!(of(1 << 30), None);
+        let nearly = "the disk is nearly full, 100 MB of 10 GB free".to_owned();
+        assert_eq!(of(100 << 20), Some((Severity::Warning, nearly)));
+        let full = "the disk is full, 63 MB of 10 GB free: records are refused".to_owned();
+        assert_eq!(of(63 << 20), Some((Severity::Error, full)));
+    }
+}

@@ -1,0 +1,133 @@
+//! The consumer groups of a cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ottla_client::admin::GroupFilter;
+use ottla_client::{Admin, ClientError};
+use ottla_log::storage::check::Severity;
+use ottla_tools::kit::counted;
+
+use super::report::Section;
+use crate::cli::own::top::sample::{self, Sample};
+
+/// A rebalance that is still under way after this time is reported.
+const REBALANCE: Duration = Duration::from_secs(3);
+/// A smaller lag is not worth a second look.
+const LAG: i64 = 1_000;
+/// The pauses before further looks at a lag: a short one, after which most are known not to grow,
+/// and one in which every consumer commits (`auto.commit.interval.ms`).
+const LOOKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+
+/// Groups that do not get out of a rebalance, fall behind, or are ahead of their logs.
+pub(super) async fn check(admin: &Admin) -> Result<Section, ClientError> {
+    let mut section = Section::new("groups");
+    let all = admin.list_groups().await?;
+    section.seen = counted(all.len(), "group");
+    if !all.is_empty() {
+        let first = sample::take(admin).await?;
+        ahead_of_logs(admin, &first, &mut section).await?;
+        falling_behind(admin, first, &mut section).await?;
+    }
+    let before = rebalancing(admin).await?;
+    if before.is_empty() {
+        return Ok(section);
+    }
+    tokio::time::sleep(REBALANCE).await;
+    let now = rebalancing(admin).await?;
+    for group in before.intersection(&now) {
+        let what = format!("has been rebalancing for more than {} s", REBALANCE.as_secs());
+        let advice = "a member does not join again: look at max.poll.interval.ms and at its log";
+        section.add(Severity::Warning, group.as_str(), what, advice);
+    }
+    Ok(section)
+}
+
+async fn rebalancing(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
+    let states = vec!["PreparingRebalance".to_owned(), "CompletingRebalance".to_owned()];
+    let filter = GroupFilter { states, ..GroupFilter::default() };
+    let groups = admin.list_groups_with(&filter).await?;
+    Ok(groups.iter().map(|group| group.group_id.as_str().to_owned()).collect())
+}
+
+async fn falling_behind(
+    admin: &Admin,
+    first: Sample,
+    section: &mut Section,
+) -> Result<(), ClientError> {
+    let mut suspects: Vec<_> =
+        first.groups.keys().filter(|id| lag(id, &first, &first) >= LAG).collect();
+    let mut last = first.clone();
+    for pause in LOOKS {
+        if suspects.is_empty() {
+            break;
+        }
+        tokio::time::sleep(pause).await;
+        last = sample::take(admin).await?;
+        suspects.retain(|id| falls_behind(id, &first, &last));
+    }
+    for id in suspects {
+        let (from, to) = (lag(id, &first, &first), lag(id, &last, &last));
+        let seconds = (last.at - first.at).as_secs();
+        let what = format!("falls behind: its lag grew from {from} to {to} records in {seconds} s");
+        let advice = format!("start or add consumers; `ottla groups {id}` shows who reads what");
+        section.add(Severity::Warning, id.as_str(), what, advice);
+    }
+    Ok(())
+}
+
+/// Groups that have read records which are gone, as after a restore: they may skip new ones.
+async fn ahead_of_logs(
+    admin: &Admin,
+    look: &Sample,
+    section: &mut Section,
+) -> Result<(), ClientError> {
+    let beyond = |id: &str, ends: &Sample| {
+        let mut offsets = look.groups.get(id)?.committed.iter();
+        offsets.find_map(|(at, offset)| {
+            let end = ends.ends.get(at).filter(|end| **end < offset.0)?;
+            Some(format!("has committed offset {} of {at}, which ends at {end}", offset.0))
+        })
+    };
+    if look.groups.keys().all(|id| beyond(id, look).is_none()) {
+        return Ok(());
+    }
+    // The ends of one look are older than its commits.
+    let later = sample::take(admin).await?;
+    for id in look.groups.keys() {
+        if let Some(what) = beyond(id, &later) {
+            let advice =
+                "records are lost, or the data is an older copy: reset the group's offsets";
+            section.add(Severity::Warning, id.as_str(), what, advice);
+        }
+    }
+    Ok(())
+}
+
+/// Whether a group's lag has grown, and it has not even read what was there at the first look: the
+/// lag of one that keeps up grows too, between two commits.
+fn falls_behind(id: &str, first: &Sample, last: &Sample) -> bool {
+    lag(id, last, last) > lag(id, first, first) && lag(id, last, first) > 0
+}
+
+/// How far what a group had committed at one look is from the ends at another.
+fn lag(id: &str, committed: &Sample, ends: &Sample) -> i64 {
+    let offsets = committed.groups.get(id).into_iter().flat_map(|group| &group.committed);
+    offsets.filter_map(|(at, offset)| Some((ends.ends.get(at)? - offset.0).max(0))).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn only_a_group_that_reads_less_than_comes_falls_behind() {
+        let look = |end, committed| sample::example(Instant::now(), &[(0, end)], &[(0, committed)]);
+        let first = look(5_000, 1_000);
+        assert!(falls_behind("g", &first, &look(9_000, 2_000)));
+        assert!(!falls_behind("g", &first, &look(5_000, 1_000)), "nothing comes");
+        assert!(!falls_behind("g", &first, &look(11_000, 6_000)), "its next commit is due");
+    }
+}

@@ -1,0 +1,101 @@
+//! `ottla doctor`: says what is wrong with a data directory, a setting file or a running broker,
+//! where, and what to do about it. It changes nothing.
+//!
+//! The exit code is 0 if nothing is an error, 1 if something is.
+
+mod broker;
+mod dirs;
+mod groups;
+mod overridden;
+mod report;
+mod settings;
+mod start;
+mod topics;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use ottla_broker::storage::room_rules;
+use ottla_config::{Loaded, Settings};
+use ottla_tools::kit::contexts::{self, Context};
+
+use self::report::{Report, Section};
+use crate::cli::failure::Failure;
+use crate::cli::output::{Output, print};
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    settings: crate::cli::settings::Arguments,
+    /// Look at these log directories, whatever the settings say
+    #[arg(long, visible_alias = "data", value_name = "DIR", value_delimiter = ',')]
+    #[arg(conflicts_with = "cluster")]
+    log_dirs: Vec<PathBuf>,
+    /// Look at the running brokers of a cluster
+    #[arg(long, value_name = "HOST:PORT", alias = "broker-list", group = "cluster")]
+    bootstrap_server: Option<String>,
+    /// Look at a cluster that `ottla context list` names; the one in use is looked at where there
+    /// are neither settings nor data
+    #[arg(long, value_name = "NAME", group = "cluster")]
+    context: Option<String>,
+    /// Property file with settings of the client that asks the brokers
+    #[arg(long, value_name = "FILE", requires = "cluster")]
+    command_config: Option<String>,
+    /// How the findings are printed
+    #[arg(long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+/// Looks, and says what it has found.
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    let file = arguments.command_config.as_deref();
+    let in_dirs = |dirs| dirs::check(dirs, None, room_rules(&Settings::defaults()));
+    let sections = if let Some(bootstrap) = &arguments.bootstrap_server {
+        broker::check(bootstrap, file)
+    } else if !arguments.log_dirs.is_empty() {
+        in_dirs(&arguments.log_dirs)
+    } else {
+        // The file may be a pipe, which can be read only once.
+        let loaded = arguments.settings.load();
+        if let Some(context) = context(arguments, loaded.as_ref().ok())? {
+            broker::check(&context.bootstrap_server, file.or(context.command_config.as_deref()))
+        } else if let Some(dir) = arguments.settings.file().filter(|path| path.is_dir()) {
+            in_dirs(std::slice::from_ref(dir))
+        } else {
+            from_settings(loaded)
+        }
+    };
+    let report = Report { sections };
+    print(&match arguments.output {
+        Output::Table => report.text(),
+        Output::Json => format!("{:#}\n", report.json()),
+    })?;
+    Ok(if report.is_sound() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The context that is named, or the one in use if nothing else is there to look at.
+fn context(arguments: &Arguments, loaded: Option<&Loaded>) -> Result<Option<Context>, Failure> {
+    let is_bare = |settings: &Settings| {
+        arguments.settings.file().is_none()
+            && settings.values().fixed().next().is_none()
+            && settings.log_dirs.iter().all(|dir| !dir.exists())
+    };
+    let named = arguments.context.as_deref();
+    if named.is_none() && !loaded.is_some_and(|it| is_bare(&it.settings)) {
+        return Ok(None);
+    }
+    Ok(contexts::chosen(named).map_err(Failure::Context)?.map(|(_, context)| context))
+}
+
+/// The settings, and the log directories that they name.
+fn from_settings(loaded: Result<Loaded, Failure>) -> Vec<Section> {
+    let (section, loaded) = settings::check(loaded);
+    let mut sections = vec![section];
+    if let Some(settings) = loaded {
+        let node = settings.get("node.id").and_then(|id| id.parse().ok()).filter(|id| *id >= 0);
+        sections.extend(dirs::check(&settings.log_dirs, node, room_rules(&settings)));
+        sections.push(start::check(&ottla_broker::broker::asked(&settings)));
+    }
+    sections
+}

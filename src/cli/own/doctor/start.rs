@@ -1,0 +1,35 @@
+//! Whether a broker would start on its log directories, by what the start itself goes by.
+
+use ottla_log::storage::check::Severity;
+use ottla_log::storage::start::{Asked, decide, look};
+use ottla_log::storage::{RealDisk, StorageError};
+
+use super::report::Section;
+
+/// Looks at log directories and metadata together, and changes nothing.
+pub(super) fn check(asked: &Asked) -> Section {
+    let mut section = Section::new("start");
+    let plan = look(&RealDisk, asked).and_then(|seen| Ok(decide(asked, &seen)?));
+    match plan {
+        Ok(plan) => {
+            section.seen = format!("the metadata log is in {}", plan.metadata_dir.display());
+            for partition in &plan.anew {
+                let what = "its log is gone: it will begin anew, empty";
+                section.add(Severity::Warning, partition.to_string(), what, "");
+            }
+            for log in plan.set_aside.iter().chain(&plan.give_up) {
+                let place = log.dir.join(log.partition.dir_name()).display().to_string();
+                let what = "belongs to no topic: it will be renamed";
+                section.add(Severity::Warning, place, what, "");
+            }
+        }
+        Err(StorageError::Locked { .. }) => {
+            section.seen = "a broker has the directories open".to_owned();
+        }
+        Err(error) => {
+            section.seen = "a broker would not start".to_owned();
+            section.add(Severity::Error, "log.dirs", error.to_string(), "");
+        }
+    }
+    section
+}

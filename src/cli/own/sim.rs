@@ -1,0 +1,229 @@
+//! `ottla sim`: whole brokers on one thread, under faults that follow from a seed.
+
+use std::io::IsTerminal;
+use std::ops::Range;
+use std::process::ExitCode;
+use std::str::FromStr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use indicatif::ProgressBar;
+use ottla_sim::{FAULTS, Fault, Options, Outcome};
+use serde_json::{Value, json};
+
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+
+/// Seeds that are looked at when one is found whose run breaks something: no more are begun.
+const AT_ONCE: usize = 64;
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    /// From what everything follows; without one, any
+    #[arg(long, value_name = "N", conflicts_with = "seeds")]
+    seed: Option<u64>,
+    /// Many seeds, as 0..1000 (the last one is left out); on all processors
+    #[arg(long, value_name = "A..B")]
+    seeds: Option<Seeds>,
+    /// How long faults come, in simulated minutes
+    #[arg(long, value_name = "M", default_value = "1", value_parser = minutes)]
+    minutes: f64,
+    /// How many brokers there are; several form a cluster
+    #[arg(long, value_name = "N", default_value = "1", value_parser = brokers)]
+    brokers: u8,
+    /// What goes wrong: all, none, or some of kill, power, restart, reset, silence, slow-disk,
+    /// full-disk, broken-disk, rot, gap, dirs, pause, cut, new-disks and clock, with commas between
+    #[arg(long, value_name = "LIST", default_value = "all")]
+    faults: Faults,
+    /// Write the log lines of the brokers to standard error, from this level on, with the simulated
+    /// time
+    #[arg(long, value_name = "LEVEL")]
+    log: Option<String>,
+    /// How the result is printed
+    #[arg(long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+/// More than a year in one run is a slip of the hand.
+const MOST_MINUTES: f64 = 525_600.0;
+
+fn minutes(text: &str) -> Result<f64, String> {
+    let minutes = text.parse().ok().filter(|minutes| *minutes > 0.0 && *minutes <= MOST_MINUTES);
+    minutes.ok_or_else(|| format!("a number above 0 is wanted, {MOST_MINUTES} at most"))
+}
+
+/// As many as vote in a cluster of the largest size that makes sense.
+fn brokers(text: &str) -> Result<u8, String> {
+    let brokers = text.parse().ok().filter(|brokers| (1..=5).contains(brokers));
+    brokers.ok_or_else(|| "1 to 5 brokers can be simulated".to_owned())
+}
+
+#[derive(Clone, Debug)]
+struct Seeds(Range<u64>);
+
+impl FromStr for Seeds {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let ends =
+            text.split_once("..").and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
+        match ends {
+            Some((first, end)) if first < end => Ok(Self(first..end)),
+            _ => Err("two numbers are wanted, as 0..1000".to_owned()),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Faults(Vec<Fault>);
+
+impl FromStr for Faults {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "all" => Ok(Self(FAULTS.iter().map(|(_, fault)| *fault).collect())),
+            "none" => Ok(Self(Vec::new())),
+            list => {
+                list.split(',').map(|name| name.trim().parse()).collect::<Result<_, _>>().map(Self)
+            }
+        }
+    }
+}
+
+/// Simulates; exit code 1 if something that must hold does not.
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    if let Some(level) = &arguments.log {
+        crate::cli::logging::start_simulated(level)?;
+    }
+    let seeds = match (&arguments.seeds, arguments.seed) {
+        (Some(Seeds(seeds)), _) => seeds.clone(),
+        (None, Some(seed)) => seed..seed.saturating_add(1),
+        (None, None) => {
+            let (_, any) = uuid::Uuid::new_v4().as_u64_pair();
+            let any = any % 1_000_000_000;
+            any..any + 1
+        }
+    };
+    let length = Duration::try_from_secs_f64(arguments.minutes * 60.0).unwrap_or_default();
+    let faults = arguments.faults.0.clone();
+    let options = Options { length, faults, machines: arguments.brokers };
+    let begun = Instant::now();
+    let (held, broken) = all(&seeds, &options);
+    let took = begun.elapsed();
+    let result = |holds: bool, run: Option<&Outcome>| {
+        let seeds = json!({"first": seeds.start, "end": seeds.end});
+        let run = run.map(|run| document(run, arguments));
+        json!({"holds": holds, "seeds": seeds, "seconds": took.as_secs_f64(), "run": run})
+    };
+    let Some(broken) = broken else {
+        let only = held.as_ref().filter(|_| seeds.end - seeds.start == 1);
+        arguments.output.print(&summary(only, &seeds, took), &result(true, only))?;
+        return Ok(ExitCode::SUCCESS);
+    };
+    // whoever reads its log wants this very run
+    let shown = match arguments.log {
+        Some(_) => broken,
+        None => ottla_sim::shorten(broken, &options),
+    };
+    arguments.output.print(&failure(&shown, arguments), &result(false, Some(&shown)))?;
+    Ok(ExitCode::FAILURE)
+}
+
+/// Runs them all, or until one breaks something: the last one that held, and the lowest that does
+/// not.
+fn all(seeds: &Range<u64>, options: &Options) -> (Option<Outcome>, Option<Outcome>) {
+    let count = seeds.end - seeds.start;
+    let progress = match count > 1 && std::io::stderr().is_terminal() {
+        true => ProgressBar::new(count),
+        false => ProgressBar::hidden(),
+    };
+    let next = AtomicU64::new(seeds.start);
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(AT_ONCE);
+    let found = parking_lot::Mutex::new((None, None::<Outcome>));
+    let work = || {
+        while found.lock().1.is_none() {
+            let seed = next.fetch_add(1, Ordering::Relaxed);
+            if seed >= seeds.end {
+                return;
+            }
+            let outcome = ottla_sim::run(seed, options);
+            progress.inc(1);
+            let mut found = found.lock();
+            if outcome.violations.is_empty() {
+                found.0 = Some(outcome);
+            } else if found.1.as_ref().is_none_or(|other| outcome.seed < other.seed) {
+                found.1 = Some(outcome);
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 1..threads.min(usize::try_from(count).unwrap_or(usize::MAX)) {
+            scope.spawn(work);
+        }
+        work();
+    });
+    progress.finish_and_clear();
+    found.into_inner()
+}
+
+fn summary(only: Option<&Outcome>, seeds: &Range<u64>, took: Duration) -> String {
+    match only {
+        Some(one) => format!(
+            "seed {}: all holds; {} faults, {} records stored, {} steps, trace {:016x}, {:.1} s\n",
+            one.seed,
+            one.plan.len(),
+            one.records,
+            one.steps,
+            one.trace,
+            took.as_secs_f64()
+        ),
+        None => format!(
+            "seeds {}..{}: all holds; {:.1} s\n",
+            seeds.start,
+            seeds.end,
+            took.as_secs_f64()
+        ),
+    }
+}
+
+fn failure(broken: &Outcome, arguments: &Arguments) -> String {
+    let mut text = format!("seed {}: broken\n", broken.seed);
+    for violation in broken.violations.iter().take(20) {
+        text += &format!("  {violation}\n");
+    }
+    text += "its faults:\n";
+    for event in &broken.plan {
+        text += &format!("  {event}\n");
+    }
+    text + &format!("again: {}\n", command(broken.seed, arguments))
+}
+
+fn document(run: &Outcome, arguments: &Arguments) -> Value {
+    json!({
+        "seed": run.seed,
+        "trace": format!("{:016x}", run.trace),
+        "steps": run.steps,
+        "records": run.records,
+        "faults": run.plan.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "violations": run.violations,
+        "command": command(run.seed, arguments),
+    })
+}
+
+/// The command that repeats the run of a seed.
+fn command(seed: u64, arguments: &Arguments) -> String {
+    let Arguments { minutes, brokers, .. } = arguments;
+    let mut text = format!("ottla sim --seed {seed} --minutes {minutes}");
+    let Faults(faults) = &arguments.faults;
+    if *faults != FAULTS.map(|(_, fault)| fault) {
+        let names: Vec<_> = faults.iter().map(Fault::to_string).collect();
+        let list = if names.is_empty() { "none".to_owned() } else { names.join(",") };
+        text += &format!(" --faults {list}");
+    }
+    if *brokers > 1 {
+        text += &format!(" --brokers {brokers}");
+    }
+    text
+}

@@ -1,0 +1,11 @@
+//! Commands that start, find and stop broker processes on this machine.
+
+pub(super) mod code_pages;
+pub(super) mod here;
+pub(super) mod logs;
+pub(super) mod process;
+pub(super) mod server_start;
+pub(super) mod server_stop;
+pub(super) mod start;
+pub(super) mod status;
+pub(super) mod stop;

@@ -1,0 +1,281 @@
+//! Brokers of this machine as processes: which one has a data directory open, what it was started
+//! with, and how it is ended.
+
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, FromArgMatches};
+use ottla_config::Loaded;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fd::OwnedFd;
+use rustix::process::{
+    Flock, FlockType, Pid, PidfdFlags, Signal, fcntl_getlk, getpid, pidfd_open, pidfd_send_signal,
+};
+
+use super::{server_start, start};
+use crate::cli::called::Call;
+use crate::cli::failure::Failure;
+use crate::cli::settings::Surroundings;
+
+/// The file that a process keeps locked while it has a data directory open.
+const LOCK: &str = ".lock";
+
+/// Who has a data directory open.
+#[derive(Debug)]
+pub(crate) enum Holder {
+    Nobody,
+    Broker(Process),
+    /// A program that is none of ours, or does something else than run a broker.
+    Other(i32, String),
+    /// A process that cannot be seen from here.
+    Hidden,
+}
+
+impl Holder {
+    /// Looks at the lock of a directory.
+    ///
+    /// # Errors
+    /// The lock file cannot be read, which may be there all the same.
+    pub(crate) fn of(dir: &Path) -> io::Result<Self> {
+        let file = match File::open(dir.join(LOCK)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Nobody),
+            file => file?,
+        };
+        loop {
+            let Some(id) = holder(&file)? else { return Ok(Self::Nobody) };
+            let Some(id) = id else { return Ok(Self::Hidden) };
+            let process = Process::of(id.as_raw_pid());
+            // the handle is that of the holder if the lock is still held by this id
+            if holder(&file)? != Some(Some(id)) {
+                continue;
+            }
+            return Ok(match process {
+                Some(process) if process.arguments().is_some() => Self::Broker(process),
+                _ => {
+                    let name = fs::read_to_string(format!("/proc/{}/comm", id.as_raw_pid()));
+                    let name = name.map_or_else(|_| "unknown".to_owned(), |it| it.trim().into());
+                    Self::Other(id.as_raw_pid(), name)
+                }
+            });
+        }
+    }
+}
+
+/// The process that stands against taking the lock; the inner `None` if it has no id here, as from
+/// another container.
+fn holder(file: &File) -> io::Result<Option<Option<Pid>>> {
+    let wanted = Flock::from(FlockType::WriteLock);
+    Ok(fcntl_getlk(file, &wanted)?.map(|lock| lock.pid))
+}
+
+/// A running instance of this program. The handle means this very process, even when it ends and
+/// its id is given to another.
+#[derive(Debug)]
+pub(crate) struct Process {
+    pub(crate) pid: i32,
+    handle: OwnedFd,
+    words: Vec<String>,
+}
+
+impl Process {
+    /// The ids of all processes.
+    pub(crate) fn ids() -> impl Iterator<Item = i32> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+    }
+
+    /// The process, if it runs this program. What it is gets looked at when the handle is there:
+    /// from then on the id is not another's.
+    pub(crate) fn of(pid: i32) -> Option<Self> {
+        let id = Pid::from_raw(pid).filter(|id| *id != getpid())?;
+        let handle = pidfd_open(id, PidfdFlags::empty()).ok()?;
+        let dir = Self::dir_of(pid);
+        let words = words(&fs::read(dir.join("cmdline")).ok()?);
+        // the program of another user's process cannot be seen, its words can
+        let program = fs::read_link(dir.join("exe")).ok();
+        let program = program.or_else(|| words.first().map(PathBuf::from))?;
+        let own = std::env::current_exe().ok()?;
+        let is_ours = file_name(&program)? == file_name(&own)?;
+        is_ours.then_some(Self { pid, handle, words })
+    }
+
+    fn dir_of(pid: i32) -> PathBuf {
+        PathBuf::from(format!("/proc/{pid}"))
+    }
+
+    /// A file about it in `/proc`.
+    pub(crate) fn about(&self, name: &str) -> PathBuf {
+        Self::dir_of(self.pid).join(name)
+    }
+
+    /// Whose it is.
+    pub(crate) fn user(&self) -> Option<u32> {
+        Some(fs::metadata(self.about("")).ok()?.uid())
+    }
+
+    /// How it was called.
+    pub(crate) fn call(&self) -> Call {
+        Call::of(self.words.iter().map(OsString::from))
+    }
+
+    /// What the broker was started with; `None` if it runs none.
+    pub(crate) fn arguments(&self) -> Option<start::Arguments> {
+        arguments(&self.call(), &self.surroundings())
+    }
+
+    /// Its environment, and where it runs.
+    pub(crate) fn surroundings(&self) -> Surroundings {
+        let environment = words(&fs::read(self.about("environ")).unwrap_or_default());
+        let pairs = environment.iter().filter_map(|pair| pair.split_once('='));
+        Surroundings {
+            dir: fs::read_link(self.about("cwd")).unwrap_or_default(),
+            environment: pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        }
+    }
+
+    /// The settings that it was started with, as they would be read now.
+    ///
+    /// # Errors
+    /// They cannot be read any more, or it runs no broker.
+    pub(crate) fn settings(&self) -> Result<Loaded, Failure> {
+        let Some(arguments) = self.arguments() else {
+            return Err(Failure::Here(format!("process {} runs no broker", self.pid)));
+        };
+        arguments.load(&self.surroundings())
+    }
+
+    /// What its descriptors lead to; nothing if it belongs to somebody else.
+    fn open(&self) -> impl Iterator<Item = PathBuf> {
+        let open = fs::read_dir(self.about("fd")).into_iter().flatten().flatten();
+        open.filter_map(|entry| fs::read_link(entry.path()).ok())
+    }
+
+    /// The directories that it has locked; none if it belongs to somebody else.
+    pub(crate) fn data(&self) -> Vec<PathBuf> {
+        let locks = self.open().filter(|path| path.file_name() == Some(OsStr::new(LOCK)));
+        let mut dirs: Vec<PathBuf> = locks.filter_map(|it| Some(it.parent()?.to_owned())).collect();
+        dirs.sort();
+        dirs
+    }
+
+    /// The ports that it listens at; none if it belongs to somebody else.
+    pub(crate) fn ports(&self) -> Vec<u16> {
+        let sockets = self.open().map(|path| path.to_string_lossy().into_owned());
+        let sockets: BTreeSet<String> = sockets.collect();
+        let tables = ["net/tcp", "net/tcp6"].map(|name| fs::read_to_string(self.about(name)));
+        let lines: Vec<String> = tables.into_iter().flatten().collect();
+        let found = lines.iter().flat_map(|table| table.lines()).filter_map(listening);
+        let own = found.filter(|(inode, _)| sockets.contains(&format!("socket:[{inode}]")));
+        let mut ports: Vec<u16> = own.map(|(_, port)| port).collect();
+        ports.sort_unstable();
+        ports.dedup();
+        ports
+    }
+
+    /// Ends it. One that has ended by itself in the meantime is ended too.
+    ///
+    /// # Errors
+    /// It belongs to somebody else.
+    pub(crate) fn send(&self, signal: Signal) -> io::Result<()> {
+        match pidfd_send_signal(&self.handle, signal) {
+            Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Waits for its end, or for so long; whether it has ended.
+    pub(crate) fn ended_within(&self, limit: Duration) -> io::Result<bool> {
+        let limit = Timespec::try_from(limit).map_err(io::Error::other)?;
+        let mut ended = [PollFd::new(&self.handle, PollFlags::IN)];
+        Ok(poll(&mut ended, Some(&limit))? > 0)
+    }
+}
+
+/// What a call that runs a broker there gives it; `None` for any other.
+fn arguments(call: &Call, there: &Surroundings) -> Option<start::Arguments> {
+    match call.name.as_str() {
+        "server-start" => server_start::arguments(&call.words, there),
+        "start" => {
+            let command = start::Arguments::augment_args(clap::Command::new("start"));
+            let matches = command.no_binary_name(true).try_get_matches_from(&call.words).ok()?;
+            start::Arguments::from_arg_matches(&matches).ok()
+        }
+        _ => None,
+    }
+}
+
+/// The inode and the port of a socket that waits for connections, from its line in `/proc`.
+fn listening(line: &str) -> Option<(&str, u16)> {
+    /// The state of such a socket.
+    const LISTEN: &str = "0A";
+    let mut words = line.split_whitespace().skip(1);
+    let (_, port) = words.next()?.rsplit_once(':')?;
+    let state = words.nth(1)?;
+    let inode = words.nth(5)?;
+    (state == LISTEN).then_some((inode, u16::from_str_radix(port, 16).ok()?))
+}
+
+/// The name of a program, also of one that was replaced while it runs.
+fn file_name(path: &Path) -> Option<String> {
+    let name = path.file_name()?.to_string_lossy().into_owned();
+    Some(name.strip_suffix(" (deleted)").map_or(name.clone(), str::to_owned))
+}
+
+/// Words that end with a zero byte each.
+fn words(bytes: &[u8]) -> Vec<String> {
+    let words = bytes.split(|byte| *byte == 0).filter(|word| !word.is_empty());
+    words.map(|word| OsStr::from_bytes(word).to_string_lossy().into_owned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn runs(line: &str) -> bool {
+        let call = Call::of(line.split(' ').map(OsString::from));
+        arguments(&call, &Surroundings::own()).is_some()
+    }
+
+    #[test]
+    fn only_what_runs_a_broker_is_one() {
+        for line in [
+            "/opt/bin/ottla server-start --detached s.properties",
+            "bin/kafka-server-start.sh s.properties",
+            "ottla start",
+            "ottla start s.properties --override a=b --data d",
+        ] {
+            assert!(runs(line), "{line}");
+        }
+        for line in [
+            "ottla topics start",
+            "vi kafka-server-start.sh",
+            "ottla server-start -daemon s.properties",
+            "ottla config start",
+            "ottla",
+        ] {
+            assert!(!runs(line), "{line}");
+        }
+    }
+
+    #[test]
+    fn this_test_is_no_broker() {
+        let own = i32::try_from(std::process::id()).expect("an id");
+        assert!(Process::of(own).is_none());
+        assert!(Process::of(1).is_none());
+    }
+
+    #[test]
+    fn the_table_of_sockets_tells_who_listens() {
+        let line = "   0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000  \
+                    1000        0 41234 1 0000000000000000 100 0 0 10 0";
+        assert_eq!(listening(line), Some(("41234", 9092)));
+        assert_eq!(listening(&line.replace(" 0A ", " 01 ")), None);
+        assert_eq!(listening("  sl  local_address rem_address   st tx_queue rx_queue tr"), None);
+    }
+}

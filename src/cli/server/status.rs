@@ -1,0 +1,53 @@
+//! `ottla status`: whether a broker runs on this machine.
+//!
+//! The exit code is 0 if one does and 3 if none does, as of `systemctl status`; 1 if that cannot be
+//! told, or another program uses the data directory.
+
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::here;
+use super::process::{Holder, Process};
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    place: here::Arguments,
+    /// How it is printed
+    #[arg(long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+/// Says whether the broker runs.
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    let found = arguments.place.find()?;
+    if let Some(stranger) = found.stranger() {
+        return Err(stranger);
+    }
+    let broker = match &found.holder {
+        Holder::Broker(broker) => Some(broker),
+        _ => None,
+    };
+    let running = |it| format!("Running: {}, data in {}\n", told(it), found.place());
+    let (pid, ports) = (broker.map(|it| it.pid), broker.map(Process::ports));
+    let result = json!({
+        "running": broker.is_some(), "process": pid, "ports": ports, "data": found.paths()
+    });
+    arguments.output.print(&broker.map(running).unwrap_or_default(), &result)?;
+    Ok(if broker.is_some() { ExitCode::SUCCESS } else { found.nobody() })
+}
+
+/// The process, and where it listens.
+fn told(broker: &Process) -> String {
+    let ports: Vec<String> = broker.ports().iter().map(u16::to_string).collect();
+    match &ports[..] {
+        // it recovers its logs, or is another user's
+        [] => format!("process {}", broker.pid),
+        [port] => format!("process {}, port {port}", broker.pid),
+        _ => format!("process {}, ports {}", broker.pid, ports.join(", ")),
+    }
+}

@@ -1,0 +1,62 @@
+//! `ottla stop`: ends the broker of this machine cleanly, and waits until it has ended.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::here;
+use super::process::{Holder, Process};
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+
+/// After how long it is said what is waited for.
+const SILENCE: Duration = Duration::from_secs(2);
+/// How long a broker may take to close its logs.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    place: here::Arguments,
+    /// How the result is printed
+    #[arg(long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+/// Ends the broker that has the data directory open, and no other process.
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    let found = arguments.place.find()?;
+    if let Some(stranger) = found.stranger() {
+        return Err(stranger);
+    }
+    let report = |text: &str, pid: Option<_>| {
+        let result = json!({"stopped": pid.is_some(), "process": pid, "data": found.paths()});
+        arguments.output.print(text, &result)
+    };
+    let Holder::Broker(broker) = &found.holder else {
+        report("", None)?;
+        return Ok(found.nobody());
+    };
+    let pid = broker.pid;
+    let cannot = |error| Failure::Here(format!("cannot end process {pid}: {error}"));
+    broker.send(Signal::TERM).map_err(cannot)?;
+    if !ended(broker).map_err(cannot)? {
+        let seconds = PATIENCE.as_secs();
+        return Err(Failure::Here(format!(
+            "process {pid} was asked to stop and still runs after {seconds} s: see `ottla logs`"
+        )));
+    }
+    report(&format!("Stopped: process {pid}, data in {}\n", found.place()), Some(pid))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn ended(broker: &Process) -> std::io::Result<bool> {
+    if broker.ended_within(SILENCE)? {
+        return Ok(true);
+    }
+    eprintln!("waiting for process {} to close its logs", broker.pid);
+    broker.ended_within(PATIENCE.saturating_sub(SILENCE))
+}

@@ -1,0 +1,45 @@
+//! The native client: producers, consumers and admin clients as actors, with plain async handles.
+//!
+//! It is a Kafka client, not only Ottla's: it agrees on versions with whatever broker it finds. A
+//! handle is started inside an actix system, or any tokio `LocalSet`; its actor and connections
+//! live on that thread, and the handle may be used from any. Nothing blocks when a handle is
+//! dropped: what a producer was given still goes out while that thread runs, but nobody waits for
+//! it, so call [`Producer::close`].
+//!
+//! ```
+//! # use ottla::Engine;
+//! use std::time::Duration;
+//!
+//! use ottla::client::{
+//!     Consumer, ConsumerConfig, NewRecord, Producer, ProducerConfig, ResetPolicy,
+//! };
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # actix::System::new().block_on(async {
+//! # let engine = Engine::ephemeral().start().await?;
+//! # let bootstrap = engine.listeners()[0].bound.to_string();
+//! let producer = Producer::start(ProducerConfig::new(&bootstrap))?;
+//! let sent = producer.send(NewRecord::new("orders", "one espresso").with_key("table 4")).await?;
+//! let written = sent.await?;
+//! producer.close(Duration::from_secs(5)).await;
+//!
+//! let mut config = ConsumerConfig::new(&bootstrap);
+//! config.fetching.reset = ResetPolicy::Earliest;
+//! let consumer = Consumer::start(config)?;
+//! consumer.assign(&[written.partition]);
+//! assert_eq!(consumer.next().await?.value.as_deref(), Some(&b"one espresso"[..]));
+//! consumer.close().await;
+//! # engine.stop().await;
+//! # Ok(())
+//! # })
+//! # }
+//! ```
+
+// This list is the public API. Whatever else `ottla-client` exports is for the broker.
+pub use ottla_client::{
+    Acks, Admin, ByteStream, ClientConfig, ClientError, Compression, Consumer, ConsumerConfig,
+    ConsumerError, ConsumerRecord, Delivery, FetchError, Header, Identity, IsolationLevel,
+    MembershipConfig, NewRecord, Offset, Partitions, Position, ProduceError, Producer,
+    ProducerConfig, RecordMetadata, ResetPolicy, Route, SeekTo, Tcp, TopicPartition, Transport,
+    admin, consumer, messages, producer,
+};

@@ -1,0 +1,260 @@
+//! `ottla cat`: what kcat does, with kcat's letters, formats and messages.
+
+mod consume;
+mod group;
+mod json;
+mod list;
+mod names;
+mod options;
+mod produce;
+mod query;
+mod settings;
+mod text;
+
+use std::io::{self, IsTerminal, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use options::{Ends, Mode, Options};
+use ottla_client::{ClientConfig, ConsumerConfig};
+
+use super::kit::{Out, Properties, Stop, block_on, contexts, note};
+use crate::clients::{consuming, producing};
+
+const USAGE: &str = "\
+Usage: ottla cat <options> [file1 file2 .. | topic1 topic2 ..]
+       ottla cat <topic>   print what is in a topic, and end
+
+Mode:
+  -P  produce     -C  consume     -L  list metadata     -Q  query offsets by time
+  -G <group>      consume the topics behind the options as a member of a group
+
+For most modes:
+  -b <host:port,..>  brokers to begin with; else those of the context in use; who only reads
+                     needs neither for localhost:9092
+  --context <name>   the cluster, as `ottla context list` names it
+  -t <topic>         topic; with -Q: topic:partition:timestamp, several times
+  -p <partition>     partition
+  -D <delimiter>     between messages (default \\n)
+  -K <delimiter>     between key and message
+  -c <count>         end after so many messages
+  -m <seconds>       how long metadata may take (default 5)
+  -F <file>          settings, as property=value; else $KCAT_CONFIG or ~/.config/kcat.conf
+  -X <name>=<value>  a setting; -X list: those there are, -X dump: what they come to
+  -q / -v            say less / more
+  -V / -h            version / this text
+
+Producing:
+  -z <codec>         none, gzip, snappy, lz4 or zstd
+  -k <key>           a key for every message without its own
+  -H <name=value>    a header; several times
+  -Z                 an empty key or message (with -K) is null
+  -T                 also write what is sent to standard output
+  -l                 a file holds messages between delimiters; otherwise a file is a message
+
+Consuming:
+  -o <offset>        beginning, end, stored, N, -N (before the end), s@ms (from), e@ms (until)
+  -e                 end at the end of every partition
+  -f <format>        %t topic, %p partition, %o offset, %T timestamp, %k key, %K its length,
+                     %s payload, %S its length, %R the same in 4 bytes, %h headers, %% percent
+  -J, --output json  a JSON object for each message
+  -s [key=|value=]<letters>  unpack: < > b B h H i I q Q c s $
+  -Z                 print NULL for null
+  -u                 write each message at once
+
+Examples:
+  ottla cat orders
+  ottla cat -C -t orders -o -10 -e -f '%o %s\\n'
+";
+
+/// kcat's letters, taken as they are.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+#[command(disable_help_flag = true)]
+pub struct Arguments {
+    /// kcat's options; -h lists them
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    words: Vec<String>,
+}
+
+/// Does what kcat does with these words.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let mut out = Out::new();
+    let done = start(&arguments.words, &mut out);
+    let flushed = out.flush().map_err(Stop::from);
+    match done.and(flushed) {
+        Ok(()) => ExitCode::SUCCESS,
+        // kcat treats a reader that went away as an order to stop
+        Err(Stop::Closed) => ExitCode::SUCCESS,
+        Err(stop) => stop.end(),
+    }
+}
+
+fn start(words: &[String], out: &mut Out) -> Result<(), Stop> {
+    let mut options = match options::parse(words) {
+        Ok(options) => options,
+        Err(Ends::Help) => {
+            out.write_all(USAGE.as_bytes())?;
+            return Ok(());
+        }
+        Err(Ends::List) => {
+            out.write_all(settings::list().as_bytes())?;
+            return Ok(());
+        }
+        Err(Ends::Version) => {
+            out.line(concat!("ottla ", env!("CARGO_PKG_VERSION"), ", as kcat 1.7"))?;
+            return Ok(());
+        }
+        Err(Ends::Unknown(word)) => return Err(usage(&format!("unknown argument: {word}"))),
+        Err(Ends::Fatal(text)) => return Err(settings::fatal(&text)),
+        Err(Ends::Plain(text)) => return Err(Stop::error(format!("% {text}"))),
+    };
+    let mut properties = settings::properties(&options)?;
+    if options.dump {
+        out.write_all(settings::dump(&properties).as_bytes())?;
+        return Ok(());
+    }
+    if properties.get("bootstrap.servers").is_none() {
+        from_context(options.context.as_deref(), &mut properties)?;
+    }
+    name_alone(&mut options);
+    // who writes has to say where, as for kcat
+    let usual =
+        (options.mode.is_some() && options.mode != Some(Mode::Produce)).then_some(contexts::USUAL);
+    let Some(brokers) = properties.get("bootstrap.servers").or(usual).map(str::to_owned) else {
+        return Err(usage("-b <broker,..> missing"));
+    };
+    let mode = mode(&mut options);
+    check(mode, &options)?;
+    work(mode, &options, &brokers, properties, out).map_err(as_kcat)
+}
+
+/// What other commands word as Kafka's tools, kcat begins with its own sign.
+fn as_kcat(stop: Stop) -> Stop {
+    match stop {
+        Stop::Said(message, code) if !message.starts_with('%') => {
+            Stop::Said(format!("% ERROR: {message}"), code)
+        }
+        other => other,
+    }
+}
+
+fn work(
+    mode: Mode,
+    options: &Options,
+    brokers: &str,
+    mut properties: Properties,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let client = client(brokers, &properties)?;
+    match mode {
+        Mode::Produce => {
+            let config = producing::configure(client, &properties)?;
+            block_on(produce::produce(options, config, out))
+        }
+        Mode::List => block_on(list::list(options, client, out)),
+        Mode::Query => block_on(query::query(options, client, out)),
+        Mode::Consume => {
+            let config = consumer(client, &properties)?;
+            block_on(consume::consume(options, config, out))
+        }
+        Mode::Group => {
+            properties.set("group.id", &options.group);
+            let config = consumer(client, &properties)?;
+            block_on(group::join(options, config, out))
+        }
+    }
+}
+
+/// The address of a context, and what its property file sets and the words do not.
+fn from_context(named: Option<&str>, properties: &mut Properties) -> Result<(), Stop> {
+    let Some((_, context)) = contexts::chosen(named).map_err(Stop::error)? else {
+        return Ok(());
+    };
+    let mut all = context.properties()?;
+    all.set("bootstrap.servers", &context.bootstrap_server);
+    all.extend(std::mem::take(properties));
+    *properties = all;
+    Ok(())
+}
+
+fn usage(text: &str) -> Stop {
+    Stop::error(format!("Error: {text}\ntry: ottla cat --help"))
+}
+
+/// A word and nothing that says what to do with it is a topic to be read to its end. kcat has no
+/// meaning for it.
+fn name_alone(options: &mut Options) {
+    if let ([topic], None, None) = (&options.words[..], options.mode, &options.topic) {
+        options.topic = Some(topic.clone());
+        options.words.clear();
+        options.mode = Some(Mode::Consume);
+        options.exit_at_end = true;
+    }
+}
+
+/// The mode of the command line, or the one that standard input suggests.
+fn mode(options: &mut Options) -> Mode {
+    if let Some(mode) = options.mode {
+        return mode;
+    }
+    let (mode, doing) = match io::stdin().is_terminal() {
+        true => (Mode::Consume, "Reading (-C), as nothing is piped in"),
+        false => (Mode::Produce, "Writing (-P) what is piped in"),
+    };
+    if options.verbosity > 0 {
+        eprintln!("% {doing}");
+    }
+    options.mode = Some(mode);
+    mode
+}
+
+fn check(mode: Mode, options: &Options) -> Result<(), Stop> {
+    let needs_topic = matches!(mode, Mode::Produce | Mode::Consume);
+    if needs_topic && options.topic.is_none() {
+        return Err(usage("-t <topic> missing"));
+    }
+    if mode == Mode::Query && options.queries.is_empty() {
+        return Err(usage("-t <topic>:<partition>:<offset_or_timestamp> missing"));
+    }
+    if !options.words.is_empty() && !matches!(mode, Mode::Produce | Mode::Group) {
+        return Err(usage("only -P takes files, and only -G topics, without a letter in front"));
+    }
+    let unpacks = options.key_pack.is_some() || options.payload_pack.is_some();
+    if unpacks && !matches!(mode, Mode::Consume | Mode::Group) {
+        return Err(settings::fatal("-s is for reading only: -C or -G"));
+    }
+    Ok(())
+}
+
+/// A consumer with librdkafka's defaults.
+fn consumer(client: ClientConfig, properties: &Properties) -> Result<ConsumerConfig, Stop> {
+    let mut properties = properties.clone();
+    let reset = match properties.get("auto.offset.reset") {
+        None | Some("largest" | "end") => "latest",
+        Some("smallest" | "beginning") => "earliest",
+        Some("error") => "none",
+        Some(name) => name,
+    };
+    let reset = reset.to_owned();
+    properties.set("auto.offset.reset", &reset);
+    if properties.get("isolation.level").is_none() {
+        properties.set("isolation.level", "read_committed");
+    }
+    consuming::configure(client, &properties)
+}
+
+fn client(brokers: &str, properties: &Properties) -> Result<ClientConfig, Stop> {
+    // an address without a port means Kafka's
+    let with_port = |address: &str| match address.trim().rsplit_once(':') {
+        Some(_) => address.trim().to_owned(),
+        None => format!("{}:9092", address.trim()),
+    };
+    let brokers: Vec<String> = brokers.split(',').map(with_port).collect();
+    let mut config = ClientConfig::new(&brokers.join(","));
+    properties.client(&mut config)?;
+    config.auto_create_topics = true;
+    config.api_timeout = config.api_timeout.max(Duration::from_secs(1));
+    note(&config);
+    Ok(config)
+}

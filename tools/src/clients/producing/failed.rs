@@ -1,0 +1,60 @@
+//! A record that was not written, with the name that Kafka's producer has for the error.
+
+use std::fmt;
+
+use ottla_client::ProduceError;
+
+use crate::kit::exception;
+
+/// Why a record was not written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Failed {
+    /// The name of the error: the class of Kafka's exception.
+    pub(crate) class: String,
+    /// What happened.
+    pub(crate) message: String,
+}
+
+impl Failed {
+    /// Names an error.
+    pub(crate) fn new(error: &ProduceError) -> Self {
+        let named = |name| format!("org.apache.kafka.common.errors.{name}Exception");
+        let class = match error {
+            ProduceError::TooLarge { .. } => named("RecordTooLarge"),
+            ProduceError::UnknownPartition | ProduceError::TimedOut(None) => named("Timeout"),
+            ProduceError::BufferFull => named("BufferExhausted"),
+            ProduceError::TimedOut(Some(error)) | ProduceError::Refused(error) => {
+                exception::class_name(*error)
+            }
+            ProduceError::Closed => "org.apache.kafka.common.KafkaException".to_owned(),
+        };
+        Self { class, message: error.to_string() }
+    }
+}
+
+impl fmt::Display for Failed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&exception::with_class(&self.message, &self.class))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::error::ResponseError;
+
+    use super::*;
+
+    #[test]
+    fn errors_have_the_names_of_kafkas_producer() {
+        for (error, name) in [
+            (ProduceError::TooLarge { size: 9, limit: 5 }, "RecordTooLarge"),
+            (ProduceError::UnknownPartition, "Timeout"),
+            (ProduceError::TimedOut(Some(ResponseError::NotEnoughReplicas)), "NotEnoughReplicas"),
+            (ProduceError::Refused(ResponseError::MessageTooLarge), "RecordTooLarge"),
+        ] {
+            let failed = Failed::new(&error);
+            assert_eq!(failed.class, format!("org.apache.kafka.common.errors.{name}Exception"));
+            assert_eq!(failed.message, error.to_string());
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! `ottla cluster dev`: several brokers on this machine, for trying things out.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::sleep;
+
+use crate::kit::{Given, Kind, Out, Spec, Stop, block_on, interrupted};
+
+/// As many voters as make sense.
+const MOST: u16 = 5;
+/// Controllers listen so many ports above their brokers.
+const CONTROLLERS: u16 = 100;
+/// How often it is looked whether all still run.
+const LOOK: Duration = Duration::from_millis(100);
+/// How long one that has ended stays away: long enough to see what clients notice.
+const AWAY: Duration = Duration::from_secs(5);
+
+pub(crate) fn spec() -> Spec {
+    Spec::argparse4j()
+        .examples(&["3", "5 --port 19092"])
+        .words(1)
+        .value("port", Kind::Integer, "port", "Where the first broker listens; others follow.")
+        .default("9092")
+        .value("data", Kind::File, "dir", "Where their data and logs are kept.")
+        .default("dev-cluster")
+}
+
+pub(crate) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    let count = given.positional().first().map_or(Some(3), |word| word.parse().ok());
+    let count = count.filter(|count| (1..=MOST).contains(count));
+    let count = count.ok_or_else(|| given.usage(&format!("1 to {MOST} brokers can be started")))?;
+    let port = given.number::<u16>("port")?.unwrap_or(9092);
+    if port.checked_add(CONTROLLERS + count).is_none() {
+        return Err(given.usage(&format!("--port {port} leaves no room for {count} brokers")));
+    }
+    let dir = PathBuf::from(given.value("data")?.unwrap_or("dev-cluster"));
+    // Those that start would wait for the others.
+    let has_data = |id: &u16| dir.join(id.to_string()).join("meta.properties").exists();
+    if let Some(before) = (count + 1..=MOST).rfind(has_data) {
+        let dir = dir.display();
+        let why = format!("{dir} holds {before} brokers: start as many, or name another --data");
+        return Err(Stop::error(why));
+    }
+    let cannot = |error| Stop::error(format!("cannot write {}: {error}", dir.display()));
+    fs::create_dir_all(&dir).map_err(cannot)?;
+    let mut brokers: Vec<_> =
+        (1..=count).map(|id| Broker { id, count, port, dir: dir.clone(), runs: None }).collect();
+    block_on(async {
+        let watched = tokio::select! {
+            watched = watch(&mut brokers, out) => watched,
+            () = interrupted() => Ok(()),
+        };
+        // all at once: each waits a while for the others
+        brokers.iter().for_each(Broker::ask_to_stop);
+        brokers.iter_mut().for_each(Broker::wait);
+        watched
+    })
+}
+
+async fn watch(brokers: &mut [Broker], out: &mut Out) -> Result<(), Stop> {
+    for broker in &mut *brokers {
+        broker.start()?;
+    }
+    while !brokers.iter().all(Broker::serves) {
+        for broker in &mut *brokers {
+            if let Some(status) = broker.ended()? {
+                return Err(Stop::error(broker.failure(status)));
+            }
+        }
+        sleep(LOOK).await;
+    }
+    let addresses: Vec<_> = brokers.iter().map(Broker::address).collect();
+    let dir = brokers.first().map(|broker| broker.dir.display().to_string()).unwrap_or_default();
+    out.line(format!("--bootstrap-server {}", addresses.join(",")))?;
+    for broker in &*brokers {
+        out.line(format!("broker {}: process {}", broker.id, broker.process()))?;
+    }
+    out.line(format!("data and logs in {dir}; Ctrl-C stops them; one that is killed comes back"))?;
+    out.flush()?;
+    let mut back: Vec<(u16, Instant)> = Vec::new();
+    loop {
+        for broker in &mut *brokers {
+            if let Some(status) = broker.ended()? {
+                let seconds = AWAY.as_secs();
+                out.line(format!("broker {}: {status}, back in {seconds} s", broker.id))?;
+                back.push((broker.id, Instant::now() + AWAY));
+            }
+            if back.iter().any(|(id, at)| *id == broker.id && *at <= Instant::now()) {
+                back.retain(|(id, _)| *id != broker.id);
+                broker.start()?;
+                out.line(format!("broker {}: process {}", broker.id, broker.process()))?;
+            }
+            out.flush()?;
+        }
+        sleep(LOOK).await;
+    }
+}
+
+/// One of them.
+struct Broker {
+    id: u16,
+    count: u16,
+    port: u16,
+    dir: PathBuf,
+    runs: Option<Child>,
+}
+
+impl Broker {
+    fn address(&self) -> String {
+        format!("localhost:{}", self.port + self.id - 1)
+    }
+
+    fn file(&self, end: &str) -> PathBuf {
+        self.dir.join(format!("{}.{end}", self.id))
+    }
+
+    fn start(&mut self) -> Result<(), Stop> {
+        let failed = |error| Stop::error(format!("cannot start broker {}: {error}", self.id));
+        let controller = |id: u16| format!("localhost:{}", self.port + CONTROLLERS + id - 1);
+        let voters: Vec<_> =
+            (1..=self.count).map(|id| format!("{id}@{}", controller(id))).collect();
+        let (own, replicas) = (controller(self.id), self.count.min(3));
+        let address = self.address();
+        let mut settings = vec![
+            format!("node.id={}", self.id),
+            format!("log.dirs={}", self.dir.join(self.id.to_string()).display()),
+            format!("advertised.listeners=PLAINTEXT://{address}"),
+            format!("default.replication.factor={replicas}"),
+            format!("offsets.topic.replication.factor={replicas}"),
+            format!("min.insync.replicas={}", replicas.min(2)),
+            "group.initial.rebalance.delay.ms=0".to_owned(),
+        ];
+        // one alone needs nobody's consent
+        match self.count {
+            1 => settings.push(format!("listeners=PLAINTEXT://{address}")),
+            _ => settings.extend([
+                "process.roles=broker,controller".to_owned(),
+                format!("listeners=PLAINTEXT://{address},CONTROLLER://{own}"),
+                "controller.listener.names=CONTROLLER".to_owned(),
+                format!("controller.quorum.voters={}", voters.join(",")),
+            ]),
+        }
+        remove(&self.file("port"));
+        let log =
+            File::options().create(true).append(true).open(self.file("log")).map_err(failed)?;
+        let errors = log.try_clone().map_err(failed)?;
+        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        command.arg("start").arg("--port-file").arg(self.file("port"));
+        for setting in settings {
+            command.args(["--override", &setting]);
+        }
+        command.stdin(Stdio::null()).stdout(log).stderr(errors);
+        self.runs = Some(command.spawn().map_err(failed)?);
+        Ok(())
+    }
+
+    fn serves(&self) -> bool {
+        self.file("port").exists()
+    }
+
+    fn process(&self) -> u32 {
+        self.runs.as_ref().map_or(0, Child::id)
+    }
+
+    /// How it ended, once.
+    fn ended(&mut self) -> Result<Option<ExitStatus>, Stop> {
+        let Some(child) = &mut self.runs else { return Ok(None) };
+        let status = child.try_wait().map_err(|error| Stop::error(error.to_string()))?;
+        if status.is_some() {
+            self.runs = None;
+        }
+        Ok(status)
+    }
+
+    fn failure(&self, status: ExitStatus) -> String {
+        let log = self.file("log");
+        let text = fs::read_to_string(&log).unwrap_or_default();
+        let last = text.lines().last().unwrap_or_default();
+        format!("broker {} has ended ({status}): {last}\nmore in {}", self.id, log.display())
+    }
+
+    fn ask_to_stop(&self) {
+        let pid = self.runs.as_ref().and_then(|child| i32::try_from(child.id()).ok());
+        // an error means that it has ended
+        _ = pid.and_then(Pid::from_raw).map(|pid| kill_process(pid, Signal::TERM));
+    }
+
+    fn wait(&mut self) {
+        let Some(mut child) = self.runs.take() else { return };
+        // an error means that it has ended
+        _ = child.wait();
+        remove(&self.file("port"));
+    }
+}
+
+fn remove(path: &Path) {
+    // it need not be there
+    _ = fs::remove_file(path);
+}

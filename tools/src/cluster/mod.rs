@@ -1,0 +1,215 @@
+//! `kafka-cluster`: the cluster's id, its endpoints, and the end of a broker.
+
+mod balance;
+mod dev;
+mod hosts;
+
+use ottla_client::messages::describe_cluster_response::DescribeClusterBroker;
+use ottla_client::{Admin, ClientConfig, ClientError};
+use serde_json::{Value, json};
+
+use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, left, widest};
+
+/// The command.
+pub const TOOL: Tool = Tool {
+    name: "cluster",
+    about: "Start, inspect and balance a cluster, and forget brokers",
+    spec,
+    run,
+};
+
+fn spec() -> Spec {
+    let unregister = connection()
+        .example("--id 3")
+        .value("id", Kind::Integer, "id", "The broker to forget.")
+        .short("i")
+        .required()
+        .yes();
+    let endpoints = connection()
+        .flag("include-fenced-brokers", "Also those that the controller keeps from serving.");
+    let balance = connection()
+        .examples(&["--replication-factor 3", "--execute --throttle 50000000"])
+        .flag("execute", "Begin the moves. Without it they are only shown.")
+        .ours()
+        .value(
+            "replication-factor",
+            Kind::Text,
+            "count",
+            "Give partitions with fewer replicas this many.",
+        )
+        .ours()
+        .value(
+            "throttle",
+            Kind::Long,
+            "bytes/s",
+            "With --execute: copy at most so much from and to each broker, and wait until all is \
+             copied.",
+        )
+        .ours()
+        .yes();
+    Spec::argparse4j()
+        .example("cluster-id --bootstrap-server localhost:9092")
+        .examples(&["dev 3", "balance", "start --hosts hosts.txt"])
+        .command("cluster-id", "Print the cluster's id", connection())
+        .command("unregister", "Forget a broker that will not come back", unregister)
+        .command("list-endpoints", "Print where brokers are reached", endpoints)
+        .command("balance", "Spread replicas and leaders over the brokers", balance)
+        .command("start", "Start brokers on other machines, over ssh", hosts::spec())
+        .command("stop", "Stop them", hosts::spec())
+        .command("status", "Show which of them run", hosts::spec())
+        .command("dev", "Run a cluster of 3 brokers, or as many as you say, here", dev::spec())
+}
+
+fn connection() -> Spec {
+    Spec::argparse4j()
+        .bootstrap()
+        .short("b")
+        .group(1)
+        .bootstrap_controller()
+        .short("C")
+        .group(1)
+        .command_config()
+        .short("c")
+        .old_name("config", Kind::File, "command-config")
+        .output()
+}
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    let Some((command, given)) = given.command() else { return Ok(()) };
+    if command == "dev" {
+        return dev::run(given, out);
+    }
+    if matches!(command, "start" | "stop" | "status") {
+        return hosts::run(command, given, out);
+    }
+    let config = client(given, out)?;
+    given.refuse_controllers()?;
+    block_on(async {
+        let admin = Admin::start(config)?;
+        match command {
+            "cluster-id" => {
+                let id = admin.describe_cluster().await?.cluster_id;
+                given.report(&json!({"clusterId": id.as_str()}), &format!("Cluster ID: {id}"), out)
+            }
+            "balance" => balance::run(&admin, given, out).await,
+            "unregister" => {
+                let id = given.number("id")?.unwrap_or_default();
+                if given.is_own() {
+                    warn_of_offline(&admin, id).await?;
+                }
+                given.confirm_change(&admin, &format!("Forget broker {id}")).await?;
+                unregister(&admin, given, id, out).await
+            }
+            _ => list_endpoints(&admin, given, out).await,
+        }
+    })
+}
+
+fn client(given: &Given, out: &mut Out) -> Result<ClientConfig, Stop> {
+    given.renamed(&[("config", "command-config")], out)?;
+    given.client(if given.has("config") { "config" } else { "command-config" })
+}
+
+/// Says so if partitions wait for the broker that is to be forgotten.
+async fn warn_of_offline(admin: &Admin, id: i32) -> Result<(), Stop> {
+    let topics = admin.list_topics().await?;
+    let offline = topics.iter().flat_map(|topic| {
+        let name = topic.name.as_ref().map(|name| name.as_str()).unwrap_or_default();
+        let offline = topic.partitions.iter().filter(|it| it.leader_id.0 < 0);
+        let own = offline.filter(|it| it.replica_nodes.iter().any(|replica| replica.0 == id));
+        own.map(move |it| format!("{name}-{}", it.partition_index))
+    });
+    let offline: Vec<_> = offline.collect();
+    if let Some(first) = offline.first() {
+        eprintln!(
+            "WARN broker {id} may have the only complete copy of {}, such as {first}; without it, \
+             only an unclean election or a new topic brings a leader back",
+            super::kit::counted(offline.len(), "offline partition")
+        );
+    }
+    Ok(())
+}
+
+async fn unregister(admin: &Admin, given: &Given, id: i32, out: &mut Out) -> Result<(), Stop> {
+    match admin.unregister_broker(id).await {
+        Err(ClientError::Unsupported { .. }) => {
+            out.error("These brokers are too old to forget one of them.")
+        }
+        done => {
+            done??;
+            let done = format!("Broker {id} is no longer registered.");
+            given.report(&json!({"unregistered": id}), &done, out)
+        }
+    }
+}
+
+async fn list_endpoints(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+    let output = given.output()?;
+    let cluster = admin.describe_cluster_with(given.has("include-fenced-brokers")).await?;
+    let shown: Vec<Value> = cluster
+        .brokers
+        .iter()
+        .map(|broker| {
+            json!({
+                "id": broker.broker_id.0,
+                "host": broker.host.as_str(),
+                "port": broker.port,
+                "rack": broker.rack.as_ref().map(|rack| rack.as_str()),
+                "state": state(broker),
+                "endpointType": "broker",
+            })
+        })
+        .collect();
+    if output.print(&Value::from(shown), out)? {
+        return Ok(());
+    }
+    rows(&cluster.brokers).into_iter().try_for_each(|row| out.line(row))
+}
+
+fn state(broker: &DescribeClusterBroker) -> &'static str {
+    if broker.is_fenced { "fenced" } else { "unfenced" }
+}
+
+/// Kafka's table: two columns as wide as what is in them, the others as they are.
+fn rows(brokers: &[DescribeClusterBroker]) -> Vec<String> {
+    let racks: Vec<&str> = brokers
+        .iter()
+        .filter_map(|broker| broker.rack.as_ref().map(|rack| rack.as_str()))
+        .collect();
+    let host = widest(brokers.iter().map(|broker| broker.host.as_str()), 0);
+    let rack = if racks.is_empty() { 10 } else { widest(racks, 0) };
+    let row = |cells: [&str; 6]| {
+        let widths = [10, host, 10, rack, 10, 15];
+        let cells: Vec<String> =
+            cells.iter().zip(widths).map(|(cell, width)| left(cell, width)).collect();
+        cells.join(" ")
+    };
+    let mut rows = vec![row(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"])];
+    for broker in brokers {
+        let (id, port) = (broker.broker_id.0.to_string(), broker.port.to_string());
+        let rack = broker.rack.as_ref().map_or("null", |rack| rack.as_str());
+        rows.push(row([&id, broker.host.as_str(), &port, rack, state(broker), "broker"]));
+    }
+    rows
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_make_their_column() {
+        let broker = DescribeClusterBroker::default()
+            .with_broker_id(1.into())
+            .with_host("broker-one.example".into())
+            .with_port(9092);
+        let rows = rows(&[broker]);
+        assert_eq!(
+            rows,
+            [
+                "ID         HOST               PORT       RACK       STATE      ENDPOINT_TYPE  ",
+                "1          broker-one.example 9092       null       unfenced   broker         ",
+            ]
+        );
+    }
+}

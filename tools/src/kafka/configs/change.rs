@@ -1,0 +1,115 @@
+//! Settings to be added and taken away, as the command line and files name them.
+
+use std::collections::BTreeMap;
+
+use ottla_config::{closest, topic_definitions};
+
+use crate::kit::{Given, Properties, Stop};
+
+/// Settings by name.
+pub(super) type Added = BTreeMap<String, String>;
+
+/// What `--add-config` and `--add-config-file` say.
+pub(super) fn added(given: &Given) -> Result<Properties, Stop> {
+    let file = given.value("add-config-file")?.map(Properties::file);
+    let mut added = file.transpose()?.unwrap_or_default();
+    if let Some(text) = given.value("add-config")? {
+        pairs(text)?.iter().for_each(|(key, value)| added.set(key, value));
+    }
+    let allowed = |c: char| c.is_ascii_alphanumeric() || "$._-".contains(c);
+    if let Some((bad, _)) = added.iter().find(|(key, _)| !key.chars().all(allowed)) {
+        let origin = added.origin(bad);
+        return Err(Stop::error(format!(
+            "'{bad}' is not the name of a setting: letters, digits and $ . _ - only{origin}"
+        )));
+    }
+    Ok(added)
+}
+
+/// A broker's refusal, with the file and line of the first setting that it names.
+pub(super) fn with_origin(refusal: &str, added: &Properties) -> String {
+    let words = refusal.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
+    let origin = words.map(|word| added.origin(word)).find(|origin| !origin.is_empty());
+    format!("{refusal}{}", origin.unwrap_or_default())
+}
+
+/// `k1=v1,k2=[a,b]`: commas within brackets belong to a value.
+fn pairs(text: &str) -> Result<Added, Stop> {
+    let mut pieces = vec![String::new()];
+    let mut open = false;
+    for c in text.chars() {
+        open = match c {
+            '[' => true,
+            ']' => false,
+            _ => open,
+        };
+        match (c, pieces.last_mut()) {
+            (',', _) if !open => pieces.push(String::new()),
+            (c, Some(piece)) => piece.push(c),
+            (_, None) => {}
+        }
+    }
+    // Java's split drops empty pieces at the end
+    while pieces.len() > 1 && pieces.last().is_some_and(String::is_empty) {
+        pieces.pop();
+    }
+    let mut added = Added::new();
+    for piece in pieces {
+        let (key, value) = pair(&piece).ok_or_else(|| {
+            let wanted = "write key=value, and key=[a,b] where a value has commas";
+            Stop::error(format!("--add-config: '{piece}' sets nothing; {wanted}"))
+        })?;
+        added.insert(key, value);
+    }
+    Ok(added)
+}
+
+/// One pair; an equals sign within brackets belongs to the value.
+fn pair(piece: &str) -> Option<(String, String)> {
+    let (key, value) = piece.split_once('=')?;
+    let outside = match value.split_once('[') {
+        Some((before, rest)) => {
+            let after = rest.split_once(']').map_or("", |(_, after)| after);
+            before.contains('=') || after.contains('=')
+        }
+        None => value.contains('='),
+    };
+    let plain = value.replace(['[', ']'], "");
+    (!outside).then(|| (key.trim().to_owned(), plain.trim().to_owned()))
+}
+
+/// What `--delete-config` says.
+pub(super) fn deleted(given: &Given) -> Vec<String> {
+    given.values("delete-config").into_iter().map(|key| key.trim().to_owned()).collect()
+}
+
+/// Brokers delete an unknown setting of a topic without a word, and the one that was meant stays.
+pub(super) fn warn_of_unknown<'a>(keys: impl Iterator<Item = &'a String>) {
+    let known = || topic_definitions().iter().map(|key| key.name);
+    for key in keys.filter(|key| known().all(|name| name != *key)) {
+        let like = closest(key, known()).map(|name| format!("; did you mean {name}?"));
+        eprintln!("WARN topics have no setting {key}{}", like.unwrap_or_default());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn brackets_keep_a_list_together() {
+        let added = pairs("retention.ms=1, cleanup.policy=[compact,delete],c=").expect("pairs");
+        let found: Vec<_> = added.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
+        assert_eq!(found, [("c", ""), ("cleanup.policy", "compact,delete"), ("retention.ms", "1")]);
+        let scram = pairs("SCRAM-SHA-256=[iterations=8192,password=pw]").expect("a pair");
+        assert_eq!(scram["SCRAM-SHA-256"], "iterations=8192,password=pw");
+    }
+
+    #[test]
+    fn what_is_no_pair_is_refused() {
+        for bad in ["a", "a=1=2", "a=1,b"] {
+            assert!(pairs(bad).is_err(), "{bad}");
+        }
+        assert!(pairs("a=1,").is_ok());
+    }
+}

@@ -1,0 +1,250 @@
+//! What the console consumer accepts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::{ConsumerConfig, SeekTo};
+use ottla_wire::base::Offset;
+
+use super::format::Formatter;
+use crate::clients::consuming::configure;
+use crate::kit::{Given, Kind, Out, Output, Properties, Spec, Stop};
+
+/// Records of one poll.
+const POLL_RECORDS: usize = 5_000;
+
+/// What can be said of each line.
+const FORMATTER_PROPERTY: &str = "What a line shows, once for each: print.key=true. Off unless \
+set: print.timestamp, print.key, print.offset, print.partition, print.headers, print.epoch; on: \
+print.value. Texts: key.separator, line.separator, headers.separator, null.literal. What bytes \
+are: key.deserializer, value.deserializer, headers.deserializer.";
+
+pub(super) fn spec() -> Spec {
+    let spec = Spec::joptsimple()
+        .example("--topic orders --from-beginning --bootstrap-server localhost:9092")
+        .bootstrap()
+        .required();
+    let spec = printing(reading(spec));
+    spec.value("max-messages", Kind::Integer, "count", "End after this many records.")
+        .value("timeout-ms", Kind::Long, "ms", "End when no record has come for so long.")
+        .value("group", Kind::Text, "id", "Read as a member of this group, and commit.")
+        .value(
+            "isolation-level",
+            Kind::Text,
+            "level",
+            "read_committed leaves out records of transactions that are open or were given up.",
+        )
+        .default("read_uncommitted")
+        .flag("enable-systest-events", "Print a line when the consumer has shut down, for tests.")
+        .command_config()
+        .value("command-property", Kind::Text, "key=value", "One setting of the consumer.")
+        .old_name("consumer-property", Kind::Text, "command-property")
+        .old_name("consumer.config", Kind::File, "command-config")
+}
+
+/// What is read.
+fn reading(spec: Spec) -> Spec {
+    spec.value("topic", Kind::Text, "name", "The topic to read.")
+        .value("include", Kind::Text, "regex", "Read every topic whose whole name matches.")
+        .formerly("whitelist")
+        .flag("from-beginning", "Begin with the oldest record, unless the group has read before.")
+        .value("partition", Kind::Integer, "number", "Read only this partition of --topic.")
+        .value(
+            "offset",
+            Kind::Text,
+            "number",
+            "Where to begin in --partition: an offset, earliest or latest.",
+        )
+        .default("latest")
+}
+
+/// How it is printed.
+fn printing(spec: Spec) -> Spec {
+    spec.value("formatter-property", Kind::Text, "key=value", FORMATTER_PROPERTY)
+        .old_name("property", Kind::Text, "formatter-property")
+        .value("formatter-config", Kind::File, "file", "The same as a property file.")
+        .value("formatter", Kind::Text, "class", "What makes lines of records, by Kafka's name.")
+        .default("org.apache.kafka.tools.consumer.DefaultMessageFormatter")
+        .value("key-deserializer", Kind::Text, "class", "What the bytes of keys are.")
+        .value("value-deserializer", Kind::Text, "class", "What the bytes of values are.")
+        .flag("skip-message-on-error", "Go on behind a record that cannot be printed.")
+        .value("output", Kind::Text, "text|json", "json: an object on a line for each record.")
+        .ours()
+}
+
+/// What is read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    Topic(String),
+    Include(String),
+    Partition(String, i32, From),
+}
+
+/// Where one partition is read from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum From {
+    Offset(Offset),
+    Seek(SeekTo),
+}
+
+/// The command line, understood.
+pub(super) struct Options {
+    pub(super) source: Source,
+    pub(super) consumer: ConsumerConfig,
+    pub(super) formatter: Formatter,
+    pub(super) max_messages: Option<u64>,
+    pub(super) timeout_ms: Option<u64>,
+    pub(super) skip_on_error: bool,
+    pub(super) systest_events: bool,
+}
+
+impl Options {
+    /// Reads the command line in the order in which Kafka's tool does: the first mistake counts.
+    pub(super) fn read(given: &Given, out: &mut Out) -> Result<Self, Stop> {
+        check(given, out)?;
+        let properties = consumer_properties(given)?;
+        let from = offset(given)?;
+        let timeout_ms = given.number::<i64>("timeout-ms")?;
+        let formatter = formatter(given, out)?;
+        let max_messages = given.number::<i32>("max-messages")?;
+        let source = match (given.value("topic")?, given.number::<i32>("partition")?) {
+            (Some(topic), Some(partition)) => Source::Partition(topic.to_owned(), partition, from),
+            (Some(topic), None) => Source::Topic(topic.to_owned()),
+            (None, _) => Source::Include(given.value("include")?.unwrap_or_default().to_owned()),
+        };
+        let client = given.client_with(&properties)?;
+        let mut consumer = configure(client, &properties)?;
+        if properties.get("max.poll.records").is_none() {
+            // each poll is one write
+            consumer.max_poll_records = POLL_RECORDS;
+        }
+        properties.warn_of_unused();
+        Ok(Self {
+            source,
+            consumer,
+            formatter,
+            // -1 means no end; below it nothing is left to read
+            max_messages: max_messages
+                .filter(|most| *most != -1)
+                .map(|most| u64::try_from(most).unwrap_or(0)),
+            timeout_ms: timeout_ms.and_then(|ms| u64::try_from(ms).ok()),
+            skip_on_error: given.has("skip-message-on-error"),
+            systest_events: given.has("enable-systest-events"),
+        })
+    }
+}
+
+fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    given.require_one(&["topic", "include"])?;
+    if given.has("partition") {
+        if !given.has("topic") {
+            return Err(given.usage("--partition needs --topic"));
+        }
+        given.exclude("from-beginning", &["offset"])?;
+    } else if given.has("offset") {
+        return Err(given.usage("--offset needs --partition"));
+    }
+    given.require(&["bootstrap-server"])?;
+    given.renamed(
+        &[("consumer-property", "command-property"), ("consumer.config", "command-config")],
+        out,
+    )
+}
+
+/// The settings of the consumer; its group is one of them.
+fn consumer_properties(given: &Given) -> Result<Properties, Stop> {
+    let file = if given.has("consumer.config") { "consumer.config" } else { "command-config" };
+    let mut properties = given.properties(file)?;
+    let from_file = properties.get("group.id").map(str::to_owned);
+    let mut said = Properties::default();
+    said.pairs(given.values("consumer-property"));
+    said.pairs(given.values("command-property"));
+    let from_line = said.get("group.id").map(str::to_owned);
+    properties.extend(said);
+    let groups: BTreeSet<String> = [given.value("group")?.map(str::to_owned), from_file, from_line]
+        .into_iter()
+        .flatten()
+        .collect();
+    if groups.len() > 1 {
+        let listed: Vec<String> = groups.iter().map(|group| format!("'{group}'")).collect();
+        return Err(given.usage(&format!("which group? Given are {}", listed.join(", "))));
+    }
+    if !groups.is_empty() {
+        given.exclude("partition", &["group"])?;
+        if given.has("partition") {
+            return Err(given.usage("--partition reads without a group, but group.id is set"));
+        }
+    }
+    match properties.get("auto.offset.reset").map(str::to_owned) {
+        Some(reset) if given.has("from-beginning") && reset != "earliest" => {
+            let both = format!("--from-beginning contradicts auto.offset.reset={reset}");
+            return Err(given.usage(&both));
+        }
+        Some(_) => {}
+        None => {
+            let reset = if given.has("from-beginning") { "earliest" } else { "latest" };
+            properties.set("auto.offset.reset", reset);
+        }
+    }
+    if properties.get("client.id").is_none() {
+        properties.set("client.id", "console-consumer");
+    }
+    if given.has("isolation-level") || properties.get("isolation.level").is_none() {
+        let level = given.value("isolation-level")?.unwrap_or_default().to_owned();
+        properties.set("isolation.level", &level);
+    }
+    let group = match groups.into_iter().next() {
+        Some(group) => group,
+        None => {
+            // nobody will use this group again: nothing need be remembered of it
+            if properties.get("enable.auto.commit").is_none() {
+                properties.set("enable.auto.commit", "false");
+            }
+            format!("console-consumer-{}", uuid::Uuid::new_v4().as_u128() % 100_000)
+        }
+    };
+    properties.set("group.id", &group);
+    Ok(properties)
+}
+
+fn offset(given: &Given) -> Result<From, Stop> {
+    if !given.has("offset") {
+        let beginning = given.has("from-beginning");
+        return Ok(From::Seek(if beginning { SeekTo::Beginning } else { SeekTo::End }));
+    }
+    let text = given.value("offset")?.unwrap_or_default();
+    match text.to_lowercase().as_str() {
+        "earliest" => Ok(From::Seek(SeekTo::Beginning)),
+        "latest" => Ok(From::Seek(SeekTo::End)),
+        _ => match text.parse::<i64>() {
+            Ok(offset) if offset >= 0 => Ok(From::Offset(Offset(offset))),
+            _ => {
+                Err(given.usage(&format!("--offset is a number, earliest or latest, not '{text}'")))
+            }
+        },
+    }
+}
+
+fn formatter(given: &Given, out: &mut Out) -> Result<Formatter, Stop> {
+    given.renamed(&[("property", "formatter-property")], out)?;
+    if given.output()? == Output::Json {
+        return Ok(Formatter::Json);
+    }
+    let mut properties = match given.value("formatter-config")? {
+        Some(path) => Properties::file(path)?,
+        None => Properties::default(),
+    };
+    for (option, key) in
+        [("key-deserializer", "key.deserializer"), ("value-deserializer", "value.deserializer")]
+    {
+        if let Some(class) = given.value(option)?.filter(|class| !class.is_empty()) {
+            properties.set(key, class);
+        }
+    }
+    properties.pairs(given.values("property"));
+    properties.pairs(given.values("formatter-property"));
+    let properties: BTreeMap<String, String> =
+        properties.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let class = given.value("formatter")?.unwrap_or_default();
+    let unknown = || given.usage(&format!("--formatter: {class} is none of Kafka's own"));
+    Formatter::of_class(class, &properties).ok_or_else(unknown)
+}

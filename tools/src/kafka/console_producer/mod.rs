@@ -1,0 +1,167 @@
+//! `ottla console-producer`: each line of standard input becomes a record.
+//!
+//! A thread reads and takes lines apart; the rest of the program sends. Every record is either
+//! acknowledged by the broker or reported on standard error before the program ends, also when it
+//! ends by Ctrl-C or by a line that cannot be used.
+
+mod encoding;
+mod lines;
+mod options;
+mod rules;
+mod source;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+pub(crate) use encoding::Input;
+use ottla_client::{NewRecord, ProduceError, Producer, RecordMetadata};
+use rules::Rules;
+use serde_json::json;
+use source::{Piece, Source};
+
+use crate::clients::producing::{Failed, start};
+use crate::kit::{
+    Given, Out, Output, Spec, Stop, Tool, block_on, counted, interrupted, is_missing,
+};
+
+/// `ottla console-producer`, `kafka-console-producer`.
+/// The command.
+pub const TOOL: Tool = Tool {
+    name: "console-producer",
+    about: "Send each line of standard input to a topic",
+    spec,
+    run: |given, out| run(given, Input::Bytes, out),
+};
+
+/// The exit code after Ctrl-C, as a shell reports SIGINT.
+const INTERRUPTED: u8 = 130;
+
+fn spec() -> Spec {
+    options::spec()
+}
+
+pub(crate) fn run(given: &Given, input: Input, out: &mut Out) -> Result<(), Stop> {
+    options::check(given, out)?;
+    let topic = given.value("topic")?.unwrap_or_default().to_owned();
+    let rules = Rules::new(&options::reader(given)?).map_err(Stop::error)?;
+    let config = options::producer(given)?;
+    let sync = given.has("sync");
+    // Only `ottla produce` reads text, and it says what it has changed.
+    let reports = matches!(input, Input::Text(_)) && given.output()? == Output::Table;
+    block_on(async {
+        let producer = start(&config)?;
+        let is_new = reports && is_missing(config.client.clone(), &topic).await;
+        let shared = Arc::new(Shared { topic, written: 0.into(), failed: 0.into() });
+        let sender = Sender { producer, shared: Arc::clone(&shared) };
+        let source = Source::start(rules, input);
+        let read = tokio::select! {
+            read = sender.send_all(source, sync) => read,
+            () = interrupted() => Err(Stop::Exit(INTERRUPTED)),
+        };
+        let ended = sender.finish(read).await;
+        let [written, failed] =
+            [&shared.written, &shared.failed].map(|count| count.load(Ordering::Relaxed));
+        if reports && (written > 0 || ended.is_ok()) {
+            let records = counted(usize::try_from(written).unwrap_or(usize::MAX), "record");
+            let new = if is_new && written > 0 { "the new topic " } else { "" };
+            eprintln!("Sent {records} to {new}{}{}.", shared.topic, given.on_context());
+        }
+        let result = json!({"topic": shared.topic, "written": written, "failed": failed});
+        given.output()?.print(&result, out)?;
+        ended
+    })
+}
+
+/// Sends records and reports those that fail.
+struct Sender {
+    producer: Producer,
+    shared: Arc<Shared>,
+}
+
+/// What has become of the records.
+struct Shared {
+    topic: String,
+    written: AtomicU64,
+    failed: AtomicU64,
+}
+
+impl Shared {
+    fn report(&self, error: &ProduceError, sizes: [Option<usize>; 2]) {
+        self.failed.fetch_add(1, Ordering::Relaxed);
+        let size = |field: Option<usize>| {
+            field.map_or("null".to_owned(), |length| format!("{length} bytes"))
+        };
+        let topic = &self.topic;
+        let [key, value] = sizes.map(size);
+        let why = Failed::new(error);
+        eprintln!("ERROR not written to {topic}: key: {key}, value: {value}, because {why}");
+    }
+}
+
+impl Sender {
+    /// Sends what is read, to the end of the input or to the first thing that ends it.
+    async fn send_all(&self, mut source: Source, sync: bool) -> Result<(), Stop> {
+        while let Some(piece) = source.next().await {
+            let (records, end) = match piece {
+                Piece::Records(records) => (records, None),
+                Piece::Failed(records, error) => (records, Some(error)),
+            };
+            for record in records {
+                let mut record = record;
+                record.topic.clone_from(&self.shared.topic);
+                if sync { self.send_one(record).await? } else { self.send(record).await }
+            }
+            if let Some(error) = end {
+                return Err(Stop::error(error));
+            }
+            // the producer sends what it has, however fast more is read
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, record: NewRecord) {
+        let sizes = [&record.key, &record.value].map(|field| field.as_ref().map(Bytes::len));
+        let shared = Arc::clone(&self.shared);
+        let done = move |result: Result<RecordMetadata, ProduceError>| match result {
+            Ok(_) => _ = shared.written.fetch_add(1, Ordering::Relaxed),
+            Err(error) => shared.report(&error, sizes),
+        };
+        if let Err(error) = self.producer.send_with(record, done).await {
+            self.shared.report(&error, sizes);
+        }
+    }
+
+    async fn send_one(&self, record: NewRecord) -> Result<(), Stop> {
+        let sent = match self.producer.send(record).await {
+            Ok(delivery) => delivery.await,
+            Err(error) => Err(error),
+        };
+        let count = if sent.is_ok() { &self.shared.written } else { &self.shared.failed };
+        count.fetch_add(1, Ordering::Relaxed);
+        sent.map(drop).map_err(|error| Stop::error(Failed::new(&error)))
+    }
+
+    /// Waits until every record has its result; a second Ctrl-C gives the rest up.
+    async fn finish(self, read: Result<(), Stop>) -> Result<(), Stop> {
+        let gone = Rc::new(Cell::new(false));
+        tokio::select! {
+            () = self.producer.clone().close(Duration::MAX) => {}
+            () = interrupted() => gone.set(true),
+        }
+        if gone.get() {
+            self.producer.close(Duration::ZERO).await;
+            return Err(Stop::Exit(INTERRUPTED));
+        }
+        read?;
+        match self.shared.failed.load(Ordering::Relaxed) {
+            0 => Ok(()),
+            // each has been reported
+            _ => Err(Stop::Exit(1)),
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! `--delete` and `--delete-offsets`.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::error::ResponseError;
+use ottla_client::{Admin, ClientError};
+use ottla_wire::base::TopicPartition;
+use ottla_wire::codec::reason;
+use serde_json::json;
+
+use super::topics::{self, Scope};
+use super::{Trouble, chosen, error, leaving, print};
+use crate::kit::java::{hash_order, string_hash};
+use crate::kit::{Given, Out, exception};
+
+/// Deletes groups, and says which could not be deleted.
+pub(super) async fn groups(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
+    let (mut gone, mut kept) = (Vec::new(), Vec::new());
+    let asked = chosen(given, admin).await?;
+    given.confirm(admin, &format!("Delete groups {} with their offsets", asked.join(", "))).await?;
+    let stay = leaving::wait(given, admin, &asked).await?;
+    for group in hash_order(16, asked, |group| string_hash(group)) {
+        match admin.delete_group(&group).await {
+            Ok(()) => gone.push(group),
+            Err(error) => match Trouble::of(&error) {
+                Trouble::Failed(why) => {
+                    let who = stay.get(&group).map_or(String::new(), |who| format!("; {who}"));
+                    kept.push((group, format!("{why}{who}")));
+                }
+                trouble => return Err(trouble),
+            },
+        }
+    }
+    let failed = kept.iter().map(|(group, why)| json!({"group": group, "error": why}));
+    let result = json!({"deleted": gone, "failed": failed.collect::<Vec<_>>()});
+    let gone = gone.iter().map(|group| format!("'{group}'")).collect::<Vec<_>>().join(", ");
+    if kept.is_empty() {
+        let on = given.on_context();
+        let done = format!("Deletion of requested consumer groups ({gone}) was successful{on}.");
+        return Ok(given.report(&result, &done, out)?);
+    }
+    given.output()?.print(&result, out)?;
+    error(out, "Deletion of some consumer groups failed:")?;
+    for (group, why) in kept {
+        out.line(format!("* Group '{group}' could not be deleted due to: {why}"))?;
+    }
+    if !gone.is_empty() {
+        out.line(format!("\nThese consumer groups were deleted successfully: {gone}"))?;
+    }
+    Ok(())
+}
+
+/// Deletes what a group has committed for some topics.
+pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
+    let group = given.value("group")?.unwrap_or_default();
+    let mut partitions = BTreeSet::new();
+    let mut names = Vec::new();
+    for text in given.values("topic") {
+        match topics::scope(text)? {
+            Scope::Topic(name) => names.push(name),
+            Scope::Partitions(named) => partitions.extend(named),
+        }
+    }
+    // each with the number of the partition, -1 where there is none, and what became of it
+    let mut rows: Vec<(String, i32, Option<String>)> = Vec::new();
+    let mut first = None;
+    let described = topics::describe(admin, names.iter().map(String::as_str)).await;
+    for (name, found) in described.map_err(|error| Trouble::of(&error))? {
+        match found {
+            Ok(found) => {
+                let each =
+                    found.iter().map(|(index, _)| TopicPartition::new(name.as_str(), *index));
+                partitions.extend(each);
+            }
+            Err(error) => {
+                // Kafka's tool calls that a success.
+                first = first.or(given.is_own().then_some(error));
+                rows.push((name, -1, Some(exception::explained(error))));
+            }
+        }
+    }
+    let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
+    given.confirm(admin, &format!("Delete what {group} has committed there")).await?;
+    match admin.delete_group_offsets(group, &partitions).await {
+        Ok(results) => {
+            for (partition, result) in results {
+                let failed = result.err();
+                first = first.or(failed.as_ref().map(|refusal| refusal.error));
+                let thrown = failed.map(|refusal| exception::refused(&refusal));
+                rows.push((partition.topic.to_string(), partition.partition, thrown));
+            }
+        }
+        Err(ClientError::Refused(error)) => {
+            first = Some(error);
+            let thrown = exception::explained(error);
+            let each = partitions.iter().map(|partition| {
+                (partition.topic.to_string(), partition.partition, Some(thrown.clone()))
+            });
+            rows.extend(each);
+        }
+        Err(other) => return Err(Trouble::of(&other)),
+    }
+    headline(&format!("{group}{}", given.on_context()), first, out)?;
+    let result = rows.iter().map(|(topic, index, error)| {
+        json!({"topic": topic, "partition": (*index >= 0).then_some(index), "error": error})
+    });
+    if !given.output()?.print(&result.collect(), out)? {
+        print::deleted(&lines(rows), out)?;
+    }
+    Ok(())
+}
+
+/// What is said of the whole.
+fn headline(group: &str, first: Option<ResponseError>, out: &mut Out) -> Result<(), Trouble> {
+    use ResponseError as E;
+    match first {
+        None => {
+            out.line(format!("Request succeeded for deleting offsets from group {group}."))?;
+        }
+        Some(
+            known @ (E::InvalidGroupId
+            | E::GroupIdNotFound
+            | E::GroupAuthorizationFailed
+            | E::NonEmptyGroup),
+        ) => error(out, &reason(known))?,
+        Some(
+            E::GroupSubscribedToTopic | E::TopicAuthorizationFailed | E::UnknownTopicOrPartition,
+        ) => error(out, "some offsets were not deleted:")?,
+        Some(other) => error(out, &reason(other))?,
+    }
+    Ok(())
+}
+
+/// The rows by topic and partition as one text, which is how the tool sorts them.
+fn lines(mut rows: Vec<(String, i32, Option<String>)>) -> Vec<(String, String, String)> {
+    rows.sort_by_key(|(topic, index, _)| format!("{topic}{index}"));
+    let each = rows.into_iter().map(|(topic, index, thrown)| {
+        let index = if index < 0 { print::NOTHING.to_owned() } else { index.to_string() };
+        let status = thrown.map_or("Successful".to_owned(), |thrown| format!("Error: {thrown}"));
+        (topic, index, status)
+    });
+    each.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_sorted_as_text() {
+        let row = |topic: &str, index| (topic.to_owned(), index, None);
+        let sorted = lines(vec![row("t", 10), row("t", 2), row("nobody", -1)]);
+        let places: Vec<_> = sorted.iter().map(|(t, p, _)| (t.as_str(), p.as_str())).collect();
+        assert_eq!(places, [("nobody", "-"), ("t", "10"), ("t", "2")]);
+    }
+}

@@ -1,0 +1,275 @@
+//! What the command accepts, and which options go together.
+
+use regex_syntax::ast::ErrorKind;
+
+use super::Trouble;
+use crate::kit::{Added, Given, Kind, Spec, Stop, dashed};
+
+/// Options that say what is done, of which there must be one.
+const ACTIONS: [&str; 6] =
+    ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
+
+/// Options that say to what offsets are reset.
+pub(super) const SCENARIOS: [&str; 8] = [
+    "by-duration",
+    "to-datetime",
+    "from-file",
+    "shift-by",
+    "to-offset",
+    "to-earliest",
+    "to-current",
+    "to-latest",
+];
+
+/// What one needs to look after groups.
+const SHOWN: [&str; 18] = [
+    "list",
+    "describe",
+    "group",
+    "all-groups",
+    "members",
+    "state",
+    "reset-offsets",
+    "topic",
+    "to-earliest",
+    "to-latest",
+    "to-offset",
+    "to-datetime",
+    "execute",
+    "delete",
+    "output",
+    "yes",
+    "bootstrap-server",
+    "context",
+];
+
+/// Without an action a group is described, and without a group all are listed.
+pub(crate) fn usual(given: &Given) -> Added {
+    if asks_for_action(given) {
+        return Vec::new();
+    }
+    let describes = given.has("group") || given.has("all-groups");
+    vec![(if describes { "describe" } else { "list" }, String::new())]
+}
+
+/// Whether it says what is to be done.
+pub(crate) fn asks_for_action(given: &Given) -> bool {
+    ACTIONS.iter().any(|action| given.has(action))
+}
+
+pub(super) fn spec() -> Spec {
+    let spec = Spec::joptsimple()
+        .example("--describe --group billing --bootstrap-server localhost:9092")
+        .examples(&[
+            "--describe --all-groups --output json",
+            "--reset-offsets --group billing --topic orders --to-earliest --execute",
+            "--delete --group billing",
+        ])
+        .shown(&SHOWN)
+        .usual(usual)
+        .bootstrap()
+        .required()
+        .command_config()
+        .value("timeout", Kind::Long, "ms", "How long to wait for the brokers.")
+        .default("30000")
+        .flag("list", "Print the names of the groups.")
+        .flag("describe", "Print how far groups have read, and how far they lag behind.")
+        .flag("delete", "Delete groups with all their offsets.")
+        .flag("delete-offsets", "Forget what --group has committed for --topic.")
+        .flag("reset-offsets", "Let a group without members read on from elsewhere; see --to-...")
+        .value("group", Kind::Text, "id", "The group; several times for several groups.")
+        .flag("all-groups", "Every group.")
+        .value(
+            "topic",
+            Kind::Text,
+            "t:0,1",
+            "Whose offsets are reset or deleted: a topic, or some partitions of it; once for each.",
+        )
+        .flag("all-topics", "With --reset-offsets: every topic that the group has read.");
+    reset_options(spec)
+        .flag("offsets", "With --describe: offsets and lag, as without it.")
+        .flag("members", "With --describe: who is in the group.")
+        .value(
+            "state",
+            Kind::Text,
+            "stable,empty",
+            "With --describe: the state of the group. With --list: states too, or only groups in \
+             these.",
+        )
+        .optional()
+        .value(
+            "type",
+            Kind::Text,
+            "classic,consumer",
+            "With --list: types too, or only groups of these.",
+        )
+        .optional()
+        .flag("verbose", "With --describe: more columns.")
+        .value(
+            "validate-regex",
+            Kind::Text,
+            "regex",
+            "Say whether brokers would take this as a pattern of topics; needs no broker.",
+        )
+        .output()
+        .yes()
+}
+
+fn reset_options(spec: Spec) -> Spec {
+    spec.flag("to-earliest", "Reset to the oldest record.")
+        .flag("to-latest", "Reset to the end: only new records are read.")
+        .flag("to-current", "Reset to what is committed; to the end where nothing is.")
+        .value("to-offset", Kind::Long, "offset", "Reset to this offset.")
+        .value("to-datetime", Kind::Text, "2026-01-31T18:30:00.000", "Reset to this time, in UTC.")
+        .value("by-duration", Kind::Text, "PT2H", "Reset to two hours ago; P1D is a day.")
+        .value("shift-by", Kind::Long, "count", "Reset so many records forward, or back: -10.")
+        .value(
+            "from-file",
+            Kind::File,
+            "file",
+            "Reset as a file says, in lines topic,partition,offset (--export writes them).",
+        )
+        .flag("execute", "With --reset-offsets: do it.")
+        .flag("dry-run", "With --reset-offsets: only show what it would do, as without --execute.")
+        .flag("export", "With --reset-offsets: print the new offsets as lines for --from-file.")
+}
+
+/// Complains about options that do not go together, in the order of Kafka's tool.
+pub(super) fn check(given: &Given) -> Result<(), Stop> {
+    available(given)?;
+    if !given.has("validate-regex") {
+        given.require(&["bootstrap-server"])?;
+    }
+    let chosen = given.has("group") || given.has("all-groups");
+    let no_group = |action: &str| {
+        given.usage(&format!("--{action} of which group? Say --group or --all-groups"))
+    };
+    if given.has("describe") {
+        if !chosen {
+            return Err(no_group("describe"));
+        }
+        let views = ["members", "offsets", "state"];
+        if views.iter().any(|view| given.has(view)) {
+            given.require_one(&views)?;
+        }
+        if given.has("state") && given.value("state")?.is_some_and(|value| !value.is_empty()) {
+            return Err(given.usage("--state takes a value only with --list"));
+        }
+    }
+    if given.has("delete") {
+        if !chosen {
+            return Err(no_group("delete"));
+        }
+        if given.has("topic") {
+            return Err(given.usage("--delete is for whole groups; for a topic: --delete-offsets"));
+        }
+    }
+    if given.has("delete-offsets") && !(given.has("group") && given.has("topic")) {
+        return Err(given.usage("--delete-offsets needs --group and --topic"));
+    }
+    if given.has("reset-offsets") {
+        check_reset(given)?;
+        if !chosen {
+            return Err(no_group("reset-offsets"));
+        }
+    }
+    given.exclude("group", &["all-groups"])?;
+    given.exclude("group", &["list"])?;
+    given.exclude("topic", &["list", "describe"])?;
+    if ACTIONS.iter().filter(|action| given.has(action)).count() != 1 {
+        return Err(given.usage(&format!("say one thing to do: {}", dashed(&ACTIONS))));
+    }
+    Ok(())
+}
+
+/// Options that belong to an action are unknown without it.
+fn available(given: &Given) -> Result<(), Stop> {
+    let describes = given.has("describe");
+    let wrong = ["members", "verbose", "offsets"].into_iter().filter(|_| !describes);
+    let wrong = wrong.chain((!describes && !given.has("list")).then_some("state"));
+    let wrong = wrong.chain((!given.has("list")).then_some("type"));
+    let wrong: Vec<&str> = wrong.filter(|option| given.has(option)).collect();
+    if wrong.is_empty() {
+        return Ok(());
+    }
+    let what = if wrong.contains(&"type") { "--list" } else { "--describe" };
+    Err(given.usage(&format!("only {what} takes {}", dashed(&wrong))))
+}
+
+fn check_reset(given: &Given) -> Result<(), Stop> {
+    given.exclude("dry-run", &["execute"])?;
+    if !given.has("dry-run") && !given.has("execute") {
+        eprintln!("WARN: nothing is changed yet: --execute does it");
+    }
+    for scenario in SCENARIOS {
+        let others: Vec<&str> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
+        given.exclude(scenario, &others)?;
+    }
+    Ok(())
+}
+
+/// The options that are numbers.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Numbers {
+    pub(super) to_offset: Option<i64>,
+    pub(super) shift_by: Option<i64>,
+    pub(super) timeout_ms: u64,
+}
+
+impl Numbers {
+    /// Reads them. The tool does so when it has begun, and says it as it says everything then.
+    pub(super) fn read(given: &Given) -> Result<Self, Trouble> {
+        let failed = |stop: Stop| match stop.reason() {
+            Some(message) => Trouble::Failed(message.to_owned()),
+            None => Trouble::Stop(stop),
+        };
+        let number = |name: &str| given.number::<i64>(name).map_err(failed);
+        let timeout = number("timeout")?.unwrap_or(30_000);
+        Ok(Self {
+            to_offset: number("to-offset")?,
+            shift_by: number("shift-by")?,
+            timeout_ms: u64::try_from(timeout).unwrap_or(0),
+        })
+    }
+}
+
+/// Whether a regular expression is one, for whoever asks.
+pub(super) fn validate_regex(regex: &str) -> String {
+    let parsed = regex_syntax::ast::parse::Parser::new().parse(regex);
+    match parsed.map_err(|error| described(error.kind())) {
+        Ok(_) => format!("The regular expression `{regex}` is valid."),
+        Err(why) => format!("The regular expression `{regex}` is invalid: {why}."),
+    }
+}
+
+/// What is wrong with it.
+fn described(error: &ErrorKind) -> String {
+    match error {
+        ErrorKind::GroupUnclosed => "a ( without its )".to_owned(),
+        ErrorKind::GroupUnopened => "a ) without its (".to_owned(),
+        ErrorKind::RepetitionMissing => "nothing to repeat before * + or ?".to_owned(),
+        ErrorKind::ClassUnclosed => "a [ without its ]".to_owned(),
+        ErrorKind::EscapeUnexpectedEof => "nothing behind the last backslash".to_owned(),
+        ErrorKind::EscapeUnrecognized => "no such sign behind a backslash".to_owned(),
+        ErrorKind::ClassRangeInvalid | ErrorKind::ClassRangeLiteral => {
+            "a range in brackets that is none".to_owned()
+        }
+        ErrorKind::UnsupportedLookAround | ErrorKind::FlagUnrecognized => {
+            "look-around and other signs behind (? that brokers do not know".to_owned()
+        }
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn regular_expressions_are_judged_as_re2_judges_them() {
+        assert_eq!(validate_regex("a.*b"), "The regular expression `a.*b` is valid.");
+        let unclosed = "The regular expression `a(b` is invalid: a ( without its ).";
+        assert_eq!(validate_regex("a(b"), unclosed);
+        assert!(validate_regex("(?=a)").starts_with("The regular expression `(?=a)` is invalid: "));
+    }
+}

@@ -1,0 +1,447 @@
+//! `--reset-offsets`: to what a group's offsets are set, and that they are.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use kafka_protocol::error::ResponseError;
+use ottla_client::admin::OffsetSpec;
+use ottla_client::{Admin, ClientError};
+use ottla_config::read_text;
+use ottla_wire::base::{Offset, TopicPartition};
+use serde_json::json;
+
+use super::options::{Numbers, SCENARIOS};
+use super::plan_file::{self, Plan};
+use super::print::{self, NewOffset};
+use super::topics::{self, Scope};
+use super::{Trouble, chosen, error, leaving};
+use crate::kit::java::{hash_order, partition_hash, string_hash};
+use crate::kit::{Given, Out, Stop, dashed, exception, times};
+
+/// Shows the new offsets of each inactive group, and with `--execute` commits them.
+pub(super) async fn reset(
+    given: &Given,
+    numbers: &Numbers,
+    admin: &Admin,
+    out: &mut Out,
+) -> Result<(), Trouble> {
+    let groups = chosen(given, admin).await?;
+    let single = given.values("group").len() == 1;
+    let changes = given.has("execute") && !given.has("dry-run");
+    let stay = match changes {
+        true => leaving::wait(given, admin, &groups).await?,
+        false => BTreeMap::new(),
+    };
+    let found = admin.describe_consumer_groups(&groups).await;
+    let found = found.map_err(|error| Trouble::of(&error))?;
+    let file = given.value("from-file")?.map(|path| read_plan(path, given)).transpose()?;
+    let (mut plans, mut refused) = (Vec::new(), Vec::new());
+    for (group, described) in hash_order(16, found, |(group, _)| string_hash(group)) {
+        let state = match described {
+            Ok(described) => described.state,
+            Err(refusal) if refusal.error == ResponseError::GroupIdNotFound => "Dead".to_owned(),
+            Err(refusal) => {
+                return Err(Trouble::Failed(exception::refused(&refusal)));
+            }
+        };
+        if !matches!(state.as_str(), "Empty" | "Dead") {
+            let who = stay.get(&group).map_or(String::new(), |who| format!("; {who}"));
+            let why = format!("Group '{group}' is {state}: stop its members before a reset{who}");
+            error(out, &why)?;
+            refused.push(group.clone());
+            plans.push((group, Vec::new()));
+            continue;
+        }
+        if state == "Dead" && given.is_own() {
+            eprintln!("WARN there is no group {group} yet: a reset creates it");
+        }
+        let one = OneGroup { given, numbers, admin, group: &group, file: file.as_ref() };
+        let offsets = one.plan(out).await?;
+        plans.push((group, offsets));
+    }
+    // only now that nothing is wrong with any group
+    let groups = plans.iter().map(|(group, _)| group).filter(|group| !refused.contains(group));
+    let groups: Vec<&str> = groups.map(String::as_str).collect();
+    if changes && !groups.is_empty() {
+        given.confirm_change(admin, &format!("Reset the offsets of {}", groups.join(", "))).await?;
+        for (group, offsets) in &plans {
+            commit(admin, group, offsets).await?;
+        }
+        if !given.on_context().is_empty() {
+            eprintln!("offsets were reset{}", given.on_context());
+        }
+    }
+    let rows = plans.iter().flat_map(|(group, offsets)| {
+        offsets.iter().map(move |(at, offset)| {
+            let (topic, partition) = (&*at.topic, at.partition);
+            json!({"group": group, "topic": topic, "partition": partition, "newOffset": offset})
+        })
+    });
+    let (executed, rows) = (changes && refused.is_empty(), rows.collect::<Vec<_>>());
+    let result = json!({"executed": executed, "offsets": rows, "refused": refused});
+    if given.output()?.print(&result, out)? {
+        return Ok(());
+    }
+    if given.has("export") {
+        out.line(plan_file::write(&plans, !single))?;
+        return Ok(());
+    }
+    Ok(print::new_offsets(&plans, out)?)
+}
+
+/// The file of `--from-file`.
+struct PlanFile<'a> {
+    path: &'a str,
+    text: String,
+    plan: Plan,
+}
+
+/// What a file asks for, for each group.
+fn read_plan<'a>(path: &'a str, given: &Given) -> Result<PlanFile<'a>, Trouble> {
+    let text = read_text(Path::new(path))
+        .map_err(|error| Trouble::Failed(format!("cannot read {path}: {error}")))?;
+    let only = match given.values("group")[..] {
+        [group] => Some(group),
+        _ => None,
+    };
+    let (plan, repeated) = plan_file::read(&text, only)
+        .map_err(|(line, why)| Stop::error(format!("{path}, line {line}: {why}")))?;
+    for line in repeated {
+        eprintln!("WARN {path}, line {line} overrides an earlier offset of its partition");
+    }
+    Ok(PlanFile { path, text, plan })
+}
+
+async fn commit(admin: &Admin, group: &str, offsets: &[NewOffset]) -> Result<(), Trouble> {
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let offsets = offsets.iter().map(|(at, offset)| (at.clone(), Offset(*offset))).collect();
+    let done = admin.alter_group_offsets(group, &offsets).await;
+    let done = done.map_err(|error| Trouble::of(&error))?;
+    match done.into_iter().find_map(|(_, result)| result.err()) {
+        Some(refusal) => Err(Trouble::Failed(exception::refused(&refusal))),
+        None => Ok(()),
+    }
+}
+
+/// The reset of one group.
+struct OneGroup<'a> {
+    given: &'a Given,
+    numbers: &'a Numbers,
+    admin: &'a Admin,
+    group: &'a str,
+    file: Option<&'a PlanFile<'a>>,
+}
+
+/// A partition with the offset that somebody asks for, before the log has its say.
+type Requested = Vec<NewOffset>;
+
+impl OneGroup<'_> {
+    /// The new offsets, in the order in which the tool prints them.
+    async fn plan(&self, out: &mut Out) -> Result<Vec<NewOffset>, Trouble> {
+        let partitions = self.partitions().await?;
+        self.must_exist(&partitions).await?;
+        let planned = self.offsets(partitions, out).await?;
+        Ok(hash_order(16, planned, |(partition, _)| partition_hash(partition)))
+    }
+
+    /// The partitions that `--all-topics` or `--topic` name.
+    async fn partitions(&self) -> Result<Vec<TopicPartition>, Trouble> {
+        if self.given.has("all-topics") {
+            let committed = self.committed().await?.into_keys().collect();
+            return Ok(hash_order(16, committed, partition_hash));
+        }
+        if !self.given.has("topic") {
+            if self.given.has("from-file") {
+                return Ok(Vec::new());
+            }
+            let message = "--reset-offsets of which topics? Say --topic or --all-topics";
+            return Err(Trouble::Usage(message.to_owned()));
+        }
+        let mut partitions = Vec::new();
+        let mut names = Vec::new();
+        for text in self.given.values("topic") {
+            match topics::scope(text)? {
+                Scope::Topic(name) => names.push(name),
+                Scope::Partitions(named) => partitions.extend(named),
+            }
+        }
+        let described = topics::describe(self.admin, names.iter().map(String::as_str)).await;
+        let described = described.map_err(|error| Trouble::of(&error))?;
+        for (name, found) in
+            hash_order(16, described.into_iter().collect(), |(name, _)| string_hash(name))
+        {
+            let found = found.map_err(|error| undescribed(&name, error))?;
+            let each = found.iter().map(|(index, _)| TopicPartition::new(name.as_str(), *index));
+            partitions.extend(each);
+        }
+        let mut seen = std::collections::BTreeSet::new();
+        partitions.retain(|partition| seen.insert(partition.clone()));
+        Ok(partitions)
+    }
+
+    async fn must_exist(&self, partitions: &[TopicPartition]) -> Result<(), Trouble> {
+        let names = partitions.iter().map(|partition| &*partition.topic);
+        let described = topics::describe(self.admin, names).await;
+        let described = described.map_err(|error| Trouble::of(&error))?;
+        for (name, found) in &described {
+            found.as_ref().map_err(|error| undescribed(name, *error))?;
+        }
+        let found = |partition: &TopicPartition| {
+            let all = described.get(&*partition.topic)?.as_ref().ok()?;
+            all.iter().find(|(index, _)| *index == partition.partition).map(|(_, leader)| *leader)
+        };
+        let listed = |wanted: Option<bool>| -> Option<String> {
+            let all = partitions.iter().filter(|partition| found(partition) == wanted);
+            let all: Vec<String> = all.map(ToString::to_string).collect();
+            (!all.is_empty()).then(|| all.join(","))
+        };
+        if let Some(missing) = listed(None) {
+            return Err(Trouble::Failed(format!("partitions that do not exist: {missing}")));
+        }
+        match listed(Some(false)) {
+            Some(all) => Err(Trouble::Failed(format!("partitions without a leader: {all}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// What each partition is set to, by the scenario that the command line asks for.
+    async fn offsets(
+        &self,
+        partitions: Vec<TopicPartition>,
+        out: &mut Out,
+    ) -> Result<Vec<NewOffset>, Trouble> {
+        let given = self.given;
+        if let Some(offset) = self.numbers.to_offset {
+            let all = partitions.into_iter().map(|partition| (partition, offset));
+            return self.in_range(all.collect()).await;
+        }
+        if given.has("to-earliest") {
+            return self.all_at(&partitions, OffsetSpec::Earliest).await;
+        }
+        if given.has("to-latest") {
+            return self.all_at(&partitions, OffsetSpec::Latest).await;
+        }
+        if let Some(by) = self.numbers.shift_by {
+            let committed = self.committed().await?;
+            return self.in_range(shifted(partitions, &committed, by)?).await;
+        }
+        if let Some(date) = given.value("to-datetime")? {
+            let people = |why| match given.is_own() {
+                true => times::moment(date, now_ms()),
+                false => Err(why),
+            };
+            let at = times::date_time(date).or_else(people).map_err(Trouble::Failed)?;
+            return self.at_time(partitions, at, out).await;
+        }
+        if let Some(duration) = given.value("by-duration")? {
+            let back = times::duration(duration).map_err(Trouble::Failed)?;
+            return self.at_time(partitions, now_ms().saturating_sub(back), out).await;
+        }
+        if let Some(file) = self.file {
+            return self.planned_in(file, out).await;
+        }
+        if given.has("to-current") {
+            let committed = self.committed().await?;
+            let (known, unknown): (Vec<_>, Vec<_>) =
+                partitions.into_iter().partition(|partition| committed.contains_key(partition));
+            let mut planned: Vec<NewOffset> = known
+                .into_iter()
+                .filter_map(|p| committed.get(&p).map(|offset| (p.clone(), offset.0)))
+                .collect();
+            planned.extend(self.all_at(&unknown, OffsetSpec::Latest).await?);
+            return Ok(planned);
+        }
+        Err(Trouble::Usage(format!("--reset-offsets to where? Say one of {}", dashed(&SCENARIOS))))
+    }
+
+    async fn planned_in(
+        &self,
+        file: &PlanFile<'_>,
+        out: &mut Out,
+    ) -> Result<Vec<NewOffset>, Trouble> {
+        if let Some((_, requested)) = file.plan.iter().find(|(group, _)| group == self.group) {
+            return self.in_range(requested.clone()).await;
+        }
+        let why = format!("{} says nothing of group {}", file.path, self.group);
+        // Kafka's tool goes on with the other groups, as is right for --all-groups.
+        if self.given.is_own() && self.given.has("group") {
+            let has: Vec<_> = file.plan.iter().map(|(group, _)| group.as_str()).collect();
+            let why = format!("{why}, only of {}: nothing was changed", has.join(", "));
+            return Err(Stop::error(why).into());
+        }
+        error(out, &why)?;
+        Ok(Vec::new())
+    }
+
+    /// The offsets of a time; where there is no record so late, the end.
+    async fn at_time(
+        &self,
+        partitions: Vec<TopicPartition>,
+        time: i64,
+        out: &mut Out,
+    ) -> Result<Vec<NewOffset>, Trouble> {
+        let mut planned = Vec::new();
+        let mut late = Vec::new();
+        let found = self.listed(&partitions, OffsetSpec::At(time)).await?;
+        for partition in hash_order(16, partitions, partition_hash) {
+            match found.get(&partition).copied().flatten() {
+                Some(offset) => planned.push((partition, offset)),
+                None => late.push(partition),
+            }
+        }
+        for partition in &late {
+            let (index, topic) = (partition.partition, &partition.topic);
+            out.line(format!(
+                "\nWarn: partition {index} of {topic} has no record so late: reset to its end"
+            ))?;
+        }
+        planned.extend(self.all_at(&late, OffsetSpec::Latest).await?);
+        Ok(planned)
+    }
+
+    /// The same offset of every partition.
+    async fn all_at(
+        &self,
+        partitions: &[TopicPartition],
+        spec: OffsetSpec,
+    ) -> Result<Vec<NewOffset>, Trouble> {
+        let found = self.listed(partitions, spec).await?;
+        let offset = |partition: &TopicPartition| found.get(partition).copied().flatten();
+        Ok(partitions.iter().map(|p| (p.clone(), offset(p).unwrap_or(-1))).collect())
+    }
+
+    async fn listed(
+        &self,
+        partitions: &[TopicPartition],
+        spec: OffsetSpec,
+    ) -> Result<BTreeMap<TopicPartition, Option<i64>>, Trouble> {
+        let wanted = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+        let found = self.admin.offsets(&wanted).await;
+        let found = found.map_err(|error| Trouble::of(&error))?;
+        let mut listed = BTreeMap::new();
+        for (partition, result) in found {
+            let offset = result.map_err(|error| unlisted(&partition, &error, self.file))?;
+            listed.insert(partition, offset.map(|found| found.offset.0));
+        }
+        Ok(listed)
+    }
+
+    /// What is asked for, as far as the log goes.
+    async fn in_range(&self, requested: Requested) -> Result<Vec<NewOffset>, Trouble> {
+        let partitions: Vec<TopicPartition> =
+            requested.iter().map(|(partition, _)| partition.clone()).collect();
+        let starts = self.listed(&partitions, OffsetSpec::Earliest).await?;
+        let ends = self.listed(&partitions, OffsetSpec::Latest).await?;
+        let range = |partition: &TopicPartition| {
+            let known =
+                |all: &BTreeMap<TopicPartition, Option<i64>>| all.get(partition).copied()?;
+            (known(&starts), known(&ends))
+        };
+        Ok(requested
+            .into_iter()
+            .map(|(partition, offset)| {
+                let (offset, warning) = clamped(&partition, offset, range(&partition));
+                if let Some(warning) = warning {
+                    eprintln!("WARN {warning}");
+                }
+                (partition, offset)
+            })
+            .collect())
+    }
+
+    async fn committed(&self) -> Result<BTreeMap<TopicPartition, Offset>, Trouble> {
+        let found = self.admin.group_offsets(self.group).await;
+        found.map_err(|error| Trouble::of(&error))
+    }
+}
+
+/// Why a topic has no partitions.
+fn undescribed(topic: &str, error: ResponseError) -> Trouble {
+    Trouble::Failed(format!("{} (topic {topic})", exception::explained(error)))
+}
+
+/// Why a partition has no offset.
+fn unlisted(
+    partition: &TopicPartition,
+    error: &ClientError,
+    file: Option<&PlanFile<'_>>,
+) -> Trouble {
+    if *error != ClientError::Refused(ResponseError::UnknownTopicOrPartition) {
+        return Trouble::of(error);
+    }
+    let place = file.and_then(|file| {
+        Some(format!("{}, line {}: ", file.path, plan_file::line_of(&file.text, partition)?))
+    });
+    let message = format!("{}{partition} does not exist", place.unwrap_or_default());
+    Trouble::Failed(exception::named(ResponseError::UnknownTopicOrPartition, &message))
+}
+
+/// `--shift-by`: what is committed, moved.
+fn shifted(
+    partitions: Vec<TopicPartition>,
+    committed: &BTreeMap<TopicPartition, Offset>,
+    by: i64,
+) -> Result<Requested, Trouble> {
+    let each = partitions.into_iter().map(|partition| match committed.get(&partition) {
+        Some(offset) => Ok((partition, offset.0.saturating_add(by))),
+        None => Err(Trouble::Usage(format!(
+            "--shift-by: nothing is committed for {partition}, so nothing can be shifted"
+        ))),
+    });
+    each.collect()
+}
+
+/// An offset within the log, and what is said if it had to be moved there.
+fn clamped(
+    partition: &TopicPartition,
+    offset: i64,
+    (start, end): (Option<i64>, Option<i64>),
+) -> (i64, Option<String>) {
+    let moved = |to: i64, than: &str| {
+        let warning = format!("{partition}: {offset} is {than} {to}, which is taken instead");
+        (to, Some(warning))
+    };
+    match (start, end) {
+        (_, Some(end)) if offset > end => moved(end, "beyond the end"),
+        (Some(start), _) if offset < start => moved(start, "before the first offset"),
+        _ => (offset, None),
+    }
+}
+
+fn now_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offsets_stay_within_the_log() {
+        let at = TopicPartition::new("t", 1);
+        let range = (Some(5), Some(9));
+        assert_eq!(clamped(&at, 7, range), (7, None));
+        assert_eq!(clamped(&at, 9, range), (9, None));
+        let (offset, warning) = clamped(&at, 10, range);
+        assert_eq!(offset, 9);
+        let wanted = "t-1: 10 is beyond the end 9, which is taken instead";
+        assert_eq!(warning.as_deref(), Some(wanted));
+        assert_eq!(clamped(&at, -3, range).0, 5);
+        assert_eq!(clamped(&at, -3, (None, None)), (-3, None));
+    }
+
+    #[test]
+    fn only_what_is_committed_can_be_shifted() {
+        let (t, u) = (TopicPartition::new("t", 0), TopicPartition::new("u", 0));
+        let committed = BTreeMap::from([(t.clone(), Offset(10))]);
+        assert_eq!(shifted(vec![t.clone()], &committed, -4), Ok(vec![(t.clone(), 6)]));
+        let Err(Trouble::Usage(message)) = shifted(vec![t, u], &committed, 1) else {
+            panic!("u has no offset")
+        };
+        assert!(message.contains("nothing is committed for u-0"), "{message}");
+    }
+}

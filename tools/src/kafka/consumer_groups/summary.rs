@@ -1,0 +1,59 @@
+//! A line for each group: its state, how many members it has, and how far it lags behind.
+
+use futures_util::future::try_join_all;
+use ottla_client::Admin;
+use serde_json::{Value, json};
+
+use super::{Trouble, describe, listing};
+use crate::kit::{Given, Out, Output, left, widest};
+
+/// What is said of a group.
+struct Row {
+    group: String,
+    state: String,
+    members: usize,
+    /// None if nothing was committed yet.
+    lag: Option<i64>,
+}
+
+/// Prints all groups, those that lag most first.
+pub(super) async fn print(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
+    let output = given.output()?;
+    let groups = describe::described(admin, &listing::names(admin).await?).await?;
+    let rows = groups.into_iter().map(|group| async move {
+        let lags: Vec<i64> =
+            describe::rows(admin, &group).await?.iter().filter_map(|row| row.lag()).collect();
+        let lag = (!lags.is_empty()).then(|| lags.iter().sum());
+        Ok::<_, Trouble>(Row {
+            members: group.members.len(),
+            group: group.id,
+            state: group.state,
+            lag,
+        })
+    });
+    let mut rows = try_join_all(rows).await?;
+    // whoever reads without a group of their own leaves an empty one behind, for a while
+    rows.retain(|row| row.members > 0 || row.lag.is_some());
+    rows.sort_by(|a, b| b.lag.cmp(&a.lag).then_with(|| a.group.cmp(&b.group)));
+    if output == Output::Table {
+        return Ok(table(&rows).iter().try_for_each(|line| out.line(line))?);
+    }
+    let all = rows.iter().map(|row| {
+        json!({"group": row.group, "state": row.state, "members": row.members, "lag": row.lag})
+    });
+    output.print(&all.collect::<Value>(), out)?;
+    Ok(())
+}
+
+fn table(rows: &[Row]) -> Vec<String> {
+    let width = widest(rows.iter().map(|row| row.group.as_str()), 5);
+    let line = |group: &str, state: &str, members: &str, lag: &str| {
+        format!("{} {state:<19} {members:>7} {lag:>12}", left(group, width))
+    };
+    let mut lines = vec![line("GROUP", "STATE", "MEMBERS", "LAG")];
+    lines.extend(rows.iter().map(|row| {
+        let lag = row.lag.map_or("-".to_owned(), |lag| lag.to_string());
+        line(&row.group, &row.state, &row.members.to_string(), &lag)
+    }));
+    lines
+}

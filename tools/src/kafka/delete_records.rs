@@ -1,0 +1,166 @@
+//! `kafka-delete-records`: deletes the records before an offset in each partition of a JSON file.
+
+use std::collections::BTreeMap;
+
+use ottla_wire::base::{Offset, TopicPartition};
+use serde_json::{Map, Value, json};
+
+use crate::kit::java::{hash_order, partition_hash};
+use crate::kit::{
+    Given, JsonFile, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, exception,
+};
+
+/// The command.
+/// The command.
+pub const TOOL: Tool = Tool {
+    name: "delete-records",
+    about: "Delete records down to the offsets in a file; without one, use trim",
+    spec,
+    run,
+};
+
+fn spec() -> Spec {
+    Spec { instead: Some("trim TOPIC --offset N"), ..Spec::joptsimple() }
+        .example("--offset-json-file old.json --bootstrap-server localhost:9092")
+        .bootstrap()
+        .required()
+        .value(
+            "offset-json-file",
+            Kind::File,
+            "file",
+            "Up to which offset each partition is emptied:\n{\"version\": 1, \"partitions\": [\n\
+             {\"topic\": \
+             \"orders\", \"partition\": 0, \"offset\": 500}]}",
+        )
+        .required()
+        .command_config()
+        .yes()
+        .output()
+}
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    given.require(&["bootstrap-server", "offset-json-file"])?;
+    let path = given.value("offset-json-file")?.unwrap_or_default();
+    let output = given.output()?;
+    block_on(async {
+        let admin = given.admin("command-config")?;
+        let before = read(&JsonFile::read(path)?)?;
+        given
+            .confirm(&admin, &format!("Delete records of {}", counted(before.len(), "partition")))
+            .await?;
+        if output == Output::Table {
+            out.line("Executing records delete operation")?;
+        }
+        let deleted = admin.delete_records_of(&before).await?;
+        if deleted.values().any(Result::is_err) {
+            out.fail();
+        }
+        let rows = deleted.iter().map(|(at, result)| {
+            json!({
+                "topic": &*at.topic,
+                "partition": at.partition,
+                "lowWatermark": result.as_ref().ok().map(|low| low.0),
+                "error": result.as_ref().err().map(ToString::to_string),
+            })
+        });
+        if output.print(&rows.collect(), out)? {
+            return Ok(());
+        }
+        out.line("Records delete operation completed:")?;
+        let deleted: Vec<_> = deleted.into_iter().collect();
+        for (at, result) in hash_order(deleted.len(), deleted, |(at, _)| partition_hash(at)) {
+            match result {
+                Ok(low) => out.line(format!("partition: {at}\tlow_watermark: {}", low.0))?,
+                Err(error) => {
+                    let why = exception::thrown(&error);
+                    out.line(format!("partition: {at}\terror: {why}"))?;
+                }
+            }
+        }
+        Ok(())
+    })
+}
+
+/// What a file asks for.
+///
+/// # Errors
+/// It is not of the form.
+fn read(file: &JsonFile) -> Result<BTreeMap<TopicPartition, Offset>, Stop> {
+    if let Some(version) = file.get("version").filter(|version| **version != 1) {
+        return Err(file.error(format!("\"version\" is 1, not {version}")));
+    }
+    let mut before = BTreeMap::new();
+    file.entries("partitions", |entry| {
+        let entry = object(entry)?;
+        let topic = field(entry, "topic")?;
+        let topic = topic.as_str().ok_or_else(|| format!("a topic is a text, not {topic}"))?;
+        let index = field(entry, "partition")?;
+        let wide = number(index, "partition")?;
+        let index = i32::try_from(wide).map_err(|_| wrong("partition", index))?;
+        let offset = number(field(entry, "offset")?, "offset")?;
+        let partition = TopicPartition::new(topic, index);
+        match before.insert(partition.clone(), Offset(offset)) {
+            Some(_) => Err(format!("the file has more than one offset for {partition}")),
+            None => Ok(()),
+        }
+    })?;
+    Ok(before)
+}
+
+fn object(value: &Value) -> Result<&Map<String, Value>, String> {
+    value.as_object().ok_or_else(|| format!("braces {{..}} are missing around {value}"))
+}
+
+fn field<'a>(entry: &'a Map<String, Value>, name: &str) -> Result<&'a Value, String> {
+    entry.get(name).ok_or_else(|| format!("\"{name}\" is missing"))
+}
+
+fn number(value: &Value, what: &str) -> Result<i64, String> {
+    value.as_i64().ok_or_else(|| wrong(what, value))
+}
+
+fn wrong(what: &str, value: &Value) -> String {
+    format!("{what} is a number, not {value}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<BTreeMap<TopicPartition, Offset>, Stop> {
+        super::read(&JsonFile::parse("f", text.into())?)
+    }
+
+    #[test]
+    fn a_file_names_offsets_by_partition() {
+        let text = r#"{"version":1,"partitions":[{"topic":"t","partition":1,"offset":-1}]}"#;
+        let read_one = read(text).unwrap();
+        assert_eq!(read_one, BTreeMap::from([(TopicPartition::new("t", 1), Offset(-1))]));
+        assert!(read(r#"{"partitions":[]}"#).unwrap().is_empty());
+    }
+
+    #[test]
+    fn wrong_files_are_refused() {
+        let entry = r#"{"topic":"t","partition":1,"offset":1}"#;
+        for (text, why) in [
+            ("[]", "f: braces {..} are missing around []"),
+            ("{\"version\":2,\"partitions\":[]}", "f: \"version\" is 1, not 2"),
+            ("{\"version\":1}", "f: \"partitions\" is missing"),
+            ("{\"partitions\":{}}", "f: \"partitions\" is a list [..], not {}"),
+            (
+                "{\"partitions\":[{\"topic\":\"t\",\"partition\":\"1\",\"offset\":1}]}",
+                "f, line 1: partition is a number, not \"1\"",
+            ),
+            (
+                "{\"partitions\":[{\"topic\":\"t\",\"offset\":1}]}",
+                "f, line 1: \"partition\" is missing",
+            ),
+            (
+                &format!("{{\"partitions\":[\n{entry},\r\n{entry}]}}"),
+                "f, line 3: the file has more than one offset for t-1",
+            ),
+        ] {
+            assert_eq!(read(text), Err(Stop::error(why)), "{text}");
+        }
+    }
+}

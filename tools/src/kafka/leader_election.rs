@@ -1,0 +1,142 @@
+//! `kafka-leader-election`: gives partitions the leaders that they were placed with, or any that
+//! live.
+
+use ottla_wire::base::TopicPartition;
+use serde_json::{Value, json};
+
+use crate::kit::{Given, JsonFile, Kind, Out, Spec, Stop, Tool, block_on, exception};
+
+/// The command.
+/// The command.
+pub const TOOL: Tool = Tool {
+    name: "leader-election",
+    about: "Elect the preferred leaders of partitions, or any live replica",
+    spec,
+    run,
+};
+
+/// Of these, one says which partitions are meant.
+const WHICH: [&str; 3] = ["topic", "all-topic-partitions", "path-to-json-file"];
+
+fn spec() -> Spec {
+    Spec::joptsimple()
+        .example("--election-type preferred --all-topic-partitions")
+        .bootstrap()
+        .required()
+        .value(
+            "election-type",
+            Kind::Text,
+            "preferred|unclean",
+            "preferred: the first replica, where another one leads. unclean: any replica that \
+             lives, where none leads; records that it lacks are lost.",
+        )
+        .required()
+        .flag("all-topic-partitions", "Every partition that needs it.")
+        .value("topic", Kind::Text, "topic", "The topic of one partition.")
+        .value("partition", Kind::Integer, "number", "Which partition of --topic.")
+        .value(
+            "path-to-json-file",
+            Kind::File,
+            "file",
+            "Which partitions: {\"partitions\": [{\"topic\": \"orders\", \"partition\": 1}]}",
+        )
+        .command_config()
+        .old_name("admin.config", Kind::File, "command-config")
+        .output()
+}
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    given.require(&["bootstrap-server", "election-type"])?;
+    if WHICH.iter().filter(|name| given.has(name)).count() != 1 {
+        let text = "say which partitions, in one way: topic, all-topic-partitions, \
+                    path-to-json-file";
+        return Err(Stop::error(text));
+    }
+    if given.has("topic") != given.has("partition") {
+        return Err(Stop::error("--topic and --partition belong together"));
+    }
+    let kind = given.value("election-type")?.unwrap_or_default().to_ascii_uppercase();
+    let unclean = match &*kind {
+        "PREFERRED" => false,
+        "UNCLEAN" => true,
+        _ => return Err(given.usage("--election-type is preferred or unclean")),
+    };
+    let (partitions, output) = (which(given)?, given.output()?);
+    block_on(async {
+        let config = if given.has("admin.config") { "admin.config" } else { "command-config" };
+        let admin = given.admin(config)?;
+        let results = admin.elect_leaders(partitions.as_deref(), unclean).await?;
+        let (mut done, mut needless, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        for (at, result) in results {
+            match result {
+                Ok(()) => done.push(at.to_string()),
+                Err(refusal) if exception::refused(&refusal).contains("ElectionNotNeeded") => {
+                    needless.push(at.to_string());
+                }
+                Err(refusal) => failed.push((at, refusal)),
+            }
+        }
+        let outcome = match failed.len() {
+            0 => Ok(()),
+            count => Err(Stop::error(format!("{count} replica(s) could not be elected"))),
+        };
+        let errors = failed.iter().map(|(at, refusal)| (at.to_string(), refusal.to_string()));
+        let errors: Value = errors.collect();
+        if output.print(&json!({"elected": done, "unchanged": needless, "failed": errors}), out)? {
+            return outcome;
+        }
+        if !done.is_empty() {
+            let done = done.join(", ");
+            let text = "Successfully completed leader election";
+            out.line(format!("{text} ({kind}) for partitions {done}"))?;
+        }
+        if !needless.is_empty() {
+            let text =
+                format!("Valid replica already elected for partitions {}", needless.join(", "));
+            out.line(text)?;
+        }
+        for (at, refusal) in &failed {
+            let why = exception::refused(refusal);
+            let text = "Error completing leader election";
+            out.line(format!("{text} ({kind}) for partition: {at}: {why}"))?;
+        }
+        outcome
+    })
+}
+
+/// The partitions that are named; none for all.
+fn which(given: &Given) -> Result<Option<Vec<TopicPartition>>, Stop> {
+    if let Some(topic) = given.value("topic")? {
+        let partition = given.number("partition")?.unwrap_or_default();
+        return Ok(Some(vec![TopicPartition::new(topic, partition)]));
+    }
+    let Some(path) = given.value("path-to-json-file")? else { return Ok(None) };
+    read(&JsonFile::read(path)?).map(Some)
+}
+
+fn read(file: &JsonFile) -> Result<Vec<TopicPartition>, Stop> {
+    let one = |entry: &Value| {
+        let topic = entry.get("topic")?.as_str()?;
+        let partition = i32::try_from(entry.get("partition")?.as_i64()?).ok()?;
+        Some(TopicPartition::new(topic, partition))
+    };
+    file.entries("partitions", |entry| {
+        let wanted = "{\"topic\": \"orders\", \"partition\": 1}";
+        one(entry).ok_or_else(|| format!("a partition looks like {wanted}, not {entry}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_names_partitions() {
+        let read = |text: &str| read(&JsonFile::parse("f", text.into())?);
+        let text = r#"{"partitions":[{"topic":"t","partition":1}]}"#;
+        assert_eq!(read(text), Ok(vec![TopicPartition::new("t", 1)]));
+        for wrong in ["", "{}", r#"{"partitions":[{"topic":"t"}]}"#] {
+            assert!(read(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! `kafka-log-dirs`: what lies in the log directories of the brokers, as JSON; `ottla log-dirs`
+//! alone prints a table of topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::Admin;
+use ottla_client::admin::{LogDirDescription, OffsetSpec};
+use serde_json::{Value, json};
+
+use crate::kit::java::{hash_order, partition_hash, string_hash};
+use crate::kit::{
+    Given, Kind, Out, Output, Spec, Stop, Tool, block_on, exception, left, times, widest,
+};
+
+/// The command.
+/// The command.
+pub const TOOL: Tool = Tool {
+    name: "log-dirs",
+    about: "Show how much lies in the log directories of brokers, by partition",
+    spec,
+    run,
+};
+
+fn spec() -> Spec {
+    Spec::joptsimple()
+        .example("--describe --topic-list orders --bootstrap-server localhost:9092")
+        .examples(&["", "--output json"])
+        .bootstrap()
+        .required()
+        .flag("describe", "Print directories, their partitions and sizes as JSON.")
+        .required()
+        .value("topic-list", Kind::Text, "t1,t2", "Only these topics.")
+        .default("")
+        .value("broker-list", Kind::Text, "1,2", "Only these brokers, by their ids.")
+        .default("")
+        .command_config()
+        .output()
+}
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    if !given.is_own() {
+        given.require(&["bootstrap-server", "describe"])?;
+    }
+    let output = given.output()?;
+    let topics: BTreeSet<&str> = parts(given.value("topic-list")?).collect();
+    block_on(async {
+        let mut config = given.client("command-config")?;
+        config.client_id = "log-dirs-tool".to_owned();
+        let admin = Admin::start(config)?;
+        let brokers = parts(given.value("broker-list")?).map(|id| {
+            id.parse::<i32>()
+                .map_err(|_| Stop::error(format!("--broker-list: '{id}' is not a broker id")))
+        });
+        let asked: BTreeSet<i32> = brokers.collect::<Result<_, _>>()?;
+        let brokers = admin.describe_cluster().await?.brokers;
+        let known: BTreeSet<i32> = brokers.iter().map(|broker| broker.broker_id.0).collect();
+        let unknown: BTreeSet<i32> = asked.difference(&known).copied().collect();
+        if !unknown.is_empty() {
+            let (unknown, known) = (listed(&unknown), listed(&known));
+            return Err(Stop::error(format!("ERROR: no broker {unknown}; there are {known}")));
+        }
+        let chosen = if asked.is_empty() { known } else { asked };
+        let talks = given.has("describe") && output == Output::Table;
+        if talks {
+            out.line("Querying brokers for log directories information")?;
+        }
+        let mut found = Vec::new();
+        for broker in in_order(&chosen) {
+            found.push((broker, admin.describe_log_dirs(broker).await?));
+        }
+        if talks {
+            let from = listed(&chosen);
+            out.line(format!("Received log directory information from brokers {from}"))?;
+        }
+        if !given.has("describe") {
+            let topics = sizes(&admin, &found, &topics).await?;
+            return print(&topics, output, out);
+        }
+        let document = json(found, &topics);
+        match output {
+            Output::Table => out.line(document),
+            _ => {
+                let document: Value = serde_json::from_str(&document).map_err(Stop::error)?;
+                output.print(&document, out).map(drop)
+            }
+        }
+    })
+}
+
+/// What a topic takes.
+#[derive(Debug, Default)]
+struct Size {
+    partitions: BTreeSet<i32>,
+    bytes: i64,
+    /// When its first record was made, if it has one.
+    oldest: Option<i64>,
+}
+
+/// The topics, over all directories.
+async fn sizes(
+    admin: &Admin,
+    brokers: &[(i32, Vec<LogDirDescription>)],
+    wanted: &BTreeSet<&str>,
+) -> Result<BTreeMap<String, Size>, Stop> {
+    let mut sizes: BTreeMap<String, Size> = BTreeMap::new();
+    let replicas = brokers.iter().flat_map(|(_, dirs)| dirs).flat_map(|dir| &dir.replicas);
+    let mut asked = BTreeMap::new();
+    for replica in replicas {
+        let at = &replica.partition;
+        if wanted.is_empty() || wanted.contains(&*at.topic) {
+            let size = sizes.entry(at.topic.to_string()).or_default();
+            size.bytes += replica.size;
+            size.partitions.insert(at.partition);
+            asked.insert(at.clone(), OffsetSpec::At(0));
+        }
+    }
+    for (at, first) in admin.offsets(&asked).await? {
+        // of a partition without a leader there is the size alone
+        let first = first.ok().flatten().map(|first| first.timestamp);
+        if let Some(size) = sizes.get_mut(&*at.topic) {
+            size.oldest = [size.oldest, first].into_iter().flatten().min();
+        }
+    }
+    Ok(sizes)
+}
+
+/// The largest first.
+fn print(sizes: &BTreeMap<String, Size>, output: Output, out: &mut Out) -> Result<(), Stop> {
+    let mut rows: Vec<_> = sizes.iter().collect();
+    rows.sort_by_key(|(_, size)| std::cmp::Reverse(size.bytes));
+    let all = rows.iter().map(|(topic, size)| {
+        let (partitions, bytes, oldest) = (size.partitions.len(), size.bytes, size.oldest);
+        json!({"topic": topic, "partitions": partitions, "bytes": bytes, "oldestRecord": oldest})
+    });
+    if output.print(&all.collect(), out)? {
+        return Ok(());
+    }
+    let width = widest(rows.iter().map(|(topic, _)| topic.as_str()), 5);
+    let line = |topic: &str, partitions: &str, size: &str, oldest: &str| {
+        format!("{} {partitions:>10} {size:>10}  {oldest}", left(topic, width))
+    };
+    out.line(line("TOPIC", "PARTITIONS", "SIZE", "OLDEST RECORD"))?;
+    rows.iter().try_for_each(|(topic, size)| {
+        let oldest =
+            size.oldest.map_or("-".to_owned(), |ms| times::date("yyyy-MM-dd HH:mm:ss", ms));
+        out.line(line(topic, &size.partitions.len().to_string(), &shown(size.bytes), &oldest))
+    })
+}
+
+/// A number of bytes in few characters.
+fn shown(bytes: i64) -> String {
+    let units =
+        [(1_000_000_000_000, "TB"), (1_000_000_000, "GB"), (1_000_000, "MB"), (1_000, "kB")];
+    match units.into_iter().find(|(unit, _)| bytes >= *unit) {
+        Some((unit, name)) => format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit),
+        None => format!("{bytes} B"),
+    }
+}
+
+/// The parts of a list, without those that are empty.
+fn parts(list: Option<&str>) -> impl Iterator<Item = &str> {
+    list.unwrap_or_default().split(',').filter(|part| !part.is_empty())
+}
+
+/// Ids in the order of Java's hash set.
+fn in_order(ids: &BTreeSet<i32>) -> Vec<i32> {
+    hash_order(16, ids.iter().copied().collect(), |id| *id)
+}
+
+fn listed(ids: &BTreeSet<i32>) -> String {
+    in_order(ids).iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+/// The document, with fields and entries where Java's hash maps have them.
+fn json(brokers: Vec<(i32, Vec<LogDirDescription>)>, topics: &BTreeSet<&str>) -> String {
+    let brokers: Vec<String> = brokers
+        .into_iter()
+        .map(|(broker, dirs)| {
+            let dirs = hash_order(dirs.len(), dirs, |dir| string_hash(&dir.path));
+            let dirs: Vec<String> = dirs.into_iter().map(|dir| dir_json(dir, topics)).collect();
+            format!("{{\"broker\":{broker},\"logDirs\":[{}]}}", dirs.join(","))
+        })
+        .collect();
+    format!("{{\"brokers\":[{}],\"version\":1}}", brokers.join(","))
+}
+
+fn dir_json(dir: LogDirDescription, topics: &BTreeSet<&str>) -> String {
+    let mut replicas = dir.replicas;
+    replicas.retain(|replica| topics.is_empty() || topics.contains(&*replica.partition.topic));
+    let replicas = hash_order(16, replicas, |replica| partition_hash(&replica.partition));
+    let replicas: Vec<String> = replicas
+        .iter()
+        .map(|replica| {
+            format!(
+                "{{\"partition\":{},\"size\":{},\"offsetLag\":{},\"isFuture\":{}}}",
+                quoted(&replica.partition.to_string()),
+                replica.size,
+                replica.offset_lag,
+                replica.is_future
+            )
+        })
+        .collect();
+    let error = dir.error.map_or("null".to_owned(), |error| quoted(&exception::class_name(error)));
+    format!(
+        "{{\"partitions\":[{}],\"error\":{error},\"logDir\":{}}}",
+        replicas.join(","),
+        quoted(&dir.path)
+    )
+}
+
+fn quoted(text: &str) -> String {
+    Value::from(text).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::error::ResponseError;
+    use ottla_client::admin::ReplicaInfo;
+    use ottla_wire::base::TopicPartition;
+
+    use super::*;
+
+    fn replica(topic: &str, index: i32, size: i64) -> ReplicaInfo {
+        let partition = TopicPartition::new(topic, index);
+        ReplicaInfo { partition, size, offset_lag: 0, is_future: false }
+    }
+
+    fn dir(
+        path: &str,
+        error: Option<ResponseError>,
+        replicas: Vec<ReplicaInfo>,
+    ) -> LogDirDescription {
+        LogDirDescription {
+            path: path.to_owned(),
+            error,
+            total_bytes: None,
+            usable_bytes: None,
+            replicas,
+        }
+    }
+
+    #[test]
+    fn the_document_is_kafkas_byte_for_byte() {
+        let replicas = vec![
+            replica("t1", 0, 0),
+            replica("t1", 1, 106),
+            replica("empty", 0, 0),
+            replica("u", 0, 1),
+        ];
+        let found = vec![(1, vec![dir("/tmp/g/data", None, replicas)])];
+        assert_eq!(
+            json(found, &BTreeSet::from(["t1", "empty"])),
+            "{\"brokers\":[{\"broker\":1,\"logDirs\":[{\"partitions\":[\
+             {\"partition\":\"empty-0\",\"size\":0,\"offsetLag\":0,\"isFuture\":false},\
+             {\"partition\":\"t1-1\",\"size\":106,\"offsetLag\":0,\"isFuture\":false},\
+             {\"partition\":\"t1-0\",\"size\":0,\"offsetLag\":0,\"isFuture\":false}],\
+             \"error\":null,\"logDir\":\"/tmp/g/data\"}]}],\"version\":1}"
+        );
+    }
+
+    #[test]
+    fn a_failed_directory_names_its_error() {
+        let dir = dir("/d", Some(ResponseError::KafkaStorageError), Vec::new());
+        assert_eq!(
+            dir_json(dir, &BTreeSet::new()),
+            "{\"partitions\":[],\
+             \"error\":\"org.apache.kafka.common.errors.KafkaStorageException\",\"logDir\":\"/d\"}"
+        );
+    }
+
+    #[test]
+    fn sizes_are_short() {
+        let all = [0, 999, 1_000, 1_990_000, 3_000_000_000_000].map(shown);
+        assert_eq!(all, ["0 B", "999 B", "1.0 kB", "1.9 MB", "3.0 TB"]);
+    }
+
+    #[test]
+    fn lists_may_have_empty_parts() {
+        assert_eq!(parts(Some("a,,b,")).collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(parts(None).count(), 0);
+        assert_eq!(listed(&BTreeSet::from([2, 1, 17])), "1,17,2");
+    }
+}

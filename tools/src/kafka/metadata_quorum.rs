@@ -1,0 +1,274 @@
+//! `kafka-metadata-quorum`: who agrees on the metadata, and who is to.
+
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use ottla_client::messages::DescribeQuorumResponse;
+use ottla_client::messages::describe_quorum_response::{PartitionData, ReplicaState};
+use ottla_client::{Admin, ClientConfig};
+use ottla_log::storage::base64_uuid;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::kit::{
+    Given, Kind, NO_QUORUM, Out, Properties, Spec, Stop, Tool, block_on, is_without_quorum, left,
+    widest,
+};
+
+/// The command.
+/// The command.
+pub const TOOL: Tool = Tool {
+    name: "metadata-quorum",
+    about: "Show which nodes agree on the metadata, and change them",
+    spec,
+    run,
+};
+
+fn spec() -> Spec {
+    let describe = Spec::argparse4j()
+        .flag("status", "A short summary.")
+        .flag("replication", "How far each node is.")
+        .flag("human-readable", "Say times as people do.")
+        .output();
+    let id = Spec::argparse4j().flag("dry-run", "Only say what would be done.");
+    let remove = Spec::argparse4j()
+        .value("controller-id", Kind::Integer, "id", "The controller.")
+        .short("i")
+        .required()
+        .value("controller-directory-id", Kind::Text, "id", "The id of its metadata directory.")
+        .short("d")
+        .flag("dry-run", "Only say what would be done.");
+    Spec::argparse4j()
+        .example("--bootstrap-server localhost:9092 describe --status")
+        .bootstrap()
+        .group(1)
+        .bootstrap_controller()
+        .group(1)
+        .command_config()
+        .command("describe", "Show the nodes that agree on the metadata", describe)
+        .command(
+            "add-controller",
+            "Let a node vote; --command-config has its settings",
+            id.output(),
+        )
+        .command("remove-controller", "Stop a node from voting", remove.output())
+}
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    let Some((command, asked)) = given.command() else { return Ok(()) };
+    given.refuse_controllers()?;
+    let config = match command {
+        // The file is the new controller's own, so most of its keys are not for a client.
+        "add-controller" => given.client_with(&given.properties("command-config")?)?,
+        _ => given.client("command-config")?,
+    };
+    block_on(async {
+        match command {
+            "add-controller" => add(given, asked, config, out).await,
+            "remove-controller" => remove(asked, config, out).await,
+            _ => describe(asked, config, out).await,
+        }
+    })
+}
+
+async fn describe(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<(), Stop> {
+    if asked.has("status") == asked.has("replication") {
+        return Err(Stop::error("describe shows --status or --replication: say which"));
+    }
+    let admin = Admin::start(config)?;
+    let quorum =
+        admin.describe_quorum().await.map_err(|error| match is_without_quorum(&error) {
+            true => Stop::error(NO_QUORUM),
+            false => error.into(),
+        })?;
+    let partition = quorum.topics.first().and_then(|topic| topic.partitions.first());
+    let partition = partition.ok_or_else(|| Stop::error("the answer says nothing"))?;
+    let output = asked.output()?;
+    if asked.has("replication") {
+        let rows = rows(partition, asked.has("human-readable"));
+        if output.print(&objects(&rows), out)? {
+            return Ok(());
+        }
+        return rows.iter().try_for_each(|row| out.line(row));
+    }
+    let cluster = admin.describe_cluster().await?.cluster_id;
+    let voters = &partition.current_voters;
+    let leader = voters.iter().find(|voter| voter.replica_id == partition.leader_id);
+    let end = leader.map_or(0, |leader| leader.log_end_offset);
+    let followers = voters.iter().filter(|voter| voter.replica_id != partition.leader_id);
+    let lag = followers.clone().map(|voter| end - voter.log_end_offset).max().unwrap_or(0);
+    let caught_up = |voter: &ReplicaState| voter.last_caught_up_timestamp;
+    let behind = leader.map_or(0, |leader| {
+        let behind = |it| match caught_up(it) {
+            0.. => caught_up(leader) - caught_up(it),
+            _ => -1,
+        };
+        followers.map(behind).max().unwrap_or(0)
+    });
+    let lines = [
+        ("ClusterId:", cluster.to_string()),
+        ("LeaderId:", partition.leader_id.0.to_string()),
+        ("LeaderEpoch:", partition.leader_epoch.to_string()),
+        ("HighWatermark:", partition.high_watermark.to_string()),
+        ("MaxFollowerLag:", lag.to_string()),
+        ("MaxFollowerLagTimeMs:", behind.to_string()),
+        ("CurrentVoters:", nodes(&quorum, voters)),
+        ("CurrentObservers:", nodes(&quorum, &partition.observers)),
+    ];
+    let fields = lines.iter().map(|(name, value)| {
+        // lists of nodes are JSON already
+        let value = serde_json::from_str(value).unwrap_or_else(|_| Value::from(value.as_str()));
+        (name.trim_end_matches(':').to_owned(), value)
+    });
+    if output.print(&Value::Object(fields.collect()), out)? {
+        return Ok(());
+    }
+    lines.iter().try_for_each(|(name, value)| out.line(format!("{}{value}", left(name, 24))))
+}
+
+/// The rows of a table below its titles, as objects.
+fn objects(rows: &[String]) -> Value {
+    let cells =
+        |row: &String| row.split('\t').map(|cell| cell.trim().to_owned()).collect::<Vec<_>>();
+    let titles = rows.first().map(cells).unwrap_or_default();
+    let object = |row: &String| {
+        let fields = titles.iter().cloned().zip(cells(row).into_iter().map(Value::from));
+        Value::Object(fields.filter(|(title, _)| !title.is_empty()).collect())
+    };
+    rows.iter().skip(1).map(object).collect()
+}
+
+/// Nodes as Kafka's command writes them: JSON with spaces.
+fn nodes(quorum: &DescribeQuorumResponse, states: &[ReplicaState]) -> String {
+    let one = |state: &ReplicaState| {
+        let mut text = format!("{{\"id\": {}", state.replica_id.0);
+        if !state.replica_directory_id.is_nil() {
+            let directory = base64_uuid(state.replica_directory_id);
+            text.push_str(&format!(", \"directoryId\": \"{directory}\""));
+        }
+        let node = quorum.nodes.iter().find(|node| node.node_id == state.replica_id);
+        if let Some(node) = node.filter(|node| !node.listeners.is_empty()) {
+            let endpoints = node.listeners.iter().map(|it| {
+                let (name, host) = (it.name.as_str(), it.host.as_str());
+                format!("\"{name}://{host}:{}\"", it.port)
+            });
+            let endpoints = endpoints.collect::<Vec<_>>().join(", ");
+            text.push_str(&format!(", \"endpoints\": [{endpoints}]"));
+        }
+        text + "}"
+    };
+    format!("[{}]", states.iter().map(one).collect::<Vec<_>>().join(", "))
+}
+
+/// The table of `--replication`.
+fn rows(partition: &PartitionData, is_for_people: bool) -> Vec<String> {
+    let leader = partition.leader_id;
+    let voters = partition
+        .current_voters
+        .iter()
+        .map(|state| (state, if state.replica_id == leader { "Leader" } else { "Follower" }));
+    let all = voters.chain(partition.observers.iter().map(|state| (state, "Observer")));
+    let end = partition.current_voters.iter().find(|state| state.replica_id == leader);
+    let end = end.map_or(0, |state| state.log_end_offset);
+    let time = |ms: i64| match is_for_people {
+        true if ms >= 0 => format!("{} ms ago", (wall_ms() - ms).max(0)),
+        _ => ms.to_string(),
+    };
+    let head = [
+        "NodeId",
+        "DirectoryId",
+        "LogEndOffset",
+        "Lag",
+        "LastFetchTimestamp",
+        "LastCaughtUpTimestamp",
+        "Status",
+    ];
+    let mut table = vec![head.map(str::to_owned)];
+    table.extend(all.map(|(state, status)| {
+        [
+            state.replica_id.0.to_string(),
+            base64_uuid(state.replica_directory_id),
+            state.log_end_offset.to_string(),
+            (end - state.log_end_offset).to_string(),
+            time(state.last_fetch_timestamp),
+            time(state.last_caught_up_timestamp),
+            status.to_owned(),
+        ]
+    }));
+    let width = |at: usize| widest(table.iter().filter_map(|row| row.get(at).map(|s| &**s)), 0);
+    let widths: Vec<usize> = (0..head.len()).map(width).collect();
+    let line = |row: &[String; 7]| {
+        let cells = row.iter().zip(&widths).map(|(cell, width)| left(cell, *width) + "\t");
+        cells.collect::<String>()
+    };
+    table.iter().map(line).collect()
+}
+
+fn wall_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}
+
+/// The node whose property file `--command-config` names.
+async fn add(
+    given: &Given,
+    asked: &Given,
+    config: ClientConfig,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let Some(path) = given.value("command-config")? else {
+        let text = "add-controller needs the property file of the new controller: --command-config";
+        return Err(Stop::error(text));
+    };
+    let settings = Properties::file(path)?;
+    let missing = |key: &str| Stop::error(format!("{path}: {key} is missing"));
+    let roles = settings.get("process.roles").unwrap_or("broker,controller");
+    if !roles.contains("controller") {
+        return Err(Stop::error(format!("{path}: process.roles is {roles}, without controller")));
+    }
+    let id: i32 = settings.number("node.id")?.ok_or_else(|| missing("node.id"))?;
+    let dirs = ["metadata.log.dir", "log.dirs", "log.dir"];
+    let dir = dirs.iter().find_map(|key| settings.get(key)).ok_or_else(|| missing("log.dirs"))?;
+    let directory = directory_id(dir.split(',').next().unwrap_or_default().trim())?;
+    if !asked.has("dry-run") {
+        Admin::start(config)?.add_voter(id, directory).await??;
+    }
+    let name = settings.get("controller.listener.names").unwrap_or("CONTROLLER").to_owned() + "://";
+    let listeners = settings.get("listeners").unwrap_or_default().split(',').map(str::trim);
+    let endpoints: Vec<_> = listeners.filter(|one| one.starts_with(&name)).collect();
+    let (verb, endpoints) =
+        (if asked.has("dry-run") { "DRY RUN of adding" } else { "Added" }, endpoints.join(","));
+    let directory = base64_uuid(directory);
+    let done =
+        format!("{verb} controller {id} with directory id {directory} and endpoints: {endpoints}");
+    asked.report(&json!({"added": id, "executed": !asked.has("dry-run")}), &done, out)
+}
+
+/// The id in a log directory's `meta.properties`.
+fn directory_id(dir: &str) -> Result<Uuid, Stop> {
+    let path = Path::new(dir).join("meta.properties");
+    let meta = Properties::file(&path.display().to_string())?;
+    let id = meta.get("directory.id").and_then(read_uuid);
+    id.ok_or_else(|| Stop::error(format!("{} names no directory.id", path.display())))
+}
+
+fn read_uuid(text: &str) -> Option<Uuid> {
+    ottla_log::storage::parse_base64_uuid(text)
+}
+
+async fn remove(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<(), Stop> {
+    let id: i32 = asked.number("controller-id")?.unwrap_or_default();
+    let text = asked.value("controller-directory-id")?.unwrap_or_default();
+    let directory = match text {
+        "" => Uuid::nil(),
+        text => read_uuid(text).ok_or_else(|| {
+            Stop::error(format!("--controller-directory-id: '{text}' is not an id of a directory"))
+        })?,
+    };
+    if !asked.has("dry-run") {
+        Admin::start(config)?.remove_voter(id, directory).await??;
+    }
+    let verb = if asked.has("dry-run") { "DRY RUN of removing " } else { "Removed " };
+    let done = format!("{verb} KRaft controller {id} with directory id {}", base64_uuid(directory));
+    asked.report(&json!({"removed": id, "executed": !asked.has("dry-run")}), &done, out)
+}

@@ -1,0 +1,21 @@
+//! Equivalents of Kafka's `kafka-*.sh` tools, with the same options and output formats.
+
+pub mod broker_api_versions;
+pub mod configs;
+pub mod console_consumer;
+pub mod console_producer;
+pub mod consumer_groups;
+pub mod consumer_perf_test;
+pub mod delete_records;
+pub mod dump_log;
+pub mod e2e_latency;
+pub mod get_offsets;
+pub mod leader_election;
+pub mod log_dirs;
+pub mod metadata_quorum;
+pub mod producer_perf_test;
+pub mod reassign_partitions;
+pub mod replica_verification;
+pub mod topics;
+pub mod verifiable_consumer;
+pub mod verifiable_producer;

@@ -1,0 +1,293 @@
+//! `kafka-replica-verification`: whether all replicas of partitions hold the same records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use ottla_client::Admin;
+use ottla_client::admin::{OffsetSpec, ReplicaRecords};
+use ottla_wire::base::{BrokerId, Offset, TopicPartition};
+use ottla_wire::record::{BatchIter, verify_crc};
+use serde_json::json;
+
+use super::topics::filter::Filter;
+use crate::clients::producing::now_ms;
+use crate::kit::{Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, times};
+
+/// The command.
+/// The command.
+pub const TOOL: Tool = Tool {
+    name: "replica-verification",
+    about: "Check that all replicas of topics hold the same records",
+    spec,
+    run,
+};
+
+/// How long `--once` waits for a replica that is behind or does not answer.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+fn spec() -> Spec {
+    Spec::joptsimple()
+        .example("--topics-include orders --time -2 --bootstrap-server localhost:9092")
+        .examples(&["--once", "--topic orders --once"])
+        .bootstrap()
+        .required()
+        .value("topics-include", Kind::Text, "regex", "Only topics with such a name.")
+        .formerly("topic-white-list")
+        .formerly("topic")
+        .value(
+            "time",
+            Kind::Long,
+            "when",
+            "Where to begin: -1 at the end (the default), -2 at the first record (the default \
+             with --once), or at a time in milliseconds since 1970.",
+        )
+        .value("fetch-size", Kind::Integer, "bytes", "How much of a partition is read at a time.")
+        .default("1048576")
+        .value("max-wait-ms", Kind::Integer, "ms", "How long to pause when there is nothing new.")
+        .default("1000")
+        .value("report-interval-ms", Kind::Long, "ms", "How often the largest lag is printed.")
+        .default("30000")
+        .flag("once", "Compare what is there now, and end: with exit code 1 if replicas differ.")
+        .ours()
+        .command_config()
+        .ours()
+        .output()
+}
+
+/// How far a partition has been compared.
+struct Progress {
+    replicas: Vec<BrokerId>,
+    next: Offset,
+    /// Where its committed records end.
+    end: Offset,
+    /// Why a replica could not be read the last time.
+    trouble: Option<String>,
+}
+
+type Partitions = BTreeMap<TopicPartition, Progress>;
+
+/// What each replica of a partition has.
+type Copies = Vec<(BrokerId, ReplicaRecords)>;
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    given.require(&["bootstrap-server"])?;
+    block_on(verify(given, out))
+}
+
+async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    let millis = |name| given.number(name).map(|ms| Duration::from_millis(ms.unwrap_or(0)));
+    let (pause, interval) = (millis("max-wait-ms")?, millis("report-interval-ms")?);
+    let (once, max_bytes) = (given.has("once"), given.number("fetch-size")?.unwrap_or(0));
+    if max_bytes < 1 {
+        return Err(given.usage("--fetch-size is 1 at least"));
+    }
+    let output = given.output()?;
+    if output != Output::Table && !once {
+        return Err(given.usage("--output needs --once"));
+    }
+    let mut config = given.client("command-config")?;
+    config.api_timeout = config.api_timeout.min(PATIENCE);
+    let admin = Admin::start(config)?;
+    let mut partitions = choose(&admin, given, out).await?;
+    let (count, mut records, mut differences) = (partitions.len(), 0, 0);
+    let out = &mut Findings { out, output, kept: Vec::new() };
+    if output == Output::Table {
+        out.tell("verification process is started")?;
+    }
+    let (mut reported, mut moved) = (Instant::now(), Instant::now());
+    loop {
+        partitions.retain(|_, it| !once || it.next < it.end);
+        let Some((first, progress)) = partitions.first_key_value() else { break };
+        if once && moved.elapsed() > PATIENCE {
+            let why = progress.trouble.as_deref().unwrap_or("a replica is behind");
+            let next = progress.next;
+            return Err(Stop::error(format!(
+                "{first} cannot be compared from offset {next}: {why}"
+            )));
+        }
+        let round = Instant::now();
+        let mut found = read(&admin, &mut partitions, max_bytes).await;
+        for (at, progress) in &mut partitions {
+            let copies = found.remove(at).unwrap_or_default();
+            if !once {
+                progress.end =
+                    copies.iter().map(|it| it.1.high_watermark).fold(progress.end, Offset::max);
+            }
+            if copies.len() == progress.replicas.len() {
+                let before = progress.next;
+                differences += compare(at, &copies, &mut progress.next, out)?;
+                records += usize::try_from(progress.next.0 - before.0).unwrap_or(0);
+                moved = if progress.next > before { Instant::now() } else { moved };
+            }
+        }
+        if reported.elapsed() > interval && output == Output::Table {
+            report(&partitions, count, out)?;
+            reported = Instant::now();
+        }
+        if moved < round {
+            tokio::time::sleep(pause).await;
+        }
+    }
+    output.print(
+        &json!({"partitions": count, "records": records, "differences": out.kept}),
+        out.out,
+    )?;
+    let (records, count) = (counted(records, "record"), counted(count, "partition"));
+    match differences {
+        0 => out.tell(&format!("{records} of {count} are alike")),
+        _ => Err(Stop::error(format!("{} between replicas", counted(differences, "difference")))),
+    }
+}
+
+/// The partitions that are asked for, each at its beginning. Brokers that are down are named and
+/// left out, and so is what has no second replica to compare with.
+async fn choose(admin: &Admin, given: &Given, out: &mut Out) -> Result<Partitions, Stop> {
+    let from = match given.number("time")?.unwrap_or(if given.has("once") { -2 } else { -1 }) {
+        -1 => OffsetSpec::Latest,
+        -2 => OffsetSpec::Earliest,
+        ms @ 0.. => OffsetSpec::At(ms),
+        _ => return Err(given.usage("--time takes -1, -2 or milliseconds since 1970")),
+    };
+    let pattern = given.value("topics-include")?;
+    let filter = Filter::new(pattern, false)?;
+    let running = admin.describe_cluster().await?.brokers;
+    let mut down = BTreeSet::new();
+    let mut replicas = BTreeMap::new();
+    for topic in admin.list_topics().await? {
+        let Some(name) = topic.name.filter(|name| filter.allows(name)) else { continue };
+        for partition in topic.partitions {
+            let ids = partition.replica_nodes.iter().map(|id| BrokerId(id.0));
+            let (ids, gone): (Vec<_>, Vec<_>) =
+                ids.partition(|id| running.iter().any(|it| it.broker_id.0 == id.0));
+            down.extend(gone);
+            if ids.len() > 1 && partition.leader_id.0 >= 0 {
+                replicas.insert(TopicPartition::new(name.as_str(), partition.partition_index), ids);
+            }
+        }
+    }
+    for id in down {
+        eprintln!("WARN broker {id} is down: its replicas are not compared");
+        out.fail();
+    }
+    if replicas.is_empty() {
+        let pattern = pattern.unwrap_or(".*");
+        return Err(Stop::error(format!("no topic with two running replicas matches '{pattern}'")));
+    }
+    let each = |spec| replicas.keys().map(|at| (at.clone(), spec)).collect();
+    let mut starts = admin.offsets(&each(from)).await?;
+    let mut ends = admin.offsets(&each(OffsetSpec::Latest)).await?;
+    let begin = |(at, replicas): (TopicPartition, _)| {
+        let [start, end] = [&mut starts, &mut ends].map(|all| {
+            let found = all.remove(&at).transpose().map(|it| Some(it??.offset));
+            found.map_err(|error| Stop::error(format!("{at} cannot be compared: {error}")))
+        });
+        let end = end?.unwrap_or_default();
+        Ok((at, Progress { replicas, next: start?.unwrap_or(end), end, trouble: None }))
+    };
+    replicas.into_iter().map(begin).collect()
+}
+
+/// Reads on in every replica, and notes why that fails where it does.
+async fn read(
+    admin: &Admin,
+    partitions: &mut Partitions,
+    max_bytes: i32,
+) -> BTreeMap<TopicPartition, Copies> {
+    let mut wanted: BTreeMap<BrokerId, BTreeMap<_, _>> = BTreeMap::new();
+    for (at, progress) in partitions.iter_mut() {
+        progress.trouble = None;
+        for broker in &progress.replicas {
+            wanted.entry(*broker).or_default().insert(at.clone(), progress.next);
+        }
+    }
+    let asked = wanted.iter().map(|(broker, from)| admin.read_replicas(*broker, from, max_bytes));
+    let mut found: BTreeMap<_, Copies> = BTreeMap::new();
+    for ((broker, from), answer) in wanted.iter().zip(join_all(asked).await) {
+        let answer = answer.unwrap_or_else(|error| {
+            from.keys().map(|at| (at.clone(), Err(error.clone()))).collect()
+        });
+        for (at, records) in answer {
+            let Some(progress) = partitions.get_mut(&at) else { continue };
+            match records {
+                Ok(records) => found.entry(at).or_default().push((*broker, records)),
+                Err(error) => progress.trouble = Some(format!("broker {broker}: {error}")),
+            }
+        }
+    }
+    found
+}
+
+/// Compares the batches that all replicas have brought, and moves `next` behind them; how many
+/// differences it has printed. Batches that end at different offsets end the comparison.
+fn compare(
+    at: &TopicPartition,
+    copies: &Copies,
+    next: &mut Offset,
+    out: &mut Findings<'_>,
+) -> Result<usize, Stop> {
+    let mut logs: Vec<_> =
+        copies.iter().map(|(id, it)| (id, BatchIter::new(&it.batches))).collect();
+    let mut differences = 0;
+    loop {
+        let batches = logs.iter_mut().map(|(id, log)| Some((*id, log.next()?.ok()?)));
+        let batches: Vec<_> = batches.collect::<Option<_>>().unwrap_or_default();
+        let Some((one, first)) = batches.first() else { return Ok(differences) };
+        let (offset, sum) = (first.header.last_offset(), first.header.crc);
+        for (other, batch) in &batches {
+            let (its_offset, its_sum) = (batch.header.last_offset(), batch.header.crc);
+            if its_offset != offset {
+                let of = |id, offset| format!("replica {id}'s offset {offset}");
+                let (one, other) = (of(one, offset), of(other, its_offset));
+                out.tell(&format!("partition {at}: {one} doesn't match {other}"))?;
+                let why =
+                    format!("the replicas of {at} have different histories from offset {next} on");
+                return Err(Stop::error(why));
+            }
+            let how = if verify_crc(batch.bytes).is_err() {
+                format!("replica {other} is damaged")
+            } else if its_sum != sum {
+                format!("replica {one}'s checksum {sum}; replica {other}'s checksum {its_sum}")
+            } else {
+                continue;
+            };
+            out.tell(&format!("partition {at} has unmatched checksum at offset {offset}; {how}"))?;
+            differences += 1;
+        }
+        *next = first.header.next_offset();
+    }
+}
+
+/// Prints where most is committed that has not been found in all replicas yet.
+fn report(partitions: &Partitions, count: usize, out: &mut Findings<'_>) -> Result<(), Stop> {
+    let lags = partitions.iter().map(|(at, it)| (it.end.0 - it.next.0, at, it));
+    let Some((lag, at, progress)) = lags.max_by_key(|it| it.0) else { return Ok(()) };
+    if let Some(why) = &progress.trouble {
+        eprintln!("WARN {at}: {why}");
+    }
+    let place = format!("partition {at} at offset {}", progress.next);
+    out.tell(&format!("max lag is {lag} for {place} among {count} partitions"))
+}
+
+/// Where what is found goes.
+struct Findings<'a> {
+    out: &'a mut Out,
+    output: Output,
+    /// The first lines, for the result in JSON or YAML.
+    kept: Vec<String>,
+}
+
+impl Findings<'_> {
+    /// Prints a line with the time, at once: the command may run until it is interrupted.
+    fn tell(&mut self, text: &str) -> Result<(), Stop> {
+        const MOST_KEPT: usize = 10_000;
+        if self.output == Output::Table {
+            let time = times::date("yyyy-MM-dd HH:mm:ss,SSS", now_ms());
+            self.out.line(format!("{time}: {text}"))?;
+        } else if self.kept.len() < MOST_KEPT {
+            self.kept.push(text.to_owned());
+        }
+        Ok(self.out.flush()?)
+    }
+}

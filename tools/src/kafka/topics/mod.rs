@@ -1,0 +1,94 @@
+//! `kafka-topics`: creates, deletes, describes, changes and lists topics.
+
+mod change;
+mod describe;
+pub(crate) mod filter;
+mod options;
+
+use filter::Filter;
+use ottla_client::Admin;
+
+use crate::kit::{Given, Out, Stop, Tool, block_on};
+
+/// The command.
+pub const TOOL: Tool = Tool {
+    name: "topics",
+    about: "Create, delete, describe, change and list topics",
+    spec: options::spec,
+    run,
+};
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    options::check(given, out)?;
+    let config = given.client("command-config")?;
+    let done = block_on(async {
+        let admin = Admin::start(config)?;
+        if given.has("create") {
+            change::create(&admin, given, out).await
+        } else if given.has("alter") {
+            change::alter(&admin, given, out).await
+        } else if given.has("delete") {
+            change::delete(&admin, given, out).await
+        } else if given.has("list") {
+            list(&admin, given, out).await
+        } else {
+            describe::describe(&admin, given, out).await
+        }
+    });
+    // Kafka's tool prints what went wrong from here on to standard output
+    match done.as_ref().map_err(Stop::reason) {
+        Err(Some(message)) => {
+            out.line(format!("Error while executing topic command : {message}"))?;
+            Err(Stop::Exit(1))
+        }
+        _ => done,
+    }
+}
+
+async fn list(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+    let output = given.output()?;
+    let names: Vec<String> = matching(admin, given).await?.into_iter().map(|it| it.0).collect();
+    if output.print(&serde_json::json!(names), out)? {
+        return Ok(());
+    }
+    out.line(names.join("\n"))
+}
+
+/// A topic's name, and how many partitions it has.
+type Found = (String, usize);
+
+/// The topics that `--topic` and `--exclude-internal` leave, sorted.
+async fn matching(admin: &Admin, given: &Given) -> Result<Vec<Found>, Stop> {
+    let pattern = given.value("topic")?;
+    let topics = admin.list_topics().await?;
+    let mut filter = Filter::new(pattern, given.has("exclude-internal"))?;
+    let found = topics
+        .iter()
+        .filter_map(|topic| Some((topic.name.as_ref()?.to_string(), topic.partitions.len())));
+    let mut found: Vec<Found> = found.collect();
+    if given.has("delete") || given.has("alter") {
+        filter.only_names();
+    } else {
+        filter.prefer_names(found.iter().map(|(name, _)| name.as_str()));
+    }
+    found.retain(|(name, _)| filter.allows(name));
+    found.sort_unstable();
+    Ok(found)
+}
+
+/// [`matching`] topics of a command that `--topic` names, of which there must be one unless
+/// `--if-exists` says otherwise.
+async fn existing(admin: &Admin, given: &Given) -> Result<Vec<String>, Stop> {
+    Ok(existing_with_size(admin, given).await?.into_iter().map(|(name, _)| name).collect())
+}
+
+/// [`existing`], with the numbers of partitions.
+async fn existing_with_size(admin: &Admin, given: &Given) -> Result<Vec<Found>, Stop> {
+    let found = matching(admin, given).await?;
+    match given.value("topic")? {
+        Some(asked) if !asked.is_empty() && found.is_empty() && !given.has("if-exists") => {
+            Err(Stop::error(format!("Topic '{asked}' does not exist")))
+        }
+        _ => Ok(found),
+    }
+}

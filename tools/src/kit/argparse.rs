@@ -1,0 +1,162 @@
+//! Reads a command line as argparse4j does.
+
+use super::given::Given;
+use super::own::is_own;
+use super::spec::{Kind, Opt, Spec};
+use super::{Stop, contexts, usage};
+
+/// Understands `words`; `path` is the program with the subcommands so far.
+pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Given, Stop> {
+    let mut given = Given::new(program, words, spec);
+    let mut rest = words.iter();
+    while let Some(word) = rest.next() {
+        let is_option = word.starts_with('-') && word.len() > 1;
+        if is_option {
+            option(&mut given, word, &mut rest)?;
+            continue;
+        }
+        let known = given.spec.commands.iter().find(|(name, ..)| name == word).cloned();
+        match known {
+            Some((name, _, spec)) => {
+                let words = inner_words(&mut given, &spec, rest)?;
+                let inner = parse(&format!("{program} {name}"), &words, spec)?;
+                given.command = Some((name, Box::new(inner)));
+                break;
+            }
+            None if given.spec.commands.is_empty() => given.positional.push(word.clone()),
+            None => {
+                let names: Vec<&str> = given.spec.commands.iter().map(|(name, ..)| *name).collect();
+                let names = names.join(", ");
+                return Err(given.usage(&format!("there is no command {word}: use {names}")));
+            }
+        }
+    }
+    contexts::fill(&mut given)?;
+    check(&given)?;
+    Ok(given)
+}
+
+/// The words behind a command. People also give it the options that belong in front of it; scripts
+/// for Kafka rely on its refusing them.
+fn inner_words<'a>(
+    given: &mut Given,
+    inner: &Spec,
+    mut rest: impl Iterator<Item = &'a String> + Clone,
+) -> Result<Vec<String>, Stop> {
+    let mut words = Vec::new();
+    while let Some(word) = rest.next() {
+        let name = word.split_once('=').map_or(word.as_str(), |(name, _)| name);
+        let has = |spec: &Spec| {
+            spec.options.iter().any(|option| option.dashed().iter().any(|full| full == name))
+        };
+        match is_own(&given.program) && has(&given.spec) && !has(inner) {
+            true => option(given, word, &mut rest)?,
+            false => words.push(word.clone()),
+        }
+    }
+    Ok(words)
+}
+
+fn option<'a>(
+    given: &mut Given,
+    word: &str,
+    rest: &mut (impl Iterator<Item = &'a String> + Clone),
+) -> Result<(), Stop> {
+    let (name, mut value) = match word.split_once('=') {
+        Some((name, value)) => (name, Some(value.to_owned())),
+        None => (word, None),
+    };
+    let mut at = find(given, name)?;
+    // -b9092: a short name with its value
+    if at.is_none() && !word.starts_with("--") {
+        let end = word.char_indices().nth(2).map_or(word.len(), |(end, _)| end);
+        let (short, attached) = word.split_at(end);
+        at = find(given, short)?;
+        value = Some(attached.to_owned());
+    }
+    let found = at.and_then(|at| Some((at, given.spec.options.get(at)?)));
+    let Some((at, option)) = found else { return Err(given.unknown(word)) };
+    if option.name() == "help" {
+        return Err(usage::help(&given.spec, &given.program, true));
+    }
+    let rival = given.found.iter().filter_map(|(other, _)| given.spec.options.get(*other));
+    let rival = rival.filter(|other| other.group.is_some() && other.group == option.group);
+    let mut rival = rival.filter(|other| other.name() != option.name());
+    if let Some(rival) = rival.next() {
+        return Err(given.not_together(option.name(), rival.name()));
+    }
+    if option.kind == Kind::Flag {
+        given.push(at, "");
+        return Ok(());
+    }
+    let Some(value) = value.or_else(|| rest.next().cloned()) else {
+        return Err(given.without_value(option));
+    };
+    if !option.kind.accepts(&value) {
+        return Err(given.wrong_value(option, &value));
+    }
+    if !option.choices.is_empty() && !option.choices.contains(&value.as_str()) {
+        let (name, choices) = (option.name(), option.choices.join(", "));
+        return Err(given.usage(&format!("--{name} is one of {choices}, not '{value}'")));
+    }
+    let many = option.many;
+    given.push(at, &value);
+    while let Some(more) = rest.clone().next().filter(|more| many && !more.starts_with('-')) {
+        rest.next();
+        given.push(at, more);
+    }
+    Ok(())
+}
+
+/// The option of this name with its dashes, or of the only long name that begins so.
+fn find(given: &Given, name: &str) -> Result<Option<usize>, Stop> {
+    let options = given.spec.options.iter().enumerate();
+    let hidden = |option: &Opt| name.strip_prefix("--").is_some_and(|n| option.hidden.contains(&n));
+    let is = |option: &Opt| hidden(option) || option.dashed().iter().any(|full| full == name);
+    let exact = options.clone().find(|(_, option)| is(option));
+    if let Some((at, _)) = exact {
+        return Ok(Some(at));
+    }
+    if !name.starts_with("--") || name.len() < 3 {
+        return Ok(None);
+    }
+    let begins = |option: &Opt| option.dashed().iter().any(|full| full.starts_with(name));
+    let matching: Vec<_> = options.filter(|(_, option)| begins(option)).collect();
+    match matching.as_slice() {
+        [] => Ok(None),
+        [(at, _)] => Ok(Some(*at)),
+        several => {
+            let names: Vec<String> =
+                several.iter().map(|(_, option)| format!("--{}", option.name())).collect();
+            let names = names.join(" or ");
+            Err(given.usage(&format!("{name} is short for {names}: say which")))
+        }
+    }
+}
+
+/// What the parser itself demands.
+fn check(given: &Given) -> Result<(), Stop> {
+    let required = given.spec.options.iter().filter(|option| option.required);
+    given.require(&required.map(Opt::name).collect::<Vec<_>>())?;
+    let mut groups: Vec<u8> = given.spec.options.iter().filter_map(|o| o.group).collect();
+    groups.dedup();
+    for group in groups {
+        let members = given.spec.options.iter().filter(|option| option.group == Some(group));
+        given.require_one(&members.map(Opt::name).collect::<Vec<_>>())?;
+    }
+    match given.positional.get(given.spec.words) {
+        Some(word) => Err(given.unknown(word)),
+        None if !given.spec.commands.is_empty() && given.command.is_none() => {
+            let names: Vec<&str> = given.spec.commands.iter().map(|(name, ..)| *name).collect();
+            Err(given.usage(&format!("say what to do: {}", names.join(", "))))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The spec alone decides: unit tests need no program.
+#[cfg(test)]
+pub(super) fn parse_str(words: &str, spec: Spec) -> Result<Given, Stop> {
+    let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
+    parse("tool", &words, spec)
+}

@@ -1,0 +1,136 @@
+//! `--output`: the same result as a table, as JSON or as YAML.
+
+use std::io::Write;
+
+use serde_json::Value;
+
+use super::{Given, Out, Stop};
+
+/// How a result is printed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Output {
+    /// As Kafka's tool prints it.
+    #[default]
+    Table,
+    /// One JSON document.
+    Json,
+    /// One YAML document.
+    Yaml,
+}
+
+impl Output {
+    /// Prints `value` as JSON or YAML; whether it did, which it does not for a table.
+    pub fn print(self, value: &Value, out: &mut Out) -> Result<bool, Stop> {
+        match self {
+            Self::Table => return Ok(false),
+            Self::Json => writeln!(out, "{value:#}")?,
+            Self::Yaml => {
+                let mut text = String::new();
+                yaml(value, 0, &mut text);
+                writeln!(out, "{}", text.trim_end())?;
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Given {
+    /// Prints a result: as `value` if `--output` asks for that, else as `sentence`.
+    pub fn report(&self, value: &Value, sentence: &str, out: &mut Out) -> Result<(), Stop> {
+        if self.output()?.print(value, out)? { Ok(()) } else { out.line(sentence) }
+    }
+
+    /// What `--output` asks for, of the command or its subcommand.
+    ///
+    /// # Errors
+    /// The command has no such format.
+    pub fn output(&self) -> Result<Output, Stop> {
+        if let Some((_, inner)) = self.command() {
+            return inner.output();
+        }
+        let Some((option, asked)) = self.spec.option("output").zip(self.value("output")?) else {
+            return Ok(Output::Table);
+        };
+        let formats: Vec<_> = option.described.split('|').collect();
+        if !formats.contains(&asked) {
+            let formats = formats.join(", ");
+            return Err(Stop::error(format!("unknown output '{asked}': use one of {formats}")));
+        }
+        Ok(match asked {
+            "json" => Output::Json,
+            "yaml" => Output::Yaml,
+            _ => Output::Table,
+        })
+    }
+}
+
+/// Writes `value` in block style; every text is quoted, so that none is taken for something else.
+fn yaml(value: &Value, depth: usize, text: &mut String) {
+    let indent = "  ".repeat(depth);
+    match value {
+        Value::Object(fields) if !fields.is_empty() => {
+            for (key, value) in fields {
+                text.push_str(&format!("{indent}{}:", plain(key)));
+                nested(value, depth, text);
+            }
+        }
+        Value::Array(items) if !items.is_empty() => {
+            for item in items {
+                let mut block = String::new();
+                yaml(item, depth + 1, &mut block);
+                // the first line of the item stands behind its dash
+                text.push_str(&format!("{indent}- {}", block.trim_start()));
+            }
+        }
+        scalar => text.push_str(&format!("{indent}{scalar}\n")),
+    }
+}
+
+fn nested(value: &Value, depth: usize, text: &mut String) {
+    let block = match value {
+        Value::Object(fields) => !fields.is_empty(),
+        Value::Array(items) => !items.is_empty(),
+        _ => false,
+    };
+    if block {
+        text.push('\n');
+        yaml(value, depth + 1, text);
+    } else {
+        text.push_str(&format!(" {value}\n"));
+    }
+}
+
+/// A key without quotes where it cannot be mistaken.
+fn plain(key: &str) -> String {
+    let simple = key.starts_with(|c: char| c.is_ascii_alphabetic())
+        && key.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    if simple { key.to_owned() } else { Value::from(key).to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::{Spec, argparse};
+    use super::*;
+
+    #[test]
+    fn yaml_is_in_blocks() {
+        let value = json!({"topics": [{"name": "a", "replicas": [1, 2]}, {"name": "on"}], "x": []});
+        let mut text = String::new();
+        yaml(&value, 0, &mut text);
+        assert_eq!(
+            text,
+            "topics:\n  - name: \"a\"\n    replicas:\n      - 1\n      - 2\n  - name: \"on\"\n\
+             x: []\n"
+        );
+    }
+
+    #[test]
+    fn only_three_formats_are_known() {
+        let output = |words| argparse::parse_str(words, Spec::argparse4j().output())?.output();
+        assert_eq!(output(""), Ok(Output::Table));
+        assert_eq!(output("--output yaml"), Ok(Output::Yaml));
+        assert!(output("--output xml").is_err());
+    }
+}

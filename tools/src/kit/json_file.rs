@@ -1,0 +1,77 @@
+//! The JSON files of commands: an object with a list, whose entries are known by their lines.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::Path;
+
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::Stop;
+
+/// A file that holds a JSON object.
+pub struct JsonFile {
+    path: String,
+    text: String,
+    object: Value,
+}
+
+impl JsonFile {
+    /// # Errors
+    /// It cannot be read, or holds something else.
+    pub fn read(path: &str) -> Result<Self, Stop> {
+        let text = ottla_config::read_text(Path::new(path))
+            .map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
+        Self::parse(path, text)
+    }
+
+    /// As [`read`](Self::read), with what the file holds.
+    pub fn parse(path: &str, text: String) -> Result<Self, Stop> {
+        let why = match text.parse() {
+            Ok(object @ Value::Object(_)) => return Ok(Self { path: path.into(), text, object }),
+            Ok(other) => format!("braces {{..}} are missing around {other}"),
+            Err(error) => format!("the file is not JSON: {error}"),
+        };
+        Err(Stop::error(format!("{path}: {why}")))
+    }
+
+    /// A field of the object.
+    pub fn get(&self, key: &str) -> Option<&Value> {
+        self.object.get(key)
+    }
+
+    /// A complaint about the file as a whole.
+    pub fn error(&self, why: impl Display) -> Stop {
+        Stop::error(format!("{}: {why}", self.path))
+    }
+
+    /// What `read` makes of each entry of the list `key`.
+    ///
+    /// # Errors
+    /// There is no such list, or `read` says why not: with the line on which that entry begins.
+    pub fn entries<T>(
+        &self,
+        key: &str,
+        mut read: impl FnMut(&Value) -> Result<T, String>,
+    ) -> Result<Vec<T>, Stop> {
+        let entries = match self.get(key) {
+            Some(Value::Array(entries)) => entries,
+            Some(other) => return Err(self.error(format!("{key:?} is a list [..], not {other}"))),
+            None => return Err(self.error(format!("{key:?} is missing"))),
+        };
+        let wrong = |index, why| match self.line_of(key, index) {
+            Some(line) => Stop::error(format!("{}, line {line}: {why}", self.path)),
+            None => self.error(why),
+        };
+        let all = entries.iter().enumerate();
+        all.map(|(index, entry)| read(entry).map_err(|why| wrong(index, why))).collect()
+    }
+
+    fn line_of(&self, key: &str, index: usize) -> Option<usize> {
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(&self.text).ok()?;
+        let entries: Vec<&RawValue> = serde_json::from_str(fields.get(key)?.get()).ok()?;
+        // A raw value is a slice of the text.
+        let start = entries.get(index)?.get().as_ptr().addr() - self.text.as_ptr().addr();
+        Some(self.text.get(..start)?.matches('\n').count() + 1)
+    }
+}

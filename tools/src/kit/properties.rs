@@ -1,0 +1,216 @@
+//! Settings of Kafka's clients, from property files and `key=value` words, on their way into this
+//! client's configuration.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::str::FromStr;
+use std::time::Duration;
+
+use ottla_client::machine::Strategy;
+use ottla_client::{Acks, ClientConfig, ProducerConfig};
+use ottla_wire::record::Compression;
+
+use super::Stop;
+
+/// Settings by name; it remembers which of them were asked for.
+#[derive(Clone, Debug, Default)]
+pub struct Properties {
+    values: BTreeMap<String, String>,
+    /// The file that each value is from, if it is from one.
+    files: BTreeMap<String, String>,
+    used: RefCell<BTreeSet<String>>,
+}
+
+impl Properties {
+    /// Reads a property file.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub fn file(path: &str) -> Result<Self, Stop> {
+        let pairs = ottla_config::read_properties(Path::new(path));
+        let values: BTreeMap<_, _> = pairs.map_err(Stop::error)?.into_iter().collect();
+        let files = values.keys().map(|key| (key.clone(), path.to_owned())).collect();
+        Ok(Self { values, files, ..Self::default() })
+    }
+
+    /// Adds words of the form `key=value`; a word without `=` sets its key to nothing, as
+    /// `CommandLineUtils.parseKeyValueArgs` does.
+    pub fn pairs<'a>(&mut self, words: impl IntoIterator<Item = &'a str>) {
+        for word in words {
+            let (key, value) = word.split_once('=').unwrap_or((word, ""));
+            self.set(key, value);
+        }
+    }
+
+    /// Sets one.
+    pub fn set(&mut self, key: &str, value: &str) {
+        self.files.remove(key);
+        self.values.insert(key.to_owned(), value.to_owned());
+    }
+
+    /// Takes over what the other one has.
+    pub fn extend(&mut self, other: Self) {
+        self.files.retain(|key, _| !other.values.contains_key(key));
+        self.files.extend(other.files);
+        self.values.extend(other.values);
+    }
+
+    /// The end of a complaint about `key`: its file and line. Empty if it is not from a file.
+    pub fn origin(&self, key: &str) -> String {
+        let Some(file) = self.files.get(key) else { return String::new() };
+        match ottla_config::line_of(Path::new(file), key) {
+            Some(line) => format!(" (set in {file}, line {line})"),
+            None => format!(" (set in {file})"),
+        }
+    }
+
+    /// The complaint about the value of a setting, and what it has to be.
+    pub fn invalid(&self, key: &str, text: &str, wanted: &str) -> Stop {
+        let origin = self.origin(key);
+        Stop::error(format!("{key}={text} cannot be used: it has to be {wanted}{origin}"))
+    }
+
+    /// The text of a setting, which counts as used from now on.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        let value = self.values.get(key)?;
+        self.used.borrow_mut().insert(key.to_owned());
+        Some(value.trim())
+    }
+
+    /// Every setting, by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
+    /// A setting as a number.
+    ///
+    /// # Errors
+    /// It is no number.
+    pub fn number<T: FromStr>(&self, key: &str) -> Result<Option<T>, Stop> {
+        let Some(text) = self.get(key) else { return Ok(None) };
+        text.parse().map(Some).map_err(|_| self.invalid(key, text, "a number that fits"))
+    }
+
+    /// A setting that is `true` or `false`.
+    ///
+    /// # Errors
+    /// It is neither.
+    pub fn flag(&self, key: &str) -> Result<Option<bool>, Stop> {
+        match self.get(key) {
+            None => Ok(None),
+            Some(text) if text.eq_ignore_ascii_case("true") => Ok(Some(true)),
+            Some(text) if text.eq_ignore_ascii_case("false") => Ok(Some(false)),
+            Some(text) => Err(self.invalid(key, text, "true or false")),
+        }
+    }
+
+    /// Changes `field` if the setting, in milliseconds, is there.
+    ///
+    /// # Errors
+    /// It is no number.
+    pub fn millis(&self, key: &str, field: &mut Duration) -> Result<(), Stop> {
+        if let Some(millis) = self.number::<u64>(key)? {
+            *field = Duration::from_millis(millis);
+        }
+        Ok(())
+    }
+
+    /// Changes `field` if the setting is there.
+    ///
+    /// # Errors
+    /// It is no number.
+    pub fn into<T: FromStr>(&self, key: &str, field: &mut T) -> Result<(), Stop> {
+        if let Some(value) = self.number(key)? {
+            *field = value;
+        }
+        Ok(())
+    }
+
+    /// What every client can be told; `bootstrap.servers` where the command line says nothing.
+    ///
+    /// # Errors
+    /// A value cannot be used, or asks for what this client does not have.
+    pub fn client(&self, config: &mut ClientConfig) -> Result<(), Stop> {
+        match self.get("security.protocol").unwrap_or("PLAINTEXT") {
+            "PLAINTEXT" => {}
+            other => {
+                let origin = self.origin("security.protocol");
+                let message = format!(
+                    "security.protocol={other}: Ottla's commands use PLAINTEXT only{origin}"
+                );
+                return Err(Stop::error(message));
+            }
+        }
+        if let Some(id) = self.get("client.id") {
+            config.client_id = id.to_owned();
+        }
+        self.millis("request.timeout.ms", &mut config.request_timeout)?;
+        self.millis("default.api.timeout.ms", &mut config.api_timeout)?;
+        self.millis("socket.connection.setup.timeout.ms", &mut config.connect_timeout)?;
+        self.millis("reconnect.backoff.ms", &mut config.reconnect_backoff)?;
+        self.millis("reconnect.backoff.max.ms", &mut config.reconnect_backoff_max)?;
+        self.millis("retry.backoff.ms", &mut config.retry_backoff)?;
+        self.millis("metadata.max.age.ms", &mut config.metadata_max_age)?;
+        if let Some(create) = self.flag("allow.auto.create.topics")? {
+            config.auto_create_topics = create;
+        }
+        Ok(())
+    }
+
+    /// What a producer can be told, with what every client can.
+    ///
+    /// # Errors
+    /// A value cannot be used.
+    pub fn producer(&self, config: &mut ProducerConfig) -> Result<(), Stop> {
+        self.client(&mut config.client)?;
+        config.acks = match self.get("acks") {
+            None => config.acks,
+            Some("all" | "-1") => Acks::All,
+            Some("1") => Acks::Leader,
+            Some("0") => Acks::None,
+            Some(other) => return Err(self.invalid("acks", other, "all, 1 or 0")),
+        };
+        self.into("buffer.memory", &mut config.buffer_memory)?;
+        let batching = &mut config.batching;
+        self.into("batch.size", &mut batching.batch_size)?;
+        self.into("linger.ms", &mut batching.linger_ms)?;
+        self.into("delivery.timeout.ms", &mut batching.delivery_timeout_ms)?;
+        self.into("retries", &mut batching.retries)?;
+        self.into("retry.backoff.ms", &mut batching.retry_backoff_ms)?;
+        self.into("retry.backoff.max.ms", &mut batching.retry_backoff_max_ms)?;
+        self.into("max.in.flight.requests.per.connection", &mut batching.max_in_flight)?;
+        self.into("max.request.size", &mut batching.max_request_size)?;
+        self.into("max.block.ms", &mut batching.max_block_ms)?;
+        if let Some(name) = self.get("compression.type") {
+            batching.compression = Compression::from_name(name).ok_or_else(|| {
+                self.invalid("compression.type", name, "none, gzip, snappy, lz4 or zstd")
+            })?;
+            let level = format!("compression.{name}.level");
+            batching.compression_level = self.number(&level)?.or(batching.compression_level);
+        }
+        if let Some(idempotent) = self.flag("enable.idempotence")? {
+            batching.idempotent = idempotent;
+        }
+        if let Some(ignored) = self.flag("partitioner.ignore.keys")? {
+            batching.ignore_keys = ignored;
+        }
+        if let Some(class) = self.get("partitioner.class")
+            && class.ends_with("RoundRobinPartitioner")
+        {
+            batching.strategy = Strategy::RoundRobin;
+        }
+        Ok(())
+    }
+
+    /// Says on standard error which settings nobody asked for.
+    pub fn warn_of_unused(&self) {
+        let used = self.used.borrow();
+        let unused: Vec<&str> =
+            self.values.keys().filter(|key| !used.contains(*key)).map(String::as_str).collect();
+        if !unused.is_empty() {
+            let unused = unused.join(", ");
+            eprintln!("WARN settings without effect here: {unused}");
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! Dates and durations as Java's tools read and print them.
+
+/// Milliseconds since the epoch of a date as `--to-datetime` has it: `yyyy-MM-ddTHH:mm:ss.SSS`,
+/// with or without a time zone (UTC without).
+///
+/// # Errors
+/// It is no such date.
+pub fn date_time(text: &str) -> Result<i64, String> {
+    let read = || {
+        let (date, time) = text.split_once('T')?;
+        let zoned = time.contains(['+', '-', 'Z']);
+        read_date_time(date, &if zoned { time.to_owned() } else { format!("{time}Z") })
+    };
+    read().ok_or_else(|| format!("'{text}' is not a date: write 2026-01-31T18:30:00.000"))
+}
+
+/// Milliseconds since the epoch of a time as people write it: how long ago (`45s`, `30m`, `2h`,
+/// `7d`, `PT2H`), or a date with as much of the clock as it needs (`2026-01-31`,
+/// `2026-01-31T18:30`), in UTC.
+///
+/// # Errors
+/// It is no such time.
+pub fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
+    let units = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
+    let ago = units.iter().find_map(|(letter, unit)| {
+        let amount = text.strip_suffix(*letter).filter(|amount| !amount.is_empty())?;
+        digits(amount)?.checked_mul(*unit)
+    });
+    if let Some(ago) = ago.or_else(|| read_duration(text)) {
+        return Ok(now_ms.saturating_sub(ago));
+    }
+    // what is left out of a date is nothing
+    let whole = ["", ".000", ":00.000", "T00:00:00.000"];
+    let found = whole.iter().find_map(|rest| date_time(&format!("{text}{rest}")).ok());
+    found.ok_or_else(|| format!("'{text}' is not a time: write 2h, 7d or 2026-01-31T18:30"))
+}
+
+fn read_date_time(date: &str, time: &str) -> Option<i64> {
+    let mut date = date.splitn(3, '-');
+    let mut number = |most: i64| digits(date.next()?).filter(|number| *number <= most);
+    let (year, month, day) = (number(9_999)?, number(12)?, number(31)?);
+    let zone = time.find(['+', '-', 'Z'])?;
+    let (clock, zone) = time.split_at_checked(zone)?;
+    let (clock, millis) = clock.split_once('.')?;
+    let mut clock = clock.splitn(3, ':');
+    let mut number = |most: i64| digits(clock.next()?).filter(|number| *number <= most);
+    let (hour, minute, second) = (number(23)?, number(59)?, number(59)?);
+    let millis = digits(millis).filter(|millis| *millis <= 999)?;
+    if month < 1 || day < 1 || day > days_in(year, month) {
+        return None;
+    }
+    let minutes = (days_since_epoch(year, month, day) * 24 + hour) * 60 + minute;
+    Some(((minutes - zone_minutes(zone)?) * 60 + second) * 1_000 + millis)
+}
+
+fn digits(text: &str) -> Option<i64> {
+    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
+}
+
+/// `Z`, `+01:00` or `+01`, in minutes east of UTC.
+fn zone_minutes(zone: &str) -> Option<i64> {
+    if zone.starts_with('Z') {
+        return Some(0);
+    }
+    let sign = if zone.starts_with('-') { -1 } else { 1 };
+    let hours = digits(zone.get(1..3)?).filter(|hours| *hours <= 23)?;
+    let minutes = match zone.get(3..6).and_then(|rest| rest.strip_prefix(':')) {
+        Some(minutes) => digits(minutes).filter(|minutes| *minutes <= 59)?,
+        None => 0,
+    };
+    Some(sign * (hours * 60 + minutes))
+}
+
+fn is_leap(year: i64) -> bool {
+    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
+}
+
+fn days_in(year: i64, month: i64) -> i64 {
+    match month {
+        2 if is_leap(year) => 29,
+        2 => 28,
+        4 | 6 | 9 | 11 => 30,
+        _ => 31,
+    }
+}
+
+/// Days from 1970-01-01, by counting in years that begin in March.
+fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
+    let year = if month <= 2 { year - 1 } else { year };
+    let month = (month + 9) % 12;
+    let day_of_year = (153 * month + 2) / 5 + day - 1;
+    let era = year.div_euclid(400);
+    let year_of_era = year.rem_euclid(400);
+    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
+    era * 146_097 + day_of_era - 719_468
+}
+
+/// Milliseconds of a duration as `--by-duration` has it (`PnDTnHnMn.nS`, ISO 8601).
+///
+/// # Errors
+/// It is no such duration.
+pub fn duration(text: &str) -> Result<i64, String> {
+    read_duration(text).ok_or_else(|| {
+        format!("'{text}' is not a duration: write PT2H for two hours, P1D for a day")
+    })
+}
+
+fn read_duration(text: &str) -> Option<i64> {
+    let upper = text.to_ascii_uppercase();
+    let (sign, rest) = match upper.strip_prefix('-') {
+        Some(rest) => (-1_i64, rest),
+        None => (1, upper.strip_prefix('+').unwrap_or(&upper)),
+    };
+    let rest = rest.strip_prefix('P')?;
+    let (days, times) = match rest.split_once('T') {
+        Some((days, times)) => (days, Some(times)),
+        None => (rest, None),
+    };
+    let mut total = 0_i64;
+    let mut parts = 0;
+    let mut add = |amount: &str, unit: i64| -> Option<()> {
+        parts += 1;
+        total = total.checked_add(scaled(amount, unit)?)?;
+        Some(())
+    };
+    if !days.is_empty() {
+        let days = days.strip_suffix('D').filter(|days| !days.contains(['.', ',']))?;
+        add(days, 86_400_000)?;
+    }
+    if let Some(times) = times {
+        let mut left = times;
+        for (letter, unit) in [('H', 3_600_000), ('M', 60_000), ('S', 1_000)] {
+            if let Some((amount, after)) = left.split_once(letter) {
+                if letter != 'S' && amount.contains(['.', ',']) {
+                    return None;
+                }
+                add(amount, unit)?;
+                left = after;
+            }
+        }
+        if !left.is_empty() || times.is_empty() {
+            return None;
+        }
+    }
+    if parts == 0 { None } else { total.checked_mul(sign) }
+}
+
+/// A number with a sign and perhaps a fraction, times `unit`.
+fn scaled(amount: &str, unit: i64) -> Option<i64> {
+    let amount = amount.replace(',', ".");
+    let (whole, fraction) = amount.split_once('.').unwrap_or((&amount, ""));
+    let negative = whole.starts_with('-');
+    let unsigned = whole.strip_prefix(['-', '+']).unwrap_or(whole);
+    let whole = digits(unsigned).filter(|_| !unsigned.is_empty())?.checked_mul(unit)?;
+    if fraction.len() > 9 || (!fraction.is_empty() && digits(fraction).is_none()) {
+        return None;
+    }
+    let millis = digits(&format!("{fraction:0<3}").chars().take(3).collect::<String>())?;
+    let fraction = if amount.contains('.') { millis } else { 0 };
+    let total = whole.checked_add(fraction)?;
+    Some(if negative { -total } else { total })
+}
+
+/// A time in UTC, in the letters of Java's `SimpleDateFormat` that are about dates and times.
+pub fn date(format: &str, ms: i64) -> String {
+    let (days, in_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
+    let (year, month, day) = civil(days);
+    let mut out = String::new();
+    let mut letters = format.chars().peekable();
+    while let Some(letter) = letters.next() {
+        let mut width = 1;
+        while letters.next_if_eq(&letter).is_some() {
+            width += 1;
+        }
+        let value = match letter {
+            'y' if width == 2 => year.rem_euclid(100),
+            'y' => year,
+            'M' => month,
+            'd' => day,
+            'H' => in_day / 3_600_000,
+            'm' => in_day / 60_000 % 60,
+            's' => in_day / 1000 % 60,
+            'S' => in_day % 1000,
+            other => {
+                out.extend(std::iter::repeat_n(other, width));
+                continue;
+            }
+        };
+        out.push_str(&format!("{value:0width$}"));
+    }
+    out
+}
+
+/// Year, month and day of a day counted from 1970 (the proleptic Gregorian calendar).
+fn civil(days: i64) -> (i64, i64, i64) {
+    // counted from the first of March of year 0, so that a leap day is the last of its year
+    let days = days + 719_468;
+    let era = days.div_euclid(146_097);
+    let of_era = days.rem_euclid(146_097);
+    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
+    let of_year = of_era - (365 * year + year / 4 - year / 100);
+    let month = (5 * of_year + 2) / 153;
+    let day = of_year - (153 * month + 2) / 5 + 1;
+    let month = if month < 10 { month + 3 } else { month - 9 };
+    (year + era * 400 + i64::from(month <= 2), month, day)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_are_read_as_java_reads_them() {
+        assert_eq!(date_time("1970-01-01T00:00:00.000"), Ok(0));
+        assert_eq!(date_time("2001-01-01T00:00:00.000Z"), Ok(978_307_200_000));
+        assert_eq!(date_time("2001-01-01T00:00:00.000+01:00"), Ok(978_303_600_000));
+        assert_eq!(date_time("2001-01-01T00:00:00.000-0130"), Ok(978_310_800_000));
+        assert_eq!(date_time("2024-02-29T23:59:59.999"), Ok(1_709_251_199_999));
+        assert_eq!(date_time("1969-12-31T23:59:59.000"), Ok(-1_000));
+        for wrong in
+            ["2023-02-29T00:00:00.000", "2001-13-01T00:00:00.000", "2001-01-01T25:00:00.000"]
+        {
+            assert!(date_time(wrong).is_err_and(|said| said.contains(wrong)), "{wrong}");
+        }
+        for wrong in ["2001-01-01T00:00:00", "silly", "2001-01-01", "2001-01-01T", ""] {
+            assert!(date_time(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn people_leave_out_what_goes_without_saying() {
+        let day = 86_400_000;
+        for (text, millis) in [
+            ("45s", 10 * day - 45_000),
+            ("2h", 10 * day - 7_200_000),
+            ("7d", 3 * day),
+            ("P1D", 9 * day),
+            ("1970-01-03", 2 * day),
+            ("1970-01-03T01:30", 2 * day + 5_400_000),
+            ("1970-01-03T01:30:05", 2 * day + 5_405_000),
+            ("1970-01-03T01:30:05.007", 2 * day + 5_405_007),
+        ] {
+            assert_eq!(moment(text, 10 * day), Ok(millis), "{text}");
+        }
+        for wrong in ["", "d", "-7d", "soon", "7", "7w", "1970-13-01", "1970-01-03T25:00"] {
+            assert!(moment(wrong, 0).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn durations_are_read_as_java_reads_them() {
+        for (text, millis) in [
+            ("PT0S", 0),
+            ("PT1H", 3_600_000),
+            ("P1D", 86_400_000),
+            ("P1DT2H3M4.5S", 93_784_500),
+            ("pt1m", 60_000),
+            ("PT-1M", -60_000),
+            ("-PT1M", -60_000),
+            ("PT1,25S", 1_250),
+            ("PT-1.5S", -1_500),
+        ] {
+            assert_eq!(duration(text), Ok(millis), "{text}");
+        }
+        for wrong in ["", "P", "PT", "5m", "P1H", "PT1D", "PT1.5M", "P1DT", "PTS", "PT1S1H", "PTxS"]
+        {
+            assert!(duration(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! The commands that act as clients of a cluster, or read its files. Commands that run a broker
+//! belong to the `ottla` binary.
+//!
+//! Internal to Ottla: this crate has no stable API.
+
+pub mod cat;
+mod clients;
+pub mod cluster;
+pub mod kafka;
+pub mod kit;
+mod reassignment;
+pub mod short;

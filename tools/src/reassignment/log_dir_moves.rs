@@ -1,0 +1,205 @@
+//! Replicas that `reassign-partitions` sends to log directories of their brokers (`log_dirs` in its
+//! file).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use kafka_protocol::error::ResponseError;
+use ottla_client::Admin;
+use ottla_wire::base::TopicPartition;
+
+use crate::kit::{Out, Stop, exception};
+
+/// A replica: its broker and its partition.
+pub(crate) type Replica = (i32, TopicPartition);
+
+/// The path of a log directory for each of some replicas.
+pub(crate) type Dirs = BTreeMap<Replica, String>;
+
+/// What stands in the file for a replica that may lie anywhere.
+pub(crate) const ANY: &str = "any";
+
+/// A replica that is to come to its broker first is asked for so often.
+const AGAIN: Duration = Duration::from_millis(100);
+
+/// As Kafka's tools name a replica.
+fn named((broker, at): &Replica) -> String {
+    format!("{at}-{broker}")
+}
+
+/// Where a replica lies, and where it is on its way to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Place {
+    now: Option<String>,
+    then: Option<String>,
+}
+
+/// Asks the brokers for the places of these replicas. One that no broker has is left out.
+async fn places(
+    admin: &Admin,
+    replicas: impl Iterator<Item = &Replica>,
+) -> Result<BTreeMap<Replica, Place>, Stop> {
+    let wanted: BTreeSet<&Replica> = replicas.collect();
+    let brokers: BTreeSet<i32> = wanted.iter().map(|(broker, _)| *broker).collect();
+    let mut places: BTreeMap<Replica, Place> = BTreeMap::new();
+    for broker in brokers {
+        for dir in admin.describe_log_dirs(broker).await? {
+            for found in dir.replicas {
+                let replica = (broker, found.partition);
+                if !wanted.contains(&replica) {
+                    continue;
+                }
+                let place = places.entry(replica).or_default();
+                let which = if found.is_future { &mut place.then } else { &mut place.now };
+                *which = Some(dir.path.clone());
+            }
+        }
+    }
+    Ok(places)
+}
+
+/// Where these replicas lie now.
+pub(crate) async fn current(
+    admin: &Admin,
+    replicas: impl Iterator<Item = &Replica>,
+) -> Result<Dirs, Stop> {
+    let places = places(admin, replicas).await?;
+    Ok(places.into_iter().filter_map(|(replica, place)| Some((replica, place.now?))).collect())
+}
+
+/// Sends replicas to their directories, and waits for those that are not at their brokers yet.
+pub(crate) async fn begin(
+    admin: &Admin,
+    mut left: Dirs,
+    patience: Duration,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let begun = Instant::now();
+    loop {
+        let brokers: BTreeSet<i32> = left.keys().map(|(broker, _)| *broker).collect();
+        for broker in brokers {
+            let sent = left.iter().filter(|((id, _), _)| *id == broker);
+            let sent = sent.map(|((_, at), path)| (at.clone(), path.clone())).collect();
+            for (at, result) in admin.alter_replica_log_dirs(broker, &sent).await? {
+                let replica = (broker, at);
+                match result {
+                    Ok(()) => {
+                        let path = left.remove(&replica).unwrap_or_default();
+                        // the space at the end is Kafka's
+                        out.line(format!(
+                            "Successfully started moving log directory to {path} for replica {} \
+                             with broker {broker} ",
+                            replica.1
+                        ))?;
+                    }
+                    Err(ResponseError::ReplicaNotAvailable) => {}
+                    Err(error) => {
+                        let (replica, why) = (named(&replica), exception::explained(error));
+                        return Err(Stop::error(format!(
+                            "Error: Failed to alter dir for {replica}: {why}"
+                        )));
+                    }
+                }
+            }
+        }
+        if left.is_empty() {
+            return Ok(());
+        }
+        if begun.elapsed() >= patience {
+            let left = left.keys().map(named).collect::<Vec<_>>().join(",");
+            return Err(Stop::error(format!(
+                "Timed out: these replicas are not at their brokers yet: {left}"
+            )));
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// How far replicas are on the way to their directories.
+pub(crate) struct Progress {
+    /// Whether any is still on its way.
+    pub(crate) is_copying: bool,
+    /// The partitions with a replica that does not lie where it is to.
+    pub(crate) misplaced: BTreeSet<TopicPartition>,
+}
+
+/// Says how far they are.
+pub(crate) async fn verify(admin: &Admin, wanted: &Dirs, out: &mut Out) -> Result<Progress, Stop> {
+    let places = places(admin, wanted.keys()).await?;
+    let states = wanted.iter().map(|(replica, path)| state(replica, path, places.get(replica)));
+    let lines: Vec<String> = states.collect();
+    // an empty line if there is none, as Kafka prints it
+    out.line(lines.join("\n"))?;
+    let lies_in = |replica| places.get(replica).and_then(|place| place.now.as_ref());
+    let misplaced = wanted.iter().filter(|(replica, path)| lies_in(*replica) != Some(path));
+    Ok(Progress {
+        is_copying: places.values().any(|place| place.then.is_some()),
+        misplaced: misplaced.map(|((_, at), _)| at.clone()).collect(),
+    })
+}
+
+fn state(replica: &Replica, path: &str, place: Option<&Place>) -> String {
+    let (broker, at) = replica;
+    let name = named(replica);
+    let Some(Place { now: Some(now), then }) = place else {
+        return format!(
+            "Partition {at} is not found in any live log dir on broker {broker}. One that it has \
+             may be offline."
+        );
+    };
+    match then {
+        Some(then) if then == path => {
+            format!("Reassignment of replica {name} is still in progress.")
+        }
+        Some(then) => format!(
+            "Partition {at} on broker {broker} is being moved to log dir {then} instead of {path}."
+        ),
+        None if now == path => format!("Reassignment of replica {name} completed successfully."),
+        None => format!(
+            "Partition {at} on broker {broker} is not being moved from log dir {now} to {path}."
+        ),
+    }
+}
+
+/// Keeps replicas where they are that are on their way to other directories; false if none was.
+pub(crate) async fn cancel(
+    admin: &Admin,
+    wanted: &Dirs,
+    patience: Duration,
+    out: &mut Out,
+) -> Result<bool, Stop> {
+    let places = places(admin, wanted.keys()).await?;
+    let moving = places.into_iter().filter(|(_, place)| place.then.is_some());
+    let back: Dirs = moving.filter_map(|(replica, place)| Some((replica, place.now?))).collect();
+    if back.is_empty() {
+        return Ok(false);
+    }
+    begin(admin, back, patience, out).await?;
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_is_where_its_broker_says() {
+        let replica = (1, TopicPartition::new("orders", 0));
+        let place = |now: Option<&str>, then: Option<&str>| Place {
+            now: now.map(str::to_owned),
+            then: then.map(str::to_owned),
+        };
+        let said = |place: Option<Place>| state(&replica, "/b", place.as_ref());
+        for (place, words) in [
+            (place(Some("/a"), Some("/b")), "replica orders-0-1 is still in progress."),
+            (place(Some("/a"), Some("/c")), "is being moved to log dir /c instead of /b."),
+            (place(Some("/b"), None), "replica orders-0-1 completed successfully."),
+            (place(Some("/a"), None), "is not being moved from log dir /a to /b."),
+            (place(None, Some("/b")), "is not found in any live log dir on broker 1."),
+        ] {
+            let said = said(Some(place));
+            assert!(said.contains(words), "{said}");
+        }
+        assert!(said(None).contains("offline"));
+    }
+}

@@ -1,0 +1,6 @@
+//! Reassignment plans, files and throttles, shared by `reassign-partitions` and `cluster balance`.
+
+pub(crate) mod log_dir_moves;
+pub(crate) mod placement_file;
+pub(crate) mod spread;
+pub(crate) mod throttles;

@@ -1,0 +1,100 @@
+//! Limits for moves (`--throttle`): settings of the brokers and topics that take part, as Kafka's
+//! tools make them and take them away.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_client::Admin;
+use ottla_client::admin::{ConfigChange, ResourceKind};
+
+use super::spread::Placement;
+use crate::kit::{Out, Stop, exception};
+
+const RATES: [&str; 2] =
+    ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const REPLICAS: [&str; 2] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+
+/// The limit of copies between the log directories of a broker.
+const BETWEEN_DIRS: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
+async fn alter(
+    admin: &Admin,
+    kind: ResourceKind,
+    name: &str,
+    changes: &[ConfigChange],
+) -> Result<(), Stop> {
+    let done = admin.alter_configs(kind, name, changes).await?;
+    done.map_err(|refusal| Stop::error(format!("{name}: {}", exception::refused(&refusal))))
+}
+
+/// Lets the moves from one placement to another copy at most `rate` bytes a second from each
+/// broker, and as many to each.
+pub(crate) async fn set(
+    admin: &Admin,
+    (before, after): (&Placement, &Placement),
+    rate: i64,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let mut topics: BTreeMap<&str, [Vec<String>; 2]> = BTreeMap::new();
+    let mut brokers = BTreeSet::<i32>::new();
+    for (at, targets) in after {
+        let sources = before.get(at).map_or(&[][..], Vec::as_slice);
+        let new = targets.iter().filter(|id| !sources.contains(id));
+        let [leaders, followers] = topics.entry(&at.topic).or_default();
+        let pair = |id: &i32| format!("{}:{id}", at.partition);
+        leaders.extend(sources.iter().map(pair));
+        followers.extend(new.map(pair));
+        brokers.extend(sources.iter().chain(targets));
+    }
+    for (topic, replicas) in &topics {
+        let named = REPLICAS.iter().zip(replicas).filter(|(_, pairs)| !pairs.is_empty());
+        let changes: Vec<_> =
+            named.map(|(key, pairs)| ConfigChange::Set((*key).into(), pairs.join(","))).collect();
+        alter(admin, ResourceKind::Topic, topic, &changes).await?;
+    }
+    let changes = RATES.map(|key| ConfigChange::Set(key.into(), rate.to_string()));
+    for broker in &brokers {
+        alter(admin, ResourceKind::Broker, &broker.to_string(), &changes).await?;
+    }
+    out.line(format!("Copies are held to {rate} B/s, from and to each broker"))
+}
+
+/// Lets each of these brokers copy at most `rate` bytes a second between its log directories.
+pub(crate) async fn set_for_dirs(
+    admin: &Admin,
+    brokers: &BTreeSet<i32>,
+    rate: i64,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let change = [ConfigChange::Set(BETWEEN_DIRS.into(), rate.to_string())];
+    for broker in brokers {
+        alter(admin, ResourceKind::Broker, &broker.to_string(), &change).await?;
+    }
+    out.line(format!("Copies between log directories are held to {rate} B/s on each broker"))
+}
+
+/// Takes all limits from these topics, and from all brokers.
+pub(crate) async fn clear(
+    admin: &Admin,
+    topics: &BTreeSet<String>,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let s = |count: usize| if count == 1 { "" } else { "s" };
+    let brokers = admin.describe_cluster().await?.brokers;
+    let brokers: BTreeSet<i32> = brokers.iter().map(|broker| broker.broker_id.0).collect();
+    let names = brokers.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let (count, listed) = (brokers.len(), names.join(","));
+    out.line(format!("Clearing broker-level throttles on broker{} {listed}", s(count)))?;
+    let rates = RATES.into_iter().chain([BETWEEN_DIRS]);
+    let changes: Vec<_> = rates.map(|key| ConfigChange::Delete(key.into())).collect();
+    for broker in &names {
+        alter(admin, ResourceKind::Broker, broker, &changes).await?;
+    }
+    let listed = topics.iter().map(String::as_str).collect::<Vec<_>>().join(",");
+    out.line(format!("Clearing topic-level throttles on topic{} {listed}", s(topics.len())))?;
+    let changes = REPLICAS.map(|key| ConfigChange::Delete(key.into()));
+    for topic in topics {
+        alter(admin, ResourceKind::Topic, topic, &changes).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,90 @@
+//! `ottla consume TOPIC`: `ottla console-consumer` for every day. It begins with the first record.
+
+use ottla_client::admin::OffsetSpec;
+
+use crate::kafka::console_consumer;
+use crate::kit::{self, Added, Given, Out, Spec, Stop, Tool, block_on};
+
+/// The command.
+/// The command.
+pub const TOOL: Tool = Tool {
+    name: "consume",
+    about: "Print the records of a topic, from the first one on",
+    spec,
+    run,
+};
+
+/// What one needs to look at records.
+const SHOWN: [&str; 12] = [
+    "new",
+    "max-messages",
+    "timeout-ms",
+    "key",
+    "output",
+    "group",
+    "partition",
+    "offset",
+    "include",
+    "bootstrap-server",
+    "context",
+    "command-config",
+];
+
+fn spec() -> Spec {
+    let spec = Spec {
+        example: "orders",
+        examples: &[
+            "orders --new",
+            "orders --max-messages 10 --key",
+            "orders --partition 0 --offset 500",
+            "orders --group billing",
+            "orders --output json | jq .value",
+        ],
+        ..(console_consumer::TOOL.spec)()
+    };
+    spec.flag("new", "Print only what comes from now on.")
+        .ours()
+        .flag("key", "Print the key in front of the value.")
+        .ours()
+        .default_of("offset", "earliest")
+        .word("topic", "TOPIC")
+        .shown(&SHOWN)
+        .usual(usual)
+}
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    kit::exception::leave_names_out();
+    if let Some(topic) = given.value("topic")? {
+        block_on(check_start(given, topic))?;
+    }
+    console_consumer::run(given, out)
+}
+
+/// Whoever mistypes a topic, partition or offset would wait for ever, and the broker might make
+/// the topic.
+async fn check_start(given: &Given, topic: &str) -> Result<(), Stop> {
+    let admin = given.admin("command-config")?;
+    let only = given.number("partition")?;
+    let partitions = kit::partitions(&admin, topic, only).await?;
+    let Some(at) = only.and(partitions.first()) else { return Ok(()) };
+    let Some(Ok(wanted)) = given.value("offset")?.map(str::parse::<i64>) else { return Ok(()) };
+    let offset = async |spec| {
+        Ok::<_, Stop>(kit::offsets(&admin, &partitions, spec).await?.remove(at).unwrap_or(0))
+    };
+    let (start, end) = (offset(OffsetSpec::Earliest).await?, offset(OffsetSpec::Latest).await?);
+    if (start..=end).contains(&wanted) {
+        return Ok(());
+    }
+    Err(Stop::error(format!("{at} has no offset {wanted}: it begins at {start} and ends at {end}")))
+}
+
+fn usual(given: &Given) -> Added {
+    let mut added = Vec::new();
+    if !given.has("new") && !given.has("offset") && !given.has("from-beginning") {
+        added.push(("from-beginning", String::new()));
+    }
+    if given.has("key") {
+        added.push(("formatter-property", "print.key=true".to_owned()));
+    }
+    added
+}

@@ -1,0 +1,6 @@
+//! Short everyday commands, built on the equivalents of Kafka's tools.
+
+pub mod consume;
+pub mod groups;
+pub mod produce;
+pub mod trim;

@@ -1,0 +1,55 @@
+//! `ottla produce TOPIC`: `ottla console-producer` for every day. A line is sent at once.
+
+use crate::kafka::console_producer::{self, Input};
+use crate::kit::{Added, Given, Kind, Out, Spec, Stop, Tool, exception};
+
+/// The command.
+/// The command.
+pub const TOOL: Tool =
+    Tool { name: "produce", about: "Send each line of standard input to a topic", spec, run };
+
+/// How long a line waits for others, in milliseconds: Kafka's tool lets it wait a second.
+const LINGER: &str = "5";
+
+/// What one needs to send records.
+const SHOWN: [&str; 8] = [
+    "key-separator",
+    "compression-codec",
+    "reader-property",
+    "command-property",
+    "output",
+    "bootstrap-server",
+    "context",
+    "command-config",
+];
+
+fn spec() -> Spec {
+    let spec = Spec {
+        example: "orders < orders.txt",
+        examples: &["orders", "orders --key-separator : < pairs.txt"],
+        ..(console_producer::TOOL.spec)()
+    };
+    spec.value("key-separator", Kind::Text, "text", "What parts the key of a line from its value.")
+        .ours()
+        .output()
+        .word("topic", "TOPIC")
+        .shown(&SHOWN)
+        .usual(usual)
+}
+
+fn usual(given: &Given) -> Added {
+    let mut added = Vec::new();
+    if !given.has("timeout") {
+        added.push(("timeout", LINGER.to_owned()));
+    }
+    if let Some(separator) = given.values("key-separator").first() {
+        added.push(("reader-property", "parse.key=true".to_owned()));
+        added.push(("reader-property", format!("key.separator={separator}")));
+    }
+    added
+}
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    exception::leave_names_out();
+    console_producer::run(given, Input::Text(Vec::new()), out)
+}

@@ -1,0 +1,106 @@
+//! `ottla trim TOPIC`: deletes the oldest records of a topic, before an offset or a time.
+
+use std::collections::BTreeMap;
+
+use ottla_client::Admin;
+use ottla_client::admin::OffsetSpec;
+use ottla_wire::base::{Offset, TopicPartition};
+use serde_json::{Value, json};
+
+use crate::clients::producing::now_ms;
+use crate::kit::{self, Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, times};
+
+/// The command.
+/// The command.
+pub const TOOL: Tool =
+    Tool { name: "trim", about: "Delete the oldest records of a topic", spec, run };
+
+fn spec() -> Spec {
+    Spec::joptsimple()
+        .example("orders --before 7d")
+        .examples(&["orders --offset 500 --partition 0", "orders --before 2026-01-31T18:30 --yes"])
+        .word("topic", "TOPIC")
+        .value("topic", Kind::Text, "name", "The topic, if no word in front names it.")
+        .value("offset", Kind::Long, "offset", "Delete records before this offset.")
+        .value(
+            "before",
+            Kind::Text,
+            "time",
+            "Delete records that are older: than 45s, 30m, 2h or 7d, or than a time in UTC, as \
+             2026-01-31T18:30. Those that were sent late lie behind younger ones, and stay.",
+        )
+        .value("partition", Kind::Integer, "number", "Only in this partition. Default: all.")
+        .bootstrap()
+        .command_config()
+        .output()
+        .yes()
+}
+
+fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+    let Some(topic) = given.value("topic")? else {
+        return Err(given.usage("which topic?"));
+    };
+    given.require_one(&["offset", "before"])?;
+    let offset = given.number::<i64>("offset")?;
+    if offset.is_some_and(|offset| offset < 0) {
+        return Err(given.usage("offsets begin with 0"));
+    }
+    let time = given.value("before")?.map(|text| times::moment(text, now_ms())).transpose();
+    let time = time.map_err(|why| given.usage(&format!("--before: {why}")))?;
+    let output = given.output()?;
+    block_on(async {
+        let admin = given.admin("command-config")?;
+        let partitions = kit::partitions(&admin, topic, given.number("partition")?).await?;
+        let plan = plan(&admin, &partitions, offset, time).await?;
+        let count = plan.values().map(|(from, to)| to - from).sum::<i64>();
+        let what = format!(
+            "{} of {topic} ({})",
+            counted(usize::try_from(count).unwrap_or(0), "record"),
+            counted(partitions.len(), "partition")
+        );
+        if count > 0 {
+            given.confirm(&admin, &format!("Delete {what}")).await?;
+        }
+        let before = plan.iter().filter(|(_, (from, to))| from < to);
+        let before: BTreeMap<_, _> =
+            before.map(|(at, (_, to))| (at.clone(), Offset(*to))).collect();
+        for (at, result) in admin.delete_records_of(&before).await? {
+            result.map_err(|error| Stop::error(format!("{at}: {error}")))?;
+        }
+        if output == Output::Table {
+            return out.line(format!("Deleted {what} on {}.", given.place()));
+        }
+        let rows = plan.iter().map(|(at, (from, to))| {
+            let (topic, partition) = (&*at.topic, at.partition);
+            json!({"topic": topic, "partition": partition, "deleted": to - from, "start": to})
+        });
+        output.print(&rows.collect::<Value>(), out).map(drop)
+    })
+}
+
+/// Where each partition begins, and where it is to begin.
+async fn plan(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+    offset: Option<i64>,
+    time: Option<i64>,
+) -> Result<BTreeMap<TopicPartition, (i64, i64)>, Stop> {
+    let starts = kit::offsets(admin, partitions, OffsetSpec::Earliest).await?;
+    let ends = kit::offsets(admin, partitions, OffsetSpec::Latest).await?;
+    let last = ends.values().copied().max().unwrap_or(0);
+    if let Some(offset) = offset.filter(|offset| *offset > last) {
+        return Err(Stop::error(format!("there is no offset {offset}: the records end at {last}")));
+    }
+    let since = match time {
+        Some(time) => kit::offsets(admin, partitions, OffsetSpec::At(time)).await?,
+        None => BTreeMap::new(),
+    };
+    let places = partitions.iter().map(|at| {
+        let of = |found: &BTreeMap<_, i64>| found.get(at).copied();
+        let (start, end) = (of(&starts).unwrap_or(0), of(&ends).unwrap_or(0));
+        // where nothing is younger, all of it goes
+        let wanted = offset.or(of(&since)).unwrap_or(end);
+        (at.clone(), (start, wanted.clamp(start, end.max(start))))
+    });
+    Ok(places.collect())
+}
