@@ -179,7 +179,8 @@ impl Cluster {
     pub(crate) fn publish(&self, voter: Option<Arc<RaftConsensus>>) {
         if !self.settings.votes() && voter.as_ref().is_some_and(|it| it.members().is_voter()) {
             tracing::warn!(
-                "the metadata here was made by this node alone, and it stays alone; {}",
+                "the local metadata belongs to a single-node cluster, so this node stays \
+                 standalone; {}",
                 founding::HOW_TO_JOIN
             );
         }
@@ -268,8 +269,8 @@ impl Cluster {
             if is_unlisted && !self.has_met_stranger.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
                     cluster = ?String::from_utf8_lossy(principal.get(..64).unwrap_or(principal)),
-                    "a node that belongs to another cluster takes this one for a member, and is \
-                     refused; {}",
+                    "rejected a request from a node of another cluster that treats this node as \
+                     a member; {}",
                     founding::HOW_TO_JOIN
                 );
             }
@@ -294,7 +295,7 @@ impl Cluster {
             match answered.await {
                 Ok(answer) => EnvelopeResponse::default().with_response_data(Some(answer)),
                 Err(error) => {
-                    tracing::debug!(%error, "a voter is not answered");
+                    tracing::debug!(%error, "cannot handle a request from a quorum voter");
                     let code = ResponseError::InvalidRequest.code();
                     EnvelopeResponse::default().with_error_code(code)
                 }
@@ -337,7 +338,8 @@ impl Cluster {
             let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             tracing::warn!(
                 voters,
-                "controller.quorum.voters differs from the cluster's voters, which stay in force"
+                "controller.quorum.voters differs from the voters in the cluster metadata, \
+                 which remain in effect"
             );
         }
     }

@@ -100,7 +100,7 @@ impl Handler<PanicNow> for ControllerActor {
     type Result = ();
 
     fn handle(&mut self, _: PanicNow, _: &mut Context<Self>) {
-        panic!("asked to");
+        panic!("panic requested by the test");
     }
 }
 
@@ -210,7 +210,7 @@ async fn a_damaged_entry_costs_nothing_if_the_snapshot_holds_it_and_is_refused_o
     // what is purged goes with its segment
     let mut made = 0;
     while segments()[0].ends_with("00000000000000000000.log") {
-        assert!(made < 10_000, "nothing is ever purged");
+        assert!(made < 10_000, "the log is never purged");
         assert_eq!(started.create(&format!("t{made}"), 1).await, 0);
         made += 1;
     }
@@ -233,7 +233,7 @@ async fn a_damaged_entry_costs_nothing_if_the_snapshot_holds_it_and_is_refused_o
     let content = std::fs::read(&last).unwrap();
     let refused = start_on(Arc::new(RealDisk), dir.path(), 10_000);
     assert!(refused.handle.allocate_producer_ids().await.is_err());
-    assert_eq!(std::fs::read(&last).unwrap(), content, "nothing was cut off");
+    assert_eq!(std::fs::read(&last).unwrap(), content, "the log must not be truncated");
 }
 
 #[actix::test]
@@ -273,7 +273,10 @@ async fn answered_changes_survive_a_loss_of_power_at_any_call() {
         again.handle.allocate_producer_ids().await.unwrap();
         let image = again.stop().await;
         for name in &answered {
-            assert!(image.topic(name).is_some(), "{name} is lost, power went at call {call}");
+            assert!(
+                image.topic(name).is_some(),
+                "{name} is lost after a power loss at call {call}"
+            );
         }
     }
 }
@@ -370,7 +373,7 @@ async fn a_controller_that_panics_is_rebuilt_from_its_log() {
         tell(&guarded.addr(), PanicNow);
         let deadline = Instant::now() + Duration::from_secs(30);
         while started.handle.allocate_producer_ids().await.is_err() {
-            assert!(Instant::now() < deadline, "the controller was not rebuilt");
+            assert!(Instant::now() < deadline, "the controller was not restarted");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         assert!(started.image.load().topic(&format!("t{round}")).is_some());

@@ -137,10 +137,13 @@ fn doubt_in_silence(node: &Arc<Node>) {
         cluster.look();
         let hears = cluster.hears_voters();
         match (heard.swap(hears, Ordering::Relaxed), hears) {
-            (false, true) => tracing::info!("most voters of the metadata quorum are heard again"),
+            (false, true) => tracing::info!(
+                "controller quorum restored: a majority of voters is reachable again"
+            ),
             (true, false) => tracing::warn!(
-                "most voters of the metadata quorum are not heard: until they are, nothing is \
-                 written here to partitions that have replicas elsewhere, and groups do not work"
+                "controller quorum lost: a majority of voters is unreachable; until it is \
+                 restored, this broker rejects writes to replicated partitions and consumer \
+                 groups are unavailable"
             ),
             _ => {}
         }
@@ -169,7 +172,8 @@ fn step_back_from_full_disks(node: &Arc<Node>) {
         let writes_metadata = full.is_empty() || has_room_for_metadata(&node).await;
         if cluster.hinder(Hindrance::Metadata, !writes_metadata) && !writes_metadata {
             tracing::warn!(
-                "no metadata can be written: until it can, other brokers lead what this one led"
+                "cannot write metadata: this broker has fenced itself, and other brokers lead \
+                 its partitions until it can write again"
             );
         }
         if !(full.is_empty() && low.is_empty()) && writes_metadata {
@@ -201,11 +205,11 @@ fn watch_cores(node: &Arc<Node>) {
             return;
         }
         if moves {
-            tracing::info!("all cores work again");
+            tracing::info!("all cores are responsive again");
         } else {
             tracing::error!(
-                "a core has not answered for {} ms, as when a disk hangs: until it does, other \
-                 brokers lead what this one led",
+                "a core has been unresponsive for {} ms, possibly a hung disk: this broker has \
+                 fenced itself, and other brokers lead its partitions until the core responds",
                 STANDS_STILL.as_millis()
             );
         }
@@ -262,7 +266,7 @@ mod tests {
         type Result = ();
 
         fn handle(&mut self, wished: Wished, _: &mut Context<Self>) {
-            assert!(self.0.try_send(wished).is_ok(), "one is asked for at a time");
+            assert!(self.0.try_send(wished).is_ok(), "only one command is in flight at a time");
         }
     }
 
@@ -287,7 +291,7 @@ mod tests {
             );
             for answer in [Some(false), None, Some(true)] {
                 let asked = timeout(Duration::from_secs(30), wishes.recv()).await.flatten();
-                let Wished { wish, done } = asked.expect("it is asked for again");
+                let Wished { wish, done } = asked.expect("the proposal is retried");
                 assert!(matches!(wish, Wish::InSync(all) if all == [change.clone()]));
                 done.send(answer);
             }

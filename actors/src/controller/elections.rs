@@ -12,14 +12,14 @@ pub(super) fn tell(before: &MetadataImage, after: &MetadataImage, delta: &ImageD
     let (leaders, in_sync) = changes(before, after, delta);
     if let Some(partitions) = leaders.text() {
         match leads {
-            true => tracing::info!(partitions, "new leaders"),
-            false => tracing::debug!(partitions, "new leaders"),
+            true => tracing::info!(partitions, "partition leader changed"),
+            false => tracing::debug!(partitions, "partition leader changed"),
         }
     }
     if let Some(partitions) = in_sync.text() {
         match leads {
-            true => tracing::info!(partitions, "in-sync replicas changed"),
-            false => tracing::debug!(partitions, "in-sync replicas changed"),
+            true => tracing::info!(partitions, "ISR changed"),
+            false => tracing::debug!(partitions, "ISR changed"),
         }
     }
 }

@@ -42,14 +42,14 @@ impl Picky {
 
     async fn until_refused(&self) {
         let before = *self.refused.lock();
-        until("a refusal", || *self.refused.lock() > before).await;
+        until("an injected disk error", || *self.refused.lock() > before).await;
     }
 }
 
 async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !holds() {
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -79,7 +79,7 @@ fn checkpoints(dir: &Path) -> Vec<String> {
 async fn create_until(guarded: &Guarded, made: &mut usize, mut done: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !done() {
-        assert!(Instant::now() < deadline, "waited in vain");
+        assert!(Instant::now() < deadline, "timed out");
         *made += 1;
         assert_eq!(guarded.started.create(&format!("t{made}"), 1).await, 0);
     }
@@ -115,7 +115,7 @@ async fn a_snapshot_that_cannot_be_written_is_written_later() {
         *disk.refusing.lock() = None;
         until("the snapshot", || newest() != before).await;
     }
-    assert_eq!(guarded.generation(), 1, "it never ended");
+    assert_eq!(guarded.generation(), 1, "the controller must not restart");
     let image = guarded.stop().await;
     assert_eq!(image.topic_count(), made);
 }
@@ -135,7 +135,7 @@ async fn an_old_snapshot_that_cannot_be_removed_is_removed_later() {
     assert_eq!(guarded.started.create("meanwhile", 1).await, 0);
     *disk.refusing.lock() = None;
     until("the removal", || checkpoints(dir.path()).len() == 1).await;
-    assert_eq!(guarded.generation(), 1, "it never ended");
+    assert_eq!(guarded.generation(), 1, "the controller must not restart");
     guarded.stop().await;
 }
 
@@ -161,9 +161,12 @@ async fn a_controller_whose_consensus_ends_is_built_anew() {
         let name = format!("t{round}");
         assert_eq!(guarded.started.create(&name, 1).await, 0);
         tell(&guarded.addr(), EndConsensus);
-        until("another controller", || guarded.generation() == round + 2).await;
-        until("its image", || guarded.started.image.load().topic(&name).is_some()).await;
-        assert_eq!(guarded.started.create(&name, 1).await, 36, "{name} is there");
+        until("the controller to restart", || guarded.generation() == round + 2).await;
+        until("the restarted controller's image", || {
+            guarded.started.image.load().topic(&name).is_some()
+        })
+        .await;
+        assert_eq!(guarded.started.create(&name, 1).await, 36, "{name} already exists");
     }
     let image = guarded.stop().await;
     assert_eq!(image.topic_count(), 3);
@@ -203,7 +206,7 @@ async fn a_metadata_log_that_was_taken_away_ends_the_broker() {
     let why = tokio::time::timeout(Duration::from_secs(30), guarded.guardian.lost().reported());
     assert!(why.await.expect("told").contains("controller"));
     assert!(guarded.started.image.load().topic("kept").is_some());
-    assert!(!log.exists(), "what is there at the next start must be what was left");
+    assert!(!log.exists(), "the removed metadata log must not be recreated");
     guarded.crash().await;
 }
 
@@ -220,7 +223,7 @@ async fn a_metadata_log_without_room_goes_on_when_there_is_some() {
         disk.fail_writes(calls, u64::MAX, errno.raw_os_error());
         let waiting = actix::spawn(async move { handle.allocate_producer_ids().await });
         // each takes two calls: the torn end is cut off again
-        until("a second try", || disk.calls() > calls + 3).await;
+        until("a retry", || disk.calls() > calls + 3).await;
         assert!(!waiting.is_finished(), "{errno}: {:?}", waiting.await);
         disk.fail(0, 0, 0);
         let block = waiting.await.unwrap().unwrap();
@@ -230,8 +233,8 @@ async fn a_metadata_log_without_room_goes_on_when_there_is_some() {
     let (calls, handle) = (disk.calls(), guarded.started.handle.clone());
     disk.fail_writes(calls, u64::MAX, Errno::NOSPC.raw_os_error());
     let waiting = actix::spawn(async move { handle.allocate_producer_ids().await });
-    until("a try", || disk.calls() > calls).await;
-    assert_eq!(guarded.generation(), 1, "it never ended");
+    until("a write attempt", || disk.calls() > calls).await;
+    assert_eq!(guarded.generation(), 1, "the controller must not restart");
     guarded.stop().await;
     assert!(waiting.await.unwrap().is_err());
 }

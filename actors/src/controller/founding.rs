@@ -42,8 +42,8 @@ const HESITATION: Duration = Duration::from_millis(1_000);
 const WAITING: Duration = Duration::from_secs(10);
 
 /// What helps a node that is in the wrong cluster.
-pub(super) const HOW_TO_JOIN: &str = "a node joins a cluster only with empty log directories; to \
-    keep its data, make it a controller and let new, empty nodes join it";
+pub(super) const HOW_TO_JOIN: &str = "a node can join a cluster only with empty log directories; \
+     to keep its data, make it a controller and let new, empty nodes join it";
 
 /// The ids that one list of voters may give its cluster. Their first characters follow from the
 /// list, so that nodes with different lists never begin together; the others are drawn.
@@ -108,11 +108,11 @@ async fn ask(transport: &dyn Transport, host: &str, port: u16) -> Result<Introdu
     let answer = connection.call(0, &EnvelopeRequest::default(), ANSWER).await;
     let answer = answer.ok();
     if answer.as_ref().is_some_and(|it| it.error_code == ResponseError::NotController.code()) {
-        return Err("it reads its metadata".to_owned());
+        return Err("still loading its metadata".to_owned());
     }
     let data = answer.and_then(|answer| answer.response_data);
     data.and_then(|data| Introduction::decode(&data).ok()).ok_or_else(|| {
-        "no controller answers there: is it the port of its listener for controllers?".to_owned()
+        "no controller responds there: is this the port of its controller listener?".to_owned()
     })
 }
 
@@ -129,7 +129,7 @@ impl Waiting {
     async fn pause<'a>(&mut self, others: impl Iterator<Item = ((&'a str, u16), &'a Met)>) {
         if self.said.is_none_or(|said| said.elapsed() >= WAITING) {
             let state = |met: &Met| match met {
-                Ok(_) => "it waits for others, too".to_owned(),
+                Ok(_) => "also waiting for other nodes".to_owned(),
                 Err(why) => why.clone(),
             };
             let all = others.map(|((host, port), met)| {
@@ -155,7 +155,7 @@ pub(super) async fn all_begin(
     let places: Vec<_> = others.map(|voter| (voter.host.as_str(), voter.port)).collect();
     let (earlier, drafts) = (listed_before(settings, speaker.me.0), Drafts::of(settings));
     let is_draft = |id: &str| drafts.as_ref().is_some_and(|drafts| drafts.has(id));
-    let what = "a new cluster begins when all of its voters are there: waiting for them";
+    let what = "waiting for all quorum voters to be reachable before bootstrapping a new cluster";
     let mut waiting = Waiting { what, said: None };
     loop {
         let asked = places.iter().map(|(host, port)| ask(&*speaker.transport, host, *port));
@@ -197,8 +197,8 @@ pub(super) async fn look_for_other_cluster(cluster: Weak<Cluster>) {
             if met.is_ok_and(|met| met.has_begun && met.cluster != *cluster.speaker.cluster) {
                 let at = host_and_port(host, port);
                 return tracing::warn!(
-                    "the controller at {at} belongs to another cluster, and this node stays apart \
-                     from it; {HOW_TO_JOIN}"
+                    "the controller at {at} belongs to another cluster, which this node will \
+                     not join; {HOW_TO_JOIN}"
                 );
             }
         }
@@ -240,7 +240,7 @@ pub(crate) async fn find_cluster(
     transport: &Arc<dyn Transport>,
 ) -> Option<Introduction> {
     let (others, begins) = others(settings, me).await;
-    let what = "waiting for a controller to join its cluster";
+    let what = "waiting for a controller in order to join its cluster";
     let mut waiting = Waiting { what, said: None };
     let (begun, drafts) = (Instant::now(), Drafts::of(settings));
     // Where all start at once, the first makes the draft, and the others need not start again.

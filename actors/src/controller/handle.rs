@@ -56,10 +56,10 @@ impl fmt::Display for ControllerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unavailable => "the controller is not available",
-            Self::Busy => "the controller has too much to do",
+            Self::Busy => "the controller is overloaded",
             Self::Lost => "the controller stopped before the change was committed",
             Self::StorageFailed => {
-                "the metadata cannot be kept: see the errors before, then start the broker again"
+                "the metadata log has failed: see the earlier errors, then restart the broker"
             }
         })
     }
@@ -148,7 +148,10 @@ impl ControllerHandle {
             return;
         }
         if timeout(LEAVE, self.insist(Wish::Leave)).await != Some(true) {
-            tracing::warn!("no controller answered: this broker stops without moving its leaders");
+            tracing::warn!(
+                "controlled shutdown failed: no response from the active controller; \
+                 stopping without transferring partition leadership"
+            );
         }
     }
 

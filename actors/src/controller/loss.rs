@@ -41,8 +41,9 @@ impl Loss {
         // After a crash that may be a process that was killed while it registered.
         if has_run_since && was_clean {
             tracing::warn!(
-                "the data here is an older copy, as from a backup: this broker has run since. It \
-                 fetches the rest from other replicas; what it alone had stays as in the copy"
+                "the local data is an older copy, such as a restored backup: this broker has \
+                 registered since it was made. Missing records are fetched from other replicas; \
+                 partitions without another replica stay as in the copy"
             );
             return Some(Self::Ends);
         }
@@ -96,8 +97,8 @@ fn warn_of_only_copies(image: &MetadataImage, me: BrokerId, gone: Option<&BTreeS
     if let Some(partitions) = named.text() {
         tracing::error!(
             partitions,
-            "these partitions had their only replica on this broker, and begin empty; if its disk \
-             is not lost, stop it now and correct log.dirs"
+            "these partitions had their only replica on this broker and start empty; if its \
+             disk is not lost, stop the broker now and correct log.dirs"
         );
     }
 }

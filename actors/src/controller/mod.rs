@@ -179,7 +179,7 @@ impl Actor for ControllerActor {
                 ctx.add_stream(Arrivals(receiver));
             }
             Err(error) => {
-                tracing::error!(%error, "the controller could not start");
+                tracing::error!(%error, "the controller failed to start");
                 controller.failure.note(&error);
                 // what is damaged stays so; anything else may be had a little later
                 let health = &controller.context.raft.env.health;

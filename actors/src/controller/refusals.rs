@@ -25,7 +25,7 @@ impl ToldRefusals {
         for (topic, outcome) in created {
             let Err(refusal) = outcome else { continue };
             if self.is_new(topic, now) {
-                tracing::warn!(topic = &**topic, %refusal, "a topic was not created automatically");
+                tracing::warn!(topic = &**topic, %refusal, "automatic topic creation failed");
             }
         }
     }

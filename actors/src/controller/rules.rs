@@ -37,7 +37,7 @@ pub fn settings_under(settings: &Settings, image: &MetadataImage, broker: Broker
     let cluster = of(ConfigResource::all_brokers());
     let own = of(ConfigResource::broker(broker));
     settings.with_dynamic(&cluster, &own).unwrap_or_else(|error| {
-        tracing::error!(%error, "dynamic settings do not fit and are not in force");
+        tracing::error!(%error, "dynamic settings are invalid for this broker and are ignored");
         settings.clone()
     })
 }
@@ -169,7 +169,7 @@ fn validate_broker(
     let fixed = named(Update::ReadOnly);
     if !fixed.is_empty() {
         let keys = fixed.join(", ");
-        return Err(invalid_request(format!("only a restart changes {keys}")));
+        return Err(invalid_request(format!("changing {keys} requires a restart")));
     }
     for (key, value, definition) in &known {
         let parsed = definition.parse_as(key, value);
@@ -178,7 +178,9 @@ fn validate_broker(
     let per_broker = named(Update::PerBroker);
     if broker.is_empty() && !per_broker.is_empty() {
         let keys = per_broker.join(", ");
-        return Err(invalid_request(format!("set for one broker, not for all: {keys}")));
+        return Err(invalid_request(format!(
+            "can only be set per broker, not cluster-wide: {keys}"
+        )));
     }
     let nothing = BTreeMap::new();
     let (cluster, own) =
@@ -187,15 +189,15 @@ fn validate_broker(
         .check_dynamic(cluster, own)
         .map_err(|error| refusal(ResponseError::InvalidRequest, &error))?;
     if let Some(key) = together.locked_by() {
-        let text = format!("{key}: with this value no client could connect any more");
+        let text = format!("{key}: this value would prevent all clients from connecting");
         return Err(Refusal::new(ResponseError::InvalidConfig, text));
     }
     // the default of all brokers may be meant for others
     match known.iter().find(|(key, ..)| !broker.is_empty() && start.values().is_pinned(key)) {
         None => Ok(()),
         Some((key, ..)) => Err(invalid_request(format!(
-            "{key} is set by --override on the command line of broker {broker}, which wins over \
-             this change; start it without that first"
+            "{key} is set by --override on the command line of broker {broker}, which takes \
+             precedence over this change; restart the broker without it first"
         ))),
     }
 }
@@ -219,7 +221,7 @@ fn validate_group(settings: &Settings, wanted: &BTreeMap<String, String>) -> Res
             Some((name, number))
         };
         let refused = |how: &str, name: String| {
-            let text = format!("{key} is {how} {name} of the broker allows");
+            let text = format!("{key} is {how} the broker's {name} allows");
             Err(Refusal::new(ResponseError::InvalidConfig, text))
         };
         match (limit("min"), limit("max")) {
@@ -250,7 +252,7 @@ fn validate_client_metrics(wanted: &BTreeMap<String, String>) -> Result<(), Refu
         let number = value.trim().parse::<i64>();
         match (key.as_str(), number) {
             ("interval.ms", Ok(ms)) if !(100..=3_600_000).contains(&ms) => {
-                let text = format!("interval.ms is from 100 to 3600000 (an hour), not {ms}");
+                let text = format!("interval.ms must be from 100 to 3600000 (an hour), not {ms}");
                 return Err(invalid_request(text));
             }
             ("match", _) => validate_match(value)?,

@@ -170,7 +170,7 @@ pub(crate) async fn twin(node: &Node) -> Option<String> {
 
 /// Why a node must not serve whose id another one has.
 pub(crate) fn twin_runs(place: &str) -> String {
-    format!("another node with this id runs {place}: give this one another id")
+    format!("another node with this id is running {place}: give this node a different id")
 }
 
 fn raft_settings(node: &Node) -> RaftSettings {
@@ -263,11 +263,11 @@ async fn directory_failed(node: &Node, directory: Uuid) {
     let metadata = &node.metadata_dir;
     if node.storage.dir(directory).is_some_and(|dir| dir.log_dir().path() == metadata.as_path()) {
         let dir = absolute(metadata);
-        let why = format!("the log directory with the metadata has failed: {dir}");
+        let why = format!("the log directory that holds the metadata log has failed: {dir}");
         return node.guardian.lost().report(&why);
     }
     if let Err(error) = node.controller.log_dirs_failed(node.broker_id, left).await {
-        tracing::error!(%directory, %error, "the loss of a log directory is not known");
+        tracing::error!(%directory, %error, "cannot report a failed log directory to the controller");
     }
 }
 

@@ -42,7 +42,7 @@ impl Cluster {
         let Voter { host, port, .. } = own;
         self.meets_twin(own)
             .await
-            .then(|| format!("at {host}:{port}, where controller.quorum.voters has it"))
+            .then(|| format!("at {host}:{port}, its address in controller.quorum.voters"))
     }
 
     /// Whether another process with this node's id listens there for controllers.
@@ -111,7 +111,8 @@ impl Cluster {
         self.take_part(false);
         let me = self.speaker.me;
         self.lost.report(&format!(
-            "node.id={me}: another node with this id has taken its place: change the id of one"
+            "node.id={me}: another node has registered with this id and replaced this one: \
+             change the id of one of them"
         ));
     }
 }

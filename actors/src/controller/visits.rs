@@ -376,7 +376,7 @@ impl Cluster {
             if response.error_code != 0 {
                 if let Some(trouble) = mistake(response.error_code) {
                     let (host, port) = place;
-                    tracing::warn!(host, port, trouble, "a controller does not take this node in");
+                    tracing::warn!(host, port, trouble, "a controller rejected this node");
                     sleep(LOOK).await;
                 }
                 return decode_address(&data).ok();

@@ -157,8 +157,8 @@ impl Way {
             return;
         }
         match trouble {
-            Some(trouble) => tracing::warn!(%voter, trouble, "a controller cannot be reached"),
-            None => tracing::info!(%voter, "a controller is reached again"),
+            Some(trouble) => tracing::warn!(%voter, trouble, "cannot reach a controller"),
+            None => tracing::info!(%voter, "a controller is reachable again"),
         }
         text.clone_into(&mut self.said);
     }
@@ -168,11 +168,11 @@ impl Way {
 pub(super) fn mistake(code: i16) -> Option<String> {
     let text = match ResponseError::try_from_code(code)? {
         ResponseError::InconsistentClusterId => {
-            "it belongs to another cluster: cluster.id in meta.properties must be the same for \
-             all, and CLUSTER_ID set on all or none; a node that has never served can begin anew \
-             with empty log directories"
+            "it belongs to another cluster: cluster.id in meta.properties must be the same on \
+             all nodes, and CLUSTER_ID set on all or none; a node that has never served can \
+             start over with empty log directories"
         }
-        ResponseError::DuplicateBrokerRegistration => "it has this node's node.id",
+        ResponseError::DuplicateBrokerRegistration => "it has the same node.id as this node",
         _ => return None,
     };
     Some(text.to_owned())
@@ -190,6 +190,6 @@ async fn ask(connection: &Connection, request: &EnvelopeRequest) -> io::Result<B
     let answer = connection.call(0, request, ANSWER).await.map_err(io_error)?;
     match answer.response_data {
         Some(data) if answer.error_code == 0 => Ok(data),
-        _ => Err(io::Error::other(format!("refused with code {}", answer.error_code))),
+        _ => Err(io::Error::other(format!("rejected with error code {}", answer.error_code))),
     }
 }

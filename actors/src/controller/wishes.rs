@@ -127,7 +127,11 @@ impl ControllerActor {
         // if it comes too late, the next look finds it again
         let told = move |outcome| {
             if outcome == Outcome::Done {
-                tracing::warn!(brokers, "brokers have gone: others lead what they led");
+                tracing::warn!(
+                    brokers,
+                    "brokers fenced (unreachable or session timed out): \
+                     electing new leaders for their partitions"
+                );
             }
             None
         };
@@ -138,7 +142,7 @@ impl ControllerActor {
     pub(super) fn return_if_fenced(&mut self, image: &MetadataImage, ctx: &mut Context<Self>) {
         let me = self.cluster.as_ref().and_then(|cluster| cluster.own_registration(image));
         let Some(fenced) = me.filter(|broker| broker.fenced && !self.returning) else { return };
-        tracing::warn!("the cluster took this broker for dead: it makes itself known again");
+        tracing::warn!("this broker was fenced although it is running: registering again");
         let record = RegisterBrokerRecord { fenced: false, ..fenced.registration() };
         let registration = Registration { record, unclean: false };
         let (reply, answer) = oneshot::channel();

@@ -140,7 +140,7 @@ async fn carry_out(node: &Node, plan: Plan) -> Vec<(TopicId, i32, Uuid)> {
             continue;
         }
         let Some(dir) = placement.of(&partition, directory) else {
-            tracing::error!(%partition, "its log directory is offline");
+            tracing::error!(%partition, "cannot start the replica: its log directory is offline");
             continue;
         };
         let choice = (spec.topic_id, partition.partition, dir.id());
@@ -153,7 +153,7 @@ async fn carry_out(node: &Node, plan: Plan) -> Vec<(TopicId, i32, Uuid)> {
             Ok(_) => chosen.extend(choice),
             // what is not on disk must not be missed there at the next start
             Err(refusal) => {
-                tracing::error!(%partition, ?refusal, "partition could not be started");
+                tracing::error!(%partition, ?refusal, "cannot start the partition");
             }
         }
     }

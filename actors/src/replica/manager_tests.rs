@@ -106,7 +106,7 @@ async fn replicas_spread_over_directories_and_are_found_there_again() {
     };
     let deadline = Instant::now() + Duration::from_secs(30);
     while !known() {
-        assert!(Instant::now() < deadline, "the directories were not written down");
+        assert!(Instant::now() < deadline, "the directory assignments were not recorded");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
     drop(node);
@@ -158,7 +158,11 @@ async fn a_deleted_topics_directory_that_came_back_is_set_aside() {
     assert_eq!(broker.node().partitions.len(), 1);
     let ghosts = dirs_of(dir.path(), "ghost");
     assert!(ghosts.len() == 1 && ghosts[0].ends_with("-stray"), "{ghosts:?}");
-    assert_eq!(dirs_of(dir.path(), "backup"), ["backup-2024"], "no log of ours");
+    assert_eq!(
+        dirs_of(dir.path(), "backup"),
+        ["backup-2024"],
+        "an unrelated directory is left alone"
+    );
     broker.stop().await;
 }
 
@@ -193,7 +197,7 @@ async fn power_may_go_at_any_call_while_topics_are_taken_in() {
         let broker = start_on(second, "take-in").await.unwrap();
         let image = broker.node().image.load_full();
         let partitions = image.topic("t").map(|topic| topic.partitions.len());
-        assert_eq!(partitions, Some(2), "power went at call {call}");
+        assert_eq!(partitions, Some(2), "power loss at call {call}");
         broker.discard().await;
         if done {
             break;
@@ -216,7 +220,7 @@ async fn a_lost_directory_takes_its_partitions_offline_and_no_others() {
     };
     let deadline = Instant::now() + Duration::from_secs(30);
     while leaders().iter().any(|(dir, _)| dir.is_nil()) {
-        assert!(Instant::now() < deadline, "the directories were not written down");
+        assert!(Instant::now() < deadline, "the directory assignments were not recorded");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
     let usable = vec![node.storage.dirs()[0].id()];
@@ -242,7 +246,7 @@ impl actix::Handler<PanicNow> for ReplicaManager {
     type Result = ();
 
     fn handle(&mut self, _: PanicNow, _: &mut actix::Context<Self>) {
-        panic!("asked to");
+        panic!("panic requested by the test");
     }
 }
 
@@ -266,10 +270,10 @@ async fn a_manager_that_panics_is_rebuilt_beside_what_runs() {
     tell(&manager, PanicNow);
     let deadline = Instant::now() + Duration::from_secs(30);
     while starts.load(Ordering::Relaxed) < 2 {
-        assert!(Instant::now() < deadline, "the manager was not rebuilt");
+        assert!(Instant::now() < deadline, "the manager was not restarted");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    assert_eq!(node.partitions.generation(&ran), before, "what runs goes on");
+    assert_eq!(node.partitions.generation(&ran), before, "running partitions are not restarted");
     create(&node, "u", 1).await;
     delete(&node, "t").await;
     assert_eq!(node.partitions.list(), [TopicPartition::new("u", 0)]);

@@ -188,7 +188,8 @@ impl Mover {
                 Stuck::Gone => {}
                 Stuck::Error(why) => {
                     let (partition, to) = (&self.partition, goal.log_dir().path().display());
-                    tracing::error!(%partition, %to, why, "the replica stays where it is");
+                    tracing::error!(%partition, %to, why, "log directory reassignment failed: the replica \
+                         stays in its current directory");
                 }
             }
             self.give_up_copy().await;
@@ -241,7 +242,7 @@ impl Mover {
         });
         let copy = copy.await??;
         let (partition, to) = (&self.partition, goal.log_dir().path().display());
-        tracing::info!(%partition, %to, from = copy.end().0, "the replica is copied");
+        tracing::info!(%partition, %to, from = copy.end().0, "log directory reassignment started: copying to the future replica");
         self.copy = Some(Copying { copy, to: Arc::clone(goal), pursuit: Pursuit::new() });
         Ok(())
     }
@@ -270,7 +271,7 @@ impl Mover {
             }
             Err(Refusal::Damaged { from, .. }) => {
                 self.copy = Some(Copying { copy, to, pursuit });
-                return Err(Stuck::Error(format!("its records from {from} on are damaged")));
+                return Err(Stuck::Error(format!("corrupt records from offset {from}")));
             }
             Err(_) => {
                 self.copy = Some(Copying { copy, to, pursuit });
@@ -322,7 +323,7 @@ impl Mover {
         let here = self.node.partitions.dir(&self.partition).ok_or(Stuck::Gone)?;
         if here.id() == to.id() {
             let (partition, to) = (&self.partition, to.log_dir().path().display());
-            tracing::info!(%partition, %to, "the replica has another log directory");
+            tracing::info!(%partition, %to, "log directory reassignment completed");
             self.tell_cluster(&here);
             return Ok(());
         }
@@ -331,7 +332,7 @@ impl Mover {
         if self.tries < TRIES {
             return Err(Stuck::Soon);
         }
-        Err(Stuck::Error("its copy could not take the log's place".to_owned()))
+        Err(Stuck::Error("the future replica could not replace the current log".to_owned()))
     }
 
     /// Makes known where the replica lies. Whoever looks after failed directories needs it; a
@@ -356,7 +357,7 @@ impl Mover {
             (None, None) => Ok(()),
         });
         if let Ok(Err(error)) = given_up.await {
-            tracing::warn!(partition = %self.partition, %error, "a copy is left behind");
+            tracing::warn!(partition = %self.partition, %error, "cannot remove an abandoned future replica");
         }
     }
 }
@@ -369,7 +370,7 @@ fn take_over(
     let records = records.map_or(Ok(Vec::new()), |slice| slice.read_to_vec());
     let records = records.map_err(|source| {
         let path = copy.path().to_owned();
-        StorageError::Io { action: "read what is copied to", path, source }
+        StorageError::Io { action: "read records for the future replica", path, source }
     })?;
     copy.change(now(), change, &records)
 }
@@ -377,5 +378,7 @@ fn take_over(
 async fn on_helper<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Stuck> {
-    blocking(work).await.map_err(|_| Stuck::Error("a helper panicked over its copy".to_owned()))
+    blocking(work).await.map_err(|_| {
+        Stuck::Error("a worker thread panicked while working on the future replica".to_owned())
+    })
 }

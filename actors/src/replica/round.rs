@@ -158,8 +158,12 @@ impl Round {
         if text != self.said {
             let leader = self.source.leader;
             match error {
-                Some(error) => tracing::warn!(%leader, %error, "cannot follow a broker"),
-                None => tracing::info!(%leader, "follows a broker again"),
+                Some(error) => {
+                    tracing::warn!(%leader, %error, "replica fetcher cannot fetch from the leader")
+                }
+                None => {
+                    tracing::info!(%leader, "replica fetcher is fetching from the leader again")
+                }
             }
             self.said = text;
         }
@@ -434,7 +438,7 @@ impl Round {
                 Ok(start.map(Step::Restart))
             }
             Some(error) => {
-                tracing::debug!(%partition, ?error, "the leader refuses a follower");
+                tracing::debug!(%partition, ?error, "replica fetcher: the leader rejected the fetch of a partition");
                 self.stands(partition.clone(), Err(Refusal::LEADER_UNKNOWN));
                 Ok(None)
             }

@@ -145,7 +145,7 @@ mod tests {
             set(ResourceType::Topic, "some", replicas, "0:1,1:2"),
             set(ResourceType::Topic, "all", replicas, "*"),
         ];
-        let image = MetadataImage::default().apply(&records).expect("the records fit").0;
+        let image = MetadataImage::default().apply(&records).expect("the records apply").0;
         assert!(throttle.limit(&image, BrokerId(1)).is_none());
         let limit = throttle.limit(&image, BrokerId(2)).expect("a rate");
         let named = [("some", 0), ("some", 1), ("all", 7), ("none", 0)]

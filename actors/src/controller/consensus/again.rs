@@ -88,7 +88,7 @@ impl LifeWatch {
             let error = match work().await {
                 Ok(done) => {
                     if pause > FIRST {
-                        tracing::info!("metadata log: could {what} after all");
+                        tracing::info!("metadata log: managed to {what} after retrying");
                     }
                     return Ok(done);
                 }
@@ -96,7 +96,7 @@ impl LifeWatch {
                 Err(error) => return Err(error),
             };
             let pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
-            tracing::warn!(%error, pause_ms, "metadata log: cannot {what}, trying again");
+            tracing::warn!(%error, pause_ms, "metadata log: cannot {what}, retrying");
             if self.ended_within(pause).await {
                 return Err(error);
             }

@@ -111,11 +111,19 @@ mod tests {
         let stamp = agreement.stamp();
         assert_eq!(agreement.newest_ms(ME, &VOTERS), 0);
         agreement.returned(Stamp::default(), 5, 0);
-        assert_eq!(agreement.newest_ms(ME, &VOTERS), 0, "the leader has no answer yet");
+        assert_eq!(
+            agreement.newest_ms(ME, &VOTERS),
+            0,
+            "the leader has not received a response yet"
+        );
         agreement.returned(stamp, 7, 4);
-        assert_eq!(agreement.newest_ms(ME, &VOTERS), 0, "an entry is missing here");
+        assert_eq!(agreement.newest_ms(ME, &VOTERS), 0, "a committed entry is not applied yet");
         agreement.returned(Stamp { process: stamp.process ^ 1, ..stamp }, 7, 7);
-        assert_eq!(agreement.newest_ms(ME, &VOTERS), 0, "the process before this one said it");
+        assert_eq!(
+            agreement.newest_ms(ME, &VOTERS),
+            0,
+            "the lease token is from a previous process"
+        );
         agreement.returned(stamp, 7, 7);
         assert_eq!(agreement.newest_ms(ME, &VOTERS), stamp.at_ms);
     }
@@ -128,10 +136,10 @@ mod tests {
             std::hint::spin_loop();
         }
         agreement.answered(VOTERS[1], Stamp::default(), 20, false);
-        assert_eq!(agreement.newest_ms(ME, &VOTERS), 0, "it follows somebody else");
+        assert_eq!(agreement.newest_ms(ME, &VOTERS), 0, "the voter follows another leader");
         agreement.answered(VOTERS[1], Stamp::default(), 30, true);
         assert_eq!(agreement.newest_ms(ME, &VOTERS), 30);
-        assert_eq!(agreement.newest_ms(BrokerId(4), &VOTERS), 0, "one of three is not most");
-        assert!(agreement.newest_ms(ME, &VOTERS[..1]) > 30, "whoever votes alone agrees");
+        assert_eq!(agreement.newest_ms(BrokerId(4), &VOTERS), 0, "one of three is not a majority");
+        assert!(agreement.newest_ms(ME, &VOTERS[..1]) > 30, "a single voter is its own majority");
     }
 }

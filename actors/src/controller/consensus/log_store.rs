@@ -285,7 +285,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 saved.await.unwrap_or_else(|e| Err(io_error("write", &path, io::Error::other(e))))
             }
         };
-        let saved = life.until_possible("write down a vote", save).await;
+        let saved = life.until_possible("persist a vote", save).await;
         saved.map_err(|error| StorageIOError::write_vote(AnyError::new(&error)).into())
     }
 
@@ -308,7 +308,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             (inner.encode(&entries, now()), inner.life.watch())
         };
         let write = || std::future::ready(self.0.lock().append(&entries, &encoded, now()));
-        let job = life.until_possible("write to it", write).await;
+        let job = life.until_possible("append entries", write).await;
         let job = job.map_err(|e| failed(ErrorVerb::Write, &e))?;
         let store = Arc::clone(&self.0);
         // who waits for it is told by the callback

@@ -123,9 +123,11 @@ impl Members {
                     let members = metrics.membership_config.membership();
                     let voters: Vec<_> = members.voter_ids().collect();
                     let others: Vec<_> = members.learner_ids().collect();
-                    tracing::info!(?voters, ?others, "nodes of the metadata quorum have changed");
+                    tracing::info!(?voters, ?others, "metadata quorum membership changed");
                 }
-                Err(error) => tracing::debug!(%error, "nodes of the quorum do not change yet"),
+                Err(error) => {
+                    tracing::debug!(%error, "metadata quorum membership cannot be changed yet")
+                }
             }
             changing.store(false, Ordering::Release);
         });
@@ -166,7 +168,7 @@ impl Members {
         match changed.await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
-                tracing::warn!(%error, %node, ?part, "a node of the quorum does not change");
+                tracing::warn!(%error, %node, ?part, "metadata quorum membership change rejected");
                 Err(NotChanged::Unknown)
             }
             _ => Err(NotChanged::Later),

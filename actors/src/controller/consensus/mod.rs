@@ -71,11 +71,17 @@ pub enum ConsensusError {
 impl fmt::Display for ConsensusError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotLeader(Some(id)) => write!(f, "node {id} leads the metadata quorum"),
-            Self::NotLeader(None) => f.write_str("the metadata quorum has no leader"),
+            Self::NotLeader(Some(id)) => {
+                write!(f, "node {id} is the active controller (leader of the metadata quorum)")
+            }
+            Self::NotLeader(None) => {
+                f.write_str("no active controller: the metadata quorum has no leader")
+            }
             Self::Storage(error) => error.fmt(f),
             Self::Entry(error) => error.fmt(f),
-            Self::Refused(error) => write!(f, "it contradicts the metadata before it: {error}"),
+            Self::Refused(error) => {
+                write!(f, "the change conflicts with earlier metadata: {error}")
+            }
             Self::Stopped => f.write_str("the metadata quorum has stopped"),
         }
     }

@@ -109,7 +109,7 @@ impl Way {
         match self.peers.ask(self.to, request.encode(now().wall_ms)).await {
             Ok(answer) => T::decode(&answer).map_err(|_| {
                 let voter = self.to;
-                tracing::warn!(%voter, "a voter of the metadata quorum answers in no known way");
+                tracing::warn!(%voter, "malformed response from a voter of the metadata quorum");
                 RPCError::Network(NetworkError::new(&io::Error::from(io::ErrorKind::InvalidData)))
             }),
             Err(error) => Err(RPCError::Unreachable(Unreachable::new(&error))),

@@ -92,9 +92,11 @@ impl Cluster {
         let (sender, mut committed) = mpsc::channel(8);
         actix_rt::spawn(async move { while committed.recv().await.is_some() {} });
         let quorum = quorum(VOTERS.to_vec(), peers);
-        let node = RaftConsensus::open(settings, quorum, sender, now()).await.expect("it opens");
+        let node = RaftConsensus::open(settings, quorum, sender, now())
+            .await
+            .expect("the node opens its log");
         if node.may_begin() {
-            node.begin().await.expect("it begins");
+            node.begin().await.expect("the node bootstraps the log");
         }
         self.wires.nodes.lock().insert(id, Arc::new(node));
     }
@@ -122,14 +124,14 @@ impl Cluster {
             }
             sleep(Duration::from_millis(10)).await;
         }
-        panic!("no leader in a minute");
+        panic!("no leader was elected within a minute");
     }
 
     /// All nodes know the same in the end.
     async fn same_image(&self) -> Arc<MetadataImage> {
         let begun = Instant::now();
         loop {
-            let images = VOTERS.map(|id| self.node(id).expect("it runs").newest());
+            let images = VOTERS.map(|id| self.node(id).expect("the node is running").newest());
             if images.iter().all(|image| image.offset() == images[0].offset()) {
                 assert!(images.iter().all(|image| image.to_records() == images[0].to_records()));
                 return Arc::clone(&images[0]);
@@ -164,12 +166,12 @@ fn another_node_leads_after_the_leader_has_died() {
         let mut cluster = Cluster::start(1_000).await;
         cluster.agree("a").await;
         let leader = VOTERS.into_iter().find(|id| cluster.node(*id).unwrap().leader() == Some(*id));
-        let leader = leader.expect("somebody leads");
+        let leader = leader.expect("a leader is elected");
         cluster.kill(leader, Survival::Written).await;
         cluster.agree("b").await;
         cluster.open(leader).await;
-        let node = cluster.node(leader).expect("it runs");
-        assert!(node.catch_up().await.expect("it goes on").topic("a").is_some());
+        let node = cluster.node(leader).expect("the node is running");
+        assert!(node.catch_up().await.expect("the node catches up").topic("a").is_some());
         assert_eq!(cluster.same_image().await.topic_count(), 2);
     });
 }
@@ -246,17 +248,17 @@ fn all_nodes_write_and_none_overlooks_what_another_wrote() {
                 let leader = VOTERS
                     .into_iter()
                     .find(|id| cluster.node(*id).is_some_and(|node| node.leader() == Some(*id)));
-                cluster.kill(leader.expect("somebody leads"), Survival::Written).await;
+                cluster.kill(leader.expect("a leader is elected"), Survival::Written).await;
             }
             let mut all = Vec::new();
             for task in tasks {
-                all.extend(task.await.expect("it ends"));
+                all.extend(task.await.expect("the task finishes"));
             }
             let count = all.len();
             assert!(count >= 20, "seed {seed}: {count}");
             all.sort_unstable();
             all.dedup();
-            assert_eq!(all.len(), count, "seed {seed}: a block was given out twice");
+            assert_eq!(all.len(), count, "seed {seed}: a block was allocated twice");
         });
     }
 }
@@ -278,9 +280,9 @@ fn a_deposed_leader_and_a_voter_without_its_disk_are_no_majority() {
         cluster.disks.insert(emptied, CrashDisk::new());
         *cluster.wires.cut_off.lock() = None;
         cluster.open_as(emptied, Quorum::joined).await;
-        let deposed = cluster.node(old).expect("it runs");
+        let deposed = cluster.node(old).expect("the node is running");
         assert!(!propose(&deposed, "instead").await);
-        assert_eq!(deposed.leader(), Some(old), "nobody has told it");
+        assert_eq!(deposed.leader(), Some(old), "the deposed leader has not seen the new epoch");
         cluster.open(new).await;
         cluster.agree("last").await;
         assert!(cluster.same_image().await.topic("kept").is_some());
@@ -306,7 +308,7 @@ fn a_voter_without_its_disk_elects_nobody_after_a_restart_before_it_has_joined()
         cluster.open(emptied).await;
         sleep(Duration::from_secs(10)).await;
         for id in others {
-            assert_ne!(cluster.node(id).expect("it runs").leader(), Some(id));
+            assert_ne!(cluster.node(id).expect("the node is running").leader(), Some(id));
         }
         cluster.open(leader).await;
         cluster.agree("last").await;
@@ -343,7 +345,7 @@ fn a_voter_that_is_heard_but_not_reached_is_not_elected() {
             for id in VOTERS {
                 cluster.open(id).await;
             }
-            let moved = cluster.wires.nodes.lock().remove(&deaf).expect("it runs");
+            let moved = cluster.wires.nodes.lock().remove(&deaf).expect("the node is running");
             cluster.agree("last").await;
             assert_ne!(moved.leader(), Some(deaf));
         });
@@ -361,7 +363,12 @@ fn nobody_waits_for_a_time_out_when_the_leader_is_back_at_once() {
             cluster.kill(leader, Survival::Written).await;
             let begun = Instant::now();
             cluster.open(leader).await;
-            cluster.node(leader).expect("it runs").catch_up().await.expect("it goes on");
+            cluster
+                .node(leader)
+                .expect("the node is running")
+                .catch_up()
+                .await
+                .expect("the node catches up");
             assert!(begun.elapsed() < Duration::from_millis(ELECTION_MS), "{:?}", begun.elapsed());
         }
     });

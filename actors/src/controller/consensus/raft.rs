@@ -83,10 +83,10 @@ impl Lease {
             return Ok(());
         }
         let what = format!(
-            "{known} entries of the metadata log were there, and {found} are left: it was removed \
-             or replaced while the broker ran"
+            "the metadata log had {known} entries and now has {found}: it was removed or \
+             replaced while the broker was running"
         );
-        let error = io_error("go on with", &settings.dir, io::Error::other(what));
+        let error = io_error("keep using", &settings.dir, io::Error::other(what));
         Err(settings.env.health.fail(error).into())
     }
 }
@@ -247,7 +247,7 @@ impl RaftConsensus {
         match self.raft.initialize(voters).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => {
-                tracing::error!(%error, "the metadata quorum could not be formed");
+                tracing::error!(%error, "cannot bootstrap the metadata quorum");
                 Err(ConsensusError::Stopped)
             }
         }
@@ -308,8 +308,9 @@ impl RaftConsensus {
                     if voters.is_empty() && self.votes.listed().is_empty() =>
                 {
                     tracing::info!(
-                        "waiting for a leader of the metadata quorum; if the others need this \
-                         node's vote, name all voters in controller.quorum.voters"
+                        "waiting for the metadata quorum: no active controller is elected; if \
+                         the other voters need this node's vote, list all voters in \
+                         controller.quorum.voters"
                     );
                 }
                 Err(WaitError::Timeout(..)) if !is_alone => {
@@ -319,8 +320,8 @@ impl RaftConsensus {
                     let voters = voters.join(", ");
                     tracing::info!(
                         voters,
-                        "waiting for most of the metadata quorum's voters; if they run, their logs \
-                         say whether they reach this node"
+                        "waiting for a majority of the metadata quorum's voters; if they are \
+                         running, their logs show whether they can reach this node"
                     );
                 }
                 Err(error) => {

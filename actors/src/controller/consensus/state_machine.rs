@@ -97,7 +97,7 @@ impl StateMachine {
             && let Some(last) = stored.meta.last_log_id
         {
             let image = image_of(&stored.content, &last).map_err(|error| {
-                tracing::error!(%error, "the metadata snapshot does not build an image");
+                tracing::error!(%error, "cannot build a metadata image from the snapshot");
                 ConsensusError::Stopped
             })?;
             state.image = Arc::new(image);
@@ -180,7 +180,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     // written by a version that knows more: passed over, it would be lost
                     return Err(failed(ErrorVerb::Write, error));
                 }
-                tracing::error!(offset, %error, "metadata entry contradicts those before it");
+                tracing::error!(offset, %error, "metadata entry conflicts with earlier entries and is skipped");
             }
             answers.push(applied);
         }

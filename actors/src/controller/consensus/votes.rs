@@ -169,8 +169,8 @@ impl Votes {
         }
         if self.refused.swap(term, Ordering::Relaxed) != term {
             tracing::warn!(
-                "this voter has no metadata of its own, and follows no leader until the other \
-                 voters confirm it: start those that are down"
+                "this quorum voter has no metadata of its own and follows no leader until the \
+                 other voters confirm that leader: start the voters that are down"
             );
         }
         Err(io::ErrorKind::NotConnected.into())

@@ -40,7 +40,7 @@ pub enum NotWritten {
 impl fmt::Display for NotWritten {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Late => f.write_str("others have written meanwhile"),
+            Self::Late => f.write_str("the metadata changed concurrently"),
             Self::Failed(error) => error.fmt(f),
         }
     }
@@ -86,7 +86,11 @@ impl Writer {
         let pen = Arc::clone(&self.pen).lock_owned().await;
         let seen =
             |m: &RaftMetrics<NodeId, EmptyNode>| m.current_leader != Some(m.id) || is_settled(m);
-        let settled = self.raft.wait(Some(SETTLE)).metrics(seen, "it knows what was written").await;
+        let settled = self
+            .raft
+            .wait(Some(SETTLE))
+            .metrics(seen, "the leader has applied all earlier entries")
+            .await;
         if !settled.is_ok_and(|metrics| is_settled(&metrics)) {
             return Outcome::NotLeader;
         }
@@ -123,14 +127,18 @@ impl Writer {
         match self.clone().ask(base, records).await {
             Outcome::Written(proposed) => Ok(proposed),
             Outcome::Refused => {
-                tracing::error!("a metadata change contradicts those before it");
+                tracing::error!("a metadata change conflicts with earlier entries");
                 Err(NotWritten::Failed(ConsensusError::NotLeader(None)))
             }
             Outcome::Late(last) => {
                 let last = u64::try_from(last.0).ok();
                 let waiting = self.raft.wait(Some(SETTLE));
                 // if it takes longer, the next try says so again
-                drop(waiting.applied_index_at_least(last, "what others wrote is here").await);
+                drop(
+                    waiting
+                        .applied_index_at_least(last, "concurrent entries are applied locally")
+                        .await,
+                );
                 Err(NotWritten::Late)
             }
             Outcome::NotLeader if self.raft.metrics().borrow().running_state.is_err() => {
