@@ -135,7 +135,7 @@ impl ControllerActor {
     ) {
         let mut out = Vec::new();
         if let Err((error, waiter)) = self.pipeline.decided(records, waiter, &mut out) {
-            tracing::error!(%error, "cannot apply a controller decision to the metadata image it was based on");
+            tracing::error!(%error, "a decision conflicts with the metadata it was based on");
             waiter.fail(ControllerError::Lost);
         }
         self.run(out, ctx);

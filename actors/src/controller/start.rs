@@ -267,7 +267,7 @@ async fn directory_failed(node: &Node, directory: Uuid) {
         return node.guardian.lost().report(&why);
     }
     if let Err(error) = node.controller.log_dirs_failed(node.broker_id, left).await {
-        tracing::error!(%directory, %error, "cannot report a failed log directory to the controller");
+        tracing::error!(%directory, %error, "cannot report a log directory failure");
     }
 }
 

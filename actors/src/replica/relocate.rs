@@ -188,8 +188,7 @@ impl Mover {
                 Stuck::Gone => {}
                 Stuck::Error(why) => {
                     let (partition, to) = (&self.partition, goal.log_dir().path().display());
-                    tracing::error!(%partition, %to, why, "log directory reassignment failed: the replica \
-                         stays in its current directory");
+                    tracing::error!(%partition, %to, why, "log dir reassignment failed");
                 }
             }
             self.give_up_copy().await;
@@ -242,7 +241,7 @@ impl Mover {
         });
         let copy = copy.await??;
         let (partition, to) = (&self.partition, goal.log_dir().path().display());
-        tracing::info!(%partition, %to, from = copy.end().0, "log directory reassignment started: copying to the future replica");
+        tracing::info!(%partition, %to, from = copy.end().0, "log dir reassignment started");
         self.copy = Some(Copying { copy, to: Arc::clone(goal), pursuit: Pursuit::new() });
         Ok(())
     }
@@ -323,7 +322,7 @@ impl Mover {
         let here = self.node.partitions.dir(&self.partition).ok_or(Stuck::Gone)?;
         if here.id() == to.id() {
             let (partition, to) = (&self.partition, to.log_dir().path().display());
-            tracing::info!(%partition, %to, "log directory reassignment completed");
+            tracing::info!(%partition, %to, "log dir reassignment completed");
             self.tell_cluster(&here);
             return Ok(());
         }
@@ -357,7 +356,7 @@ impl Mover {
             (None, None) => Ok(()),
         });
         if let Ok(Err(error)) = given_up.await {
-            tracing::warn!(partition = %self.partition, %error, "cannot remove an abandoned future replica");
+            tracing::warn!(partition = %self.partition, %error, "cannot remove future replica");
         }
     }
 }

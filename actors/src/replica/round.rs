@@ -438,7 +438,7 @@ impl Round {
                 Ok(start.map(Step::Restart))
             }
             Some(error) => {
-                tracing::debug!(%partition, ?error, "replica fetcher: the leader rejected the fetch of a partition");
+                tracing::debug!(%partition, ?error, "replica fetcher: fetch rejected");
                 self.stands(partition.clone(), Err(Refusal::LEADER_UNKNOWN));
                 Ok(None)
             }

@@ -180,7 +180,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     // written by a version that knows more: passed over, it would be lost
                     return Err(failed(ErrorVerb::Write, error));
                 }
-                tracing::error!(offset, %error, "metadata entry conflicts with earlier entries and is skipped");
+                tracing::error!(offset, %error, "skipping a conflicting metadata entry");
             }
             answers.push(applied);
         }
