@@ -1,4 +1,4 @@
-//! A client of a few lines, for what no client library would send.
+//! A minimal blocking client, for requests that no client library would send.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,10 +8,10 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
-/// The longest a response may take.
+/// The socket read and write timeout.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// One connection, used by one thread, that waits for every answer.
+/// A single-threaded connection that waits for each response.
 #[derive(Debug)]
 pub struct BareClient {
     stream: TcpStream,
@@ -31,10 +31,10 @@ impl BareClient {
         Ok(Self { stream, next_correlation_id: 0 })
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     ///
     /// # Errors
-    /// The connection closed, the answer took too long or does not parse.
+    /// The connection closed, or the response timed out or does not parse.
     pub fn ask<R>(&mut self, version: i16, request: &R) -> io::Result<R::Response>
     where
         R: Request + Encodable + HeaderVersion,
@@ -50,7 +50,7 @@ impl BareClient {
         R::Response::decode(&mut answer, version).map_err(bad)
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes, without framing.
     ///
     /// # Errors
     /// The connection closed.
@@ -58,10 +58,10 @@ impl BareClient {
         self.stream.write_all(bytes)
     }
 
-    /// Waits for one response, without its length.
+    /// Waits for one response frame and returns it without its length prefix.
     ///
     /// # Errors
-    /// The connection closed or the answer took too long.
+    /// The connection closed or the response timed out.
     pub fn receive(&mut self) -> io::Result<Bytes> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
@@ -71,7 +71,7 @@ impl BareClient {
         Ok(frame.into())
     }
 
-    /// Whether the broker closes the connection, without a byte, before the limit.
+    /// Whether the broker closes the connection before the timeout without sending a byte.
     pub fn is_closed(&mut self) -> bool {
         let mut byte = [0];
         match self.stream.read(&mut byte) {
@@ -82,7 +82,7 @@ impl BareClient {
         }
     }
 
-    /// The socket itself.
+    /// The underlying socket.
     pub fn stream(&self) -> &TcpStream {
         &self.stream
     }
@@ -92,7 +92,7 @@ fn bad<E: std::fmt::Debug>(error: E) -> io::Error {
     io::Error::other(format!("{error:?}"))
 }
 
-/// A whole frame: length, header, body.
+/// Encodes a complete request frame: length, header and body.
 pub fn request_frame<R>(version: i16, correlation_id: i32, request: &R) -> Bytes
 where
     R: Request + Encodable + HeaderVersion,
@@ -109,7 +109,7 @@ where
     framed(&body)
 }
 
-/// `body` behind its length.
+/// Returns `body` with its length prefix.
 pub fn framed(body: &[u8]) -> Bytes {
     let length = i32::try_from(body.len()).expect("a frame of less than 2 GiB");
     let mut frame = BytesMut::from(&length.to_be_bytes()[..]);

@@ -1,10 +1,10 @@
-//! Where the broker's binary is: built by cargo, beside the test binary.
+//! Locates the broker binary, which cargo builds next to the test binary.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// Name of the variable that points at a ready binary, for a run without cargo.
+/// The environment variable that points at a prebuilt binary, for running without cargo.
 pub(crate) const OVERRIDE: &str = "OTTLA_BIN";
 
 /// The cargo target directory this test was built into.
@@ -20,8 +20,8 @@ pub fn workspace_dir() -> PathBuf {
 
 /// Path of the `ottla` binary of the profile this test was built with.
 ///
-/// Cargo offers `CARGO_BIN_EXE_…` only inside the package that has the binary, so the first caller
-/// lets cargo bring the binary up to date: nothing happens where `cargo test` has just built it.
+/// Cargo sets `CARGO_BIN_EXE_…` only inside the package that owns the binary, so the first caller
+/// runs cargo to bring the binary up to date. That is a no-op if `cargo test` has just built it.
 pub fn ottla() -> &'static Path {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT.get_or_init(|| match std::env::var_os(OVERRIDE) {
@@ -34,7 +34,7 @@ fn build() -> PathBuf {
     let profile = profile_dir();
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(workspace_dir()).args(["build", "--quiet", "--workspace", "--bin", "ottla"]);
-    // With a test among the targets, libraries have the features that `cargo test` built them with.
+    // With a test target included, libraries get the same features as under `cargo test`.
     cargo.args(["--test", "released_program"]);
     cargo.arg("--target-dir").arg(target_dir());
     if profile.ends_with("release") {
@@ -45,7 +45,7 @@ fn build() -> PathBuf {
     profile.join("ottla")
 }
 
-/// `target/debug` or `target/release`: two above `target/debug/deps/all-…`.
+/// `target/debug` or `target/release`: two levels above `target/debug/deps/all-…`.
 fn profile_dir() -> PathBuf {
     let exe = std::env::current_exe().expect("a running program has a path");
     let mut dir = exe.parent().unwrap_or(&exe).to_path_buf();

@@ -1,5 +1,4 @@
-//! The broker a scenario runs against: ours, or Apache Kafka to see that the scenario itself is
-//! right.
+//! The broker a scenario runs against: Ottla, or Apache Kafka to validate the scenario itself.
 
 use std::path::PathBuf;
 
@@ -7,7 +6,7 @@ use crate::kafka::KafkaProcess;
 use crate::ottla::{OttlaOptions, OttlaProcess};
 use crate::tools::{Java, or_skip};
 
-/// Set to `kafka`, it turns the client scenarios on Apache Kafka.
+/// The environment variable that, set to `kafka`, runs the client scenarios against Apache Kafka.
 pub(crate) const VARIABLE: &str = "OTTLA_TEST_BROKER";
 
 /// A started broker.
@@ -20,7 +19,7 @@ pub enum Broker {
 }
 
 impl Broker {
-    /// Starts the broker under test, or Apache Kafka where the environment asks for it.
+    /// Starts the broker under test, or Apache Kafka if the environment selects it.
     #[track_caller]
     pub fn start(properties: &[(&str, &str)]) -> Self {
         if std::env::var(VARIABLE).is_ok_and(|value| value == "kafka") {
@@ -33,7 +32,7 @@ impl Broker {
         Self::Ottla(options.start())
     }
 
-    /// `127.0.0.1:port`, for clients.
+    /// The bootstrap address, `127.0.0.1:port`.
     pub fn bootstrap(&self) -> String {
         match self {
             Self::Ottla(broker) => broker.bootstrap(),
@@ -49,7 +48,7 @@ impl Broker {
         }
     }
 
-    /// Clean stop.
+    /// Shuts the broker down cleanly.
     #[track_caller]
     pub fn stop(&mut self) {
         match self {
@@ -58,7 +57,7 @@ impl Broker {
         }
     }
 
-    /// Clean stop and start on the same port.
+    /// Shuts the broker down cleanly and restarts it on the same port.
     #[track_caller]
     pub fn restart(&mut self) {
         match self {
@@ -67,7 +66,7 @@ impl Broker {
         }
     }
 
-    /// SIGKILL and start on the same port.
+    /// Kills the broker with SIGKILL and restarts it on the same port.
     #[track_caller]
     pub fn crash(&mut self) {
         match self {

@@ -1,4 +1,4 @@
-//! A process that a test started: its output is kept in a file, it is killed by its own id.
+//! A child process of a test. Its output goes to a log file, and it is killed by its process id.
 
 use std::fs::{self, File};
 use std::io;
@@ -20,7 +20,7 @@ pub struct ChildProcess {
 }
 
 impl ChildProcess {
-    /// Starts `command` with standard output and error appended to `log`.
+    /// Starts `command` with stdout and stderr appended to `log`.
     pub fn start(name: &str, command: &mut Command, log: &Path) -> io::Result<Self> {
         let out = File::options().create(true).append(true).open(log)?;
         command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
@@ -28,7 +28,7 @@ impl ChildProcess {
         Ok(Self { name: name.to_owned(), child, log: log.to_owned(), over: None })
     }
 
-    /// The operating system's id of the process.
+    /// The process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
@@ -52,13 +52,13 @@ impl ChildProcess {
             && let Ok(raw) = i32::try_from(self.child.id())
             && let Some(pid) = Pid::from_raw(raw)
         {
-            // a process that ended between the two calls is still ours to reap, so the id is not
-            // reused
+            // Even if the process has just exited, it is not reaped yet, so its id cannot be
+            // reused.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// SIGKILL, and waits until the process is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         self.signal(Signal::KILL);
         if self.over.is_none() {
@@ -66,7 +66,7 @@ impl ChildProcess {
         }
     }
 
-    /// Waits for the end of the process.
+    /// Waits for the process to exit.
     #[track_caller]
     pub fn wait_end(&mut self, limit: Duration) -> ExitStatus {
         match poll_until(limit, || self.ended()) {
@@ -75,7 +75,7 @@ impl ChildProcess {
         }
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     #[track_caller]
     pub fn stop(&mut self, limit: Duration) -> ExitStatus {
         self.signal(Signal::TERM);
@@ -90,7 +90,7 @@ impl ChildProcess {
         kib.unwrap_or(0_u64) * 1024
     }
 
-    /// What its threads have used of the processors, from `/proc`.
+    /// The CPU time used by all threads of the process, from `/proc`.
     pub fn processor_time(&self) -> Duration {
         let threads = fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten();
         let used = |thread: fs::DirEntry| {

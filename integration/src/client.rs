@@ -1,8 +1,8 @@
-//! A client program under `integration/clients/`: commands go in and results come out as JSON
+//! Drives a client program under `integration/clients/`, exchanging commands and results as JSON
 //! lines.
 //!
-//! One process serves many commands, so that a JVM is started once. `{"do": "produce", …}` is
-//! answered by any number of `{"event": …}` lines, the last of them `done` or `error`.
+//! One process serves many commands, so a JVM starts only once. Each `{"do": "produce", …}` command
+//! yields any number of `{"event": …}` lines, the last of which is `done` or `error`.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -24,7 +24,7 @@ pub struct ClientProgram {
 }
 
 impl ClientProgram {
-    /// Starts `command` with the bootstrap address as its last argument; errors go to a file in
+    /// Starts `command` with the bootstrap address as its last argument; stderr goes to a file in
     /// `dir`.
     #[track_caller]
     pub fn start(name: &str, mut command: Command, bootstrap: &str, dir: &Path) -> Self {
@@ -36,7 +36,7 @@ impl ClientProgram {
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                // libraries may print lines of their own
+                // Skip non-JSON lines, which client libraries may print.
                 if let Ok(value) = serde_json::from_str(&line)
                     && sender.send(value).is_err()
                 {
@@ -48,7 +48,7 @@ impl ClientProgram {
         Self { name: name.to_owned(), child, stdin, lines, log }
     }
 
-    /// Sends one command and does not wait.
+    /// Sends one command without waiting for its events.
     #[track_caller]
     pub fn tell(&mut self, command: &Value) {
         let stdin = self.stdin.as_mut().expect("its input is a pipe");
@@ -91,13 +91,13 @@ impl ClientProgram {
         )
     }
 
-    /// [`ask_within`](Self::ask_within) two minutes.
+    /// Calls [`call_within`](Self::call_within) with a timeout of two minutes.
     #[track_caller]
     pub fn ask(&mut self, command: &Value) -> Vec<Value> {
         self.ask_within(command, Duration::from_secs(120))
     }
 
-    /// SIGKILL, and waits until the process is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

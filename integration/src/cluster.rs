@@ -1,4 +1,4 @@
-//! Several brokers that form a cluster, each a process of its own.
+//! A cluster of brokers, each in its own process.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -11,20 +11,20 @@ use serde_json::Value;
 use crate::wait::poll_until;
 use crate::{OttlaOptions, OttlaProcess, tools};
 
-/// The longest that replicas may take until all are in sync.
+/// How long to wait for the ISR to reach the expected size.
 const IN_SYNC: Duration = Duration::from_secs(30);
 
 /// Running brokers with the ids 1, 2, 3 and so on.
 #[derive(Debug)]
 pub struct OttlaCluster {
     nodes: Vec<OttlaProcess>,
-    /// Where the first one listens for the controllers that join it.
+    /// The controller port of the first broker, which other nodes use to join.
     first: u16,
 }
 
-/// Ports that are free now, and that no other test of this process gets. The voters must be known
-/// before any of them runs, so the system cannot choose: these lie below those that it gives to
-/// others meanwhile.
+/// Returns ports that are free now and that no other test in this process gets. Voter addresses
+/// must be known before any voter starts, so the OS cannot assign them. The ports lie below the
+/// ephemeral range, so the OS does not hand them out in the meantime.
 fn free_ports(count: usize) -> Vec<u16> {
     static GIVEN: AtomicU16 = AtomicU16::new(0);
     let first = 20_000 + u16::try_from(std::process::id() % 10_000).unwrap_or(0);
@@ -34,19 +34,21 @@ fn free_ports(count: usize) -> Vec<u16> {
 }
 
 impl OttlaCluster {
-    /// Starts `count` brokers that vote, with `options` for all, and waits until all serve.
+    /// Starts `count` brokers as quorum voters, all with `options`, and waits until all are ready.
     #[track_caller]
     pub fn start(count: usize, options: &OttlaOptions) -> Self {
         Self::form(count, options, "controller.quorum.voters", |id| format!("{id}@"))
     }
 
-    /// As [`start`](Self::start), with the addresses of all controllers for the list of voters.
+    /// Like [`start`](Self::start), but configures the controllers' bootstrap addresses instead of
+    /// a voter list.
     #[track_caller]
     pub fn start_by_addresses(count: usize, options: &OttlaOptions) -> Self {
         Self::form(count, options, "controller.quorum.bootstrap.servers", |_| String::new())
     }
 
-    /// Each has all controllers in the setting `key`, with a `prefix` before each address.
+    /// Starts brokers that list all controllers in the setting `key`, with `prefix` before each
+    /// address.
     #[track_caller]
     fn form(count: usize, options: &OttlaOptions, key: &str, prefix: fn(u32) -> String) -> Self {
         let ports = free_ports(count * 2);
@@ -68,7 +70,7 @@ impl OttlaCluster {
                     .set(key, &voters)
                     .set("controller.listener.names", "CONTROLLER")
                     .set("listeners", listeners);
-                // none serves before most of them run
+                // Start them in parallel: no broker is ready until a majority is running.
                 thread::spawn(move || options.start())
             })
             .collect();
@@ -76,7 +78,7 @@ impl OttlaCluster {
         Self { nodes: nodes.collect(), first: controllers.first().copied().unwrap_or(0) }
     }
 
-    /// Starts one broker, which others can join.
+    /// Starts a single broker that others can join.
     #[track_caller]
     pub fn alone(options: &OttlaOptions) -> Self {
         let first = free_ports(1).first().copied().expect("a free port");
@@ -88,7 +90,7 @@ impl OttlaCluster {
     /// Starts another broker, which joins the first one.
     #[track_caller]
     pub fn join(&mut self, options: &OttlaOptions, votes: bool) {
-        // it listens there again after a restart
+        // Use fixed ports, so the broker listens on the same ones after a restart.
         let free = free_ports(2);
         let [client, other] = free.as_slice() else { panic!("there are no free ports") };
         let port = if self.nodes.is_empty() { &self.first } else { other };
@@ -106,29 +108,29 @@ impl OttlaCluster {
         self.nodes.push(options.start());
     }
 
-    /// The addresses of all brokers, for clients.
+    /// The bootstrap addresses of all brokers.
     #[must_use]
     pub fn bootstrap(&self) -> String {
         let addresses: Vec<_> = self.nodes.iter().map(OttlaProcess::bootstrap).collect();
         addresses.join(",")
     }
 
-    /// The broker `id`.
+    /// Returns the broker with this `id`.
     ///
     /// # Panics
-    /// If there is none.
+    /// If there is no such broker.
     pub fn node(&mut self, id: u64) -> &mut OttlaProcess {
         let index = usize::try_from(id).expect("an id") - 1;
         self.nodes.get_mut(index).expect("a broker of this cluster")
     }
 
-    /// Starts brokers that were killed, all at once: none may serve without the others.
+    /// Restarts killed brokers in parallel, since none may become ready without the others.
     #[track_caller]
     pub fn start_again(&mut self, ids: &[u64]) {
         self.start_late(ids, &[], Duration::ZERO);
     }
 
-    /// As [`start_again`](Self::start_again), but some of them later than the others.
+    /// Like [`start_again`](Self::start_again), but starts the `late` brokers after a delay.
     #[track_caller]
     pub fn start_late(&mut self, ids: &[u64], late: &[u64], by: Duration) {
         let nodes = (1..).zip(&mut self.nodes);
@@ -147,7 +149,7 @@ impl OttlaCluster {
         });
     }
 
-    /// What kcat is told of a topic: for each partition its leader, and the replicas in sync.
+    /// The leader and ISR of each partition of a topic, as reported by kcat.
     #[must_use]
     pub fn partitions(&self, topic: &str) -> Vec<(u64, BTreeSet<u64>)> {
         let mut kcat = tools::kcat().expect("kcat is there");
@@ -163,7 +165,7 @@ impl OttlaCluster {
         described.collect()
     }
 
-    /// Waits until every partition of a topic has so many replicas in sync.
+    /// Waits until the ISR of every partition of a topic has `replicas` members.
     ///
     /// # Panics
     /// If that takes longer than half a minute.

@@ -1,4 +1,4 @@
-//! Apache Kafka itself, to compare with: one process that is broker and controller.
+//! Apache Kafka as a reference to compare with: one process that is both broker and controller.
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use crate::child::ChildProcess;
 use crate::tools::Java;
 use crate::wait::poll_until;
 
-/// A JVM on a busy machine with two cores.
+/// The startup timeout, long enough for a JVM on a busy two-core machine.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
 /// A running Apache Kafka; dropping it kills the process and removes its directory.
@@ -24,7 +24,8 @@ pub struct KafkaProcess {
 }
 
 impl KafkaProcess {
-    /// Formats a temporary directory and starts Kafka on it, with `properties` over the defaults.
+    /// Formats a temporary directory and starts Kafka on it, with `properties` overriding the
+    /// defaults.
     #[track_caller]
     pub fn start(java: &Java, properties: &[(&str, &str)]) -> Self {
         let dir =
@@ -38,21 +39,21 @@ impl KafkaProcess {
         Self { child, java: java.clone(), port, dir }
     }
 
-    /// Clean stop, and start on the same data and port.
+    /// Shuts Kafka down cleanly and restarts it with the same data and port.
     #[track_caller]
     pub fn restart(&mut self) {
         self.stop();
         self.child = launch(&self.java, self.dir.path(), self.port);
     }
 
-    /// SIGKILL, and start on the same data and port.
+    /// Kills Kafka with SIGKILL and restarts it with the same data and port.
     #[track_caller]
     pub fn crash(&mut self) {
         self.child.kill();
         self.child = launch(&self.java, self.dir.path(), self.port);
     }
 
-    /// `127.0.0.1:port`, for clients.
+    /// The bootstrap address, `127.0.0.1:port`.
     pub fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
@@ -62,7 +63,7 @@ impl KafkaProcess {
         self.dir.path().join("data")
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     #[track_caller]
     pub fn stop(&mut self) {
         self.child.stop(Duration::from_secs(60));
@@ -76,7 +77,7 @@ fn launch(java: &Java, dir: &Path, port: u16) -> ChildProcess {
     command.arg("kafka.Kafka").arg(dir.join("server.properties")).current_dir(dir);
     let mut child =
         ChildProcess::start("kafka", &mut command, &dir.join("kafka.log")).expect("java runs");
-    // the listener opens only once the broker may serve
+    // The listener opens only once the broker is ready to serve.
     let up = poll_until(START_LIMIT, || {
         if let Some(status) = child.ended() {
             panic!("kafka ended at start with {status}:\n{}", child.tail());
@@ -117,7 +118,7 @@ fn server_properties(dir: &Path, port: u16, controller: u16, more: &[(&str, &str
     text
 }
 
-/// Kafka cannot say which port it got, so two are picked for it.
+/// Picks two free ports, since Kafka cannot report which ports it was assigned.
 fn free_ports() -> [u16; 2] {
     let bound = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     bound.map(|listener| listener.local_addr().expect("a bound listener has an address").port())

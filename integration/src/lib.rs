@@ -1,8 +1,9 @@
-//! Helpers that start the real thing for the tests of this crate.
+//! Helpers that start real brokers and clients for the tests of this crate.
 //!
-//! [`OttlaProcess`] runs the broker's own binary, [`KafkaProcess`] Apache Kafka's for comparison;
-//! [`tools`] fetches the clients from their package managers, and [`ClientProgram`] talks to the
-//! small programs under `integration/clients/`. Every helper kills only what it started, in `Drop`.
+//! [`OttlaProcess`] runs the Ottla binary, and [`KafkaProcess`] runs Apache Kafka for comparison.
+//! [`tools`] fetches the clients from their package managers, and [`ClientProgram`] drives the
+//! small programs under `integration/clients/`. Every helper kills only the processes it started,
+//! in `Drop`.
 
 pub mod bare;
 pub mod binary;

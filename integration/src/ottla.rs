@@ -1,4 +1,4 @@
-//! The broker under test, as a process of its own.
+//! The broker under test, run as a separate process.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,14 +12,14 @@ use crate::child::ChildProcess;
 use crate::wait::poll_until;
 use crate::{binary, broker};
 
-/// The longest a start may take before the test gives up.
+/// How long a test waits for the broker to start.
 const START_LIMIT: Duration = Duration::from_secs(30);
-/// The longest a stop may take before the test gives up.
+/// How long a test waits for the broker to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
-/// Where a broker says that it serves.
+/// The file that the broker writes once it is ready to serve.
 const PORT_FILE: &str = "port";
 
-/// How the broker is started.
+/// Options for starting a broker.
 #[derive(Clone, Debug, Default)]
 pub struct OttlaOptions {
     overrides: Vec<(String, String)>,
@@ -47,23 +47,23 @@ impl OttlaOptions {
         self
     }
 
-    /// Sets a variable of the broker's environment.
+    /// Sets an environment variable for the broker.
     pub fn env(mut self, key: &str, value: impl ToString) -> Self {
         self.environment.push((key.to_owned(), value.to_string()));
         self
     }
 
-    /// Starts a broker that may never serve, with its files in `dir`.
+    /// Spawns a broker with its files in `dir`, without waiting for it to become ready.
     pub fn spawn(&self, dir: &Path) -> ChildProcess {
         spawn(self, dir, 0)
     }
 
-    /// What a property was set to last.
+    /// The last value that a property was set to.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.overrides.iter().rfind(|(known, _)| known == key).map(|(_, value)| value.as_str())
     }
 
-    /// Starts the broker and waits until it serves.
+    /// Starts the broker and waits until it is ready.
     #[track_caller]
     pub fn start(self) -> OttlaProcess {
         OttlaProcess::start(self)
@@ -96,12 +96,12 @@ impl OttlaProcess {
         Self { child, options, port, ready_after, dir }
     }
 
-    /// `127.0.0.1:port`, for clients.
+    /// The bootstrap address, `127.0.0.1:port`.
     pub fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// How it was started.
+    /// The options that the broker was started with.
     pub fn options(&self) -> &OttlaOptions {
         &self.options
     }
@@ -111,12 +111,12 @@ impl OttlaProcess {
         self.port
     }
 
-    /// Operating system's id of the process.
+    /// The process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// From the start of the process to the port file.
+    /// The time from spawning the process until the port file appeared.
     pub fn ready_after(&self) -> Duration {
         self.ready_after
     }
@@ -126,7 +126,7 @@ impl OttlaProcess {
         self.child.resident_bytes()
     }
 
-    /// What the threads of the process have used of the processors.
+    /// The CPU time used by all threads of the process.
     pub fn processor_time(&self) -> Duration {
         self.child.processor_time()
     }
@@ -136,7 +136,7 @@ impl OttlaProcess {
         self.options.data.clone().unwrap_or_else(|| self.dir.path().join("data"))
     }
 
-    /// Everything the broker has logged, over all its starts.
+    /// Everything the broker has logged, across restarts.
     pub fn log(&self) -> String {
         self.child.output()
     }
@@ -151,19 +151,20 @@ impl OttlaProcess {
         self.child.signal(signal);
     }
 
-    /// SIGKILL: what a power cut leaves in the kernel's memory survives, nothing else.
+    /// Sends SIGKILL. Data in the page cache survives, unlike in a power loss.
     pub fn kill(&mut self) {
         self.child.kill();
     }
 
-    /// SIGTERM; the broker must end by itself with exit code 0.
+    /// Sends SIGTERM and asserts that the broker exits with code 0.
     #[track_caller]
     pub fn stop(&mut self) {
         let status = self.child.stop(STOP_LIMIT);
         assert!(status.success(), "the broker ended with {status}:\n{}", self.child.tail());
     }
 
-    /// Starts again after [`kill`](Self::kill) or [`stop`](Self::stop), same data and same port.
+    /// Starts the broker again after [`kill`](Self::kill) or [`stop`](Self::stop), with the same
+    /// data and port.
     #[track_caller]
     pub fn start_again(&mut self) {
         assert!(!self.is_alive(), "stop or kill the broker first");
@@ -173,14 +174,14 @@ impl OttlaProcess {
         self.ready_after = ready_after;
     }
 
-    /// Clean stop and start.
+    /// Shuts the broker down cleanly and starts it again.
     #[track_caller]
     pub fn restart(&mut self) {
         self.stop();
         self.start_again();
     }
 
-    /// Kill and start.
+    /// Kills the broker and starts it again.
     #[track_caller]
     pub fn crash(&mut self) {
         self.kill();
@@ -206,7 +207,7 @@ fn spawn(options: &OttlaOptions, dir: &Path, port: u16) -> ChildProcess {
     for (key, value) in &options.overrides {
         command.arg("--override").arg(format!("{key}={value}"));
     }
-    // what is meant for the tests is no setting of the broker
+    // These variables are meant for the tests and must not configure the broker.
     for variable in ["RUST_LOG", binary::OVERRIDE, broker::VARIABLE] {
         command.env_remove(variable);
     }
@@ -217,7 +218,7 @@ fn spawn(options: &OttlaOptions, dir: &Path, port: u16) -> ChildProcess {
 
 #[track_caller]
 fn launch(options: &OttlaOptions, dir: &Path, port: u16) -> (ChildProcess, u16, Duration) {
-    // Building the program is no part of its start.
+    // Build the binary first, so that the build does not count as startup time.
     binary::ottla();
     let (started, port_file) = (Instant::now(), dir.join(PORT_FILE));
     let mut child = spawn(options, dir, port);
@@ -233,7 +234,7 @@ fn launch(options: &OttlaOptions, dir: &Path, port: u16) -> (ChildProcess, u16, 
     }
 }
 
-/// The number at the end of the first complete line: `PLAINTEXT 127.0.0.1:9092`.
+/// Parses the port at the end of the first complete line, such as `PLAINTEXT 127.0.0.1:9092`.
 fn port_from(text: &str) -> Option<u16> {
     let (line, _) = text.split_once('\n')?;
     line.trim().rsplit(':').next()?.parse().ok()

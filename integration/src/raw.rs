@@ -1,5 +1,5 @@
-//! A blocking client that says exactly what a test wants said: one connection, one request at a
-//! time or several in a row. It shares no code with the broker but the message library.
+//! A blocking client that sends exactly what a test specifies over one connection, one request at a
+//! time or pipelined. It shares no code with the broker except the protocol message library.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -23,31 +23,31 @@ use kafka_protocol::records::{
     RecordEncodeOptions, TimestampType,
 };
 
-/// No answer may take longer, or the broker hangs.
+/// The socket timeout. A broker that takes longer to respond is considered hung.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// One connection.
+/// A single connection to a broker.
 #[derive(Debug)]
 pub struct RawClient {
     stream: TcpStream,
     correlation: i32,
 }
 
-/// An idempotent producer's place in one partition.
+/// The state of an idempotent producer for one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Producer {
-    /// Given by the broker.
+    /// The producer id assigned by the broker.
     pub id: i64,
-    /// Given by the broker.
+    /// The producer epoch assigned by the broker.
     pub epoch: i16,
-    /// Sequence of the first record of the batch.
+    /// The sequence number of the first record of the batch.
     pub sequence: i32,
 }
 
-/// What a partition answered to a produce request.
+/// One partition's result in a Produce response.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Produced {
-    /// Kafka's error code; 0 is none.
+    /// Kafka's error code; 0 means success.
     pub error: i16,
     /// Offset of the batch's first record.
     pub offset: i64,
@@ -63,12 +63,12 @@ impl RawClient {
         Ok(Self { stream, correlation: 0 })
     }
 
-    /// The connection itself, to keep it open or to misuse it.
+    /// Returns the underlying socket, to keep it open or to misuse it.
     pub fn into_stream(self) -> TcpStream {
         self.stream
     }
 
-    /// Sends a request and leaves its answer for [`receive`](Self::receive).
+    /// Sends a request without waiting; [`receive`](Self::receive) reads the response.
     pub fn send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<()> {
         self.correlation += 1;
         let header = RequestHeader::default()
@@ -82,7 +82,7 @@ impl RawClient {
         self.send_frame(&body)
     }
 
-    /// Sends any bytes as one frame.
+    /// Sends arbitrary bytes as one frame.
     pub fn send_frame(&mut self, body: &[u8]) -> io::Result<()> {
         let length = u32::try_from(body.len()).map_err(invalid)?;
         let mut frame = length.to_be_bytes().to_vec();
@@ -90,7 +90,7 @@ impl RawClient {
         self.stream.write_all(&frame)
     }
 
-    /// The next frame of the broker, without its length.
+    /// Reads the next frame from the broker and returns it without its length prefix.
     pub fn receive_frame(&mut self) -> io::Result<Bytes> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
@@ -100,7 +100,7 @@ impl RawClient {
         Ok(body.into())
     }
 
-    /// The next answer, to a request of type `R`: the correlation id and the body.
+    /// Reads the next response, to a request of type `R`, and returns its correlation id and body.
     pub fn receive<R: Request>(&mut self, version: i16) -> io::Result<(i32, R::Response)> {
         let mut body = self.receive_frame()?;
         let header = ResponseHeader::decode(&mut body, R::Response::header_version(version));
@@ -111,7 +111,7 @@ impl RawClient {
         Ok((header.map_err(invalid)?.correlation_id, response))
     }
 
-    /// Asks and waits.
+    /// Sends a request and waits for its response.
     pub fn ask<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
         self.send(version, request)?;
         let (correlation, response) = self.receive::<R>(version)?;
@@ -121,7 +121,7 @@ impl RawClient {
         Ok(response)
     }
 
-    /// Creates a topic; the answer is Kafka's error code.
+    /// Creates a topic and returns Kafka's error code.
     pub fn create_topic(&mut self, topic: &str, partitions: i32) -> io::Result<i16> {
         let topic = CreatableTopic::default()
             .with_name(name(topic))
@@ -133,7 +133,7 @@ impl RawClient {
         response.topics.first().map(|t| t.error_code).ok_or_else(|| invalid("no topic"))
     }
 
-    /// A producer id and epoch.
+    /// Obtains a producer id and epoch.
     pub fn init_producer(&mut self) -> io::Result<Producer> {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
@@ -145,7 +145,7 @@ impl RawClient {
         Ok(Producer { id: response.producer_id.0, epoch: response.producer_epoch, sequence: 0 })
     }
 
-    /// Changes a setting of a topic; the error code.
+    /// Changes a topic setting and returns the error code.
     pub fn set_for_topic(&mut self, topic: &str, key: &str, value: &str) -> io::Result<i16> {
         let setting =
             AlterableConfig::default().with_name(name(key).0).with_value(Some(name(value).0));
@@ -158,7 +158,7 @@ impl RawClient {
         answer.responses.first().map(|it| it.error_code).ok_or_else(|| invalid("no topic"))
     }
 
-    /// Sends one batch to one partition and does not wait.
+    /// Sends one batch to one partition without waiting for the response.
     pub fn send_batch(
         &mut self,
         topic: &str,
@@ -176,7 +176,7 @@ impl RawClient {
         self.send(PRODUCE, &request)
     }
 
-    /// The answer to the oldest [`send_batch`](Self::send_batch) that has none yet.
+    /// Reads the response to the oldest outstanding [`send_batch`](Self::send_batch).
     pub fn produced(&mut self) -> io::Result<Produced> {
         let (_, response) = self.receive::<ProduceRequest>(PRODUCE)?;
         let partitions = response.responses.first().map(|t| &t.partition_responses);
@@ -185,7 +185,7 @@ impl RawClient {
         Ok(Produced { error: found.error_code, offset: found.base_offset })
     }
 
-    /// The records from `offset` on that one fetch brings, decoded; empty at the end of the log.
+    /// Fetches once from `offset` and returns the decoded records; empty at the end of the log.
     pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> io::Result<Vec<Record>> {
         let part = FetchPartition::default()
             .with_partition(partition)
@@ -206,7 +206,7 @@ impl RawClient {
         }
         let mut bytes = data.records.unwrap_or_default();
         let mut records = Vec::new();
-        // a response may end in the middle of a batch
+        // A response may end in a partial batch.
         while bytes.len() > 12 {
             let length = bytes.get(8..12).and_then(|part| part.try_into().ok());
             let length = u32::from_be_bytes(length.unwrap_or_default());
@@ -222,10 +222,10 @@ impl RawClient {
     }
 }
 
-/// The version of Produce that still names topics and has the flexible encoding.
+/// A Produce version that identifies topics by name and uses the flexible encoding.
 const PRODUCE: i16 = 9;
 
-/// One uncompressed batch with these values, for a producer or without one.
+/// Encodes one uncompressed batch with these values, idempotent if `producer` is given.
 pub fn batch(producer: Option<Producer>, values: &[Bytes]) -> Bytes {
     let mut buffer = BytesMut::new();
     let records: Vec<Record> = values
@@ -240,7 +240,7 @@ pub fn batch(producer: Option<Producer>, values: &[Bytes]) -> Bytes {
             producer_epoch: producer.map_or(-1, |p| p.epoch),
             timestamp_type: TimestampType::Creation,
             offset: i64::from(at),
-            // the encoder takes a gap in the sequence for the start of another batch
+            // The encoder would start a new batch at a gap in the sequence numbers.
             sequence: producer.map_or(-1, |p| p.sequence) + at,
             timestamp: now_ms(),
             key: None,
@@ -253,7 +253,7 @@ pub fn batch(producer: Option<Producer>, values: &[Bytes]) -> Bytes {
     buffer.freeze()
 }
 
-/// Milliseconds since 1970.
+/// Milliseconds since the Unix epoch.
 pub fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.ok().and_then(|time| i64::try_from(time.as_millis()).ok()).unwrap_or_default()

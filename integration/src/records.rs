@@ -1,4 +1,4 @@
-//! Topics and records by a [`BareClient`]: one value a batch, read back one by one.
+//! Topic and record helpers on a [`BareClient`]: writes one value per batch and reads records back.
 
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -23,7 +23,7 @@ fn name(topic: &str) -> TopicName {
 /// Creates a topic.
 ///
 /// # Panics
-/// When the broker refuses.
+/// If the broker rejects the request.
 #[track_caller]
 pub fn create_topic(client: &mut BareClient, topic: &str, partitions: i32) {
     let request = CreateTopicsRequest::default().with_timeout_ms(10_000).with_topics(vec![
@@ -40,7 +40,7 @@ pub fn create_topic(client: &mut BareClient, topic: &str, partitions: i32) {
 /// Deletes a topic.
 ///
 /// # Panics
-/// When the broker refuses.
+/// If the broker rejects the request.
 #[track_caller]
 pub fn delete_topic(client: &mut BareClient, topic: &str) {
     let request =
@@ -50,7 +50,7 @@ pub fn delete_topic(client: &mut BareClient, topic: &str) {
     assert_eq!(codes, [0], "{response:?}");
 }
 
-/// Appends one record; the outcome is its offset, or the error code.
+/// Produces one record and returns its offset or the error code.
 ///
 /// # Errors
 /// The connection failed.
@@ -78,10 +78,10 @@ pub fn produce(
     Ok(if answer.error_code == 0 { Ok(answer.base_offset) } else { Err(answer.error_code) })
 }
 
-/// Every record of a partition, by offset.
+/// Reads every record of a partition, with its offset.
 ///
 /// # Panics
-/// When the broker refuses or sends what does not parse.
+/// If the broker rejects a fetch or its response does not parse.
 #[track_caller]
 pub fn read_all(client: &mut BareClient, topic: &str, partition: i32) -> Vec<(i64, Bytes)> {
     let mut all = Vec::new();

@@ -1,9 +1,9 @@
 //! Fetches the clients the tests use, each through its own package manager, into the target
 //! directory.
 //!
-//! Nothing is fetched twice: each kit has a stamp that holds its manifest, and a file lock keeps
-//! concurrent runs apart. Where a runtime is missing the caller skips with one line that says what
-//! to install; under `CI=true` that line is a failure.
+//! Nothing is fetched twice: each toolkit has a stamp file that holds its manifest, and a file lock
+//! serializes concurrent runs. If a runtime is missing, the test is skipped with one line that says
+//! what to install; under `CI=true` it fails instead.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -13,12 +13,12 @@ use std::sync::OnceLock;
 
 use crate::binary::{target_dir, workspace_dir};
 
-/// Why a kit cannot be used here; displayed as what to install.
+/// Why a toolkit is unavailable. It displays as a hint on what to install.
 #[derive(Clone, Debug)]
 pub enum Missing {
-    /// A program is not on the machine: its name, and the Debian package that has it.
+    /// A program is not installed: its name and the Debian package that provides it.
     Program(&'static str, &'static str),
-    /// The package manager ended with an error: its command and what it printed.
+    /// The package manager failed: its command and its output.
     Fetch(String, String),
 }
 
@@ -49,7 +49,7 @@ impl Java {
         KIT.get_or_init(java).as_ref().map_err(Clone::clone)
     }
 
-    /// A `java` command with a quiet logger; class path and class are still to come.
+    /// A `java` command with quiet logging; the caller adds the class path and main class.
     pub fn command(&self) -> Command {
         let mut command = Command::new("java");
         let log4j = sources().join("java/log4j2.yaml");
@@ -58,12 +58,12 @@ impl Java {
         command
     }
 
-    /// Our classes and all jars.
+    /// The class path: our compiled classes and all jars.
     pub fn class_path(&self) -> String {
         format!("{}:{}/*", self.classes.display(), self.libs.display())
     }
 
-    /// Every jar.
+    /// The paths of all jars.
     pub fn jars(&self) -> Vec<PathBuf> {
         files(&self.libs)
     }
@@ -83,7 +83,7 @@ pub struct Python {
 }
 
 impl Python {
-    /// Makes the virtual environment, once.
+    /// Creates the virtual environment, once.
     pub fn fetch() -> Result<&'static Self, Missing> {
         static KIT: OnceLock<Result<Python, Missing>> = OnceLock::new();
         KIT.get_or_init(python).as_ref().map_err(Clone::clone)
@@ -146,10 +146,10 @@ pub fn kcat() -> Result<Command, Missing> {
     Ok(Command::new("kcat"))
 }
 
-/// `Some` of the kit, or `None` after one line that says what to install.
+/// Returns the toolkit, or prints what to install and returns `None`.
 ///
 /// # Panics
-/// Under `CI=true`, where every client must be there.
+/// Under `CI=true`, where every client must be available.
 #[track_caller]
 pub fn or_skip<T>(kit: Result<T, Missing>) -> Option<T> {
     match kit {
@@ -158,7 +158,7 @@ pub fn or_skip<T>(kit: Result<T, Missing>) -> Option<T> {
             panic!("{missing}")
         }
         Err(missing) => {
-            // written past the test's captured output, so that the line is seen on a green run too
+            // Bypass the test's output capture, so the line is also visible when the test passes.
             let _ = writeln!(std::io::stderr().lock(), "skipped: {missing}");
             None
         }
@@ -230,14 +230,14 @@ fn go() -> Result<Go, Missing> {
     let inputs: Vec<&Path> = all.iter().map(PathBuf::as_path).collect();
     let dir = kit("go", &inputs, |dir| {
         let mut build = Command::new("go");
-        // the toolchain that is installed, whatever the modules would like
+        // Use the installed toolchain, whatever version the modules request.
         build.env("GOTOOLCHAIN", "local").args(["build", "-mod=readonly", "-trimpath", "-o"]);
         run(build.arg(dir.join("clients")).arg(".").current_dir(&from))
     })?;
     Ok(Go { program: dir.join("clients") })
 }
 
-/// The directory of a kit, made by `fill` unless its stamp still holds the same `inputs`.
+/// Returns the directory of a toolkit, rebuilt by `fill` unless its stamp file matches `inputs`.
 fn kit(
     name: &str,
     inputs: &[&Path],
@@ -264,7 +264,7 @@ fn kit(
     Ok(dir)
 }
 
-/// Regular files of `dir`, in order of their names.
+/// The regular files in `dir`, sorted by name.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut found: Vec<PathBuf> = entries.map(|e| e.path()).filter(|p| p.is_file()).collect();

@@ -1,11 +1,11 @@
-//! Waiting for a condition, never for a fixed time.
+//! Helpers that wait for a condition instead of sleeping for a fixed time.
 
 use std::time::{Duration, Instant};
 
-/// Between two looks at a condition.
+/// The interval between two polls of a condition.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Asks `look` again and again until it answers, or `None` once `limit` has passed.
+/// Polls a condition until it returns `Some`, or returns `None` once `limit` has passed.
 pub fn poll_until<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let started = Instant::now();
     loop {
@@ -19,7 +19,7 @@ pub fn poll_until<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Op
     }
 }
 
-/// As [`poll_until`], and panics with `what` when the condition does not come true in time.
+/// Like [`poll_until`], but panics with `what` on timeout.
 #[track_caller]
 pub fn wait_for<T>(what: &str, limit: Duration, look: impl FnMut() -> Option<T>) -> T {
     match poll_until(limit, look) {

@@ -1,12 +1,12 @@
-//! Prints what each request costs the broker, in every version, when it is made of many small
-//! elements: `costs [NAME] [ELEMENTS]`. Exit code 1 if a row is beyond its bounds.
+//! Prints what each request costs the broker, in every version, when it consists of many small
+//! elements: `costs [NAME] [ELEMENTS]`. Exits with code 1 if a row exceeds its bounds.
 
 use std::process::ExitCode;
 
 use ottla_integration::OttlaOptions;
 use ottla_integration::costs::{Cost, Plan, measure};
 
-/// Elements of the smaller request of each row.
+/// The default number of elements in the smaller request of each row.
 const ELEMENTS: usize = 2_000;
 
 fn main() -> ExitCode {

@@ -1,5 +1,5 @@
-//! Measures what the broker must keep to and prints a line for each figure:
-//! `prove footprint | sendfile [MB] | recovery [MB]`. Exit code 1 if one fails.
+//! Measures the broker against its performance limits and prints one line per measurement: `prove
+//! footprint | sendfile [MB] | recovery [MB]`. Exits with code 1 if any fails.
 
 use std::process::ExitCode;
 

@@ -58,7 +58,8 @@ pub(super) fn find_coordinator(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &FindCoordinatorRequest::default().with_coordinator_keys(asked.texts()))
 }
 
-/// Refused for its session timeout: who joins has to wait for others.
+/// A JoinGroup that is rejected for its session timeout, since a successful join would wait for
+/// other members.
 pub(super) fn join(version: i16, asked: &Asked) -> Vec<u8> {
     let protocols = asked.map(|topic| {
         JoinGroupRequestProtocol::default().with_name(topic.text()).with_metadata(Bytes::new())

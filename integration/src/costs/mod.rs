@@ -1,10 +1,10 @@
-//! What each request costs the broker, in every version that it advertises: bytes of answer and
-//! microseconds for each byte that is asked, when the request is made of many small elements.
+//! Measures what each request costs the broker, in every advertised version: response bytes and CPU
+//! microseconds per request byte, for requests that consist of many small elements.
 //!
-//! Each shape is sent in two sizes. What an answer grows by, over what the request grows by, has a
-//! bound; and four times the request may be about four times the work, never sixteen times. The
-//! work is the processor time of the broker's threads, not the time that passes. A neighbour who
-//! asks every 50 ms tells how long it had to wait meanwhile.
+//! Each shape is sent in two sizes. The ratio of response growth to request growth is bounded, and
+//! a request four times as large may take about four times the work, never sixteen times. Work is
+//! the CPU time of the broker's threads, not wall-clock time. A second client, the neighbour, sends
+//! a request every 50 ms and reports its latency during the measurement.
 
 mod groups;
 mod neighbour;
@@ -24,46 +24,48 @@ use crate::OttlaProcess;
 use crate::raw::RawClient;
 use crate::wait::poll_until;
 
-/// The larger request has so many times the elements of the smaller one.
+/// The larger request has this many times the elements of the smaller one.
 const STEP: usize = 4;
-/// Below this, work is too little to tell how it grows.
+/// Below this CPU time, growth cannot be measured reliably.
 const SOME_WORK: Duration = Duration::from_millis(20);
-/// Work may grow this much faster than the request: noise does, a square does by [`STEP`].
+/// How much faster than the request size the work may grow. This allows for noise; quadratic work
+/// grows faster by [`STEP`].
 const GROWTH: f64 = 2.5;
-/// A broker that has not come to rest after this time is measured as it is.
+/// How long to wait for the broker to become idle before measuring it anyway.
 const PATIENCE: Duration = Duration::from_millis(200);
-/// Each request is made so often; the cheapest counts.
+/// How often each request is sent; the cheapest run counts.
 const TRIES: usize = 3;
 
-/// One request in one version.
+/// The cost of one request in one version.
 #[derive(Clone, Debug)]
 pub struct Cost {
     /// Name and version of the request.
     pub request: String,
-    /// What it is made of.
+    /// The kind of elements that the request consists of.
     pub form: Form,
-    /// Bytes of the larger request.
+    /// The size of the larger request, in bytes.
     pub asked: u64,
-    /// Bytes of answer that each further byte of the request brings.
+    /// Response bytes per additional request byte.
     pub answered: f64,
-    /// Processor time for each byte of the larger request, in microseconds.
+    /// CPU time per byte of the larger request, in microseconds.
     pub work: f64,
-    /// How much faster than the request the work grows; none where there is too little of it.
+    /// How much faster than the request size the work grows; `None` if there is too little work to
+    /// tell.
     pub growth: Option<f64>,
-    /// The longest wait of the neighbour.
+    /// The highest latency that the neighbour client saw.
     pub waited: Duration,
-    /// The most bytes of answer that a byte may bring.
+    /// The maximum response bytes allowed per additional request byte.
     pub bound: f64,
 }
 
 impl Cost {
-    /// Whether the answer and the work stay within their bounds.
+    /// Whether the response size and the work stay within their bounds.
     #[must_use]
     pub fn passes(&self) -> bool {
         self.answered <= self.bound && self.growth.is_none_or(|growth| growth <= GROWTH)
     }
 
-    /// The names of the columns.
+    /// The table header.
     #[must_use]
     pub fn head() -> String {
         format!(
@@ -93,18 +95,18 @@ impl fmt::Display for Cost {
 /// Which requests are measured, and how large they are.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan<'a> {
-    /// Elements of the smaller request.
+    /// The number of elements in the smaller request.
     pub elements: usize,
-    /// Only requests whose names contain this.
+    /// Measure only requests whose names contain this text.
     pub only: &'a str,
-    /// The first and the last version of each, not those between.
+    /// Whether to measure only the first and last version of each request.
     pub ends: bool,
 }
 
-/// Sends every shape and hands over what it has cost.
+/// Sends every request shape and passes its cost to `each`.
 ///
 /// # Errors
-/// The broker closed a connection, or did not answer in 30 s.
+/// The broker closed a connection, or did not respond within 30 s.
 pub fn measure(
     broker: &OttlaProcess,
     plan: Plan<'_>,
@@ -129,7 +131,7 @@ pub fn measure(
     Ok(())
 }
 
-/// A topic that exists, with records, so that asking for it means some work.
+/// Creates a topic with records, so that requests for it cause some work.
 fn prepare(broker: &OttlaProcess) -> io::Result<Topic> {
     let mut client = RawClient::connect(broker.port())?;
     let name = "t";
@@ -140,7 +142,8 @@ fn prepare(broker: &OttlaProcess) -> io::Result<Topic> {
     Ok(Topic { name: name.to_owned(), id, partitions: 1 })
 }
 
-/// The broker's processor time, once its threads rest: what a running one has used is told late.
+/// The broker's CPU time once its threads are idle: the CPU time of a running thread is reported
+/// late.
 fn work_done(broker: &OttlaProcess) -> Duration {
     let mut last = [Duration::ZERO; 2];
     let rests = poll_until(PATIENCE, || {
@@ -160,7 +163,7 @@ struct Row<'a> {
     topic: &'a Topic,
 }
 
-/// What one request has cost.
+/// The measured cost of one request.
 struct Spent {
     asked: u64,
     answered: u64,

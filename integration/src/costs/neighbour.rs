@@ -1,4 +1,4 @@
-//! Somebody else's client, who wants to know the broker's versions every 50 ms.
+//! An unrelated client that sends ApiVersions every 50 ms to measure latency.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ struct Shared {
     over: AtomicBool,
 }
 
-/// Asks until it is dropped.
+/// A client that keeps sending requests until it is dropped.
 #[derive(Debug)]
 pub(super) struct Neighbour {
     shared: Arc<Shared>,
@@ -46,7 +46,7 @@ impl Neighbour {
         Ok(Self { shared, thread: Some(std::thread::spawn(ask)) })
     }
 
-    /// The longest wait since this was last asked.
+    /// Returns the highest latency since the previous call.
     pub(super) fn longest(&self) -> Duration {
         Duration::from_micros(self.shared.longest_us.swap(0, Ordering::Relaxed))
     }
@@ -57,7 +57,7 @@ impl Drop for Neighbour {
         self.shared.over.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
-            // it ends with the answer that it waits for, or with the broker
+            // The thread ends when its pending response arrives or the broker exits.
             drop(thread.join());
         }
     }

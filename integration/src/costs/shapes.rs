@@ -13,14 +13,14 @@ use super::groups;
 use super::topics;
 use crate::raw::RawClient;
 
-/// What the elements of a request are.
+/// The kind of elements in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// The same topic, group or broker again and again.
+    /// The same topic, group or broker, repeated.
     Repeated,
-    /// One topic, and in it the same partition again and again.
+    /// One topic with the same partition repeated.
     Partition,
-    /// Names that nobody knows, each another one.
+    /// Distinct names that do not exist.
     Unknown,
 }
 
@@ -34,12 +34,12 @@ impl fmt::Display for Form {
     }
 }
 
-/// A topic as a request names it, or a group, or a broker.
+/// A topic, group or broker as named in a request.
 #[derive(Clone, Debug)]
 pub(super) struct Topic {
     pub(super) name: String,
     pub(super) id: TopicId,
-    /// How often its first partition is named.
+    /// How many times its first partition is listed.
     pub(super) partitions: usize,
 }
 
@@ -52,13 +52,13 @@ impl Topic {
         self.text().into()
     }
 
-    /// As many times what `one` makes for partition 0.
+    /// Repeats `one`, the entry for partition 0, once per listed partition.
     pub(super) fn each<T: Clone>(&self, one: T) -> Vec<T> {
         vec![one; self.partitions]
     }
 }
 
-/// What a request names.
+/// The elements that a request lists.
 #[derive(Debug)]
 pub(super) struct Asked(pub(super) Vec<Topic>);
 
@@ -88,15 +88,15 @@ fn unknown(number: usize) -> Topic {
     }
 }
 
-/// A request that grows with what it names.
+/// A request type whose size grows with the elements that it lists.
 pub(super) struct Shape {
     pub(super) key: ApiKey,
-    /// The frame, without its length.
+    /// Encodes the frame, without its length prefix.
     pub(super) frame: fn(i16, &Asked) -> Vec<u8>,
     pub(super) partitions: bool,
-    /// The first version that can name many.
+    /// The first version that can list multiple elements.
     pub(super) since: i16,
-    /// The most bytes of answer that a further byte may bring.
+    /// The maximum response bytes per additional request byte.
     pub(super) bound: f64,
 }
 
@@ -110,7 +110,7 @@ impl Shape {
     }
 }
 
-/// No byte brings more than this, where nothing else is said.
+/// The default bound on response bytes per additional request byte.
 const BOUND: f64 = 20.0;
 
 const fn names(key: ApiKey, frame: fn(i16, &Asked) -> Vec<u8>) -> Shape {
@@ -129,11 +129,11 @@ const fn up_to(bound: f64, shape: Shape) -> Shape {
     Shape { bound, ..shape }
 }
 
-/// Every request that names more than one thing. A group that nobody has given settings is
-/// described with all that hold for it.
+/// Every request that can list multiple elements. DescribeConfigs for a group without overrides
+/// returns all settings in effect for it.
 pub(super) static SHAPES: &[Shape] = &[
     partitions(ApiKey::Produce, topics::produce),
-    // a record at fault is told of in a sentence
+    // Each invalid record gets an error message in the response.
     up_to(150.0, partitions(ApiKey::Produce, topics::produce_late)),
     partitions(ApiKey::Fetch, topics::fetch),
     partitions(ApiKey::ListOffsets, topics::list_offsets),
@@ -146,7 +146,7 @@ pub(super) static SHAPES: &[Shape] = &[
     names(ApiKey::SyncGroup, groups::sync),
     names(ApiKey::DescribeGroups, groups::describe),
     since(4, names(ApiKey::ListGroups, groups::list)),
-    // a topic that could be created is answered with its settings
+    // The response includes the settings of each topic that could be created.
     up_to(400.0, names(ApiKey::CreateTopics, topics::create_topics)),
     names(ApiKey::DeleteTopics, topics::delete_topics),
     partitions(ApiKey::DeleteRecords, topics::delete_records),
@@ -164,7 +164,7 @@ pub(super) static SHAPES: &[Shape] = &[
     names(ApiKey::DescribeTopicPartitions, topics::describe_topics),
 ];
 
-/// A whole request, without the length in front.
+/// Encodes a complete request, without the length prefix.
 pub(super) fn frame<R: Request>(version: i16, request: &R) -> Vec<u8> {
     let header = RequestHeader::default()
         .with_request_api_key(R::KEY)
@@ -176,7 +176,7 @@ pub(super) fn frame<R: Request>(version: i16, request: &R) -> Vec<u8> {
     out.to_vec()
 }
 
-/// Creates a topic with one partition; its id.
+/// Creates a topic with one partition and returns its id.
 pub(super) fn create(client: &mut RawClient, name: &str) -> io::Result<TopicId> {
     let topic = CreatableTopic::default()
         .with_name(StrBytes::from_string(name.to_owned()).into())

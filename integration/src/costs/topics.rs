@@ -36,7 +36,7 @@ use ottla_core::record::{BatchBuilder, Compression};
 use super::shapes::{Asked, frame};
 use crate::raw::{batch, now_ms};
 
-/// Kafka's numbers of resources with settings.
+/// Kafka's resource type codes for settings.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
@@ -45,13 +45,13 @@ pub(super) fn produce(version: i16, asked: &Asked) -> Vec<u8> {
     with_records(version, asked, &batch(None, &[Bytes::from_static(b"v")]))
 }
 
-/// A packed batch with many records, all of them too late.
+/// A compressed batch of many records, all with timestamps too far in the future.
 pub(super) fn produce_late(version: i16, asked: &Asked) -> Vec<u8> {
     let mut late = BatchBuilder::new();
     for _ in 0..2_000 {
         late.push(now_ms() + 86_400_000, None, None, &[]);
     }
-    // zstd needs version 7
+    // Use gzip, since zstd requires version 7.
     let records = late.build(Offset::ZERO, LeaderEpoch::NONE, Compression::Gzip);
     with_records(version, asked, &records)
 }
@@ -88,7 +88,7 @@ pub(super) fn list_offsets(version: i16, asked: &Asked) -> Vec<u8> {
 pub(super) fn metadata(version: i16, asked: &Asked) -> Vec<u8> {
     let topics = asked.map(|topic| MetadataRequestTopic::default().with_name(Some(topic.topic())));
     let request = MetadataRequest::default().with_topics(Some(topics));
-    // before version 4 the broker decides; it is started without automatic creation
+    // Before version 4 the broker's setting decides, and it runs with auto-creation disabled.
     let request =
         if version >= 4 { request.with_allow_auto_topic_creation(false) } else { request };
     frame(version, &request)
@@ -105,7 +105,7 @@ pub(super) fn create_topics(version: i16, asked: &Asked) -> Vec<u8> {
 }
 
 pub(super) fn delete_topics(version: i16, asked: &Asked) -> Vec<u8> {
-    // a topic that exists is named by its id and its name at once, which is refused
+    // Name the existing topic by both id and name, so that the deletion is rejected.
     let by_state = |topic: &super::shapes::Topic| {
         DeleteTopicState::default().with_name(Some(topic.topic())).with_topic_id(topic.id)
     };
@@ -113,7 +113,7 @@ pub(super) fn delete_topics(version: i16, asked: &Asked) -> Vec<u8> {
     if version >= 6 {
         return frame(version, &request.with_topics(asked.map(by_state)));
     }
-    // the one topic that there is must stay
+    // Alter the names, so that the only existing topic is not deleted.
     let name = |topic: &super::shapes::Topic| StrBytes::from_string(format!("{}?", topic.name));
     frame(version, &request.with_topic_names(asked.map(|topic| name(topic).into())))
 }
@@ -146,7 +146,7 @@ pub(super) fn describe_groups(version: i16, asked: &Asked) -> Vec<u8> {
 
 fn describe(version: i16, kind: i8, asked: &Asked) -> Vec<u8> {
     let resources = asked.map(|topic| {
-        // the broker that is asked; unknown ones have numbers for names
+        // The known element stands for broker 1; the unknown ones already have numeric names.
         let own = kind == BROKER && topic.name == "t";
         let name = if own { StrBytes::from_static_str("1") } else { topic.text() };
         DescribeConfigsResource::default()

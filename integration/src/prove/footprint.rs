@@ -1,4 +1,4 @@
-//! Size of the binary, memory at rest and with many partitions and connections, time to ready.
+//! Binary size, startup time, and memory use when idle and with many partitions and connections.
 
 use std::net::TcpStream;
 
@@ -12,14 +12,14 @@ use crate::ottla::OttlaProcess;
 use crate::raw::{RawClient, batch};
 use crate::{OttlaOptions, binary};
 
-/// The size of the binary that is tested.
+/// The size of the binary under test.
 pub fn binary_size() -> Finding {
     let bytes = std::fs::metadata(binary::ottla()).map(|found| found.len()).unwrap_or(u64::MAX);
     Finding::new("size of the binary", mebibytes(bytes), Limit::Below(40.0), "MiB")
 }
 
-/// A broker that nobody uses: when it is ready (the median of five starts), and what it holds.
-/// A debug build may hold twice as much, for its code is twice as large.
+/// Measures an idle broker: startup time (the median of five starts) and resident memory. A debug
+/// build may use twice the memory, since its code is twice as large.
 pub fn idle() -> Vec<Finding> {
     let mut ready: Vec<f64> = Vec::new();
     let mut resident = 0;
@@ -36,7 +36,8 @@ pub fn idle() -> Vec<Finding> {
     ]
 }
 
-/// A broker with as many partitions, each with a record, and as many idle connections.
+/// Measures resident memory with `partitions` partitions of one record each and `connections` idle
+/// connections.
 pub fn crowd(partitions: i32, connections: usize) -> Finding {
     raise_file_limit();
     let broker = OttlaOptions::default().start();
@@ -52,7 +53,7 @@ pub fn crowd(partitions: i32, connections: usize) -> Finding {
     Finding::new(what, mebibytes(broker.resident_bytes()), Limit::Below(200.0), "MiB")
 }
 
-/// A connection that has introduced itself, as every client does, and then rests.
+/// Opens a connection that sends ApiVersions, as every client does, and then stays idle.
 fn greeted(port: u16) -> TcpStream {
     let mut client = RawClient::connect(port).expect("a connection");
     let request = ApiVersionsRequest::default()
@@ -64,6 +65,6 @@ fn greeted(port: u16) -> TcpStream {
 
 fn raise_file_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    // where it cannot be raised the connections fail, and say so
+    // If the limit cannot be raised, the connections fail with their own error.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }

@@ -1,6 +1,6 @@
-//! Figures the broker must keep to, each measured on a running process.
+//! Performance limits that the broker must meet, each measured on a running process.
 //!
-//! `integration/scripts/` runs them in full size on a release build; the tests run what is cheap.
+//! `integration/scripts/` runs them at full size on a release build; the tests run the cheap ones.
 
 mod footprint;
 mod recovery;
@@ -12,25 +12,25 @@ pub use sendfile::sendfile;
 
 use std::fmt;
 
-/// One measured figure and its limit.
+/// One measurement and its limit.
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// What was measured.
+    /// A description of the measured quantity.
     pub what: String,
-    /// The figure.
+    /// The measured value.
     pub found: f64,
-    /// Its limit.
+    /// The limit that the value must meet.
     pub limit: Limit,
-    /// Of both numbers.
+    /// The unit of both the value and the limit.
     pub unit: &'static str,
 }
 
-/// On which side of a number a figure must be.
+/// An upper or lower bound for a measurement.
 #[derive(Clone, Copy, Debug)]
 pub enum Limit {
-    /// Less than this.
+    /// The value must be less than this.
     Below(f64),
-    /// At least this.
+    /// The value must be at least this.
     AtLeast(f64),
 }
 
@@ -39,7 +39,7 @@ impl Finding {
         Self { what: what.into(), found, limit, unit }
     }
 
-    /// Whether the figure keeps to its limit.
+    /// Whether the value meets its limit.
     pub fn passes(&self) -> bool {
         match self.limit {
             Limit::Below(limit) => self.found < limit,

@@ -1,5 +1,5 @@
-//! From the start of the process to the first fetched record, with full logs, after a clean stop
-//! and a kill.
+//! The time from process start to the first fetched record, with large logs, after a clean shutdown
+//! and after a kill.
 
 use std::time::{Duration, Instant};
 
@@ -12,10 +12,10 @@ use crate::raw::{RawClient, batch};
 
 const TOPIC: &str = "logs";
 const PARTITIONS: i32 = 4;
-/// Bytes of a record; a batch has sixteen.
+/// The record size in bytes; a batch has sixteen records.
 const RECORD: usize = 60_000;
 
-/// Writes `bytes` of logs, stops and starts, kills and starts.
+/// Writes `bytes` of logs, then times a restart after a clean shutdown and after a kill.
 pub fn recovery(bytes: u64) -> Vec<Finding> {
     let mut broker = OttlaOptions::default().start();
     let mut client = RawClient::connect(broker.port()).expect("a connection");
@@ -25,7 +25,7 @@ pub fn recovery(bytes: u64) -> Vec<Finding> {
     let size = bytes / 1_000_000;
     broker.stop();
     let clean = first_fetch(&mut broker);
-    // more of it, so that the kill finds logs that were written since the last start
+    // Write more, so that the kill hits logs that were written since the last start.
     let mut client = RawClient::connect(broker.port()).expect("a connection");
     fill(&mut client, bytes / 10);
     drop(client);
@@ -38,7 +38,7 @@ pub fn recovery(bytes: u64) -> Vec<Finding> {
     vec![figure("stopped", clean, 1000.0), figure("killed", killed, 3000.0)]
 }
 
-/// Keeps four batches in flight until so many bytes are in the logs.
+/// Produces with four batches in flight until the logs have grown by `bytes`.
 fn fill(client: &mut RawClient, bytes: u64) {
     let values: Vec<Bytes> = (0..16_u8).map(|at| vec![at; RECORD].into()).collect();
     let records = batch(None, &values);
@@ -61,7 +61,7 @@ fn first_fetch(broker: &mut OttlaProcess) -> Duration {
     broker.start_again();
     let mut client = RawClient::connect(broker.port()).expect("a connection");
     for partition in 0..PARTITIONS {
-        // a partition that is still being recovered says so
+        // Retry: a partition that is still recovering returns an error.
         while !client.fetch(TOPIC, partition, 0).is_ok_and(|records| !records.is_empty()) {
             assert!(started.elapsed() < Duration::from_secs(120), "no record after a restart");
             std::thread::park_timeout(Duration::from_millis(1));

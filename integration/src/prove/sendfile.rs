@@ -1,4 +1,4 @@
-//! What a consumer reads goes from the page cache to the socket: strace counts the bytes.
+//! Uses strace to verify that fetched bytes go straight from the page cache to the socket.
 
 use std::fs;
 use std::path::Path;
@@ -18,11 +18,11 @@ use crate::{OttlaOptions, OttlaProcess};
 const TOPIC: &str = "read";
 const RECORD: usize = 1000;
 
-/// Fills a partition with `bytes`, lets kcat read it, and says which part of the log went by
-/// sendfile, or by splice through a pipe: either way without passing through the process.
+/// Fills a partition with `bytes`, reads it with kcat, and reports the share of the log that was
+/// sent zero-copy, by sendfile or by splice through a pipe.
 ///
 /// # Errors
-/// If strace or kcat is not on the machine.
+/// If strace or kcat is not installed.
 pub fn sendfile(bytes: u64) -> Result<Finding, Missing> {
     tools::require("strace", "-V", "strace")?;
     let mut kcat = tools::kcat()?;
@@ -63,10 +63,10 @@ fn log_bytes(partition: &Path) -> u64 {
     logs.filter_map(|file| file.metadata().ok()).map(|data| data.len()).sum()
 }
 
-/// strace on every thread of the broker; returns once it watches.
+/// Attaches strace to every thread of the broker and returns once it is tracing.
 fn attach(broker: &OttlaProcess, dir: &Path) -> ChildProcess {
     let mut command = Command::new("strace");
-    // a file for each thread: no call is torn in two lines by another
+    // Write one file per thread, so that no call is split over two lines by another thread.
     command.args(["-ff", "-e", "trace=sendfile,splice,write,writev,sendto,sendmsg", "-o"]);
     command.arg(dir.join("trace")).args(["-p", &broker.id().to_string()]);
     let child = ChildProcess::start("strace", &mut command, &dir.join("strace.log"));
@@ -78,7 +78,7 @@ fn attach(broker: &OttlaProcess, dir: &Path) -> ChildProcess {
     strace
 }
 
-/// Bytes that went from files to sockets, by the traces in `dir`.
+/// The bytes sent zero-copy from files to sockets, according to the traces in `dir`.
 fn sent_uncopied(dir: &Path) -> u64 {
     let files = fs::read_dir(dir).into_iter().flatten().flatten().map(|file| file.path());
     let traces = files.filter(|path| path.file_stem().is_some_and(|name| name == "trace"));
@@ -91,8 +91,8 @@ fn sent_uncopied(dir: &Path) -> u64 {
         .sum()
 }
 
-/// Whether a call sends file bytes. A splice that fills the pipe says where in the file it reads,
-/// one that empties it into the socket has no place to say.
+/// Whether a traced call sends file bytes to a socket. A splice that fills the pipe has a file
+/// offset; one that drains it into the socket has none.
 fn to_socket(line: &str) -> bool {
     line.contains("sendfile(")
         || line.split_once("splice(").is_some_and(|(_, rest)| {
@@ -100,7 +100,7 @@ fn to_socket(line: &str) -> bool {
         })
 }
 
-/// The number behind the last `=` of a line: what the call returned.
+/// The return value of a traced call: the number after the last `=` of the line.
 fn result(line: &str) -> Option<u64> {
     line.rsplit('=').next()?.split_whitespace().next()?.parse().ok()
 }

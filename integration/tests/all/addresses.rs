@@ -1,5 +1,5 @@
-//! Where a broker listens and what it tells clients: with no settings, with those of compose files,
-//! and with an address that leads nowhere.
+//! Listeners and advertised addresses: with default settings, with those of Docker Compose files,
+//! and with an unreachable advertised address.
 
 use std::fs;
 use std::net::TcpListener;
@@ -30,11 +30,11 @@ fn the_rust_log_of_another_program_silences_nothing() {
     assert!(log.contains(" serves "), "{log}");
 }
 
-/// A broker with the settings of its environment.
+/// A broker configured through its environment.
 struct Started {
     dir: TempDir,
     child: ChildProcess,
-    /// The lines of its port file.
+    /// The contents of the broker's port file.
     told: String,
 }
 
@@ -59,7 +59,7 @@ impl Started {
         command.args(words.split(' ')).output().expect("it runs")
     }
 
-    /// Whether a client that was sent on by `address` reaches a partition.
+    /// Asserts that a client that bootstraps from `address` can reach a partition.
     #[track_caller]
     fn serves(&self, address: &str) {
         let made = self.run(&format!("topics --create --topic t --bootstrap-server {address}"));
@@ -73,13 +73,13 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Ports that nobody has now: these settings name them before they are bound.
+/// Returns currently free ports, since these settings name the ports before they are bound.
 fn free_ports() -> [u16; 2] {
     let bound = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     bound.map(|listener| listener.local_addr().expect("it is bound").port())
 }
 
-/// The example of Confluent's images, which names no `listeners`.
+/// Uses the example settings of Confluent's images, which do not set `listeners`.
 #[test]
 fn a_compose_file_of_confluent_starts_a_broker() {
     let [inner, outer] = free_ports();
@@ -103,7 +103,7 @@ fn a_compose_file_of_confluent_starts_a_broker() {
     broker.serves(&format!("localhost:{outer}"));
 }
 
-/// The example of Kafka's own image.
+/// Uses the example settings of Kafka's own image.
 #[test]
 fn a_compose_file_of_kafka_starts_a_broker() {
     let [clients, controllers] = free_ports();
@@ -141,7 +141,7 @@ fn without_settings_clients_here_are_told_localhost() {
     let said = format!("serves PLAINTEXT://localhost:{port} (listening on *:{port}");
     assert!(broker.child.output().contains(&said), "{}", broker.child.output());
 
-    // a port for listeners that somebody has set would be one too many
+    // `--port` conflicts with an explicit `listeners` setting.
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{other}");
     let refused = broker.run(&format!("start --port {other} --data more --override {listeners}"));
     assert_eq!(refused.status.code(), Some(2), "{refused:?}");
@@ -162,7 +162,7 @@ fn an_address_that_leads_nowhere_is_named() {
     fs::write(broker.dir.path().join("client"), limits).expect("a file");
     let asked = format!("--command-config client --bootstrap-server 127.0.0.1:{port}");
     let create = broker.run(&format!("topics --create --topic t {asked}"));
-    // the broker that was asked has answered, and what it says leads away from it
+    // The bootstrap broker responds, but advertises an unreachable address.
     for words in ["topics --describe", "console-consumer --topic t --timeout-ms 3000"] {
         let failed = broker.run(&format!("{words} {asked}"));
         let said = text(&failed.stderr);

@@ -1,5 +1,5 @@
-//! Brokers of a cluster that start on other data than they had: a backup, that of a former cluster,
-//! or none.
+//! Cluster brokers that restart with different data: a backup, the data of a former cluster, or
+//! none.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use crate::cluster::{LINES, assert_has, replicated, send};
 use crate::cluster_faults::{TOPIC, cluster_id, filled, said, wait_for_line};
 
-/// Puts a copy of one directory in the place of another.
+/// Replaces the directory `to` with a copy of `from`.
 fn copy(from: &Path, to: &Path) {
     if to.exists() {
         std::fs::remove_dir_all(to).expect("removed");
@@ -46,7 +46,7 @@ fn the_leader_of_the_quorum_takes_nothing_back_with_its_snapshot() {
     assert!(said("topics", &cluster.node(id).bootstrap()).contains("late"));
 }
 
-/// The others have not seen it go, so it is in sync as far as they know.
+/// The other brokers did not see the restored broker go down, so it is still in the ISR.
 #[test]
 fn a_backup_put_back_while_all_are_down_takes_nothing_back() {
     let mut cluster = filled(&replicated().set("num.partitions", 3));
@@ -78,7 +78,7 @@ fn the_data_of_a_former_cluster_with_the_same_settings_is_kept_out() {
     for id in 1..=3 {
         std::fs::remove_dir_all(cluster.node(id).data_dir()).expect("its data");
     }
-    // The first voter comes when the others have thought of an id already.
+    // The first voter starts after the others have already chosen a provisional cluster id.
     cluster.start_late(&[2, 3], &[1], std::time::Duration::from_secs(3));
     assert_ne!(cluster_id(&data), cluster_id(&former));
     send(&mut cluster, "fresh", 0, |_| {});
@@ -95,7 +95,7 @@ fn partitions_whose_only_replica_is_gone_are_named() {
     let options = OttlaOptions::default().set("offsets.topic.replication.factor", 1);
     let mut cluster = OttlaCluster::alone(&options);
     let bootstrap = cluster.node(1).bootstrap();
-    // The offsets of groups are made while there is one broker, so they lie there.
+    // Create the offsets topic while there is only one broker, so that it is placed there.
     said("topics --create --topic first", &bootstrap);
     said("groups g --reset-offsets --topic first --to-earliest --execute", &bootstrap);
     cluster.join(&options, false);

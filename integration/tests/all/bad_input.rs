@@ -1,5 +1,5 @@
-//! What no client library would send: a closed connection with one log line or an error, bounded
-//! memory, and nobody else notices.
+//! Input that no client library would send. It must result in an error or a closed connection with
+//! one log line, use bounded memory, and not affect other clients.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -25,19 +25,19 @@ fn hello(client: &mut BareClient) {
     assert_eq!(response.error_code, 0);
 }
 
-/// Random bytes, the same in each run.
+/// Pseudo-random bytes, identical in each run.
 fn noise(seed: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     fastrand::Rng::with_seed(seed).fill(&mut bytes);
     bytes
 }
 
-/// Bodies that are absurd in one way each, behind well-formed headers.
+/// Request bodies that are each malformed in one way, to be sent with well-formed headers.
 fn absurd_bodies() -> Vec<(i16, i16, Vec<u8>)> {
     let huge = i32::MAX.to_be_bytes();
     let huge_compact = [0xff, 0xff, 0xff, 0xff, 0x0f];
     let mut bodies = Vec::new();
-    // classic arrays of two billion elements, flexible ones of four, and negative counts
+    // Classic arrays of two billion elements, compact arrays of four billion, and negative counts.
     for (key, version) in [(3, 1), (0, 3), (1, 4), (2, 1), (8, 2), (11, 0), (19, 2), (20, 1)] {
         bodies.push((key, version, huge.to_vec()));
         bodies.push((key, version, vec![0xff; 64]));
@@ -64,13 +64,13 @@ fn bad_requests_close_their_own_connection_only() {
         i32::MAX.to_be_bytes().to_vec(),
         (-1_i32).to_be_bytes().to_vec(),
         i32::MIN.to_be_bytes().to_vec(),
-        // unknown keys, keys that are not served, unknown versions
+        // Unknown API keys, unsupported API keys and unknown versions.
         framed(&[0x7f, 0xff, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).to_vec(),
         framed(&[0xff, 0xff, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).to_vec(),
         framed(&[0, 4, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).to_vec(),
         framed(&[0, 3, 0x7f, 0xff, 0, 0, 0, 1, 0xff, 0xff]).to_vec(),
         framed(&[0, 3, 0xff, 0xff, 0, 0, 0, 1, 0xff, 0xff]).to_vec(),
-        // headers cut short or with a client id that is not text
+        // Truncated headers, and a client id that is not UTF-8.
         framed(&[]).to_vec(),
         framed(&[0, 3, 0]).to_vec(),
         framed(&[0, 3, 0, 1, 0, 0, 0, 1, 0x7f, 0xff, b'x']).to_vec(),
@@ -86,7 +86,7 @@ fn bad_requests_close_their_own_connection_only() {
         let mut client = BareClient::connect(address).expect("a connection");
         client.send(bytes).expect("it is sent");
         client.stream().shutdown(std::net::Shutdown::Write).expect("no more");
-        // an answer with an error would do as well: what counts is that the broker goes on
+        // An error response is acceptable too, as long as the broker keeps serving.
         while client.receive().is_ok() {}
         hello(&mut BareClient::connect(address).expect("a connection"));
         assert!(!bytes.is_empty(), "case {index}");
@@ -123,7 +123,7 @@ fn promises_cost_nothing_and_slow_or_deaf_peers_harm_nobody() {
     assert!(produce(&mut good, "calm", 0, 1, b"warm").expect("an answer").is_ok());
     let before = broker.resident_bytes();
 
-    // two hundred connections that each promise 99 MB
+    // Two hundred connections that each announce a frame of 99 MB.
     let mut promises = Vec::new();
     for _ in 0..200 {
         let mut client = BareClient::connect(address).expect("a connection");
@@ -131,7 +131,7 @@ fn promises_cost_nothing_and_slow_or_deaf_peers_harm_nobody() {
         client.send(&[0, 0, 0, 9]).expect("it is sent");
         promises.push(client);
     }
-    // peers that ask for ever and never read
+    // Peers that keep sending requests and never read the responses.
     let question = request_frame(4, 1, &MetadataRequest::default().with_topics(None));
     let deaf: Vec<TcpStream> = (0..5)
         .map(|_| {

@@ -1,4 +1,4 @@
-//! The bench actors against a broker: never how fast, always whether the records are there.
+//! Runs the benchmarks against a broker. The tests check that the records arrive, never the speed.
 
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -68,7 +68,7 @@ fn fetchers_find_every_offset() {
     let result = result(&bench(&arguments, &broker.bootstrap()));
     assert_eq!(result["offsets_contiguous"], true, "{result}");
     assert_eq!(result["errors"], 0, "{result}");
-    // until everything was read, however long it takes
+    // With `--once` the run reads everything, however long that takes.
     let arguments = [&["consume"], &SHORT[..], &more, &["--once"]].concat();
     let result = self::result(&bench(&arguments, &broker.bootstrap()));
     assert_eq!(result["offsets_contiguous"], true, "{result}");
@@ -90,7 +90,7 @@ fn cold_reads_are_taken_in_turns_and_leave_nothing() {
     let dir = broker.data_dir();
     let more = ["--fill", "1e6", "--rounds", "1", "--settle", "0", "--quiet", "0"];
     let place = ["--rate", "2000", "--log-dir", dir.to_str().expect("a name")];
-    // the reader is to have connected before the producer's seconds are over
+    // Run long enough for the reader to connect before the producer finishes.
     let seconds = ["--seconds", "3", "--warmup", "0.1", "--json"];
     let arguments = [&["cold"], &seconds[..], &more, &place].concat();
     let output = bench(&arguments, &broker.bootstrap());
@@ -127,7 +127,7 @@ fn ctrl_c_ends_a_run_with_what_there_is() {
     command.args(["--bootstrap-server", &broker.bootstrap()]);
     let log = dir.path().join("log");
     let mut run = ChildProcess::start("bench", &mut command, &log).expect("the binary runs");
-    // its topic is there: it listens to signals and is about to send
+    // Once its topic exists, the benchmark handles signals and is about to produce.
     let began = poll_until(Duration::from_secs(20), || {
         let topics = std::fs::read_dir(broker.data_dir()).ok()?;
         let mut names = topics.filter_map(|entry| entry.ok()?.file_name().into_string().ok());

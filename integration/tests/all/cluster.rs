@@ -1,4 +1,4 @@
-//! Three brokers as processes, and a client that goes on whichever of them dies.
+//! Clusters of broker processes, with a client that keeps working whichever broker dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Write};
@@ -11,10 +11,10 @@ use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until, tools};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-/// What each partition is sent in one phase.
+/// The number of lines that are produced in one phase.
 pub(crate) const LINES: u32 = 400;
 
-/// kcat, sending each line that it is given, with all replicas' agreement.
+/// Starts kcat as a producer that sends each input line with acks=all.
 fn producer(cluster: &OttlaCluster, topic: &str) -> Child {
     let mut kcat = tools::kcat().expect("kcat is there");
     kcat.args(["-b", &cluster.bootstrap(), "-P", "-t", topic, "-K", ":"]);
@@ -22,9 +22,9 @@ fn producer(cluster: &OttlaCluster, topic: &str) -> Child {
     kcat.stdin(Stdio::piped()).spawn().expect("kcat runs")
 }
 
-/// Sends lines for a while, with something that happens in the middle, and waits until all of them
-/// are acknowledged. Each time it is another kcat: one ends as soon as each broker that it knows
-/// has been down, also one after the other.
+/// Produces lines at a steady rate, runs `event` part-way through, and waits until all are
+/// acknowledged. Each call starts a new kcat, because kcat exits once every broker it knows has
+/// been down, even at different times.
 #[expect(clippy::disallowed_methods, reason = "lines come at a pace, whatever happens")]
 pub(crate) fn send(
     cluster: &mut OttlaCluster,
@@ -48,7 +48,7 @@ pub(crate) fn send(
     assert!(kcat.wait().expect("kcat ends").success(), "a record was not acknowledged");
 }
 
-/// Every record of a topic, by its key, in order.
+/// Reads every record of a topic, grouped by key, in order.
 fn read(cluster: &OttlaCluster, topic: &str) -> BTreeMap<u32, Vec<u32>> {
     let mut kcat = tools::kcat().expect("kcat is there");
     kcat.args(["-b", &cluster.bootstrap(), "-C", "-t", topic, "-e", "-q", "-f", "%k %s\n"]);
@@ -63,14 +63,14 @@ fn read(cluster: &OttlaCluster, topic: &str) -> BTreeMap<u32, Vec<u32>> {
     found
 }
 
-/// A topic has these lines and no others: each once, and in order.
+/// Asserts that a topic holds exactly these lines, each once and in order.
 #[track_caller]
 pub(crate) fn assert_has(cluster: &OttlaCluster, topic: &str, lines: Range<u32>) {
     let sent = |key| (key, lines.clone().filter(|line| line % 7 == key).collect());
     assert_eq!(read(cluster, topic), (0..7).map(sent).collect());
 }
 
-/// Three replicas, of which two must have a record.
+/// Options for three replicas with `min.insync.replicas=2`.
 pub(crate) fn replicated() -> OttlaOptions {
     OttlaOptions::default().set("default.replication.factor", 3).set("min.insync.replicas", 2)
 }
@@ -86,7 +86,7 @@ fn a_client_goes_on_while_brokers_die_and_come_back() {
     send(&mut cluster, topic, 0, |_| {});
     cluster.wait_in_sync(topic, 3);
 
-    // the leader of a partition dies
+    // Kill the leader of a partition.
     let leader = cluster.partitions(topic)[0].0;
     send(&mut cluster, topic, LINES, |cluster| cluster.node(leader).kill());
     cluster.wait_in_sync(topic, 2);
@@ -94,7 +94,7 @@ fn a_client_goes_on_while_brokers_die_and_come_back() {
     cluster.node(leader).start_again();
     cluster.wait_in_sync(topic, 3);
 
-    // each is restarted in order
+    // Rolling restart, with clean shutdowns.
     for (phase, id) in (2..).zip(1..=3) {
         send(&mut cluster, topic, phase * LINES, |cluster| cluster.node(id).restart());
         cluster.wait_in_sync(topic, 3);
@@ -103,9 +103,9 @@ fn a_client_goes_on_while_brokers_die_and_come_back() {
     assert_has(&cluster, topic, 0..5 * LINES);
 }
 
-/// The power fails everywhere, and takes what no disk had yet. Nothing may be written as long as
-/// too few have all that the leader has, so the others must get there although its last records are
-/// gone.
+/// All brokers lose power, and with it their unflushed data. Writes are rejected while the ISR is
+/// too small, so the followers must reach the leader's log end offset although its last records are
+/// lost.
 #[test]
 fn a_topic_whose_end_went_with_the_power_takes_new_records() {
     let lag = Duration::from_millis(1_500);
@@ -132,7 +132,7 @@ fn a_topic_whose_end_went_with_the_power_takes_new_records() {
         std::fs::File::options().write(true).open(log).expect("the log").set_len(0).expect("cut");
     }
     cluster.start_again(&[1, 2, 3]);
-    // The one that led the quorum steps back for a moment.
+    // The former quorum leader briefly gives up its partitions.
     cluster.wait_in_sync(topic, 3);
     let lost = || cluster.partitions(topic).iter().any(|it| it.1.len() < 3).then_some(());
     assert!(poll_until(2 * lag, lost).is_none(), "a replica fell behind: there is nothing to get");
@@ -140,8 +140,8 @@ fn a_topic_whose_end_went_with_the_power_takes_new_records() {
     assert_has(&cluster, topic, LINES..2 * LINES);
 }
 
-/// What the metadata says last is known to the first broker alone, as the second has lost its disk.
-/// The others must wait for it, and then copy what was lost.
+/// Only the first broker has the latest metadata, since the second has lost its disk. The others
+/// must wait for the first and then replicate what they lack.
 #[test]
 fn a_voter_without_its_disk_decides_nothing_alone() {
     let mut cluster = OttlaCluster::start(3, &replicated());
@@ -154,12 +154,13 @@ fn a_voter_without_its_disk_decides_nothing_alone() {
     cluster.start_late(&[2, 3], &[1], Duration::from_secs(4));
     cluster.wait_in_sync(topic, 3);
     assert_has(&cluster, topic, 0..LINES);
-    // nothing is missing to it at the next start either
+    // The broker also restarts normally after it has recovered.
     cluster.node(2).restart();
     cluster.wait_in_sync(topic, 3);
 }
 
-/// Two voters without their disks are most of three: they wait for the one that has the metadata.
+/// Two voters that lost their disks are a majority of three, but must wait for the one with the
+/// metadata.
 #[test]
 fn voters_without_their_disks_begin_no_other_cluster() {
     let mut cluster = OttlaCluster::start(3, &replicated());
@@ -175,7 +176,7 @@ fn voters_without_their_disks_begin_no_other_cluster() {
     assert_has(&cluster, topic, 0..LINES);
 }
 
-/// Kafka's own command moves a partition, and all records go along.
+/// Kafka's own tool reassigns a partition, and no record is lost.
 #[test]
 fn a_partition_moves_to_other_brokers() {
     let Some(java) = tools::or_skip(tools::Java::fetch()) else { return };
@@ -231,7 +232,7 @@ fn a_cluster_for_trying_things_out_starts_and_stops() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("holds 3 brokers"), "{refused:?}");
 }
 
-/// What `ottla` prints, called with these words.
+/// Runs `ottla` with these arguments, asserts success and returns its stdout.
 pub(crate) fn ottla(words: &[&str]) -> String {
     let called = Command::new(binary::ottla()).args(words).output().expect("ottla runs");
     let error = String::from_utf8_lossy(&called.stderr);
@@ -257,7 +258,7 @@ fn a_single_broker_grows_into_a_cluster_and_outlives_itself() {
     };
     assert!(poll_until(Duration::from_secs(30), all_vote).is_some(), "{}", ottla(&quorum));
 
-    // what there was gets replicas elsewhere, and does without the first broker
+    // Reassign the existing topic to more brokers, so that it survives the loss of the first.
     let mut plan = tempfile::NamedTempFile::new().expect("a file");
     let wanted = |index| json!({"topic": topic, "partition": index, "replicas": [1, 2, 4]});
     write!(plan, "{}", json!({"version": 1, "partitions": [wanted(0), wanted(1)]}))
@@ -271,7 +272,7 @@ fn a_single_broker_grows_into_a_cluster_and_outlives_itself() {
     cluster.node(1).kill();
     cluster.wait_in_sync(topic, 2);
 
-    // they find each other again, though their files name the first one alone
+    // The other nodes find each other after a restart, although their settings name only the first.
     (2..=4).for_each(|id| cluster.node(id).kill());
     cluster.start_again(&[2, 3, 4]);
     cluster.wait_in_sync(topic, 2);
@@ -290,7 +291,7 @@ fn the_addresses_of_all_controllers_form_a_cluster() {
     let all_vote = || (ottla(&quorum).matches("Follower").count() == 2).then_some(());
     assert!(poll_until(Duration::from_secs(30), all_vote).is_some(), "{}", ottla(&quorum));
 
-    // The first begins no other cluster when it has lost its disk.
+    // After losing its disk, the first node must not bootstrap a new cluster.
     cluster.node(1).kill();
     std::fs::remove_dir_all(cluster.node(1).data_dir()).expect("its data");
     send(&mut cluster, topic, LINES, |cluster| cluster.node(1).start_again());
@@ -298,7 +299,7 @@ fn the_addresses_of_all_controllers_form_a_cluster() {
     assert_has(&cluster, topic, 0..2 * LINES);
 }
 
-/// A consumer that says its rack is sent to the copy there, and misses nothing.
+/// A consumer with `client.rack` is directed to the replica in its rack and misses no record.
 #[test]
 fn consumers_read_in_their_own_rack() {
     let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -320,7 +321,7 @@ fn consumers_read_in_their_own_rack() {
     assert_eq!(records.iter().filter(|byte| **byte == b'\n').count(), LINES as usize);
 }
 
-/// One command starts brokers on other machines; here a shell stands for each.
+/// One command starts brokers on remote hosts; a local shell stands in for ssh.
 #[test]
 fn one_command_starts_all_hosts_of_a_list() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -331,7 +332,7 @@ fn one_command_starts_all_hosts_of_a_list() {
     let port = port.expect("six free ports");
     let shell = dir.path().join("shell");
     let data = dir.path().join("on");
-    // HOST is 127.0.0.1 for all; each has its directory by its port
+    // The host is always 127.0.0.1; each broker's directory is derived from its port.
     std::fs::write(&shell, "#!/bin/sh\nexec sh -c \"$2\"\n").expect("written");
     let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(&shell, executable).expect("made executable");

@@ -1,4 +1,4 @@
-//! Mistakes and accidents around a cluster: none costs a record, and a line says what happened.
+//! Operator mistakes and failures in a cluster: none loses a record, and a log line explains each.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -21,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const ANY_PORT: &str = "PLAINTEXT://127.0.0.1:0";
 const VOTERS: &str = "controller.quorum.voters";
 
-/// Three brokers that all have some records.
+/// Starts three brokers that all replicate a topic with some records.
 pub(crate) fn filled(options: &OttlaOptions) -> OttlaCluster {
     let mut cluster = OttlaCluster::start(3, options);
     send(&mut cluster, TOPIC, 0, |_| {});
@@ -40,7 +40,7 @@ pub(crate) fn wait_for_line(text: &str, mut log: impl FnMut() -> String) {
     assert!(poll_until(LIMIT, || log().find(text)).is_some(), "no {text:?} in:\n{}", log());
 }
 
-/// All that a command prints, however it ends.
+/// Runs an `ottla` command and returns its stdout and stderr, whatever the exit code.
 pub(crate) fn said(words: &str, bootstrap: &str) -> String {
     let mut command = Command::new(binary::ottla());
     command.args(words.split(' ')).args(["--bootstrap-server", bootstrap]);
@@ -65,7 +65,7 @@ fn a_second_node_with_one_id_is_refused() {
     cluster.wait_in_sync(TOPIC, 3);
 }
 
-/// Leaders would take what the first one fetches for what the second one has.
+/// Otherwise leaders would count the old process's fetches as progress of its replacement.
 #[test]
 fn a_paused_node_whose_id_was_taken_counts_for_nothing_and_ends() {
     let mut cluster = filled(&replicated());
@@ -93,7 +93,7 @@ fn a_paused_node_whose_id_was_taken_counts_for_nothing_and_ends() {
 
 #[test]
 fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
-    // It gives three nodes their settings.
+    // This cluster only provides the settings for three nodes.
     let options = OttlaOptions::default().env("KAFKA_MIN_INSYNC_REPLICAS", 2);
     let mut cluster = OttlaCluster::start(3, &options);
     (1..=3).for_each(|id| cluster.node(id).kill());
@@ -113,7 +113,7 @@ fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
     let third = cluster.node(3).bootstrap();
     assert_eq!(said("topics", &third), format!("{TOPIC}\n"));
 
-    // The cluster keeps the value with which the single broker began.
+    // The cluster keeps the value that the single broker was bootstrapped with.
     let unused = "min.insync.replicas=2";
     wait_for_line(&format!("{unused} (set "), || first.output());
     wait_for_line(&format!("{unused} has no effect"), || said("doctor", &third));
@@ -124,7 +124,7 @@ fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
 #[test]
 fn voters_that_have_only_waited_take_the_cluster_id_that_is_set_later() {
     const ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
-    // It gives two nodes their settings.
+    // This cluster only provides the settings for two nodes.
     let mut cluster = OttlaCluster::start(2, &OttlaOptions::default());
     (1..=2).for_each(|id| cluster.node(id).kill());
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
@@ -148,7 +148,8 @@ fn a_node_that_stays_a_cluster_of_its_own_says_so() {
     wait_for_line("belongs to another cluster, and this node stays apart", || apart.log());
 }
 
-/// Its settings name nobody else, so it cannot know of the cluster that it has founded.
+/// The first node's settings name no other node, so it cannot find the cluster that it
+/// bootstrapped.
 #[test]
 fn a_first_node_that_lost_its_disk_and_began_anew_is_told_by_the_others() {
     let mut cluster = OttlaCluster::alone(&OttlaOptions::default());
@@ -211,7 +212,8 @@ fn a_node_of_another_cluster_is_kept_out() {
     assert_goes_on(&mut cluster);
 }
 
-/// The metadata says who votes: a node whose file names itself alone begins no cluster of its own.
+/// The metadata defines the voters: a node whose settings list only itself must not bootstrap its
+/// own cluster.
 #[test]
 fn a_voter_list_that_differs_splits_nothing() {
     let mut cluster = filled(&replicated());
@@ -239,7 +241,8 @@ fn a_voter_that_moved_in_its_own_file_alone_holds_nobody_up() {
     assert_goes_on(&mut cluster);
 }
 
-/// Its leader has none of its records any more, and the metadata that it lacks is in a snapshot.
+/// The leader has deleted all records that the node had, and the metadata it lacks is in a
+/// snapshot.
 #[test]
 fn a_node_that_was_away_for_long_catches_up() {
     let mut cluster = filled(&replicated());
@@ -282,13 +285,13 @@ fn peers_that_send_garbage_or_promise_huge_frames_hold_nobody_up() {
         }
     }
     wait_for_line("connection closed", || cluster.node(1).log());
-    // The voters still have to agree on something.
+    // Kill a leader to check that the quorum can still commit.
     let leader = cluster.partitions(TOPIC)[0].0;
     cluster.node(leader).kill();
     assert_goes_on(&mut cluster);
 }
 
-/// Pauses the leader until another one leads; who it was.
+/// Pauses the partition leader until another is elected, and returns the paused broker's id.
 fn pause_leader(cluster: &mut OttlaCluster) -> u64 {
     let leader = cluster.partitions(TOPIC)[0].0;
     cluster.node(leader).signal(Signal::STOP);
@@ -319,7 +322,7 @@ fn a_silent_broker_keeps_its_partitions_for_the_session_that_was_set() {
     assert!(begun.elapsed() > Duration::from_secs(7), "after {:?}", begun.elapsed());
 }
 
-/// The one that is left led the quorum, and nobody has told it otherwise.
+/// The surviving node was the quorum leader and has not learned otherwise.
 #[test]
 fn commands_name_dead_brokers_and_a_lost_quorum() {
     let mut cluster = filled(&replicated().set("num.partitions", 3));

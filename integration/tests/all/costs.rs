@@ -1,4 +1,4 @@
-//! What careless requests cost, and what they leave in the log.
+//! The cost of wasteful requests, and what bad requests write to the broker's log.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn no_request_costs_much_more_than_it_is_long() {
         beyond
     };
     let mut seen = beyond("");
-    // on a busy machine the processor time of a broker is told late: a true cost is there again
+    // On a busy machine CPU time is reported late, so measure again: a real excess is reproducible.
     seen.retain(|cost| {
         let name = cost.request.split(' ').next().unwrap_or_default();
         let again = beyond(name);
@@ -71,7 +71,7 @@ fn no_client_writes_lines_of_its_own_into_the_log() {
         .with_protocol_type(StrBytes::from_static_str("consumer"))
         .with_session_timeout_ms(30_000)
         .with_protocols(vec![Default::default()]);
-    // nobody joins until the coordinators are there
+    // Retry, since joins fail until the coordinators are loaded.
     let log = wait_for("the group in the log", Duration::from_secs(30), || {
         client.ask(3, &find).expect("an answer");
         client.ask(3, &join).expect("an answer");

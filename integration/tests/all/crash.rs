@@ -1,9 +1,8 @@
-//! Killed under load, a hundred times: no acknowledged record is missing, none is there twice.
+//! Kills the broker under load a hundred times: no acknowledged record is lost or duplicated.
 //!
-//! One idempotent producer for each partition, half of them with acks=1 and half with acks=all,
-//! keeps several batches in flight. After each kill it sends again what was not acknowledged, with
-//! the same sequence numbers, as a client library does. So the log must hold each record once, in
-//! order.
+//! One idempotent producer per partition, half with acks=1 and half with acks=all, keeps several
+//! batches in flight. After each kill it resends the unacknowledged batches with the same sequence
+//! numbers, as a client library does. So the log must hold each record once, in order.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,32 +15,32 @@ use ottla_integration::{OttlaOptions, OttlaProcess, wait_for};
 
 const KILLS: u64 = 100;
 const PARTITIONS: i32 = 4;
-/// Records of a batch, and their size: a segment of 1 MiB rolls every few kills.
+/// Records per batch, and their size, chosen so that a 1 MiB segment rolls every few kills.
 const BATCH: u64 = 10;
 const VALUE_BYTES: usize = 600;
 /// Batches in flight, as `max.in.flight.requests.per.connection`.
 const IN_FLIGHT: usize = 5;
-/// Kafka's code for a batch that was appended already, where its offset is no longer known.
+/// Kafka's error code for an already appended batch whose offset is no longer known.
 const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What the producers share with the test.
+/// State shared between the producers and the test.
 struct Load {
     port: u16,
     over: AtomicBool,
-    /// Batches acknowledged, over all producers.
+    /// The number of acknowledged batches, across all producers.
     acknowledged: AtomicU64,
 }
 
-/// One producer, alone on its partition.
+/// A producer with a partition to itself.
 struct Writer {
     partition: i32,
     acks: i16,
     producer: Producer,
-    /// Numbers of the first record of each batch that is sent but not acknowledged.
+    /// The first record number of each batch that is sent but not acknowledged.
     open: VecDeque<u64>,
     next: u64,
-    /// Every record below is acknowledged.
+    /// All records below this number are acknowledged.
     acknowledged: u64,
 }
 
@@ -57,14 +56,14 @@ fn number(value: &[u8]) -> u64 {
 }
 
 impl Writer {
-    /// Produces until the load is over, over as many connections as it takes.
+    /// Produces until the test stops the load, reconnecting as needed.
     fn run(&mut self, load: &Load) {
         while !load.over.load(Ordering::Relaxed) {
             let Ok(mut client) = RawClient::connect(load.port) else {
                 std::thread::park_timeout(Duration::from_millis(2));
                 continue;
             };
-            // an error here is the kill; the loop connects again
+            // An error means that the broker was killed; the loop reconnects.
             let _ = self.serve(&mut client, load);
         }
         let started = Instant::now();
@@ -80,7 +79,7 @@ impl Writer {
         self.resend(client)?;
         while !load.over.load(Ordering::Relaxed) {
             while self.open.len() < IN_FLIGHT {
-                // open first: a batch whose sending failed half-way may still have arrived
+                // Track the batch before sending: it may arrive even if the send fails.
                 self.open.push_back(self.next);
                 self.next += BATCH;
                 self.send(client, self.next - BATCH)?;
@@ -119,7 +118,8 @@ impl Writer {
                 assert_eq!(offset, first, "partition {}: wrong place", self.partition);
             }
             DUPLICATE_SEQUENCE_NUMBER => {}
-            // NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION: not up yet; retriable
+            // NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION: the partition is not up yet;
+            // retry.
             3 | 6 => return Err(io::ErrorKind::NotConnected.into()),
             code => panic!("partition {}: batch {first} refused with {code}", self.partition),
         }
@@ -130,7 +130,7 @@ impl Writer {
     }
 }
 
-/// Reads the partition from the start: each record once, in order.
+/// Reads the partition from the start and asserts that each record appears once, in order.
 fn check(client: &mut RawClient, writer: &Writer) {
     let mut next = 0;
     loop {
@@ -179,7 +179,7 @@ fn a_hundred_kills_lose_and_double_nothing() {
         let producers: Vec<_> =
             writers.iter_mut().map(|writer| scope.spawn(|| writer.run(&load))).collect();
         for kill in 0..KILLS {
-            // a different place in the load each time
+            // Vary the point in the load at which the kill happens.
             let goal = load.acknowledged.load(Ordering::Relaxed) + 20 + kill * 7 % 40;
             wait_for("acknowledgements after a restart", PATIENCE, || {
                 assert!(producers.iter().all(|p| !p.is_finished()), "a producer gave up");
@@ -191,13 +191,13 @@ fn a_hundred_kills_lose_and_double_nothing() {
 
     let mut client = RawClient::connect(broker.port()).expect("a connection");
     writers.iter().for_each(|writer| check(&mut client, writer));
-    // and once more after a clean stop
+    // Check again after a clean restart.
     broker.restart();
     let mut client = RawClient::connect(broker.port()).expect("a connection");
     writers.iter().for_each(|writer| check(&mut client, writer));
 }
 
-/// Ends the load also when the test fails, so that its threads end.
+/// Stops the load on drop, so that the producer threads end even if the test fails.
 struct Over<'a>(&'a Load);
 
 impl Drop for Over<'_> {

@@ -1,5 +1,5 @@
-//! Damaged and missing files of a topic's log: a stock client gets every record that is whole, and
-//! nothing is cut off.
+//! Corrupt and missing log files: a standard client gets every intact record, and nothing is
+//! truncated.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -31,8 +31,8 @@ fn produce(broker: &OttlaProcess, ids: std::ops::Range<usize>) {
     assert!(child.wait().expect("kcat ends").success());
 }
 
-/// The offsets that kcat prints from `from` on until the end or an error; each record is the one
-/// that was sent.
+/// The offsets that kcat reads from `from` until the end or an error. Asserts that each record has
+/// the value that was produced.
 fn read(broker: &OttlaProcess, from: usize) -> (Vec<usize>, Output) {
     let from = from.to_string();
     let mut command = kcat(broker, &["-C", "-q", "-e", "-o", &from, "-f", "%o %s\\n"]);
@@ -47,7 +47,7 @@ fn read(broker: &OttlaProcess, from: usize) -> (Vec<usize>, Output) {
     (offsets.collect(), output)
 }
 
-/// The files of batches and their sizes.
+/// The segment files and their sizes.
 fn segments(broker: &OttlaProcess) -> BTreeMap<PathBuf, u64> {
     let files = fs::read_dir(broker.data_dir().join("t-0")).expect("the partition's directory");
     let files = files.map(|file| file.expect("a file"));
@@ -55,7 +55,7 @@ fn segments(broker: &OttlaProcess) -> BTreeMap<PathBuf, u64> {
     logs.map(|file| (file.path(), file.metadata().expect("its size").len())).collect()
 }
 
-/// Makes the magic byte of a batch in the middle of a segment another; the offsets it had.
+/// Corrupts the magic byte of a batch in the middle of a segment and returns its offset range.
 fn damage(segment: &Path) -> (usize, usize) {
     let mut bytes = fs::read(segment).expect("a segment");
     let (mut at, middle) = (0, bytes.len() / 2);
@@ -96,7 +96,7 @@ fn damage_costs_the_records_it_hits_and_no_others() {
     assert!(!said.is_empty(), "the client says nothing of the damage");
     assert_eq!(read(&broker, next).0, (next..RECORDS).collect::<Vec<_>>());
     assert_eq!(segments(&broker), before, "a read has changed a file");
-    // the way on is told, and the broker's log has one line
+    // `doctor` suggests how to skip the corruption, and the broker logs it once.
     let mut doctor = Command::new(ottla_integration::binary::ottla());
     let data = broker.data_dir();
     let report = doctor.args(["doctor", "--log-dirs"]).arg(&data).output().expect("it runs");
@@ -105,7 +105,7 @@ fn damage_costs_the_records_it_hits_and_no_others() {
     let log = broker.log();
     assert_eq!(log.matches("records are damaged").count(), 1, "{log}");
 
-    // somebody deletes a segment to make room, and the process dies
+    // An operator deletes a segment to free disk space, and the broker crashes.
     for suffix in ["log", "index", "timeindex"] {
         fs::remove_file(paths[2].with_extension(suffix)).expect("a file of the segment");
     }

@@ -1,5 +1,5 @@
-//! Starts at which the log directories and the metadata disagree: refused with one line and nothing
-//! changed, or gone on with whole.
+//! Startup when the log directories and the metadata disagree: the broker either refuses to start,
+//! with one error line and no changes on disk, or starts with all its data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,12 +11,12 @@ use tempfile::TempDir;
 
 use crate::cli::ottla;
 
-/// Two log directories, `a` with the metadata and `b`, as a broker left them that was stopped.
+/// Two log directories left by a cleanly stopped broker: `a`, which holds the metadata, and `b`.
 struct Data {
     root: TempDir,
 }
 
-/// A file or directory; its size and time of change.
+/// The path, size and modification time of a file or directory.
 type Entry = (PathBuf, u64, std::time::SystemTime);
 
 fn entries(dir: &Path) -> Vec<Entry> {
@@ -61,13 +61,13 @@ impl Data {
         data
     }
 
-    /// The same, to be spoilt.
+    /// Returns a copy of the data for a test to corrupt.
     fn again(&self) -> Self {
         let root = tempfile::tempdir().expect("a directory");
         for name in ["a", "b"] {
             copy(&self.path(name), root.path());
         }
-        // where a directory lay before is known by its path
+        // The broker records the paths of its directories, so rewrite them for the copy.
         for dir in ["a", "b"] {
             let notes = root.path().join(dir).join("ottla.directories");
             let text = fs::read_to_string(&notes).expect("notes");
@@ -96,7 +96,7 @@ impl Data {
         overrides.iter().fold(options, |options, (key, value)| options.set(key, value)).start()
     }
 
-    /// How many records each partition has.
+    /// The record count of each partition.
     #[track_caller]
     fn counts(&self, names: &str, overrides: &[(&str, &str)]) -> Vec<String> {
         let mut broker = self.start(names, overrides);
@@ -106,7 +106,8 @@ impl Data {
         counts
     }
 
-    /// The start ends with this line, `doctor` says the same, and nothing has changed.
+    /// Asserts that startup fails with this line, `doctor` reports the same, and nothing changes on
+    /// disk.
     #[track_caller]
     fn refuses(&self, names: &str, more: &str, expected: &str) {
         let before = entries(self.root.path());
@@ -164,7 +165,7 @@ fn a_start_that_would_hide_data_is_refused_and_changes_nothing() {
     let expected =
         "the metadata log is damaged: a/__cluster_metadata-0/00000000000000000000.log at";
     data.refuses("a,b", "", expected);
-    // the way on that it names
+    // Apply the remedy that the error suggests.
     let take_in = [("ottla.unknown.logs", "take-in")];
     assert_eq!(data.counts("a,b", &take_in), WHOLE);
     assert_eq!(data.counts("a,b", &[]), WHOLE);

@@ -1,5 +1,5 @@
-//! The manual names what there is: its links lead somewhere, its commands and their options exist,
-//! its page of settings is that of the program, and the book has every page.
+//! Checks the manual against the product: links resolve, commands and options exist, the settings
+//! page matches the program, and the book lists every page.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::tidy::{files, root};
 /// Options of `ottla` itself, and those that every command has.
 const COMMON: [&str; 4] = ["--help", "--help-all", "--version", "--context"];
 
-/// Every document, by its path from the root, but what comparisons have written.
+/// Every document by its path from the workspace root, except generated benchmark results.
 fn documents() -> BTreeMap<String, String> {
     let wanted = |path: &String| path.ends_with(".md") && !path.starts_with("benches/results/");
     let read = |path: String| {
@@ -24,19 +24,19 @@ fn fail_on(problems: &[String]) {
     assert!(problems.is_empty(), "\n{}\n", problems.join("\n"));
 }
 
-/// The text outside of blocks of code.
+/// The text outside code blocks.
 fn prose(text: &str) -> String {
     text.split("```").step_by(2).collect()
 }
 
-/// Where the links of a text lead: what stands behind `](`.
+/// The link targets in a text: whatever follows `](`.
 fn links(text: &str) -> Vec<String> {
     let prose = prose(text);
     let ends = prose.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
     ends.map(|(link, _)| link.to_owned()).collect()
 }
 
-/// The names by which the headings of a text are reached.
+/// The anchor names of the headings in a text.
 fn anchors(text: &str) -> BTreeSet<String> {
     let headings = text.lines().filter(|line| line.starts_with('#'));
     let name = |heading: &str| -> String {
@@ -57,7 +57,7 @@ fn links_lead_somewhere() {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { path.into() } else { folder.join(file) };
             let there = root().join(&target).exists();
-            // the book has only what is in its folder
+            // The book contains only the files in its own folder.
             let outside = path.starts_with("docs/") && file.starts_with("..");
             let known = anchor.is_empty()
                 || documents
@@ -90,7 +90,7 @@ fn the_page_of_settings_is_the_programs() {
     assert!(page == there, "{path} is old: ottla config --output markdown > {path}");
 }
 
-/// Command lines of a text: lines in blocks of code, and code within sentences.
+/// The command lines in a text, from code blocks and inline code.
 fn commands(text: &str) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     for (position, part) in text.split("```").enumerate() {
@@ -99,7 +99,7 @@ fn commands(text: &str) -> Vec<Vec<String>> {
             _ => part.lines().skip(1).collect(),
         };
         for piece in pieces {
-            // a comment ends a line, and these end a command
+            // A comment ends the line, and these characters end a command.
             let line = piece.split(" #").next().unwrap_or_default();
             for command in line.split(['|', ';', '&', '<', '>', '(', ')', '…']) {
                 found.extend(command_of(command));
@@ -109,14 +109,14 @@ fn commands(text: &str) -> Vec<Vec<String>> {
     found
 }
 
-/// The words of a command of ours: the first one is its name without `kafka-` and `.sh`.
+/// The arguments of an Ottla command; the first is its name without `kafka-` and `.sh`.
 fn command_of(text: &str) -> Option<Vec<String>> {
     let plain = |word: &str| word.trim_matches(['"', '\'', ',', '.']).to_owned();
     let words: Vec<String> = text.split_whitespace().map(plain).collect();
     let program = |word: &str| word.rsplit('/').next().unwrap_or_default().to_owned();
     let ours = |word: &String| program(word) == "ottla" || program(word).starts_with("kafka-");
     let at = words.iter().position(ours)?;
-    // what stands in front may only be variables, and how it is started
+    // Only variable assignments, a prompt or `exec` may precede the program.
     let (before, rest) = words.split_at(at);
     let leads = |word: &String| word.contains('=') || word == "$" || word == "exec";
     if !before.iter().all(leads) {
@@ -131,7 +131,7 @@ fn command_of(text: &str) -> Option<Vec<String>> {
     Some(arguments)
 }
 
-/// What a command says of itself, asked once.
+/// The help text of a command, cached in `known`.
 fn help<'a>(known: &'a mut BTreeMap<String, String>, words: &[&str]) -> &'a str {
     known.entry(words.join(" ")).or_insert_with(|| {
         let Some((name, rest)) = words.split_first() else { return String::new() };
@@ -139,7 +139,7 @@ fn help<'a>(known: &'a mut BTreeMap<String, String>, words: &[&str]) -> &'a str 
             let words: Vec<String> =
                 rest.iter().chain(&[flag]).map(|word| (*word).into()).collect();
             let outcome = ottla(name, &words, "");
-            // only a command that exists has options
+            // An unknown command fails and has no help text.
             if outcome.exit == 0 { outcome.out } else { String::new() }
         };
         ask("--help") + &ask("--help-all")

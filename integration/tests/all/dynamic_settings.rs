@@ -1,4 +1,5 @@
-//! What clients change at run time does not end the service, and the machine can take it back.
+//! Dynamic settings changed by clients cannot take the broker out of service, and can be reverted
+//! from its host.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -23,7 +24,7 @@ fn start(data: &Path) -> OttlaOptions {
     OttlaOptions::default().data_dir(data)
 }
 
-/// A connection on which the broker has answered, unless it lets nobody in.
+/// Returns a connection on which the broker has responded, or `None` if it rejects connections.
 fn connect(broker: &OttlaProcess) -> Option<RawClient> {
     let mut client = RawClient::connect(broker.port()).ok()?;
     client.ask(0, &ApiVersionsRequest::default()).ok().map(|_| client)
@@ -43,7 +44,7 @@ fn a_limit_on_connections_can_be_taken_back_without_one() {
     assert!(taken.status.success(), "{taken:?}");
     broker.stop();
 
-    // the command line wins
+    // `--override` takes precedence over the dynamic setting.
     let mut broker = start(&data).set("max.connections", 1000).start();
     let held: Vec<_> = (0..3).map(|_| connect(&broker)).collect();
     assert!(held.iter().all(Option::is_some));

@@ -1,5 +1,5 @@
-//! Every kind of actor panics under load: its neighbours do not notice, it is rebuilt from disk,
-//! and no acknowledged record is missing.
+//! Every kind of actor panics under load: other actors are unaffected, the actor restarts from its
+//! state on disk, and no acknowledged record is lost.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,7 +21,7 @@ use ottla_integration::{BareClient, wait_for};
 const PARTITIONS: i32 = 4;
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A broker inside the test process, so that faults reach it.
+/// A broker inside the test process, so that faults can be injected.
 struct InProcess {
     address: SocketAddr,
     stop: tokio::sync::oneshot::Sender<()>,
@@ -59,7 +59,7 @@ impl InProcess {
     }
 }
 
-/// What one producer saw.
+/// The results that one producer observed.
 #[derive(Debug, Default)]
 struct Seen {
     acknowledged: Vec<(i64, String)>,
@@ -68,7 +68,7 @@ struct Seen {
     slowest: Duration,
 }
 
-/// Appends to one partition, one record after the other, until told to stop.
+/// Produces to one partition, one record at a time, until `stop` is set.
 fn load(
     address: SocketAddr,
     partition: i32,
@@ -128,7 +128,7 @@ impl Load {
         Self { stop, counts, threads }
     }
 
-    /// Waits until every producer has got more records through.
+    /// Waits until every producer has had more records acknowledged.
     fn until_all_progress(&self, what: &str) {
         let marks: Vec<u64> = self.counts.iter().map(|c| c.load(Ordering::Relaxed) + 20).collect();
         wait_for(what, LIMIT, || {
@@ -162,10 +162,10 @@ fn assert_nothing_lost(address: SocketAddr, seen: &[Seen]) {
     }
 }
 
-/// One test, because faults are armed for the whole process.
+/// A single test, because faults are armed for the whole process.
 #[test]
 fn every_kind_of_actor_may_panic_under_load() {
-    // with RUST_LOG set, what the broker says about it can be followed
+    // Set RUST_LOG to see the broker's log.
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
     let data = tempfile::tempdir().expect("a directory");
@@ -173,7 +173,7 @@ fn every_kind_of_actor_may_panic_under_load() {
     let mut admin = BareClient::connect(broker.address).expect("the broker serves");
     create_topic(&mut admin, "load", PARTITIONS);
 
-    // a partition panics: the others see no error and no delay
+    // When one partition panics, the others see no errors and no delay.
     for moment in [Moment::Before, Moment::After] {
         let load = Load::start(broker.address);
         load.until_all_progress("the load to begin");
@@ -192,7 +192,7 @@ fn every_kind_of_actor_may_panic_under_load() {
     for name in ["storage", "host", "acceptor", "connection", "controller", "replica manager"] {
         for moment in [Moment::Before, Moment::After] {
             fault::panic_next(name, moment);
-            // whoever rests until it is spoken to is spoken to
+            // An idle actor panics only when it gets a message, so send requests that reach it.
             let topic = format!("{}-{moment:?}", name.replace(' ', "-"));
             wait_for(&format!("{name} to be struck {moment:?}"), LIMIT, || {
                 if let Ok(mut client) = BareClient::connect(broker.address) {
@@ -208,7 +208,7 @@ fn every_kind_of_actor_may_panic_under_load() {
     let seen = load.finish();
     assert_nothing_lost(broker.address, &seen);
 
-    // the controller works after all of that
+    // The controller still works after all these faults.
     let mut admin = BareClient::connect(broker.address).expect("the broker serves");
     wait_for("the controller to come back", LIMIT, || {
         try_create(&mut admin, "afterwards").filter(|code| *code == 0)
@@ -216,13 +216,13 @@ fn every_kind_of_actor_may_panic_under_load() {
     assert!(produce(&mut admin, "afterwards", 0, -1, b"x").expect("an answer").is_ok());
     broker.stop();
 
-    // and what was acknowledged survives the restart
+    // Acknowledged records survive a restart.
     let broker = InProcess::start(data.path());
     assert_nothing_lost(broker.address, &seen);
     broker.stop();
 }
 
-/// Tries to create a topic; the error code if there is an answer.
+/// Tries to create a topic and returns the error code, or `None` without a response.
 fn try_create(client: &mut BareClient, topic: &str) -> Option<i16> {
     use kafka_protocol::messages::CreateTopicsRequest;
     use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -235,7 +235,7 @@ fn try_create(client: &mut BareClient, topic: &str) -> Option<i16> {
     response.topics.first().map(|topic| topic.error_code)
 }
 
-/// A coordinator panics twice between a commit and the look at it.
+/// The group coordinator panics twice between an offset commit and the fetch of that offset.
 fn group_survives(address: SocketAddr) {
     let mut client = BareClient::connect(address).expect("the broker serves");
     wait_for("the coordinator to take a commit", LIMIT, || commit(&mut client, 42));
@@ -275,7 +275,7 @@ fn commit(client: &mut BareClient, offset: i64) -> Option<()> {
     (code == 0).then_some(())
 }
 
-/// The offset that group has, if its coordinator answers.
+/// The group's committed offset, if its coordinator responds without an error.
 fn committed(client: &mut BareClient) -> Option<i64> {
     use kafka_protocol::messages::OffsetFetchRequest;
     use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;

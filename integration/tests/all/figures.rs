@@ -1,5 +1,5 @@
-//! The figures that are cheap to measure, on the build under test; `integration/scripts/` has them
-//! all.
+//! The performance limits that are cheap to measure on the build under test; `integration/scripts/`
+//! covers all of them.
 
 use ottla_integration::prove::{self, Finding};
 use ottla_integration::tools::or_skip;
@@ -12,7 +12,7 @@ fn all_pass(findings: &[Finding]) {
 
 #[test]
 fn memory_at_rest() {
-    // the time to ready is judged on a machine that does nothing else, by the script
+    // Skip the startup time, which the script checks on an otherwise idle machine.
     let findings = prove::idle();
     all_pass(&findings[1..]);
 }

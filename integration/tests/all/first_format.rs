@@ -1,8 +1,9 @@
-//! Data that the first release has written opens whole: `integration/fixtures/format-1.tar.gz`.
+//! Data written by the first release, `integration/fixtures/format-1.tar.gz`, must open intact.
 //!
-//! `stopped` is of a broker that was stopped, `killed` of one that was killed. In each: topic
-//! `plain` with the numbers 1 to 600 over three partitions, `packed` with the numbers 1 to 200 in
-//! batches of every codec by an idempotent producer, and group `readers` at the end of `plain`.
+//! `stopped` comes from a cleanly stopped broker and `killed` from a killed one. Each has topic
+//! `plain` with the numbers 1 to 600 over three partitions, topic `packed` with the numbers 1 to
+//! 200 in batches of every codec from an idempotent producer, and group `readers` committed at the
+//! end of `plain`.
 
 use std::path::Path;
 use std::process::Command;
@@ -50,11 +51,11 @@ fn opens_whole(state: &str) {
     let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(dir.path()).status();
     assert!(unpacked.expect("tar runs").success());
     let data: &Path = &dir.path().join(state);
-    // its group has had no member since
+    // The group has been empty since the fixture was made, so keep its offsets from expiring.
     let options = OttlaOptions::default().set("offsets.retention.minutes", i32::MAX);
     let mut broker = options.data_dir(data).start();
     is_whole(&broker);
-    // and again, as this release has left it
+    // Check again with the data as this release has written it.
     broker.restart();
     is_whole(&broker);
     broker.stop();

@@ -1,9 +1,10 @@
-//! The group protocol byte by byte, every version, against Kafka's answers to the same requests.
+//! Compares every version of the group protocol, byte by byte, with Kafka's responses to the same
+//! requests.
 
 use ottla_integration::tools::{Java, or_skip};
 use ottla_integration::{Broker, KafkaProcess};
 
-/// What both brokers are started with.
+/// The settings for both brokers.
 const SETTINGS: &[(&str, &str)] = &[
     ("group.initial.rebalance.delay.ms", "0"),
     ("offsets.topic.num.partitions", "3"),
@@ -35,7 +36,7 @@ fn probe(java: &Java, bootstrap: &str) -> String {
     without_texts(&String::from_utf8(output.stdout).expect("text"))
 }
 
-/// Both explain an error in words of their own; that they do has to agree.
+/// Blanks error messages: their wording differs between the brokers, but their presence must match.
 fn without_texts(answers: &str) -> String {
     let (first, rest) = answers.split_once("errorMessage='").unwrap_or((answers, ""));
     let mut out = first.to_owned();

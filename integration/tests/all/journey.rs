@@ -1,7 +1,6 @@
-//! What every client library must be able to do, told once: each client's own file brings its
-//! program.
+//! The scenario that every client library must pass. Each client's test file supplies its program.
 //!
-//! The programs speak the same commands (`integration/clients/`), so one set of checks serves all.
+//! The programs accept the same commands (`integration/clients/`), so one set of checks serves all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -11,16 +10,16 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use ottla_integration::{Broker, ClientProgram};
 use serde_json::{Value, json};
 
-/// Records of one combination of codec and acks.
+/// The number of records per combination of codec and acks.
 const RECORDS: u64 = 100_000;
-/// acks, and whether the producer is idempotent. acks=0 not first: a client that does not wait for
-/// an answer loses what it sends to a partition that is still coming up.
+/// The acks setting, and whether the producer is idempotent. acks=0 is not first: a client that
+/// does not wait for a response loses what it sends to a partition that is still starting.
 const MODES: [(&str, bool); 4] = [("1", false), ("0", false), ("all", false), ("all", true)];
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
-/// Far above what a step takes on a busy machine.
+/// A timeout far above what a step takes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Timestamp of record 0; record n has n milliseconds more. An hour ago: younger than any
+/// The timestamp of record 0; record n is n milliseconds later. It is an hour ago, well within
 /// retention.
 fn base_time() -> u64 {
     static BASE: OnceLock<u64> = OnceLock::new();
@@ -30,7 +29,7 @@ fn base_time() -> u64 {
     })
 }
 
-/// A client library's journey; `command` makes a command that starts its program.
+/// Runs the scenario for one client library; `command` builds the command that starts its program.
 pub(crate) fn run(name: &str, command: impl Fn() -> Command) {
     let mut broker = Broker::start(&[
         ("group.initial.rebalance.delay.ms", "0"),
@@ -49,8 +48,8 @@ pub(crate) fn run(name: &str, command: impl Fn() -> Command) {
     seeks(&mut main);
 }
 
-/// 100,000 records with each codec and each kind of acknowledgement, all there, in order,
-/// unchanged.
+/// Produces 100,000 records with each codec and acks mode, and checks that all are read back in
+/// order and unchanged.
 fn produces_and_reads_back(main: &mut ClientProgram) {
     for codec in CODECS {
         let topic = format!("codec-{codec}");
@@ -66,7 +65,7 @@ fn produces_and_reads_back(main: &mut ClientProgram) {
             if found["count"] == wanted && found["distinct"] == wanted {
                 break;
             }
-            // records sent with acks=0 may still be on their way
+            // Records sent with acks=0 may still be in flight.
             assert!(started.elapsed() < PATIENCE, "{topic}: wanted {wanted} records: {found}");
         }
     }
@@ -92,21 +91,21 @@ fn read(main: &mut ClientProgram, topic: &str, from: Value) -> Value {
     main.ask(&json!({"do": "read", "topic": topic, "from": from})).pop().expect("a last event")
 }
 
-/// A group member and what it has said.
+/// A group member and the state that it has reported.
 pub(crate) struct Member {
     program: ClientProgram,
-    /// Ids of the records it was given.
+    /// The ids of the records delivered to this member.
     delivered: BTreeSet<u64>,
-    /// Per partition, the offset after the last one it committed.
+    /// The member's committed offset, per partition.
     committed: BTreeMap<String, u64>,
-    /// Per partition, the first offset it was given since it was last assigned partitions.
+    /// The first offset delivered since the member's last assignment, per partition.
     entered: BTreeMap<u64, u64>,
     assigned: bool,
     paused: bool,
 }
 
 impl Member {
-    /// Lets a program join a group that reads `topic`.
+    /// Makes a program join a group that consumes `topic`.
     pub(crate) fn join(
         mut program: ClientProgram,
         topic: &str,
@@ -126,12 +125,12 @@ impl Member {
         }
     }
 
-    /// Whether it has partitions.
+    /// Whether the member has partitions assigned.
     pub(crate) fn is_assigned(&self) -> bool {
         self.assigned
     }
 
-    /// Takes in what the member has said by now.
+    /// Processes the events that the member has reported so far.
     fn listen(&mut self) {
         while let Some(event) = self.program.next_event(Duration::ZERO) {
             match event["event"].as_str() {
@@ -175,7 +174,7 @@ impl Member {
     }
 }
 
-/// Listens to `members` until `done` holds.
+/// Processes the events of `members` until `done` holds.
 #[track_caller]
 pub(crate) fn listen_until(what: &str, members: &mut [Member], done: impl Fn(&[Member]) -> bool) {
     let started = Instant::now();
@@ -190,13 +189,13 @@ pub(crate) fn listen_until(what: &str, members: &mut [Member], done: impl Fn(&[M
     }
 }
 
-/// What any of them was given.
+/// The ids of the records delivered to any of the members.
 pub(crate) fn union(members: &[Member]) -> BTreeSet<u64> {
     members.iter().flat_map(|member| member.delivered.iter().copied()).collect()
 }
 
-/// Three members; one stops in the middle and is killed. The others must be given every record that
-/// it had not committed, and none that it had.
+/// One of three members pauses part-way and is killed. The others must receive every record that it
+/// had not committed, and none that it had.
 fn group_survives_a_killed_member(
     main: &mut ClientProgram,
     start: &impl Fn(&str) -> ClientProgram,
@@ -224,7 +223,7 @@ fn group_survives_a_killed_member(
     listen_until("every record at least once", &mut members, |members| {
         let mut seen = union(members);
         seen.extend(&victim.delivered);
-        // what the victim had in hand and did not commit must come to the others
+        // Records that the victim received but did not commit must be redelivered to the others.
         let given: usize = members.iter().map(|member| member.delivered.len()).sum();
         seen.len() == all.len() && given + committed_by(&victim) >= all.len()
     });
@@ -247,7 +246,8 @@ fn committed_by(member: &Member) -> usize {
     usize::try_from(member.committed.values().sum::<u64>()).expect("few records")
 }
 
-/// The broker restarts under two living members; they go on with what is produced then.
+/// The broker restarts while two members are running; they must consume what is produced
+/// afterwards.
 fn members_outlive_a_restart(
     main: &mut ClientProgram,
     members: &mut [Member],
@@ -260,7 +260,7 @@ fn members_outlive_a_restart(
     });
 }
 
-/// All leave; a new member gets what was produced meanwhile, and nothing else.
+/// All members leave; a new member must get exactly the records produced since.
 fn resumes_at_the_commit(
     main: &mut ClientProgram,
     members: Vec<Member>,
@@ -275,7 +275,7 @@ fn resumes_at_the_commit(
     assert_eq!(got, (RECORDS + 1000..RECORDS + 2000).collect(), "resumed elsewhere");
 }
 
-/// To the beginning, to an offset, to a time.
+/// Seeks to the beginning, to an offset and to a timestamp.
 fn seeks(main: &mut ClientProgram) {
     let total = RECORDS + 2000;
     let all = read(main, "grouped", json!({"beginning": true}));

@@ -9,10 +9,10 @@ use ottla_integration::tools::{self, or_skip};
 use ottla_integration::{Broker, wait_for};
 
 const RECORDS: usize = 100_000;
-/// acks, and whether the producer is idempotent.
+/// The acks setting, and whether the producer is idempotent.
 const MODES: [(&str, bool); 4] = [("1", false), ("0", false), ("all", false), ("all", true)];
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
-/// Far above what a step takes on a busy machine.
+/// A timeout far above what a step takes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Kcat {
@@ -26,7 +26,7 @@ impl Kcat {
         command
     }
 
-    /// Produces the records `first..first + count`, keyed, one a line.
+    /// Produces the keyed records `first..first + count`, one per line.
     #[track_caller]
     fn produce(&self, topic: &str, more: &[&str], first: usize, count: usize) {
         let mut command = self.command(&["-P", "-t", topic, "-K", ":", "-X", "linger.ms=5"]);
@@ -41,7 +41,8 @@ impl Kcat {
         assert!(output.status.success(), "{topic} {more:?}: {}", errors(&output));
     }
 
-    /// Every record from `offset` (kcat's notation) to the end: partition, offset, id.
+    /// Reads from `offset` (in kcat's notation) to the end: partition, offset and id of each
+    /// record.
     #[track_caller]
     fn read(&self, topic: &str, offset: &str) -> Vec<[usize; 3]> {
         let format = ["-f", "%p %o %s\\n"];
@@ -64,7 +65,7 @@ fn numbers(line: &str) -> [usize; 3] {
     whole(line).expect("three numbers")
 }
 
-/// The numbers of a line, unless it was cut off.
+/// Parses the three numbers of a line; `None` if the line is truncated.
 fn whole(line: &str) -> Option<[usize; 3]> {
     let words: Result<Vec<usize>, _> = line.split(' ').map(str::parse).collect();
     words.ok()?.try_into().ok()
@@ -79,7 +80,7 @@ fn kcat_produces_with_each_codec_and_acks() {
     if or_skip(tools::kcat()).is_none() {
         return;
     }
-    // kcat cannot create a topic itself: asking for its metadata does, on any Kafka
+    // kcat cannot create topics; its metadata request auto-creates them, as on Kafka.
     let broker = Broker::start(&[("num.partitions", "3")]);
     let kcat = Kcat { bootstrap: broker.bootstrap() };
     for codec in CODECS {
@@ -100,13 +101,13 @@ fn kcat_produces_with_each_codec_and_acks() {
         let log = broker.data_dir().join(format!("{topic}-0/00000000000000000000.log"));
         let log = std::fs::read(log).expect("the partition's first segment");
         let stored: BTreeSet<&str> = codecs(&log).collect();
-        // what would not become smaller is sent as it is
+        // A batch that compression would not shrink is sent uncompressed.
         let others = stored.iter().filter(|it| ![codec, "none"].contains(it)).count();
         assert!(stored.contains(codec) && others == 0, "{codec} was asked for: {stored:?}");
     }
 }
 
-/// How each batch of a log is compressed: the lowest three bits of its attributes.
+/// The codec of each batch in a log, from the lowest three bits of its attributes.
 fn codecs(log: &[u8]) -> impl Iterator<Item = &'static str> {
     let mut rest = log;
     std::iter::from_fn(move || {
@@ -117,8 +118,7 @@ fn codecs(log: &[u8]) -> impl Iterator<Item = &'static str> {
     })
 }
 
-/// Three members, one of them killed in the middle: it stands still because nobody reads its
-/// output.
+/// One of three members is killed part-way. It stalls before that because nobody reads its output.
 #[test]
 fn kcat_group_survives_a_killed_member_and_a_restart() {
     if or_skip(tools::kcat()).is_none() {
@@ -133,17 +133,17 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
     let mut others: Vec<Reader> = (0..2).map(|_| Reader::new(kcat.member("grouped"))).collect();
     let stdout = victim.0.stdout.take().expect("its output is a pipe");
     let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
-    // in a thread of its own: it may have to wait for ever if others got all partitions first
+    // Read in a separate thread: this may block forever if the others got all partitions first.
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let few: Vec<[usize; 3]> = lines.by_ref().take(1000).map(|line| numbers(&line)).collect();
-        // the receiver has given up: nothing to tell
+        // The send fails only if the receiver has timed out.
         _ = sender.send((few, lines));
     });
     let (mut few, lines) = receiver.recv_timeout(PATIENCE).expect("the first member reads");
     assert_eq!(few.len(), 1000);
     drop(victim);
-    // what it had printed before it died; the last line may be cut
+    // Collect what the victim printed before it died; the last line may be truncated.
     few.extend(lines.filter_map(|line| whole(&line)));
     few.pop();
 
@@ -154,8 +154,8 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
         seen.for_each(|&[_, _, id]| there[id] = true);
         there[from..].iter().filter(|&&t| !t).count()
     };
-    // librdkafka commits a record once it is handed to kcat: the one it was about to print may be
-    // gone
+    // librdkafka commits a record once it is handed to kcat, so the one about to be printed may be
+    // lost.
     wait_for("the rest of the records", PATIENCE, || {
         (missing_of(&mut others, 0, RECORDS) <= 2).then_some(())
     });
@@ -166,15 +166,15 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
         (missing_of(&mut others, RECORDS, RECORDS + 1000) == 0).then_some(())
     });
     drop(others);
-    // back to the beginning and to an offset
+    // Seek back to the beginning and to an offset.
     assert_eq!(kcat.read("grouped", "beginning").len(), RECORDS + 1000);
     assert_eq!(kcat.read("grouped", "500").len(), RECORDS + 1000 - 6 * 500);
     let read = kcat.read("grouped", "s@1000000000000");
     assert_eq!(read.len(), RECORDS + 1000, "from a time before all records");
 }
 
-/// Records that are not in memory come from the disk, to the first reader past the page cache and
-/// to the next one through it.
+/// Records that are not cached are read from disk: the first reader bypasses the page cache, and
+/// the next one reads through it.
 #[test]
 fn kcat_reads_old_records_that_are_on_disk_only() {
     if or_skip(tools::kcat()).is_none() {
@@ -183,7 +183,7 @@ fn kcat_reads_old_records_that_are_on_disk_only() {
     let mut broker = Broker::start(&[("num.partitions", "3"), ("log.segment.bytes", "1048576")]);
     let kcat = Kcat { bootstrap: broker.bootstrap() };
     kcat.produce("old", &[], 0, 2 * RECORDS);
-    // an orderly stop syncs everything: what is clean can be dropped
+    // A clean shutdown flushes everything, so the clean pages can be evicted.
     broker.restart();
     let mut dropped = 0;
     for partition in 0..3 {
@@ -219,7 +219,7 @@ impl Drop for Reaped {
     }
 }
 
-/// A member whose lines are read as they come.
+/// A group member whose output lines are read as they arrive.
 struct Reader {
     _child: Reaped,
     lines: std::sync::mpsc::Receiver<[usize; 3]>,
@@ -232,7 +232,7 @@ impl Reader {
         let (sender, lines) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                // it may be killed in the middle of its last line
+                // kcat may be killed in the middle of its last line.
                 let Some(numbers) = whole(&line) else { return };
                 if sender.send(numbers).is_err() {
                     return;

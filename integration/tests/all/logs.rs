@@ -1,4 +1,4 @@
-//! What the broker's own log says to somebody who reads it at night, and how much of it.
+//! The content and volume of the broker's log, as an on-call operator would read it.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use ottla_integration::{BareClient, OttlaOptions, OttlaProcess, binary, wait_for
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Calls a tool on a broker; it must succeed.
+/// Runs a tool against a broker and asserts that it succeeds.
 #[track_caller]
 fn tool(broker: &OttlaProcess, words: &[&str]) -> String {
     let output = call(broker, words);
@@ -23,7 +23,7 @@ fn call(broker: &OttlaProcess, words: &[&str]) -> Output {
     command.args(words).args(address).output().expect("the binary runs")
 }
 
-/// The lines of a log with this text; there is to be one.
+/// Returns the log line that contains `text`, asserting that there is exactly one.
 #[track_caller]
 fn only_line(broker: &OttlaProcess, text: &str) -> String {
     let log = broker.log();

@@ -1,4 +1,4 @@
-//! Every test that starts the real thing, in one binary.
+//! All tests that start real brokers and clients, in one binary.
 
 mod addresses;
 mod backups;

@@ -1,5 +1,5 @@
-//! The native client against a real broker: ours, or Apache Kafka where `OTTLA_TEST_BROKER` asks
-//! for it.
+//! The native client against a real broker: Ottla, or Apache Kafka if `OTTLA_TEST_BROKER` selects
+//! it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use ottla_core::record::Compression;
 use ottla_integration::Broker;
 use ottla_integration::raw::RawClient;
 
-/// Records of one combination of codec and acks.
+/// The number of records per combination of codec and acks.
 const RECORDS: i64 = 20_000;
 
 #[test]
@@ -50,7 +50,7 @@ async fn administers(admin: &Admin) {
     assert_eq!(gone[0].1, Ok(()));
 }
 
-/// Every record has its offset, and the broker has every record.
+/// Checks that every record is acknowledged with the right offset and stored by the broker.
 async fn produces(bootstrap: &str, admin: &Admin, codec: Compression, acks: Acks) {
     let topic = format!("{}-{acks:?}", codec.name());
     let made = admin.create_topics(&[NewTopic::new(&topic, 3)], false).await.expect("an answer");
@@ -84,7 +84,7 @@ async fn produces(bootstrap: &str, admin: &Admin, codec: Compression, acks: Acks
     producer.close(Duration::from_secs(30)).await;
     for (partition, count) in wanted {
         let partition = TopicPartition::new(&*topic, partition);
-        // records sent with acks=0 may still be on their way
+        // Records sent with acks=0 may still be in flight.
         loop {
             let (end, _) = admin
                 .offset(&partition, OffsetSpec::Latest)
@@ -97,13 +97,13 @@ async fn produces(bootstrap: &str, admin: &Admin, codec: Compression, acks: Acks
             assert!(end < Offset(count), "{partition}: {end}");
         }
     }
-    // the message library unpacks nothing here
+    // The protocol library is built without decompression here.
     if codec == Compression::None {
         reads_back(bootstrap, &topic);
     }
 }
 
-/// What another client finds.
+/// Reads the records back with an independent client.
 fn reads_back(bootstrap: &str, topic: &str) {
     let port = bootstrap.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).expect("a port");
     let mut client = RawClient::connect(port).expect("a connection");

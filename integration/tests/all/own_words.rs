@@ -1,7 +1,8 @@
-//! Sentences are our own: what the product says in words does not stand in Kafka's jars too.
+//! Checks that the product's wording is original: none of its sentences also appears in Kafka's
+//! jars.
 //!
-//! Compared are runs of words in string literals and in the documents. Names are no words, so lists
-//! of options and settings may be the same, and so may the formats in `SHARED`.
+//! The test compares runs of words in string literals and documents. Identifiers do not count as
+//! words, so lists of options and settings may match, as may the formats in `SHARED`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,21 +14,21 @@ use ottla_integration::tools::{Java, or_skip};
 
 use crate::tidy::{files, root};
 
-/// So many words in a row are a sentence of somebody.
+/// This many identical consecutive words count as a copied sentence.
 const RUN: usize = 8;
-/// So many of them are no names.
+/// The minimum number of plain words, as opposed to identifiers, in a run.
 const PLAIN: usize = 6;
-/// Whose jars are read.
+/// The name prefixes of the jars to scan.
 const VENDORS: [&str; 5] = ["kafka", "connect", "jackson", "jopt", "argparse4j"];
 
-/// Lines that scripts look for or take apart.
+/// Output lines that must match Kafka's because scripts search or parse them.
 const SHARED: [&str; 6] = [
-    // what configs prints after a change
+    // The output of `configs` after a change.
     "Completed updating default config for {} in the cluster.",
-    // the figures of producer-perf-test
+    // The summary line of `producer-perf-test`.
     "{} records sent, {} records/sec ({} MB/sec), {} ms avg latency, {} ms max latency, \
      {} ms 50th, {} ms 95th, {} ms 99th, {} ms 99.9th.",
-    // how far reassign-partitions is with log directories
+    // The progress lines of `reassign-partitions` for log directory moves.
     "Successfully started moving log directory to {} for replica {} with broker {}",
     "Partition {} on broker {} is being moved to log dir {} instead of {}.",
     "Partition {} on broker {} is not being moved from log dir {} to {}.",
@@ -71,13 +72,13 @@ fn sentences_are_our_own() {
     assert!(found.is_empty(), "say it in words of our own:\n{}", found.join("\n"));
 }
 
-/// Whether people who use the product read what is in this file.
+/// Whether this file holds user-facing text.
 fn is_product(path: &str) -> bool {
     let test = path.contains("tests") || path.starts_with("integration/");
     !test && (path.ends_with(".rs") || path.ends_with(".md"))
 }
 
-/// Words without marks and placeholders.
+/// Splits a text into words, without punctuation and placeholders.
 fn words(text: &str) -> Vec<String> {
     let mut plain = String::new();
     let mut depth = 0;
@@ -92,9 +93,9 @@ fn words(text: &str) -> Vec<String> {
     words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
-/// Where each run of words begins that is more than names, and a number for it.
+/// The start index and hash of each run that has enough plain words.
 fn runs(words: &[String]) -> Vec<(usize, u64)> {
-    // names have dots, numbers, or capitals within
+    // Identifiers contain dots, digits or inner capitals.
     let plain = |word: &&String| {
         let mut letters = word.chars();
         letters.next().is_some_and(char::is_alphabetic) && letters.all(char::is_lowercase)
@@ -109,7 +110,8 @@ fn runs(words: &[String]) -> Vec<(usize, u64)> {
     all.map(|(at, run)| (at, number(run))).collect()
 }
 
-/// The string literals of Rust source before its tests; those that only commas part are one text.
+/// The string literals of a Rust source file before its tests. Literals separated only by commas
+/// are joined.
 fn literals(source: &str) -> Vec<String> {
     let source = source.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
     let mut texts: Vec<String> = Vec::new();
@@ -149,7 +151,7 @@ fn literals(source: &str) -> Vec<String> {
     texts
 }
 
-/// The number of `length` bytes at `at`, the lowest byte first.
+/// Reads a little-endian integer of `length` bytes at `at`.
 fn number(bytes: &[u8], at: usize, length: usize) -> usize {
     bytes[at..][..length].iter().rev().fold(0, |all, byte| all << 8 | usize::from(*byte))
 }
@@ -175,7 +177,7 @@ fn classes(jar: &Path) -> Vec<Vec<u8>> {
     classes
 }
 
-/// The texts among the constants of a class that are long enough to matter.
+/// The strings in a class's constant pool that are long enough to hold a run.
 fn constants(class: &[u8]) -> Vec<String> {
     let big = |at: usize| usize::from(class[at]) << 8 | usize::from(class[at + 1]);
     let (mut left, mut at, mut texts) = (big(8) - 1, 10, Vec::new());
@@ -193,7 +195,7 @@ fn constants(class: &[u8]) -> Vec<String> {
             5 | 6 => 9,
             _ => 5,
         };
-        // numbers of 64 bits take two places
+        // 64-bit constants take two slots in the pool.
         left = left.saturating_sub(if length == 9 { 2 } else { 1 });
         at += length;
     }

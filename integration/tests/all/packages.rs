@@ -1,4 +1,4 @@
-//! What other programs depend on can be packaged as it is: every crate but that of these tests.
+//! Every crate except this test crate can be packaged for other programs to depend on.
 
 use std::process::Command;
 
@@ -15,7 +15,7 @@ fn every_crate_can_be_packaged() {
     let target = tempfile::tempdir().expect("a temporary directory");
     let mut cargo = cargo();
     cargo.args(["package", "--workspace", "--exclude", "ottla-integration", "--no-verify"]);
-    // what is not committed yet belongs to it too
+    // Include uncommitted files.
     cargo.args(["--allow-dirty", "--locked", "--target-dir"]).arg(target.path());
     let packaged = cargo.output().expect("cargo runs");
     assert!(packaged.status.success(), "{}", String::from_utf8_lossy(&packaged.stderr));
@@ -36,7 +36,7 @@ fn the_engine_comes_without_what_only_the_program_needs() {
     let tree = String::from_utf8_lossy(&tree.stdout);
     let has = |name: &&str| tree.lines().any(|line| line.starts_with(name));
     assert!(has(&"ottla-actors"), "{tree}");
-    // The crate clap itself comes with openraft.
+    // clap itself is not listed, because openraft depends on it.
     let unwanted = [
         "clap_complete",
         "clap_mangen",

@@ -1,28 +1,29 @@
-//! The tours of README.md and of the manual's first pages are true: their command lines run as they
-//! stand there, against a broker that has just been started, and print what stands below them.
+//! Runs the tours in README.md and the manual's first pages verbatim against a fresh broker, and
+//! checks that each command prints the documented output.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use ottla_integration::{OttlaOptions, binary};
 
-/// The pages that have one.
+/// The pages that contain a tour.
 const PAGES: [&str; 2] = ["README.md", "docs/start.md"];
-/// Where their broker listens.
+/// The broker address used in the tours.
 const ADDRESS: &str = "localhost:9092";
-/// The context by which commands find the broker of the test.
+/// The name of the context that points commands at the test's broker.
 const TOLD: &str = "tour";
-/// What they have to show at least.
+/// The commands that the tours must demonstrate.
 const SHOWN: [&str; 7] =
     ["topics --create", "produce", "consume", "groups", "get-offsets", "cat ", "dump-log"];
 
-/// A command of the tour, and what it prints.
+/// A command of the tour and its expected output.
 struct Step {
     command: String,
     prints: String,
 }
 
-/// The console blocks of a page: lines behind `$ ` are typed, the others printed.
+/// Parses the console blocks of a page: lines that start with `$ ` are commands, the rest is
+/// output.
 fn tour(page: &str) -> Vec<Step> {
     let text = std::fs::read_to_string(binary::workspace_dir().join(page)).expect(page);
     let blocks = text.split("```console\n").skip(1).filter_map(|rest| rest.split_once("```"));
@@ -39,7 +40,7 @@ fn tour(page: &str) -> Vec<Step> {
     steps
 }
 
-/// Times are those of the run; blanks at the end of a line are nobody's business.
+/// Masks timestamps, which vary per run, and strips trailing whitespace.
 fn normalised(text: &str) -> String {
     let mut lines = String::new();
     for line in text.trim_end().lines() {
@@ -54,7 +55,7 @@ fn normalised(text: &str) -> String {
     lines
 }
 
-/// What a shell in `dir` shows of a command, where `ottla` is the binary under test.
+/// The output of a command run by a shell in `dir`, where `ottla` is the binary under test.
 fn shown(command: &str, dir: &Path) -> String {
     let here = std::env::var("PATH").unwrap_or_default();
     let output = Command::new("bash")
@@ -94,13 +95,13 @@ fn is_true(page: &str) {
     std::os::unix::fs::symlink(binary::ottla(), dir.path().join("bin/ottla")).expect("a link");
     let mut broker = None;
     for Step { command, prints } in &steps {
-        // started by the test, on a free port, and with its data where the tour has it
+        // The test starts the broker itself, on a free port and with the tour's data directory.
         if command.starts_with("ottla start") && command.ends_with('&') {
             let started = OttlaOptions::default()
                 .set("group.initial.rebalance.delay.ms", 0)
                 .data_dir(dir.path().join("data"))
                 .start();
-            // on another port than the page's, so that commands need to be told
+            // The port differs from the one on the page, so point commands at it with a context.
             let at = started.bootstrap();
             let told = format!("ottla context add {TOLD} --bootstrap-server {at}");
             let said = format!("Saved context {TOLD} ({at}).\nCommands now talk to {TOLD}.\n");

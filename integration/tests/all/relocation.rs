@@ -1,5 +1,5 @@
-//! A replica goes from one log directory to another while a producer writes and the broker is
-//! killed: every record is there once, in one directory.
+//! Moves a replica between log directories while a producer writes and the broker is killed. Every
+//! record must end up stored once, in one directory.
 
 use std::fs;
 use std::path::Path;
@@ -14,17 +14,18 @@ use serde_json::json;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const TOPIC: &str = "orders";
-/// Bytes of a record, and records of a batch.
+/// The record size in bytes, and the number of records per batch.
 const VALUE: usize = 10_000;
 const BATCH: u64 = 10;
-/// Records that are there before the replica leaves.
+/// The number of records written before the move starts.
 const BEFORE: u64 = 600;
-/// Bytes a second, so that the copy takes long enough to be met on its way.
+/// The throttle in bytes per second, low enough for the test to catch the copy in progress.
 const RATE: &str = "4000000";
-/// A batch comes so often: no copy gets to the end of a log that grows faster than it.
+/// The interval between batches. The copy never catches up with a log that grows faster than the
+/// throttle.
 const PACE: Duration = Duration::from_millis(20);
 
-/// A broker with two log directories, the first of which has the metadata.
+/// Starts a broker with two log directories, the first of which holds the metadata.
 fn start(root: &Path) -> OttlaProcess {
     let dirs = format!("{0}/one,{0}/two", root.display());
     let options = OttlaOptions::default().data_dir(dirs).set("log.segment.bytes", 1 << 20);
@@ -37,8 +38,7 @@ fn value(number: u64) -> Bytes {
     text.into()
 }
 
-/// Sends batches one after the other, each until it is acknowledged, whatever happens to the
-/// broker.
+/// Sends batches one at a time and retries each until it is acknowledged, across broker crashes.
 fn produce(port: u16, producer: Producer, over: &AtomicBool, stored: &AtomicU64) -> Duration {
     let mut longest = Duration::ZERO;
     let mut client = RawClient::connect(port).ok();
@@ -58,10 +58,10 @@ fn produce(port: u16, producer: Producer, over: &AtomicBool, stored: &AtomicU64)
                 stored.store(first + BATCH, Ordering::Relaxed);
                 std::thread::park_timeout(PACE.saturating_sub(sent.elapsed()));
             }
-            // not up yet
+            // The partition is not up yet.
             Some(Ok(answer)) if matches!(answer.error, 3 | 6) => {}
             Some(Ok(answer)) => panic!("batch {first} was refused with {}", answer.error),
-            // the kill
+            // The broker was killed; reconnect.
             _ => client = RawClient::connect(port).ok(),
         }
     }
@@ -79,7 +79,7 @@ fn reassign(broker: &OttlaProcess, file: &Path, words: &[&str]) -> String {
     said
 }
 
-/// The names in a log directory that belong to the partition.
+/// The entries of a log directory that belong to the partition.
 fn found(root: &Path, dir: &str) -> Vec<String> {
     let entries = fs::read_dir(root.join(dir)).expect("a log directory");
     let names = entries.map(|entry| entry.expect("readable").file_name());
@@ -134,7 +134,7 @@ fn a_replica_changes_its_disk_under_load_and_a_kill() {
 
         broker.crash();
         assert_eq!(found(root, from), ["orders-0"]);
-        // asked for again, it goes on, as fast as it can
+        // Requested again with a much higher throttle, the move resumes.
         let fast = ["--execute", "--replica-alter-log-dirs-throttle", "1000000000"];
         reassign(&broker, &there, &fast);
         let done = "Reassignment of replica orders-0-1 completed successfully.";
@@ -142,7 +142,7 @@ fn a_replica_changes_its_disk_under_load_and_a_kill() {
         wait_for("the copy to go on and take the log's place", PATIENCE, verified);
         assert_eq!((found(root, from), found(root, to)), (vec![], vec!["orders-0".to_owned()]));
 
-        // back again, with nothing that holds it up and nobody who dies
+        // Move the replica back, without a throttle or a crash.
         let acknowledged = stored.load(Ordering::Relaxed);
         reassign(&broker, &back, &["--execute"]);
         let verified = || reassign(&broker, &back, &["--verify"]).contains(done).then_some(());
@@ -175,7 +175,7 @@ fn a_replica_changes_its_disk_under_load_and_a_kill() {
     }
 }
 
-/// Ends the producer also when the test fails.
+/// Stops the producer on drop, even if the test fails.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {

@@ -1,4 +1,5 @@
-//! The replicas of a partition are the same files, and `replica-verification` tells if not.
+//! The replicas of a partition have identical files, and `replica-verification` reports when they
+//! differ.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -16,14 +17,14 @@ use crate::cluster::{LINES, assert_has, ottla, replicated, send};
 const TOPIC: &str = "copied";
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// The files of records of the first partition, by name.
+/// The contents of the first partition's segment files, by name.
 fn segments(data: &Path) -> BTreeMap<OsString, Vec<u8>> {
     let files = fs::read_dir(data.join(format!("{TOPIC}-0"))).expect("a log").flatten();
     let logs = files.filter(|file| file.path().extension().is_some_and(|it| it == "log"));
     logs.map(|file| (file.file_name(), fs::read(file.path()).expect("a segment"))).collect()
 }
 
-/// One follower takes the batches one by one, the other all at once.
+/// One follower fetches the batches one by one, the other all at once after a restart.
 #[test]
 fn followers_begin_segments_where_their_leader_did() {
     let mut cluster = OttlaCluster::start(3, &replicated().set("log.segment.bytes", 1 << 20));

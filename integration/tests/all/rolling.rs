@@ -1,5 +1,5 @@
-//! Every broker of a cluster is restarted in turn, and the clients of all libraries write and read
-//! on: none of their requests fails for good.
+//! Rolling restart of a cluster while clients of all libraries keep producing and consuming. No
+//! request may fail permanently.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -10,19 +10,20 @@ use serde_json::json;
 
 use crate::journey::{Member, listen_until, union};
 
-/// What each library writes: about a thousand records a second, for as long as the restarts take.
+/// The records that each library produces: about a thousand per second, for as long as the restarts
+/// take.
 const RECORDS: u64 = 15_000;
-/// Far above what everything takes on a busy machine.
+/// A timeout far above what the whole test takes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A producer and a consumer of one library, with a topic of their own.
+/// A producer and a consumer of one library, with their own topic.
 struct Pair {
     name: &'static str,
     producer: ClientProgram,
     member: [Member; 1],
 }
 
-/// How to start the program of each library whose runtime is there.
+/// The commands that start the program of each library whose runtime is installed.
 fn libraries() -> Vec<(&'static str, Command)> {
     let mut found = Vec::new();
     let mut both = |name, make: &dyn Fn() -> Command| {
@@ -47,7 +48,7 @@ fn libraries() -> Vec<(&'static str, Command)> {
     found
 }
 
-/// The ids of all records of a topic, in order.
+/// The ids of all records of a topic, sorted.
 fn stored(bootstrap: &str, topic: &str) -> Vec<u64> {
     let mut kcat = tools::kcat().expect("kcat is there");
     let read = kcat.args(["-b", bootstrap, "-C", "-t", topic, "-e", "-q", "-f", "%s\n"]).output();
@@ -71,14 +72,15 @@ fn clients_of_all_libraries_go_through_a_rolling_restart() {
     let mut programs = libraries().into_iter();
     let mut pairs = Vec::new();
     while let (Some((name, producer)), Some((_, member))) = (programs.next(), programs.next()) {
-        // KafkaJS forgets the records of a partition that moves, while it tries again, to a broker
-        // that has answered for another partition of the same call
+        // Use one partition for KafkaJS. It drops the records of a partition whose leader moves,
+        // during a retry, to a broker that has already responded for another partition of the same
+        // call.
         let partitions = if name == "kafkajs" { "1" } else { "3" };
         let create = ["topics", "--create", "--partitions", partitions, "--topic", name];
         let mut create_topic = Command::new(binary::ottla());
         let created = create_topic.args(create).args(["--bootstrap-server", &bootstrap]).output();
         assert!(created.expect("ottla runs").status.success(), "no topic {name}");
-        // one address is enough to find the others
+        // One bootstrap address is enough to discover the other brokers.
         let one = bootstrap.split(',').next().expect("an address");
         let start = |part: &str, command| {
             ClientProgram::start(&format!("{name}-{part}"), command, one, dir.path())
@@ -95,7 +97,7 @@ fn clients_of_all_libraries_go_through_a_rolling_restart() {
             "count": RECORDS, "slowly": true,
         }));
     }
-    // from now on each library knows all brokers, not only the one whose address it was given
+    // Once records flow, each library knows all brokers, not only its bootstrap broker.
     for Pair { name, member, .. } in &mut pairs {
         listen_until(&format!("records of {name}"), member, |all| !union(all).is_empty());
     }

@@ -1,4 +1,4 @@
-//! Settings from the outside: files, environment, `--override`, what is printed, and exit codes.
+//! Black-box tests of settings: files, environment, `--override`, printed output and exit codes.
 
 use std::fs;
 use std::path::Path;
@@ -26,7 +26,7 @@ fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     command.output().expect("the binary runs")
 }
 
-/// Standard error and the exit code of a command that must not succeed.
+/// The stderr and exit code of a command that must fail.
 fn refused(arguments: &[&str], environment: &[(&str, &str)]) -> (String, i32) {
     let output = run(arguments, environment);
     assert!(!output.status.success());

@@ -1,4 +1,5 @@
-//! What a machine is short of, or has lost, costs clients a refusal and never the broker.
+//! Resource exhaustion (file descriptors, threads, disk space) may fail client requests but must
+//! never stop the broker.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -13,7 +14,7 @@ use rustix::process::getuid;
 use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// Kafka's code for a log that cannot be written to or read: clients try again.
+/// Kafka's retriable error code for a log that cannot be written or read.
 const STORAGE_ERROR: i16 = 56;
 
 fn address(broker: &OttlaProcess) -> SocketAddr {
@@ -24,7 +25,7 @@ fn connect(broker: &OttlaProcess) -> BareClient {
     BareClient::connect(address(broker)).expect("the broker serves")
 }
 
-/// Appends a value, again after a refusal as clients do.
+/// Produces a value, retrying after an error as clients do.
 #[track_caller]
 fn append(client: &mut BareClient, topic: &str, value: &[u8]) {
     wait_for("an append", LIMIT, || produce(client, topic, 0, -1, value).expect("an answer").ok());
@@ -88,14 +89,14 @@ fn a_topic_that_begins_a_segment_with_every_batch_cannot_take_all_descriptors() 
     broker.stop();
 }
 
-/// A user that has no other processes. To root the system gives threads beyond any limit.
+/// Runs a command as a user with no other processes, since root is exempt from the thread limit.
 const PLAIN: [&str; 4] = ["setpriv", "--reuid=12345", "--regid=12345", "--clear-groups"];
 
-/// Limits how many threads the user of a broker may have; without `most`, to plenty.
+/// Limits the number of threads of the broker's user; `None` sets a generous limit.
 fn limit_threads(broker: &OttlaProcess, most: Option<u32>) {
     let soft = most.map_or_else(|| "1000".to_owned(), |most| most.to_string());
     let words = [format!("--pid={}", broker.id()), format!("--nproc={soft}:")];
-    // who may change another user's limits is not to be relied on
+    // Run as the broker's user: the privilege to change another user's limits may be missing.
     let before = if getuid().is_root() { PLAIN.to_vec() } else { Vec::new() };
     let mut line = before.into_iter().chain(["prlimit"]);
     let mut command = Command::new(line.next().expect("a program"));
@@ -107,7 +108,7 @@ fn limit_threads(broker: &OttlaProcess, most: Option<u32>) {
 fn work_is_done_while_the_system_gives_no_thread() {
     let mut options = OttlaOptions::default();
     if getuid().is_root() {
-        // but for its limits this user is as good as root
+        // Apart from its resource limits, this user has root's file access.
         let files = ["--inh-caps=+dac_override", "--ambient-caps=+dac_override"];
         options = options.under(&PLAIN.into_iter().chain(files).collect::<Vec<_>>());
     }
@@ -117,7 +118,7 @@ fn work_is_done_while_the_system_gives_no_thread() {
     append(&mut client, "t", b"first");
 
     limit_threads(&broker, Some(1));
-    // longer than a helper without work stays, and than housekeeping pauses
+    // Run longer than both the idle timeout of a worker thread and the housekeeping interval.
     let housekeeping = std::time::Instant::now();
     let mut written = 1;
     while housekeeping.elapsed() < Duration::from_secs(7) {
@@ -134,15 +135,15 @@ fn work_is_done_while_the_system_gives_no_thread() {
     assert!(!broker.log().contains("offline"), "{}", broker.log());
 }
 
-/// A disk of 16 MB that only processes see which are started [under](Self::under) it.
+/// A 16 MB tmpfs that is visible only to processes started in its mount namespace.
 struct SmallDisk {
-    /// Keeps it: the disk is gone with the last process in its namespace.
+    /// The process that keeps the namespace, and so the disk, alive.
     holder: Child,
     dir: TempDir,
 }
 
 impl SmallDisk {
-    /// None if this user may not mount anything in a namespace of its own.
+    /// Returns `None` if this user may not mount in a namespace of its own.
     fn mount() -> Option<Self> {
         let dir = tempfile::tempdir().expect("a directory");
         let script = "mount -t tmpfs -o size=16m tmpfs \"$0\" && echo mounted && exec cat";
@@ -168,13 +169,13 @@ impl SmallDisk {
         options.set("offsets.topic.num.partitions", 2)
     }
 
-    /// The disk as this process finds it.
+    /// The path of `name` on the disk, as reachable from this process.
     fn path(&self, name: &str) -> PathBuf {
         let dir = self.dir.path().display();
         PathBuf::from(format!("/proc/{}/root{dir}", self.holder.id())).join(name)
     }
 
-    /// Another program takes all the room that there is.
+    /// Uses up all free space, as another program might.
     fn fill(&self) {
         let mut ballast = File::create(self.path("ballast")).expect("made");
         for piece in [1 << 20, 4_096, 1] {
@@ -210,7 +211,7 @@ fn a_full_disk_refuses_records_until_there_is_room() {
     let before = values(&mut client, "t");
     assert_eq!(before.len(), 1 + 50 - refused);
     wait_for("a line", LIMIT, || broker.log().contains("no room on the disk").then_some(()));
-    // what the broker writes itself goes on, and is no record
+    // The broker's own metadata writes still succeed; only records are rejected.
     create_topic(&mut client, "v", 1);
 
     fs::remove_file(disk.path("ballast")).expect("removed");
@@ -242,7 +243,7 @@ fn a_broker_starts_on_a_disk_without_a_free_byte_and_gets_room_by_deleting() {
     create_topic(&mut client, "old", 1);
     create_topic(&mut client, "kept", 1);
     append(&mut client, "kept", b"a value");
-    // the broker alone leaves itself room
+    // When the broker fills the disk itself, it keeps a reserve of free space.
     let large = vec![1; 500_000];
     let written = (0..)
         .take_while(|_| produce(&mut client, "old", 0, -1, &large).expect("an answer").is_ok());
@@ -259,7 +260,7 @@ fn a_broker_starts_on_a_disk_without_a_free_byte_and_gets_room_by_deleting() {
     assert_eq!(refused, Err(STORAGE_ERROR));
     broker.restart();
 
-    // the other program keeps what it has
+    // The ballast file stays; deleting a topic must free enough space.
     let mut client = connect(&broker);
     delete_topic(&mut client, "old");
     append(&mut client, "kept", b"another");
@@ -268,7 +269,7 @@ fn a_broker_starts_on_a_disk_without_a_free_byte_and_gets_room_by_deleting() {
     broker.stop();
 }
 
-/// The free bytes of a disk.
+/// The free space of a disk, in bytes.
 fn space(disk: &SmallDisk) -> u64 {
     let volume = rustix::fs::statvfs(disk.path("")).expect("it is there");
     volume.f_bavail * volume.f_frsize

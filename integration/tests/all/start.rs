@@ -1,4 +1,4 @@
-//! The broker's process: it starts, stops when asked, and comes back on its data.
+//! The broker process: startup, shutdown and restart on existing data.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -15,7 +15,7 @@ fn starts_stops_and_comes_back() {
     broker.stop();
 }
 
-/// Whoever stops services may send it twice: it is still a clean stop, as Kafka's.
+/// A service manager may send SIGTERM twice. The shutdown must still be clean, as with Kafka.
 #[test]
 fn a_second_sigterm_changes_nothing() {
     let mut broker = OttlaProcess::with_defaults();
@@ -24,7 +24,7 @@ fn a_second_sigterm_changes_nothing() {
         (!broker.is_alive()).then_some(())
     });
     assert_eq!(ended, Some(()));
-    // with exit code 0
+    // Assert exit code 0.
     broker.stop();
 }
 
@@ -41,7 +41,7 @@ fn a_start_says_whether_there_was_data() {
     assert!(broker.log().contains(&format!("found 1 topic in {data}")), "{}", broker.log());
 }
 
-/// Nobody reads what the broker says from then on, which does not keep it from closing its logs.
+/// After the hangup nobody reads the broker's output, which must not keep it from closing its logs.
 #[test]
 fn closing_the_terminal_stops_the_broker_in_order() {
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -50,7 +50,7 @@ fn closing_the_terminal_stops_the_broker_in_order() {
     let words = format!(
         "start --override listeners=PLAINTEXT://127.0.0.1:0 --port-file {port} --data {data}"
     );
-    // whoever runs this test may ignore the signal, as nohup does
+    // Restore the default action for SIGHUP, which the test runner may ignore, as under nohup.
     let ottla = format!("env --default-signal=HUP {}", binary::ottla().display());
     let line = format!("echo $$ > {pid}; exec {ottla} {words}");
     let mut script = Command::new("script");
@@ -63,7 +63,7 @@ fn closing_the_terminal_stops_the_broker_in_order() {
     terminal.kill().expect("a child");
     terminal.wait().expect("a child");
     let id = fs::read_to_string(&pid).expect("a process id");
-    // a process that nobody has waited for yet has no command line any more
+    // An exited process that has not been reaped yet has an empty command line.
     let command = format!("/proc/{}/cmdline", id.trim());
     let gone = || fs::read(&command).unwrap_or_default().is_empty().then_some(());
     wait_for("the end of the broker", LIMIT, gone);

@@ -1,4 +1,4 @@
-//! A start that fails names the key whose value caused it, and who set that.
+//! A startup error names the setting whose value caused it, and where that was set.
 
 use std::fs;
 use std::net::TcpListener;
@@ -7,7 +7,7 @@ use std::process::Command;
 
 use ottla_integration::binary;
 
-/// What a start in this directory says last, with these settings.
+/// Starts a broker in `dir` that must fail, and returns the last line of its stderr.
 #[track_caller]
 fn refused(dir: &Path, words: &[&str], overrides: &[&str]) -> String {
     let mut command = Command::new(binary::ottla());
@@ -33,7 +33,7 @@ fn a_port_that_is_in_use_is_blamed_on_its_own_key() {
     );
     assert_eq!(refused(dir, &[], &["listeners=PLAINTEXT://127.0.0.1:0", &metrics]), expected);
 
-    // the broker listens where clients are sent
+    // Without `listeners`, the broker listens on the advertised port.
     fs::write(dir.join("f"), format!("advertised.listeners=PLAINTEXT://localhost:{port}\n"))
         .expect("written");
     let error = refused(dir, &["f"], &[]);
@@ -43,7 +43,7 @@ fn a_port_that_is_in_use_is_blamed_on_its_own_key() {
     let error = refused(dir, &["--port", &port.to_string()], &[]);
     assert!(error.ends_with("(listeners is set by --port)"), "{error}");
 
-    // no other process uses this address
+    // Derive a loopback address from the process id, so that no other process uses it.
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let host = format!("127.78.{high}.{low}");
     let both = [

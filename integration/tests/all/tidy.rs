@@ -1,4 +1,4 @@
-//! The source itself under test: width, overviews, layers and the message map.
+//! Checks on the source tree: line width, module overviews, layering and the message map.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::process::Command;
 const MAX_COLUMNS: usize = 100;
 const MAX_BLOB_BYTES: u64 = 256 * 1024;
 
-/// Rooms of `ottla-core`, lowest first: a room may use itself and what is on a lower step.
+/// The module layers of `ottla-core`, lowest first. A module may use only itself and lower layers.
 const CORE_STEPS: &[&[&str]] = &[
     &["base"],
     &["record", "wire"],
@@ -22,7 +22,7 @@ pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("integration/ has a parent").to_owned()
 }
 
-/// Every tracked or untracked-but-not-ignored file, relative to the root.
+/// Every tracked or untracked-but-not-ignored file, relative to the workspace root.
 pub(crate) fn files() -> Vec<String> {
     let out = Command::new("git")
         .args(["ls-files", "--cached", "--others", "--exclude-standard"])
@@ -151,7 +151,7 @@ fn only_the_runtime_sends_past_the_mailbox_bound() {
     fail_on(problems);
 }
 
-/// What runs beside the core that spawned it would outlive a core that has no thread.
+/// A task spawned outside its core would outlive a core that has no thread of its own.
 #[test]
 fn only_the_runtime_spawns_past_the_core_it_is_on() {
     let beside = ["spawn_blocking(", "tokio::spawn(", "tokio::task::spawn("];

@@ -1,4 +1,5 @@
-//! Clients asking for transactions or the new group protocol are told at once that there are none.
+//! Clients that request transactions or the new group protocol get an immediate error that these
+//! are unsupported.
 
 use std::process::Command;
 use std::time::Duration;
@@ -7,10 +8,11 @@ use ottla_integration::tools::{Java, Node, Python, or_skip};
 use ottla_integration::{Broker, ClientProgram, OttlaProcess};
 use serde_json::json;
 
-/// Far below the minute for which clients ask again when they are told to; their own start counts.
+/// A timeout well below the minute that clients spend on retriable errors. It includes client
+/// startup.
 const AT_ONCE: Duration = Duration::from_secs(30);
 
-/// `words`: what a person has to find in the client's own error.
+/// Asserts that starting a transaction fails with a client error that contains `words`.
 fn is_refused(name: &str, command: Command, words: &str) {
     let broker = Broker::start(&[]);
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -47,7 +49,7 @@ fn librdkafka_and_the_log_tell_that_the_new_group_protocol_is_refused() {
     assert!(broker.log().contains("does not support group.protocol=consumer"), "{}", broker.log());
 }
 
-/// These show the name of the code alone.
+/// These clients show only the name of the error code, not the broker's message.
 #[test]
 fn clients_without_texts_give_up_at_once() {
     if let Some(python) = or_skip(Python::fetch()) {

@@ -1,4 +1,4 @@
-//! `ottla cat` beside kcat itself, on the same broker.
+//! Compares `ottla cat` with kcat itself, on the same broker.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -21,13 +21,13 @@ pub(super) fn run(mut command: Command, args: &[&str], stdin: &[u8]) -> Output {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("a program");
     let mut input = child.stdin.take().expect("a pipe");
-    // whoever does not read to the end has closed the pipe
+    // The write fails if the command exits without reading all of its input.
     let _ = input.write_all(stdin);
     drop(input);
     child.wait_with_output().expect("an end")
 }
 
-/// Messages on standard error, without librdkafka's own log.
+/// The messages on stderr, sorted, without librdkafka's own log.
 pub(super) fn said(output: &Output) -> Vec<String> {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     let own = text.lines().filter(|line| line.starts_with("% "));
@@ -36,7 +36,7 @@ pub(super) fn said(output: &Output) -> Vec<String> {
     lines
 }
 
-/// Whether as much is said: letter by letter, or in sentences of our own that name the same.
+/// Whether the messages match, either exactly or as reworded sentences that mention the same facts.
 fn says_the_same(args: &[&str], wanted: &[String], found: &[String]) -> bool {
     let args: Vec<String> = args.iter().map(|&word| word.to_owned()).collect();
     let about = Sentences::about(&args);
@@ -48,7 +48,7 @@ fn says_the_same(args: &[&str], wanted: &[String], found: &[String]) -> bool {
     wanted.len() == found.len() && pairs.all(|(theirs, ours)| about.says(theirs, ours))
 }
 
-/// What both do with the same words.
+/// Runs kcat and `ottla cat` with the same arguments and records any differences.
 fn compare(args: &[&str], stdin: &[u8], differences: &mut Vec<String>) {
     let wanted = run(kcat().expect("kcat was there"), args, stdin);
     let found = run(ours(), args, stdin);
@@ -66,7 +66,7 @@ fn compare(args: &[&str], stdin: &[u8], differences: &mut Vec<String>) {
     }
 }
 
-/// Makes the topic `parts`.
+/// Creates the topic `parts` with three partitions.
 fn three_partitions(bootstrap: &str) {
     actix::System::new().block_on(async {
         let admin = Admin::start(ClientConfig::new(bootstrap)).expect("an address");
@@ -76,7 +76,7 @@ fn three_partitions(bootstrap: &str) {
     });
 }
 
-/// What is sent: words of the command line, and standard input.
+/// The produce cases: command-line arguments and stdin.
 const SENT: &[(&str, &str)] = &[
     ("-t plain", "one\ntwo\n\nthree"),
     ("-t plain -D ;", "a;b;;c\n"),
@@ -109,7 +109,8 @@ fn cat_sends_what_kcat_sends() {
         assert_eq!(found.stdout, wanted.stdout, "{words}");
         assert_eq!(said(&found), said(&wanted), "{words}");
     }
-    // what kcat says of it depends on whether it reads the first line before it knows the topic
+    // Not compared with kcat, whose message depends on whether it reads the first line before it
+    // has the topic metadata.
     let nowhere = run(ours(), &["-P", "-t", "parts", "-p", "9", "-b", &our_own], b"no\nwhere\n");
     assert_eq!(nowhere.status.code(), Some(1), "{nowhere:?}");
     assert_eq!(nowhere.stdout, b"");
@@ -123,7 +124,7 @@ fn cat_sends_what_kcat_sends() {
     }
 }
 
-/// What is read and listed; FORMAT has blanks in it.
+/// The consume, list and query cases. FORMAT stands for a format string that contains spaces.
 const READ: &str = "
 -C -t keys -e
 -C -t keys -e -q -K :
@@ -200,7 +201,7 @@ fn cat_reads_what_kcat_reads() {
     let broker = OttlaProcess::with_defaults();
     let at = broker.bootstrap();
     three_partitions(&at);
-    // three messages, at 1, 2 and 3 seconds after 1970
+    // Three records, with timestamps 1, 2 and 3 seconds after the Unix epoch.
     for (time, line) in [("1000", "a:one\n"), ("2000", "tw\u{f6}\n"), ("3000", ":three\n")] {
         let words = ["--topic", "keys", "--max-messages", "1", "--message-create-time", time];
         let words: Vec<String> =

@@ -1,4 +1,4 @@
-//! `cluster` and `broker-api-versions`.
+//! Compares `cluster` and `broker-api-versions` with Kafka's tools.
 
 use super::Pair;
 

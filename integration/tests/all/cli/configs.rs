@@ -1,4 +1,4 @@
-//! `configs`.
+//! Compares `configs` with Kafka's tool.
 
 use super::Pair;
 

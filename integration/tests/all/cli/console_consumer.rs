@@ -1,4 +1,4 @@
-//! `console-consumer`: what both read of one and the same broker.
+//! Compares `console-consumer` with Kafka's tool, both reading from the same broker.
 
 use std::time::Duration;
 
@@ -11,9 +11,10 @@ use super::{Pair, difference, linked};
 use crate::kafka_tools::run_tool;
 use crate::kafka_tools::table::{Compare, class_of};
 
-/// What both are called with: how standard output is compared, whether standard error has words
-/// of our own (`*`) or is not compared (`-`: Kafka's tool only logs), whether something must be on
-/// standard output (`+`: two that came too late would agree on nothing), and the words.
+/// The cases, each a mark and the arguments. The mark selects how stdout is compared. With `*`,
+/// stderr may be worded differently; with `-`, it is not compared, since Kafka's tool only logs.
+/// With `+`, stdout must not be empty, since two consumers that both timed out would match
+/// trivially.
 const CALLS: &[(&str, &str)] = &[
     ("=*", "--topic one --from-beginning --max-messages 6"),
     ("=", "--topic one --partition 0 --offset 2 --max-messages 3"),
@@ -107,7 +108,7 @@ const CALLS: &[(&str, &str)] = &[
 
 #[test]
 fn console_consumer_is_kafkas() {
-    // what a new group waits for its members is not to outlast a `--timeout-ms`
+    // Disable the initial rebalance delay, so that it cannot outlast a `--timeout-ms`.
     let settings =
         [("offsets.topic.num.partitions", "1"), ("group.initial.rebalance.delay.ms", "0")];
     let Some(mut pair) = Pair::start(&settings) else { return };
@@ -119,7 +120,8 @@ fn console_consumer_is_kafkas() {
         args.extend(["--bootstrap-server".to_owned(), bootstrap.clone()]);
         let compare = if mark.starts_with('~') { Compare::Sorted } else { Compare::Exact };
         let wanted = run_tool(&mut pair.tools, class_of("console-consumer"), &args, "");
-        // the offsets of the first call's group are where the second would begin
+        // Use another group, or Ottla's command would resume from the offsets that Kafka's tool
+        // committed.
         for word in &mut args {
             if word == "readers" {
                 *word = "writers".to_owned();

@@ -1,4 +1,5 @@
-//! How `console-consumer` ends: what was not written is not committed, and the group is left.
+//! How `console-consumer` exits: it commits only records that it has written to stdout, and leaves
+//! its group.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
@@ -13,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::ottla;
 
-/// Lines of the topic: more than any pipe holds.
+/// The number of lines in the topic: more than any pipe can buffer.
 const LINES: i64 = 100_000;
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -34,7 +35,7 @@ fn fill(bootstrap: &str, from: i64, to: i64) {
     });
 }
 
-/// What the group has committed, and whether it has members.
+/// The group's committed offset and its number of members.
 fn group(bootstrap: &str, name: &str) -> (i64, usize) {
     actix::System::new().block_on(async {
         let admin = Admin::start(ClientConfig::new(bootstrap)).expect("an address");
@@ -55,7 +56,8 @@ fn begin(bootstrap: &str, group: &str, more: &[&str]) -> Child {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs")
 }
 
-/// The exit code, and the last line of standard error.
+/// Waits for the consumer to exit, after an optional signal, and returns its exit code and last
+/// line of stderr.
 fn end(mut child: Child, signal: Option<Signal>) -> (Option<i32>, String) {
     if let Some(signal) = signal {
         kill_process(Pid::from_child(&child), signal).expect("a signal");
@@ -83,7 +85,7 @@ fn what_the_console_consumer_has_not_written_it_has_not_read() {
     idle(&at);
 }
 
-/// `ottla console-consumer … | head -10`, and somebody goes on.
+/// Simulates `ottla console-consumer … | head -10`, after which another consumer resumes.
 fn closed_pipe(at: &str) {
     let mut child = begin(at, "closed", &[]);
     let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
@@ -109,8 +111,8 @@ fn address(at: &str) -> Vec<String> {
     vec!["--bootstrap-server".to_owned(), at.to_owned()]
 }
 
-/// Nobody reads: the member stays in its group for longer than its session lasts, and Ctrl-C ends
-/// it all the same.
+/// With nobody reading its output, the consumer stays in its group beyond the session timeout, and
+/// Ctrl-C still ends it.
 fn stalled_pipe(at: &str) {
     let session = [
         "--command-property",
@@ -122,7 +124,7 @@ fn stalled_pipe(at: &str) {
     ];
     let mut child = begin(at, "stalled", &session);
     let mut pipe = child.stdout.take().expect("a pipe");
-    // how much a pipe holds depends on the lengths of what was written to it
+    // A pipe's effective capacity depends on the sizes of the writes.
     let full = || (rustix::io::ioctl_fionread(&pipe).expect("a pipe") >= 30_000).then_some(());
     wait_for("a full pipe", LIMIT, full);
     let left = || (group(at, "stalled").1 == 0).then_some(());
@@ -138,7 +140,7 @@ fn stalled_pipe(at: &str) {
     assert_eq!(said, format!("Processed a total of {committed} messages"));
 }
 
-/// A line that comes alone is there at once; SIGTERM commits it.
+/// A single new line is printed immediately, and SIGTERM commits it.
 fn idle(at: &str) {
     let mut child = begin(at, "idle", &["--command-property", "auto.commit.interval.ms=3600000"]);
     let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();

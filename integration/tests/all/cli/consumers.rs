@@ -1,4 +1,4 @@
-//! `consumer-perf-test` and `verifiable-consumer`, and kcat's consumers in groups.
+//! Compares `consumer-perf-test`, `verifiable-consumer` and `cat` in a group with their originals.
 
 use ottla_integration::tools::{Java, kcat, or_skip};
 use ottla_integration::{OttlaOptions, OttlaProcess};
@@ -6,7 +6,7 @@ use ottla_integration::{OttlaOptions, OttlaProcess};
 use super::Pair;
 use super::producers::{jvm, run, same_shape, shape, timeless};
 
-/// Calls that are refused.
+/// Invalid invocations.
 const CALLS: &str = "
 =! consumer-perf-test
 =! consumer-perf-test --nonsense x
@@ -31,10 +31,10 @@ fn consumer_perf_test_does_what_kafkas_does() {
     ] {
         let [wanted, found] = pair.both("consumer-perf-test", call);
         assert_eq!((found.exit, found.err.as_str()), (0, ""), "{call}");
-        // how many records come in one poll is not the same for both
+        // The number of records per poll differs between the two, so compare only the shape.
         same_shape(call, &wanted, &found);
     }
-    // a line for the first record and a header; how many more depends on the time that passes
+    // Compare only the header and the first line; the number of further lines depends on timing.
     let call = "--topic t --num-records 500 --show-detailed-stats --reporting-interval 1";
     let [wanted, found] = pair.both("consumer-perf-test", call);
     assert_eq!((found.exit, found.err.as_str()), (0, ""), "{call}");
@@ -100,7 +100,7 @@ fn cat_joins_groups_as_kcat_does() {
         };
         assert_eq!(lines(&found.stdout), lines(&wanted.stdout), "{words:?}: {found:?}");
         assert_eq!(found.status.code(), wanted.status.code(), "{words:?}");
-        // the group has what was read: nothing is left for the next one
+        // Both must report reaching the end of the same number of partitions.
         let ends = |output: &std::process::Output| {
             let said = super::cat::said(output);
             said.iter().filter(|line| line.contains("Reached end")).count()

@@ -1,4 +1,5 @@
-//! `doctor` and `top`, which Kafka has not: on a broker, on what it left behind, on a terminal.
+//! `doctor` and `top`, which Kafka lacks: against a running broker, its data directory, and a
+//! terminal.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -25,7 +26,7 @@ fn produce(bootstrap: &str, topic: &str) {
     assert!(child.wait().expect("an end").success());
 }
 
-/// Every file below a directory with its content.
+/// Every file below a directory, with its content.
 fn content(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a directory") {
@@ -48,7 +49,7 @@ fn doctor_finds_damage_and_changes_nothing() {
     produce(&broker.bootstrap(), "orders");
     let running = ottla("doctor", &words(&["--bootstrap-server", &broker.bootstrap()]), "");
     assert_eq!((running.exit, running.err.as_str()), (0, ""), "{running:?}");
-    // the disk of this machine may be nearly full, which it says too
+    // Check only this line, since `doctor` may also warn that the machine's disk is nearly full.
     assert!(running.out.contains("topics: 1 with 1 partitions\n"), "{running:?}");
     let data = broker.data_dir();
     let dirs = words(&["--log-dirs", &data.display().to_string()]);
@@ -61,7 +62,7 @@ fn doctor_finds_damage_and_changes_nothing() {
     assert!(sound.exit == 0 && sound.out.ends_with("nothing wrong\n"), "{sound:?}");
     let log = data.join("orders-0/00000000000000000000.log");
     let mut bytes = std::fs::read(&log).expect("a segment");
-    // in the first record: there may be a batch or several
+    // Corrupt the first record, since there may be one batch or several.
     bytes[62] ^= 0xff;
     std::fs::write(&log, bytes).expect("a segment");
     let before = content(&data);
@@ -117,8 +118,8 @@ fn top_prints_for_scripts_and_wants_a_terminal_otherwise() {
     assert!(dead.exit == 1 && dead.err.contains("127.0.0.1:1"), "{dead:?}");
 }
 
-/// Runs `top` on a pseudo terminal until it is on the screen, ends it with `end`, and returns all
-/// that was written. After it, `stty` says how the terminal was left.
+/// Runs `top` on a pseudo-terminal until it has drawn, quits it with the keys in `end`, and returns
+/// all output. The output ends with the terminal state as reported by `stty`.
 #[track_caller]
 fn on_a_terminal(bootstrap: &str, end: &[u8]) -> String {
     let command = format!(

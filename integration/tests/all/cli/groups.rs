@@ -1,4 +1,4 @@
-//! `consumer-groups`, `get-offsets`, `delete-records` and `log-dirs`.
+//! Compares `consumer-groups`, `get-offsets`, `delete-records` and `log-dirs` with Kafka's tools.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -7,10 +7,10 @@ use ottla_integration::wait_for;
 
 use super::{Pair, ottla};
 
-/// The topics that there are.
+/// The topics to create, with their partition counts.
 const TOPICS: [(&str, &str); 3] = [("t1", "3"), ("a.rather_long_name_of_one", "2"), ("empty", "1")];
 
-/// Groups without members.
+/// Commands that create groups without members.
 const STATE: [&str; 5] = [
     "consumer-groups --reset-offsets --group g1 --topic t1 --to-latest --execute",
     "consumer-groups --reset-offsets --group g1 --topic a.rather_long_name_of_one --to-latest \
@@ -21,7 +21,7 @@ const STATE: [&str; 5] = [
     "consumer-groups --reset-offsets --group another-one --topic empty --to-latest --execute",
 ];
 
-/// Calls that change nothing.
+/// Read-only invocations.
 const LOOKS: &str = "
 =! consumer-groups
 =! consumer-groups --list
@@ -97,11 +97,10 @@ r! consumer-groups --validate-regex a(b
 = log-dirs --describe --broker-list x
 ";
 
-/// Calls that reset, delete, and show what became of it.
+/// Invocations that reset or delete, and that show the result.
 ///
-/// What cannot be done is named on standard output; beside it, Kafka's tool prints a stack trace,
-/// which ours does not. It also logs that an offset was moved into the log's range, which this
-/// JVM's logger keeps quiet.
+/// Failures are reported on stdout. Kafka's tool also prints a stack trace, which Ottla's does not.
+/// It also logs when an offset was clamped to the log's range, which this JVM's logger suppresses.
 const CHANGES: &str = "
 =* consumer-groups --reset-offsets
 =* consumer-groups --reset-offsets --group g1
@@ -183,7 +182,7 @@ const FILES: [(&str, &str); 9] = [
     ),
 ];
 
-/// A member of group `member` in each cluster; they end with this.
+/// One member of group `member` on each broker, killed on drop.
 struct Members(Vec<Child>);
 
 impl Members {
@@ -252,7 +251,7 @@ fn groups_offsets_and_records() {
     pair.finish();
 }
 
-/// Records in partitions 1 and 2 of `t1` and in 0 of the other topic.
+/// Produces records to partitions 1 and 2 of `t1` and to partition 0 of the long-named topic.
 #[track_caller]
 fn produce(bootstrap: &str) {
     use std::io::Write;

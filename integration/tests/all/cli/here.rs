@@ -1,4 +1,4 @@
-//! `status`, `stop` and `logs`: commands about the broker of this machine.
+//! `status`, `stop` and `logs`: the commands that manage a broker on the local machine.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -9,7 +9,7 @@ use ottla_integration::{OttlaOptions, OttlaProcess, binary};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use serde_json::Value;
 
-/// A command about the broker of a data directory.
+/// Builds a command that targets the broker of a data directory.
 fn about(data: &Path, words: &[&str]) -> Command {
     let mut command = Command::new(binary::ottla());
     command.args(words).arg("--data").arg(data).env_remove("OTTLA_BIN");
@@ -43,7 +43,7 @@ fn a_broker_is_found_and_stopped_by_its_data_directory() {
     assert!(!broker.is_alive() && other.is_alive());
     assert!(broker.log().contains("stopped"), "{}", broker.log());
 
-    // nobody is left there, and whoever looks in the wrong place is told of the right one
+    // With this broker stopped, the commands point to the one that is still running.
     for command in ["status", "stop"] {
         let gone = run(&data, &[command]);
         assert_eq!(gone.status.code(), Some(3), "{gone:?}");
@@ -59,7 +59,7 @@ fn a_broker_is_found_and_stopped_by_its_data_directory() {
 #[test]
 fn a_process_that_is_no_broker_is_left_alone() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    // as a program does that has the engine inside
+    // Hold the lock as a program that embeds the engine would.
     let lock = File::create(dir.path().join(".lock")).expect("a file");
     fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive).expect("nobody has it");
     for command in ["status", "stop", "logs"] {
@@ -78,7 +78,7 @@ fn the_log_is_found_where_the_broker_writes_it() {
     let last = run(&printing.data_dir(), &["logs", "-n", "1"]);
     assert_eq!(text(&last.stdout).lines().count(), 1, "{last:?}");
 
-    // a relative path begins where the broker was started
+    // A relative path is resolved against the broker's working directory.
     let mut broker = OttlaOptions::default().set("ottla.log.dir", "log").start();
     let data = broker.data_dir();
     let mut follow = about(&data, &["logs", "--follow"]);
@@ -91,7 +91,7 @@ fn the_log_is_found_where_the_broker_writes_it() {
     wait_for(" serves ");
     broker.stop();
     wait_for("stopped");
-    // it begins a file for each day
+    // The broker starts a new log file each day, and `--follow` must switch to it.
     let next = data.with_file_name("log").join("ottla.9999-12-31.log");
     fs::write(next, "the next day\n").expect("a file");
     wait_for("the next day");

@@ -1,4 +1,4 @@
-//! With `--output json`, standard output is JSON and nothing else, whatever a command does.
+//! With `--output json`, every command prints only JSON on stdout.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use super::place::{Place, text};
 #[test]
 fn changes_have_a_result() {
     let place = Place::new();
-    // The name draws a warning.
+    // This topic name triggers a warning, which must not end up in the JSON.
     assert_eq!(place.json("topics --create --topic a.b"), json!({"created": ["a.b"]}));
     assert_eq!(place.json("topics --create --topic a.b --if-not-exists"), json!({"created": []}));
     place.out("produce a.b", "1\n2\n");

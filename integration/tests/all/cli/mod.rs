@@ -1,10 +1,11 @@
-//! Ottla's commands beside Kafka's own classes: the same words, the same state, the same result.
+//! Compares Ottla's commands with Kafka's own tool classes: the same arguments on the same state
+//! must give the same result.
 //!
-//! A [`Pair`] is two brokers with the same settings. Every line of a test's table runs on one of
-//! them as Kafka's class in a JVM, on the other as `kafka-NAME …`, so that what the line changes is
-//! changed on both sides. Exit codes must be equal, and so must what is printed: columns, values
-//! and names letter by letter, sentences by what they name ([`Sentences`]). Of standard error the
-//! first line counts, where the meaning is.
+//! A [`Pair`] is two brokers with the same settings. Every line of a test's table runs against one
+//! as Kafka's class in a JVM and against the other as `kafka-NAME …`, so both see the same changes.
+//! Exit codes must be equal, and so must the output: columns, values and names exactly, and
+//! sentences by the facts they mention ([`Sentences`]). Only the first line of stderr is compared,
+//! since it carries the message.
 
 mod cat;
 mod cluster;
@@ -40,10 +41,10 @@ use crate::kafka_tools::sentences::Sentences;
 use crate::kafka_tools::table::{Compare, class_of};
 use crate::kafka_tools::{Outcome, run_tool, start_tools};
 
-/// Two brokers, and the ways to the tools.
+/// Two brokers, and the JVM that runs Kafka's tools.
 pub(crate) struct Pair {
     tools: ClientProgram,
-    /// The JVM's broker, then ours.
+    /// The broker used by Kafka's tools, then the one used by Ottla's commands.
     places: [Place; 2],
     brokers: [Broker; 2],
     dir: TempDir,
@@ -51,7 +52,8 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    /// Starts both brokers with `settings`; `None` after a line about it where Java is missing.
+    /// Starts both brokers with `settings`. Prints a skip notice and returns `None` if Java is
+    /// missing.
     #[track_caller]
     pub(crate) fn start(settings: &[(&str, &str)]) -> Option<Self> {
         let java = or_skip(Java::fetch())?;
@@ -64,26 +66,33 @@ impl Pair {
         Some(Self { tools, places, brokers, dir, differences: Vec::new() })
     }
 
-    /// The brokers: the JVM's, then ours.
+    /// The broker used by Kafka's tools, then the one used by Ottla's commands.
     pub(crate) fn brokers(&mut self) -> &mut [Broker; 2] {
         &mut self.brokers
     }
 
-    /// A directory for files of the test; `SCRATCH` in a table.
+    /// A directory for the test's files, written `SCRATCH` in a table.
     pub(crate) fn scratch(&self) -> &std::path::Path {
         self.dir.path()
     }
 
-    /// Runs a table: lines of a mark, a command and its words.
+    /// Runs a table in which each line has a mark, a command and its arguments.
     ///
-    /// The mark says how standard output is compared: `=` line for line, `~` in any order, `n` the
-    /// part before `=` of each line in any order, `r` not at all, but it must not be empty. Signs
-    /// behind it: `!` the words are complete, otherwise `--bootstrap-server` follows them; `*`
-    /// sentences need not name what Kafka's name, only be there or not as they are for the JVM.
-    /// With `-` standard error is not compared: Kafka's tool prints a stack trace of what standard
-    /// output names.
-    /// BOOTSTRAP, DATA and SCRATCH stand for what differs, `·` for a blank within a word; `< `
-    /// begins what is typed. Lines that begin with `#` say what follows.
+    /// The mark selects how stdout is compared:
+    ///
+    /// - `=`: line by line.
+    /// - `~`: in any order.
+    /// - `n`: the part before `=` of each line, in any order.
+    /// - `r`: not at all, but it must not be empty.
+    ///
+    /// Modifiers may follow the mark:
+    ///
+    /// - `!`: the arguments are complete; otherwise `--bootstrap-server` is appended.
+    /// - `*`: sentences need not mention the same facts as Kafka's, only appear where Kafka's do.
+    /// - `-`: stderr is not compared, as Kafka's tool prints a stack trace for the error on stdout.
+    ///
+    /// BOOTSTRAP, DATA and SCRATCH are replaced per broker, `·` stands for a space within an
+    /// argument, and `< ` introduces stdin. Lines that begin with `#` are comments.
     pub(crate) fn table(&mut self, text: &str) {
         for line in Line::all(text) {
             self.line(&line);
@@ -99,7 +108,7 @@ impl Pair {
         self.differences.extend(line.difference(wanted, found));
     }
 
-    /// What Kafka's class and our command do with the same words, each on its own broker.
+    /// Runs Kafka's class and Ottla's command with the same arguments, each against its own broker.
     pub(crate) fn both(&mut self, tool: &str, words: &str) -> [Outcome; 2] {
         let args = self.places.each_ref().map(|place| {
             let mut args: Vec<String> = words.split_whitespace().map(|w| place.fill(w)).collect();
@@ -110,7 +119,7 @@ impl Pair {
         [run_tool(&mut self.tools, class_of(tool), &wanted, ""), linked(tool, &found, "")]
     }
 
-    /// Runs a tool's class on both brokers, to bring about what a table is to see.
+    /// Runs a Kafka tool against both brokers to set up the state that a table expects.
     #[track_caller]
     pub(crate) fn prepare(&mut self, line: &str) {
         let (tool, words) = line.split_once(' ').expect("a command and its words");
@@ -122,7 +131,7 @@ impl Pair {
         }
     }
 
-    /// Fails with every difference there was.
+    /// Fails the test if there were differences, listing all of them.
     #[track_caller]
     pub(crate) fn finish(self) {
         let all = self.differences.len();
@@ -130,14 +139,14 @@ impl Pair {
     }
 }
 
-/// Runs one of our commands as `ottla NAME`.
+/// Runs an Ottla command as `ottla NAME`.
 pub(crate) fn ottla(name: &str, args: &[String], stdin: &str) -> Outcome {
     let mut command = Command::new(binary::ottla());
     command.arg(name);
     outcome(command, args, stdin)
 }
 
-/// Runs one of our commands by the name of Kafka's script, as a link would.
+/// Runs an Ottla command under the name of Kafka's script, as a symlink would.
 pub(crate) fn linked(name: &str, args: &[String], stdin: &str) -> Outcome {
     let mut command = Command::new(binary::ottla());
     command.arg0(format!("kafka-{name}"));
@@ -146,12 +155,12 @@ pub(crate) fn linked(name: &str, args: &[String], stdin: &str) -> Outcome {
 
 fn outcome(mut command: Command, args: &[String], stdin: &str) -> Outcome {
     command.args(args).stdin(Stdio::piped());
-    // a context of whoever runs the tests has no say
+    // Ignore any contexts of the user who runs the tests.
     command.env("XDG_CONFIG_HOME", "/nonexistent");
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
     let mut input = child.stdin.take().expect("a pipe");
-    // whoever does not read to the end has closed the pipe
+    // The write fails if the command exits without reading all of its input.
     let _ = input.write_all(stdin.as_bytes());
     drop(input);
     let output = child.wait_with_output().expect("an end");
@@ -173,7 +182,7 @@ pub(crate) struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    /// The lines of a table, as [`Pair::table`] describes it.
+    /// Parses a table in the format described at [`Pair::table`].
     fn all(table: &'a str) -> impl Iterator<Item = Self> {
         let lines = table.lines().map(str::trim);
         lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(Self::read)
@@ -202,7 +211,7 @@ impl<'a> Line<'a> {
         args
     }
 
-    /// How what our command gave differs from what Kafka's class gave.
+    /// Describes how the outcome of Ottla's command differs from that of Kafka's class.
     fn difference(&self, mut wanted: Outcome, mut found: Outcome) -> Option<String> {
         if self.mark.contains('-') {
             wanted.err.clear();
@@ -215,7 +224,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// How what our command gave differs from what Kafka's class gave for `args`.
+/// Describes how the outcome of Ottla's command differs from that of Kafka's class for `args`.
 fn difference(
     compare: Compare,
     free: bool,

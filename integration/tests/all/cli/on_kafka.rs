@@ -1,7 +1,8 @@
-//! What our broker does not have yet, on Apache Kafka itself: quotas, credentials, client metrics.
+//! Tests commands against Apache Kafka for features that Ottla lacks: quotas, credentials, client
+//! metrics.
 //!
-//! Every table runs on one broker, first with Kafka's classes, then with our commands; it leaves
-//! nothing behind, so that both begin with the same.
+//! Each table runs against one broker, first with Kafka's classes and then with Ottla's commands.
+//! It undoes its own changes, so both runs start from the same state.
 
 use ottla_integration::tools::{Java, or_skip};
 use ottla_integration::{KafkaProcess, poll_until};
@@ -121,7 +122,8 @@ fn what_only_kafka_has_is_shown_and_changed_as_kafka_does() {
             line.difference(wanted, place.normalise(line.compare, found))
         };
         let mut said = look(wanted.clone());
-        // Kafka answers a change before its broker has applied it: either may have looked too early
+        // Kafka acknowledges a change before its broker has applied it, so either read may be
+        // stale: retry.
         if said.is_some() && reads(&line.args(&place)) {
             poll_until(LIMIT, || {
                 wanted = theirs(&line);

@@ -1,4 +1,4 @@
-//! Links, completions, manual pages and contexts.
+//! Symlinks, shell completions, manual pages and contexts.
 
 use std::fs::OpenOptions;
 use std::os::unix::process::CommandExt;
@@ -9,7 +9,7 @@ use ottla_integration::{OttlaProcess, binary};
 
 fn command(dir: &Path, words: &[&str]) -> Command {
     let mut command = Command::new(binary::ottla());
-    // the variable is the tests' own, and a broker would say so
+    // OTTLA_BIN is only for the tests, and a broker would report it as an unknown setting.
     command.args(words).env("XDG_CONFIG_HOME", dir).env_remove("OTTLA_BIN");
     command
 }
@@ -18,7 +18,7 @@ fn run(dir: &Path, words: &[&str]) -> Output {
     command(dir, words).output().expect("the binary runs")
 }
 
-/// A call by the name of Kafka's script.
+/// Builds a command that runs under the name of Kafka's script.
 fn linked(dir: &Path, words: &[&str]) -> Command {
     let mut command = command(dir, words);
     command.arg0("kafka-topics");
@@ -50,7 +50,7 @@ fn a_context_gives_the_address() {
     let broker = OttlaProcess::with_defaults();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let run = |words: &[&str]| run(dir.path(), words);
-    // Kafka's command has to be told
+    // Under Kafka's name, the command has no default address.
     let list = || linked(dir.path(), &["--list"]).output().expect("the binary runs");
     assert_eq!(list().status.code(), Some(1));
     let add = ["context", "add", "here", "--bootstrap-server", &broker.bootstrap()];
@@ -62,7 +62,7 @@ fn a_context_gives_the_address() {
     assert_eq!(out(&run(&["topics", "--list"])), "a\n");
     assert!(out(&run(&["cluster", "cluster-id"])).starts_with("Cluster ID: "));
     assert_eq!(out(&run(&["context", "list"])), format!("* here\t{}\n", broker.bootstrap()));
-    // a call without a word is enough where an address is
+    // With a context, these commands need no arguments.
     assert!(out(&run(&["broker-api-versions"])).starts_with(&broker.bootstrap()));
     assert_eq!(out(&run(&["get-offsets"])), "a:0:0\n");
     assert!(out(&run(&["cat", "-L"])).contains("topic \"a\" with 1 partitions"));
@@ -124,7 +124,7 @@ fn a_closed_pipe_ends_a_command_quietly() {
     assert!(ended.stderr.is_empty(), "{ended:?}");
 }
 
-/// What is printed without a broker, and the exit code where it can be.
+/// Commands that print without a broker, and their exit codes when stdout is writable.
 const PRINTED: [(&str, i32); 13] = [
     ("--help", 0),
     ("help topics", 0),
@@ -162,7 +162,7 @@ fn what_cannot_be_printed_is_an_error_and_a_closed_pipe_is_not() {
         assert!(ended.stderr.is_empty(), "{words}: {ended:?}");
         assert!([Some(code), Some(141)].contains(&ended.status.code()), "{words}: {ended:?}");
     }
-    // complaints, and help where Kafka's tools print it as one, have nothing to do with it
+    // Errors, and help that Kafka's tools print on stderr, are unaffected by a full stdout.
     let full = OpenOptions::new().write(true).open("/dev/full").expect("a full device");
     let help = linked(dir.path(), &["--help"]).stdout(full).output();
     let ended = help.expect("the binary runs");

@@ -1,4 +1,5 @@
-//! What `ottla NAME` does for people where Kafka's tools, under their names, stay what they are.
+//! The conveniences that `ottla NAME` adds for interactive use. Under Kafka's script names, the
+//! commands keep Kafka's behaviour.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
@@ -47,7 +48,7 @@ fn help_is_what_was_asked_for_and_a_slip_takes_two_lines() {
     for heading in ["Broker:", "Topics and records:", "Groups:", "Looking into it:", "Measuring:"] {
         assert!(all.contains(&format!("\n{heading}\n")), "{all}");
     }
-    // the reader of a long page may have seen enough
+    // Piping a long help page into `head` must not cause a panic.
     let pipe = format!("{} configs --help-all 2>&1 | head -1", binary::ottla().display());
     let script = format!("for i in $(seq 20); do {pipe}; echo ${{PIPESTATUS[0]}}; done");
     let codes = Command::new("bash").args(["-c", &script]).output().expect("bash runs");
@@ -87,7 +88,7 @@ fn every_day_takes_few_words() {
     let orders = orders.expect("a row");
     assert!(orders["bytes"].as_i64() > Some(0) && orders["oldestRecord"].is_i64(), "{orders}");
     assert!(place.out("log-dirs", "").starts_with("TOPIC "));
-    // what programs read since the first release
+    // Programs have parsed this format since the first release.
     let document = place.out("log-dirs --describe --topic-list orders", "");
     assert!(document.lines().last().is_some_and(|line| line.starts_with("{\"brokers\":[")));
 
@@ -108,7 +109,7 @@ fn what_is_deleted_is_said_and_asked_for_on_a_terminal() {
     }
     let deleted = place.out("topics --delete --topic a", "");
     assert_eq!(deleted, format!("Deleted topic a (1 partition) {}", place.named()));
-    // by Kafka's name nothing is said, as ever
+    // Under Kafka's script name, the command prints nothing.
     let mut linked = Command::new(binary::ottla());
     linked.arg0("kafka-topics.sh").args(["--delete", "--topic", "b"]);
     let silent = linked.env("XDG_CONFIG_HOME", place.dir.path()).output().expect("it runs");
@@ -162,7 +163,7 @@ fn a_protected_cluster_wants_to_be_asked_whoever_names_it() {
     assert!(!run("context add web http://HERE").status.success());
     let listed = text(&run("context list").stdout);
     assert_eq!(listed, format!("  prod\t{address}\tprotected\n"));
-    // nothing is deleted or overwritten by what is new
+    // Creating and listing need no confirmation, since they delete and overwrite nothing.
     for words in ["topics --create --topic a", "topics --create --topic b", "topics"] {
         assert!(run(&format!("{words} --bootstrap-server HERE")).status.success(), "{words}");
     }
@@ -174,7 +175,7 @@ fn a_protected_cluster_wants_to_be_asked_whoever_names_it() {
     ] {
         for place in ["--bootstrap-server HERE", "--context prod"] {
             let refused = run(&format!("{words} {place}"));
-            // some say it where Kafka's tool says it
+            // Some commands print the error on stdout, as Kafka's tool does.
             let said = text(&refused.stdout) + &text(&refused.stderr);
             assert_eq!(refused.status.code(), Some(1), "{words}: {refused:?}");
             let why =
@@ -186,7 +187,8 @@ fn a_protected_cluster_wants_to_be_asked_whoever_names_it() {
     assert!(sure.status.success(), "{sure:?}");
     let sure = run("configs --alter --topic b --add-config retention.ms=5 --yes --context prod");
     assert!(sure.status.success(), "{sure:?}");
-    // scripts that were written for Kafka know nothing of it
+    // Protection does not apply under Kafka's script names, since existing scripts do not expect
+    // it.
     let mut linked = Command::new(binary::ottla());
     linked.arg0("kafka-topics.sh").args(["--delete", "--topic", "b", "--bootstrap-server"]);
     let linked = linked.arg(&address).env("XDG_CONFIG_HOME", dir.path()).output();
@@ -200,16 +202,16 @@ fn a_group_is_deleted_right_after_its_consumers_have_ended() {
     let place = Place::new();
     place.out("topics --create --topic orders", "");
     place.out("produce orders", "1\n2\n");
-    // it has left when it ends
+    // A consumer has left its group by the time it exits.
     place.out("consume orders --group done --max-messages 1", "");
     let deleted = place.run("groups done --delete", "");
     assert!(deleted.status.success() && deleted.stderr.is_empty(), "{deleted:?}");
-    // also when it ends while it joins
+    // The same holds if it exits while joining.
     place.run("consume orders --group hasty --timeout-ms 1", "");
     let left = place.run("groups hasty --delete", "");
     assert!(!text(&left.stderr).contains("waiting"), "{left:?}");
 
-    // one that is still there is waited for, and named
+    // Deletion waits for a remaining member and names it.
     let ottla = |words: &str| {
         let mut command = Command::new(binary::ottla());
         command.args(words.split(' ')).env("XDG_CONFIG_HOME", place.dir.path());

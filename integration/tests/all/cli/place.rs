@@ -1,4 +1,4 @@
-//! Runs `ottla NAME` with a broker and a context of its own.
+//! A fixture that runs `ottla NAME` with its own broker and context.
 
 use std::io::Write;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use ottla_integration::{OttlaOptions, OttlaProcess, binary};
 use serde_json::Value;
 
-/// A broker that a context names.
+/// A broker, and a directory with a context that points to it.
 pub(super) struct Place {
     pub(super) broker: OttlaProcess,
     pub(super) dir: tempfile::TempDir,
@@ -30,7 +30,8 @@ impl Place {
         run(self.dir.path(), words, stdin)
     }
 
-    /// The exit code of a call on a terminal, and what that shows; none without `script`.
+    /// Runs a command on a terminal and returns its exit code and output; `None` if `script` is
+    /// missing.
     pub(super) fn on_terminal(&self, words: &str, typed: &str) -> Option<(Option<i32>, String)> {
         let line = format!("{} {words}", binary::ottla().display());
         let mut script = Command::new("script");
@@ -41,7 +42,7 @@ impl Place {
         Some((ended.status.code(), text(&ended.stdout)))
     }
 
-    /// Standard output of a call that must succeed.
+    /// The stdout of a command that must succeed.
     #[track_caller]
     pub(super) fn out(&self, words: &str, stdin: &str) -> String {
         let done = self.run(words, stdin);
@@ -54,7 +55,7 @@ impl Place {
         serde_json::from_str(&self.out(&format!("{words} --output json"), "")).expect("JSON")
     }
 
-    /// Standard output and standard error of a call that must fail.
+    /// The stdout and stderr of a command that must fail.
     #[track_caller]
     pub(super) fn refused(&self, words: &str) -> String {
         let done = self.run(words, "");
@@ -62,12 +63,12 @@ impl Place {
         text(&done.stdout) + &text(&done.stderr)
     }
 
-    /// Writes a file where commands run.
+    /// Writes a file into the commands' working directory.
     pub(super) fn write(&self, name: &str, text: &str) {
         std::fs::write(self.dir.path().join(name), text).expect("written");
     }
 
-    /// How sentences name the cluster.
+    /// The suffix with which messages name the cluster.
     pub(super) fn named(&self) -> String {
         format!("on prod ({}).\n", self.broker.bootstrap())
     }
@@ -83,7 +84,7 @@ pub(super) fn run(dir: &Path, words: &str, stdin: &str) -> Output {
     let mut child =
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs");
     let mut input = child.stdin.take().expect("a pipe");
-    // whoever does not read to the end has closed the pipe
+    // The write fails if the command exits without reading all of its input.
     let _ = input.write_all(stdin.as_bytes());
     drop(input);
     child.wait_with_output().expect("an end")

@@ -1,4 +1,4 @@
-//! `leader-election`, `reassign-partitions` and `metadata-quorum`.
+//! Compares `leader-election`, `reassign-partitions` and `metadata-quorum` with Kafka's tools.
 
 use super::Pair;
 

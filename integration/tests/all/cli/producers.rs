@@ -1,4 +1,4 @@
-//! `console-producer`, `producer-perf-test` and `verifiable-producer`.
+//! Compares `console-producer`, `producer-perf-test` and `verifiable-producer` with Kafka's tools.
 
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::{Outcome, Pair, linked};
 use crate::kafka_tools::sentences::Sentences;
 
-/// Calls that are refused, and lines in every form; each is sent before the next one begins.
+/// Invalid invocations, and input lines in every format. Each line is sent before the next is read.
 const CALLS: &str = "
 =! console-producer
 =! console-producer --help
@@ -43,7 +43,7 @@ const CALLS: &str = "
 = console-producer --topic plain --sync --bootstrap-server BOOTSTRAP < twice
 ";
 
-/// What a topic holds, as kcat sees it.
+/// The contents of a topic, as read by kcat.
 fn content(bootstrap: &str, topic: &str) -> String {
     let mut command = kcat().expect("kcat was there");
     command.args(["-C", "-e", "-q", "-Z", "-b", bootstrap, "-t", topic]);
@@ -70,7 +70,7 @@ fn console_producer_does_what_kafkas_does() {
     pair.finish();
 }
 
-/// Numbers made equal: they are times and rates.
+/// Masks all numbers, since they are times and rates.
 pub(super) fn shape(text: &str) -> String {
     let mut out = String::new();
     for c in text.chars() {
@@ -82,7 +82,7 @@ pub(super) fn shape(text: &str) -> String {
     out.replace("#.#", "#")
 }
 
-/// Fails unless both print the same but for numbers, and for sentences of our own.
+/// Asserts that both outputs match, except for numbers and the wording of sentences.
 #[track_caller]
 pub(super) fn same_shape(call: &str, wanted: &Outcome, found: &Outcome) {
     let [wanted, found] = [wanted, found].map(|outcome| shape(&outcome.out));
@@ -168,7 +168,8 @@ fn e2e_latency_does_what_kafkas_does() {
     pair.finish();
 }
 
-/// Lines of JSON without what is a time; the order of Kafka's fields is an accident of its JVM.
+/// Parses JSON lines and zeroes their timing fields. Parsing also ignores field order, which in
+/// Kafka's output depends on the JVM.
 pub(super) fn timeless(text: &str) -> Vec<serde_json::Value> {
     let line = |line: &str| {
         let mut value: serde_json::Value = serde_json::from_str(line).expect("JSON");
@@ -182,7 +183,7 @@ pub(super) fn timeless(text: &str) -> Vec<serde_json::Value> {
     text.lines().map(line).collect()
 }
 
-/// A class in a JVM of its own, for tools that have more to say when it ends.
+/// Runs a class in its own JVM, for tools that print more output when the JVM exits.
 pub(super) fn jvm(class: &str, words: &str, bootstrap: &str) -> super::Outcome {
     let java = Java::fetch().expect("Java was there");
     let mut command = java.command();
@@ -234,14 +235,14 @@ fn every_line_is_written_or_reported() {
     let read = command.output().expect("kcat runs").stdout;
     assert!(read == lines.as_bytes(), "{} and {} bytes", read.len(), lines.len());
 
-    // one record too large does not keep the others back
+    // One oversized record does not block the others.
     let large = format!("a\n{}\nb\n", "x".repeat(1_100_000));
     let sent = run("console-producer", &format!("--topic large --bootstrap-server {at}"), &large);
     assert_eq!((sent.exit, sent.err.lines().count()), (1, 1), "{}", sent.err);
     assert!(sent.err.contains("RecordTooLargeException"), "{}", sent.err);
     assert_eq!(content(&at, "large"), "0 0 NULL=a \n0 1 NULL=b \n");
 
-    // nobody there: each line is reported, once
+    // With no broker reachable, each line is reported as failed exactly once.
     let dead = "--topic t --max-block-ms 200 --bootstrap-server 127.0.0.1:1";
     let sent = run("console-producer", dead, "a\nbc\n");
     assert_eq!((sent.exit, sent.err.lines().count()), (1, 3), "{}", sent.err);
@@ -263,13 +264,13 @@ fn ctrl_c_sends_what_was_typed() {
     let at = broker.bootstrap();
     let mut command = Command::new(binary::ottla());
     command.args(["console-producer", "--topic", "typed", "--bootstrap-server", &at]);
-    // lines wait a minute for company, so that only the end sends them
+    // Linger for a minute, so that only the shutdown flushes the lines.
     command.args(["--timeout", "60000"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
     let mut input = child.stdin.take().expect("a pipe");
     input.write_all(b"one\ntwo\nhalf a li").expect("written");
-    // the topic is made when the first line has been read
+    // The topic is created once the first line has been read.
     let made = || topics(&at).contains("typed").then_some(());
     poll_until(Duration::from_secs(20), made).expect("the topic is made");
     assert_eq!(content(&at, "typed"), "", "sent too early");

@@ -1,4 +1,4 @@
-//! `server-start` and `server-stop`.
+//! Tests of `server-start` and `server-stop`.
 
 use std::fs;
 use std::net::TcpStream;
@@ -12,16 +12,16 @@ use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// `server-stop` looks at every broker of this user: the tests of this file go one after the other.
+/// Serializes the tests in this file, since `server-stop` inspects every broker of this user.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// A directory in which two brokers can run, of ids that no other broker of this machine has.
+/// A directory for two brokers, with node ids that no other broker on this machine has.
 struct Place {
     dir: TempDir,
     _alone: MutexGuard<'static, ()>,
 }
 
-/// The property files.
+/// The property files of the two brokers.
 const BOTH: [&str; 2] = ["server.properties", "second.properties"];
 
 impl Place {
@@ -49,7 +49,7 @@ impl Place {
         fs::write(self.file(file), text).expect("a file");
     }
 
-    /// Starts a broker in the background; the address when it serves.
+    /// Starts a broker in the background and returns its address once it is ready.
     #[track_caller]
     fn start(&self, file: &str) -> String {
         let name = format!("port-{file}");
@@ -81,7 +81,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // by these files it is known which broker is which
+        // Restore the property files, which `server-stop` needs to identify the brokers.
         BOTH.iter().for_each(|file| self.write(file));
         for file in BOTH {
             self.stop(&Self::id(file), "KILL");
@@ -124,7 +124,7 @@ fn a_broker_whose_file_is_gone_does_not_stand_before_another() {
     let ended = poll_until(LIMIT, || TcpStream::connect(&meant).err());
     assert!(ended.is_some(), "{}", place.said());
 
-    // whose it is cannot be told, and nobody else was stopped
+    // Without its file the broker cannot be identified, and no other broker is stopped instead.
     let unknown = place.stop(&Place::id(BOTH[1]), "TERM");
     assert_eq!(unknown.status.code(), Some(1), "{unknown:?}");
     let said = String::from_utf8_lossy(&unknown.stderr).into_owned();
@@ -162,7 +162,7 @@ fn a_broker_in_the_background_keeps_the_log_of_the_one_before() {
     assert!(why.contains("the port is in use"), "{why}");
     assert!(place.said().starts_with(&before), "{}", place.said());
 
-    // what happens while it serves stands in the files
+    // After startup, the broker logs to its log files instead of `kafkaServer.out`.
     let create = ["topics", "--create", "--topic", "t", "--bootstrap-server", &address];
     assert!(place.run(&create, "TERM").status.success());
     let logs = fs::read_dir(place.file("logs")).expect("a directory").flatten();

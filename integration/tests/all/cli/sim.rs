@@ -1,4 +1,4 @@
-//! `ottla sim`: what it prints, and how it answers a slip.
+//! `ottla sim`: its output, and its errors for invalid arguments.
 
 use super::ottla;
 

@@ -1,4 +1,4 @@
-//! `ottla top` on a terminal: whatever ends or stops it finds the terminal given back.
+//! `ottla top` on a terminal: however it is ended or suspended, it restores the terminal.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -10,13 +10,13 @@ use ottla_integration::{OttlaProcess, binary, poll_until, wait_for};
 use rustix::process::{Pid, Signal, kill_process};
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// What takes the other screen, and what gives it back.
+/// The escape sequences that enter and leave the alternate screen.
 const TAKEN: &str = "\x1b[?1049h";
 const GIVEN: &str = "\x1b[?1049l";
-/// What the end of the first picture is.
+/// The escape sequence that hides the cursor, which ends the first frame.
 const HIDDEN: &str = "\x1b[?25l";
 
-/// A shell on a terminal of its own, by `script`.
+/// A shell on its own pseudo-terminal, provided by `script`.
 struct Terminal {
     script: Child,
     keys: ChildStdin,
@@ -24,7 +24,8 @@ struct Terminal {
 }
 
 impl Terminal {
-    /// Runs `words` there; `None` after a line about it where `script` is missing.
+    /// Runs `words` on a new terminal. Prints a skip notice and returns `None` if `script` is
+    /// missing.
     fn run(words: &str) -> Option<Self> {
         let mut command = Command::new("script");
         command.args(["-qefc", words, "/dev/null"]).env("TERM", "xterm").env("SHELL", "/bin/bash");
@@ -55,7 +56,7 @@ impl Terminal {
         self.seen.lock().expect("a text").clone()
     }
 
-    /// Waits until `text` has been seen so many times.
+    /// Waits until `text` has appeared `times` times.
     #[track_caller]
     fn wait(&self, text: &str, times: usize) {
         let there = || (self.seen().matches(text).count() >= times).then_some(());
@@ -69,7 +70,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // with it goes the terminal, and with that all that runs there
+        // Killing `script` closes the terminal, which ends everything running on it.
         let _ = self.script.kill();
         let _ = self.script.wait();
     }
@@ -79,7 +80,7 @@ fn top(broker: &OttlaProcess) -> String {
     format!("{} top --bootstrap-server {}", binary::ottla().display(), broker.bootstrap())
 }
 
-/// The line of a shell that leaves the process id of `command` in `file`.
+/// A shell line that runs `command` and writes its process id to `file`.
 fn noted(command: &str, file: &Path) -> String {
     format!("bash -c 'echo $$ > {file}; exec {command}'", file = file.display())
 }
@@ -89,7 +90,8 @@ fn pid(file: &Path) -> Pid {
     Pid::from_raw(text.trim().parse().expect("a process id")).expect("a process id")
 }
 
-/// That a text ends on the first screen, with a cursor, in the terminal's usual mode.
+/// Asserts that the output ends on the main screen, with a visible cursor and normal terminal
+/// modes.
 #[track_caller]
 fn is_given_back(seen: &str) {
     let last = |what: &str| seen.rfind(what).unwrap_or_else(|| panic!("no {what:?}: {seen:?}"));
@@ -128,7 +130,7 @@ fn top_ends_with_its_terminal() {
     terminal.wait(TAKEN, 1);
     let pid = pid(&file);
     drop(terminal);
-    // a process that nobody has waited for yet has no command line any more
+    // An exited process that has not been reaped yet has an empty command line.
     let command = format!("/proc/{}/cmdline", pid.as_raw_nonzero());
     let gone = || std::fs::read(&command).unwrap_or_default().is_empty().then_some(());
     wait_for("the end of top", LIMIT, gone);

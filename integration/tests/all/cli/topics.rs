@@ -1,8 +1,8 @@
-//! `topics`.
+//! Compares `topics` with Kafka's tool.
 
 use super::Pair;
 
-/// Bad calls end before a broker is asked, or as the broker says.
+/// The cases. Invalid ones fail either before contacting a broker or with the broker's error.
 const CALLS: &str = "
 =! topics --list
 =! topics --lisst
@@ -92,7 +92,7 @@ fn topics_does_what_kafkas_does() {
     pair.finish();
 }
 
-/// What Kafka's tool does not have, or would wait a minute for.
+/// Cases that Kafka's tool does not support, or in which it would wait for a minute.
 #[test]
 fn topics_answers_what_kafkas_cannot() {
     let broker = ottla_integration::OttlaProcess::with_defaults();

@@ -1,5 +1,5 @@
-//! Kafka's dump-log finds nothing wrong in any file of a run that rolled many segments, and ours
-//! prints what Kafka's prints, for whole files and for broken ones.
+//! Kafka's dump-log must find no problem in any file of a run that rolled many segments. Ottla's
+//! dump-log must print the same as Kafka's, for both intact and corrupt files.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -13,10 +13,11 @@ use super::sentences::Sentences;
 use super::{Outcome, run_tool, start_tools};
 
 const CLASS: &str = "org.apache.kafka.tools.DumpLogSegments";
-/// What dump-log prints where something is wrong.
+/// The phrases with which dump-log reports a problem.
 const COMPLAINTS: [&str; 6] =
     ["Mismatches", "out of order", "not found", "isvalid: false", "Exception", "is followed by"];
-/// Printed for every segment that does not begin at offset 0, for Kafka's own files too.
+/// A false alarm, printed for every segment that does not begin at offset 0, even for Kafka's own
+/// files.
 const NO_COMPLAINT: &str = "-1 is followed by";
 
 fn files(dir: &Path, endings: &[&str]) -> Vec<PathBuf> {
@@ -33,7 +34,7 @@ fn files(dir: &Path, endings: &[&str]) -> Vec<PathBuf> {
     found
 }
 
-/// Runs dump-log on one file and keeps what it complains about.
+/// Runs dump-log on one file and collects the problems that it reports.
 fn check(tools: &mut ClientProgram, file: &Path, how: &[&str], complaints: &mut Vec<String>) {
     let file = file.display().to_string();
     let args: Vec<String> =
@@ -48,7 +49,8 @@ fn check(tools: &mut ClientProgram, file: &Path, how: &[&str], complaints: &mut 
     }
 }
 
-/// Runs both, ours first: Kafka's cuts an index off behind its last whole entry.
+/// Runs both tools, Ottla's first, because Kafka's truncates an index after its last complete
+/// entry.
 fn compare(tools: &mut ClientProgram, args: Vec<String>, complaints: &mut Vec<String>) -> Outcome {
     let found = Command::new(binary::ottla()).arg("dump-log").args(&args).output();
     let wanted = run_tool(tools, CLASS, &args, "");
@@ -56,7 +58,7 @@ fn compare(tools: &mut ClientProgram, args: Vec<String>, complaints: &mut Vec<St
     wanted
 }
 
-/// What our own dump-log does otherwise.
+/// Describes how the outcome of Ottla's dump-log differs from Kafka's.
 fn difference(args: &[String], wanted: &Outcome, found: &Output) -> Option<String> {
     let out = String::from_utf8_lossy(&found.stdout);
     let err = String::from_utf8_lossy(&found.stderr);
@@ -67,7 +69,7 @@ fn difference(args: &[String], wanted: &Outcome, found: &Output) -> Option<Strin
     if out != wanted.out {
         return shown("standard output", &wanted.out, &out);
     }
-    // what ends a dump is said in a sentence, beside which Kafka prints a stack trace
+    // Compare stderr only on success: on a fatal error, Kafka adds a stack trace to its message.
     if wanted.exit == 0 && !Sentences::about(args).same(&wanted.err, &err) {
         return shown("standard error", &wanted.err, &err);
     }
@@ -79,7 +81,7 @@ fn difference(args: &[String], wanted: &Outcome, found: &Output) -> Option<Strin
     bad.then(|| format!("{args:?}: no plain message: {err}"))
 }
 
-/// Every file of the data directory.
+/// Checks every file in the data directory.
 fn check_all(tools: &mut ClientProgram, data: &Path) {
     let mut complaints = Vec::new();
     for log in files(data, &["log"]) {
@@ -88,7 +90,7 @@ fn check_all(tools: &mut ClientProgram, data: &Path) {
             check(tools, &log, &["--offsets-decoder"], &mut complaints);
             check(tools, &log, &["--offsets-decoder", "--skip-record-metadata"], &mut complaints);
         }
-        // of an empty segment the tool cannot read the first batch
+        // Skip the indexes of an empty segment: the tool fails to read its first batch.
         if std::fs::metadata(&log).is_ok_and(|found| found.len() == 0) {
             continue;
         }
@@ -105,7 +107,7 @@ fn check_all(tools: &mut ClientProgram, data: &Path) {
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 }
 
-/// Fills topics of each codec until their segments have rolled, and commits offsets in a group.
+/// Fills a topic for each codec until its segments roll, and commits offsets in a group.
 fn fill(client: &mut ClientProgram) {
     for (codec, acks, idempotence) in [
         ("none", "all", true),
@@ -134,7 +136,7 @@ fn fill(client: &mut ClientProgram) {
     client.ask(&json!({"do": "stop"}));
 }
 
-/// Files that are broken in many ways, and calls that ask for what is not there.
+/// Compares the tools on files corrupted in many ways, and on missing files and invalid arguments.
 fn check_broken(tools: &mut ClientProgram, data: &Path, dir: &Path) {
     let from = data.join("rolled-none-0");
     let log = files(&from, &["log"]).remove(0);
@@ -210,7 +212,7 @@ fn dump_log_is_clean_after_rolled_segments() {
         assert!(logs.len() > 1, "no segment rolled: {logs:?}");
     }
     let mut tools = start_tools(java, dir.path());
-    // Kafka fills its open indexes with zeroes, at which its own tool stumbles
+    // Kafka pads its open indexes with zeroes, which its own tool cannot handle.
     if matches!(broker, Broker::Ottla(_)) {
         check_all(&mut tools, &data);
     }

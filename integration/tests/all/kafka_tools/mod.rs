@@ -1,8 +1,9 @@
-//! Kafka's own command line classes against the broker and against Apache Kafka: same output.
+//! Runs Kafka's own command-line tools against Ottla and against Apache Kafka, and expects the same
+//! output.
 //!
-//! The commands of `commands.txt` run in order against both brokers, in one JVM (`Tools.java`).
-//! Only what has to differ between two installations is made equal first: ports, directories, ids,
-//! times. What a broker says in sentences is its own ([`sentences`]).
+//! The commands in `commands.txt` run in order against both brokers, in one JVM (`Tools.java`).
+//! Only what must differ between two installations is normalised first: ports, directories, ids and
+//! times. The wording of a broker's messages may differ ([`sentences`]).
 
 mod dump_log;
 pub(crate) mod normal;
@@ -20,7 +21,7 @@ use normal::Place;
 use sentences::Sentences;
 use table::{Compare, Step, steps};
 
-/// What a tool run gave.
+/// The exit code and output of a tool run.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Outcome {
     pub(crate) exit: i64,
@@ -28,7 +29,7 @@ pub(crate) struct Outcome {
     pub(crate) err: String,
 }
 
-/// One run of a class of Kafka's in the shared JVM.
+/// Runs one of Kafka's tool classes in the shared JVM.
 #[track_caller]
 pub(crate) fn run_tool(
     tools: &mut ClientProgram,
@@ -47,7 +48,7 @@ pub(crate) fn run_tool(
 
 pub(crate) fn start_tools(java: &Java, dir: &Path) -> ClientProgram {
     let mut command = java.command();
-    // with the manager the JVM outlives tools that call System.exit
+    // The security manager lets the JVM survive tools that call `System.exit`.
     let policy = binary::workspace_dir().join("integration/clients/java/tools.policy");
     command.arg("-Djava.security.manager=allow");
     command.arg(format!("-Djava.security.policy=={}", policy.display()));
@@ -62,7 +63,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("auto.create.topics.enable", "false"),
 ];
 
-/// How long Kafka may take to show what it has been told.
+/// How long Kafka may take to make an acknowledged change visible.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 
 #[test]
@@ -87,7 +88,7 @@ fn tools_print_what_they_print_for_kafka() {
             place.normalise(step.compare, run_tool(&mut tools, step.class, &args, &step.stdin))
         };
         let [mut wanted, found] = places.each_ref().map(&mut outcome);
-        // Kafka answers a change before its broker has applied it
+        // Kafka acknowledges a change before its broker has applied it, so retry reads.
         if !same(step, &wanted, &found) && reads(&arguments(step, &places[0])) {
             poll_until(LIMIT, || {
                 wanted = outcome(&places[0]);
@@ -102,7 +103,7 @@ fn tools_print_what_they_print_for_kafka() {
     assert!(differences.is_empty(), "{bad} of {all} differ\n{}", differences.join("\n"));
 }
 
-/// Whether these words of a command change nothing.
+/// Whether a command with these arguments is read-only.
 pub(crate) fn reads(args: &[String]) -> bool {
     let has = |words: &[&str]| args.iter().any(|arg| words.contains(&arg.as_str()));
     let changes = ["--alter", "--create", "--delete", "--delete-offsets", "--execute"];

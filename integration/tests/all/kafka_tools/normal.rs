@@ -1,11 +1,11 @@
-//! Makes equal what has to differ between two installations.
+//! Normalises the parts of tool output that must differ between two installations.
 
 use std::path::{Path, PathBuf};
 
 use super::Outcome;
 use super::table::Compare;
 
-/// One broker as the tools see it.
+/// One broker installation as the tools see it.
 pub(crate) struct Place {
     pub(crate) bootstrap: String,
     data: PathBuf,
@@ -25,7 +25,7 @@ impl Place {
         place
     }
 
-    /// An argument of the table with this broker's addresses and paths.
+    /// Substitutes this broker's address and paths into an argument from a table.
     pub(crate) fn fill(&self, word: &str) -> String {
         word.replace("BOOTSTRAP", &self.bootstrap)
             .replace("DATA", &self.data.display().to_string())
@@ -33,7 +33,7 @@ impl Place {
             .replace('·', " ")
     }
 
-    /// The outcome without what depends on the installation.
+    /// Returns the outcome with installation-specific values masked.
     pub(crate) fn normalise(&self, compare: Compare, outcome: Outcome) -> Outcome {
         let out = self.text(&outcome.out);
         let out = match compare {
@@ -41,7 +41,8 @@ impl Place {
             Compare::Names => sorted(&names(&out)),
             Compare::Exact | Compare::Runs => out,
         };
-        // of a stack trace the first line says what went wrong; the frames are the tool's business
+        // Keep the message of a stack trace, but drop its frames, which depend on the tool's
+        // internals.
         let err: String = self
             .text(&outcome.err)
             .lines()
@@ -63,7 +64,7 @@ impl Place {
     }
 }
 
-/// Ids and times are words of a known shape; the width of a column follows the widest word.
+/// Masks ids and times, and collapses whitespace, since column widths depend on the widest value.
 fn words(line: &str) -> String {
     let mut after = "";
     let mut words: Vec<&str> = Vec::new();
@@ -80,12 +81,13 @@ fn words(line: &str) -> String {
     words.join(" ")
 }
 
-/// A console consumer without `--group` makes up `console-consumer-12345`.
+/// Masks the group name that a console consumer generates without `--group`, such as
+/// `console-consumer-12345`.
 fn unnamed_groups(line: &str) -> String {
     without_digits_after(line, "console-consumer-")
 }
 
-/// How far a batch compresses depends on the times of its records; that it is not empty does not.
+/// Masks sizes, since compression depends on record timestamps, but keeps whether a size is zero.
 fn sizes(line: &str) -> String {
     let empty = "\"size\":0,";
     without_digits_after(&line.replace(empty, "\"empty\","), "\"size\":")
@@ -101,7 +103,8 @@ fn without_digits_after(line: &str, mark: &str) -> String {
     text
 }
 
-/// `console-consumer-0c7a…`: a name and a random UUID at its end.
+/// Whether a word is a member id: a name followed by a random UUID, such as
+/// `console-consumer-0c7a…`.
 fn is_member_id(word: &str) -> bool {
     let tail = word.len().checked_sub(36).and_then(|at| word.get(at..));
     tail.is_some_and(|uuid| {
@@ -117,7 +120,7 @@ fn sorted(text: &str) -> String {
     lines.join("\n")
 }
 
-/// The part before `=` of each line: settings whose values belong to the installation.
+/// Keeps the part before `=` of each line, for settings whose values depend on the installation.
 fn names(text: &str) -> String {
     text.lines().map(|line| line.split('=').next().unwrap_or(line)).collect::<Vec<_>>().join("\n")
 }

@@ -1,15 +1,15 @@
-//! Whether two texts say the same, though each has sentences of its own.
+//! Compares two outputs for equal meaning while allowing their sentences to be worded differently.
 //!
-//! Columns, values, names and the words that scripts look for are Kafka's: they are compared letter
-//! by letter. A line in which some plain words follow one another is a sentence. Ours has to name
-//! what Kafka's names (words of the command line, numbers, errors) and may say the rest in its way.
+//! Columns, values, names and the phrases that scripts search for must match Kafka's exactly. A
+//! line with several consecutive plain words is a sentence. Ottla's sentence must mention the same
+//! facts as Kafka's (command-line arguments, numbers, errors) and may word the rest freely.
 
-/// So many plain words in a row make a sentence of Kafka's; a table has fewer.
+/// This many consecutive plain words make a line of Kafka's a sentence; table rows have fewer.
 const RUN: usize = 4;
-/// Lines that begin so are sentences, however short.
+/// Lines with these prefixes count as sentences, however short.
 const COMPLAINTS: [&str; 4] = ["Error: ", "Warning: ", "WARNING: ", "WARN: "];
 
-/// What scripts look for in sentences: where Kafka's line begins so, ours does.
+/// Prefixes that scripts search for: if Kafka's line begins with one, Ottla's must too.
 const FIRST_WORDS: [&str; 24] = [
     "All configs for ",
     "Cluster ID: ",
@@ -37,7 +37,7 @@ const FIRST_WORDS: [&str; 24] = [
     "WARN",
 ];
 
-/// What comes before the name of an error.
+/// The package prefix of Kafka's exception names.
 const ERROR: &str = "org.apache.kafka.common.errors.";
 
 /// The comparison for one command line.
@@ -53,12 +53,12 @@ impl<'a> Sentences<'a> {
         Self { typed: parts.filter(|part| part.len() > 1).collect(), free: false }
     }
 
-    /// With `free`, what Kafka's sentences name need not be named.
+    /// With `free`, sentences need not mention the same facts as Kafka's.
     pub(crate) fn free(self, free: bool) -> Self {
         Self { free, ..self }
     }
 
-    /// Whether two texts of data and sentences are the same, line by line.
+    /// Whether two outputs of data and sentences match, line by line.
     pub(crate) fn same(&self, wanted: &str, found: &str) -> bool {
         let (mut wanted, mut found) = (wanted.lines(), found.lines());
         loop {
@@ -70,7 +70,7 @@ impl<'a> Sentences<'a> {
         }
     }
 
-    /// [`same`](Self::same) for lines in any order.
+    /// Like [`same`](Self::same), but for lines in any order.
     pub(crate) fn same_unsorted(&self, wanted: &str, found: &str) -> bool {
         let mut left: Vec<&str> = found.lines().collect();
         let takes = |line: &str, left: &mut Vec<&str>| {
@@ -78,7 +78,7 @@ impl<'a> Sentences<'a> {
             let at = at.or_else(|| left.iter().position(|found| self.same_line(line, found)));
             at.map(|at| left.swap_remove(at)).is_some()
         };
-        // exact lines first, so that none of them is taken for a sentence's partner
+        // Match data lines first, so that none of them is paired with a sentence.
         let (said, data): (Vec<&str>, Vec<&str>) = wanted.lines().partition(|l| is_sentence(l));
         data.into_iter().chain(said).all(|line| takes(line, &mut left)) && left.is_empty()
     }
@@ -87,7 +87,8 @@ impl<'a> Sentences<'a> {
         wanted == found || is_sentence(wanted) && has_words(found, 2) && self.says(wanted, found)
     }
 
-    /// Whether the sentence `found` begins as scripts expect it, and names what `wanted` names.
+    /// Whether the sentence `found` has the prefix that scripts expect and mentions the facts in
+    /// `wanted`.
     pub(crate) fn says(&self, wanted: &str, found: &str) -> bool {
         let begins = |line: &str, words: &str| line.trim_start().starts_with(words);
         FIRST_WORDS.iter().all(|words| !begins(wanted, words) || begins(found, words))
@@ -104,7 +105,7 @@ impl<'a> Sentences<'a> {
     }
 }
 
-/// Words without the marks around them.
+/// Splits a line into words, without surrounding punctuation.
 fn words(line: &str) -> impl Iterator<Item = &str> {
     let inner = |c: char| c.is_alphanumeric() || "._-/".contains(c);
     let parts = line.split(move |c: char| !inner(c));
@@ -115,7 +116,7 @@ fn is_sentence(line: &str) -> bool {
     COMPLAINTS.iter().any(|words| line.starts_with(words)) || has_words(line, RUN)
 }
 
-/// Whether so many plain words follow one another.
+/// Whether the line has at least `least` consecutive plain words.
 fn has_words(line: &str, least: usize) -> bool {
     let mut run = 0;
     line.split(' ').any(|word| {

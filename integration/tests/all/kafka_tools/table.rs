@@ -1,9 +1,10 @@
-//! Reads `commands.txt`: what runs against both brokers, and how the outcomes are compared.
+//! Parses `commands.txt`: the commands to run against both brokers, and how to compare their
+//! outcomes.
 
 /// How two outcomes are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compare {
-    /// Line for line.
+    /// The same lines in the same order.
     Exact,
     /// The same lines in any order.
     Sorted,
@@ -13,7 +14,7 @@ pub(crate) enum Compare {
     Runs,
 }
 
-/// One command.
+/// One command from `commands.txt`.
 #[derive(Debug)]
 pub(crate) struct Step {
     pub(crate) class: &'static str,
@@ -22,7 +23,7 @@ pub(crate) struct Step {
     pub(crate) compare: Compare,
 }
 
-/// The tools by the names of Kafka's scripts.
+/// The tool classes, by the names of Kafka's scripts.
 const CLASSES: &[(&str, &str)] = &[
     ("topics", "org.apache.kafka.tools.TopicCommand"),
     ("configs", "kafka.admin.ConfigCommand"),
@@ -46,7 +47,7 @@ const CLASSES: &[(&str, &str)] = &[
     ("reassign-partitions", "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"),
 ];
 
-/// The class of the tool of this name.
+/// The Java class of the named tool.
 #[track_caller]
 pub(crate) fn class_of(tool: &str) -> &'static str {
     let known = CLASSES.iter().find(|(name, _)| *name == tool);

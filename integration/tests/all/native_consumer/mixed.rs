@@ -1,5 +1,5 @@
-//! Native consumers, librdkafka's and Java's in one group: whoever leads it, all of them agree who
-//! reads what.
+//! Native, librdkafka and Java consumers in one group. Whichever is the group leader, all must
+//! agree on the assignment.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use serde_json::json;
 
 use super::{LIMIT, PARTITIONS, Read, config, make, poll, produce, start};
 
-/// Records of each partition, before and after the group is complete.
+/// The number of records produced to each partition in each phase.
 const SOME: i64 = 50;
 
-/// What the stock clients call an assignor: librdkafka, then Java.
+/// Each assignor's name in the standard clients: librdkafka, then Java.
 const NAMES: [(Assignor, [&str; 2]); 2] = [
     (Assignor::Range, ["range", "org.apache.kafka.clients.consumer.RangeAssignor"]),
     (
@@ -28,7 +28,7 @@ const NAMES: [(Assignor, [&str; 2]); 2] = [
     ),
 ];
 
-/// Which partition and offset came to a stock client.
+/// The partitions and offsets delivered to the standard clients.
 type Given = BTreeSet<(i32, i64)>;
 
 #[test]
@@ -75,7 +75,7 @@ async fn shares(
         read: Read::new(),
         given: Given::new(),
     };
-    // who joins first leads
+    // The first member to join becomes the group leader.
     if native_leads {
         group.join_native(at);
         group.complete(1, stock).await;
@@ -95,7 +95,7 @@ async fn shares(
     group.complete(3, stock).await;
     produce(at, &topic, Compression::None, SOME..2 * SOME, value).await;
     group.all_comes(2 * SOME, stock).await;
-    // the others go on without the native member, which may have led them
+    // The others must continue without the native member, which may have been the leader.
     let native = group.native.take().expect("it has joined");
     native.close().await;
     group.complete(2, stock).await;
@@ -118,15 +118,15 @@ fn stock_of(program: &mut ClientProgram) -> &mut [ClientProgram] {
     std::slice::from_mut(program)
 }
 
-/// As the programs understand it: a number in front of a colon.
+/// A record value in the format that the client programs expect: a number followed by a colon.
 fn value(_: i32, offset: i64) -> String {
     format!("{offset}:")
 }
 
-/// One group.
+/// A group of native and standard clients.
 struct Mixed<'a> {
     admin: &'a Admin,
-    /// Of the group and of its topic.
+    /// The name of both the group and its topic.
     name: String,
     assignor: Assignor,
     native: Option<Consumer>,
@@ -145,7 +145,7 @@ impl Mixed<'_> {
         self.native = Some(native);
     }
 
-    /// Hears what came to everybody.
+    /// Collects the records delivered to all members.
     async fn listen(&mut self, stock: &mut [ClientProgram]) {
         match &self.native {
             Some(native) => _ = poll(native, &mut self.read, value).await,
@@ -164,11 +164,12 @@ impl Mixed<'_> {
         }
     }
 
-    /// Waits until so many members share all partitions, as this client would divide them.
+    /// Waits until `members` members share all partitions, as the native assignor would divide
+    /// them.
     async fn complete(&mut self, members: usize, stock: &mut [ClientProgram]) {
         loop {
             self.listen(stock).await;
-            // there is no group until somebody has joined
+            // The group does not exist until a member has joined.
             let Ok(described) = self.admin.describe_group(&self.name).await else { continue };
             if described.members.len() != members || described.group_state.as_str() != "Stable" {
                 continue;
@@ -179,7 +180,8 @@ impl Mixed<'_> {
             let id = self.native.as_ref().and_then(Consumer::group_metadata);
             let id = id.map(|identity| identity.member_id).unwrap_or_default();
             let knows = found.get(&id).is_none_or(|given| given.iter().eq(&native));
-            // cooperative members give up first, and take over in a second round
+            // Cooperative members revoke partitions first, and the new owners get them in a second
+            // rebalance.
             if !settled || !knows {
                 assert!(self.assignor.is_cooperative() || settled, "{found:?}");
                 continue;
@@ -204,7 +206,7 @@ impl Mixed<'_> {
         members.collect()
     }
 
-    /// How the native assignor divides among these members.
+    /// The assignment that the native assignor computes for these members.
     fn wanted(&self, described: &DescribedGroup) -> Assignment {
         let counts = PartitionCounts::from([(self.name.as_str().into(), PARTITIONS)]);
         let members = described.members.iter().map(|member| {
@@ -214,7 +216,7 @@ impl Mixed<'_> {
         self.assignor.assign(&counts, &members.collect::<Vec<Member>>())
     }
 
-    /// Waits until every record before this offset has come to somebody.
+    /// Waits until every record before offset `to` has been delivered to some member.
     async fn all_comes(&mut self, to: i64, stock: &mut [ClientProgram]) {
         let mut left: BTreeSet<(i32, i64)> = BTreeSet::new();
         for partition in 0..PARTITIONS {

@@ -1,5 +1,5 @@
-//! The native consumer against a real broker: ours, or Apache Kafka where `OTTLA_TEST_BROKER` asks
-//! for it.
+//! The native consumer against a real broker: Ottla, or Apache Kafka if `OTTLA_TEST_BROKER` selects
+//! it.
 
 mod mixed;
 
@@ -19,9 +19,9 @@ use ottla_core::record::Compression;
 use ottla_integration::Broker;
 
 const PARTITIONS: i32 = 6;
-/// Records of each partition.
+/// The number of records per partition.
 const RECORDS: i64 = 500;
-/// Far above what a step takes on a busy machine.
+/// A timeout far above what a step takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
@@ -30,7 +30,7 @@ fn the_native_consumer_is_a_kafka_consumer() {
         ("auto.create.topics.enable", "false"),
         ("group.initial.rebalance.delay.ms", "0"),
         ("group.min.session.timeout.ms", "100"),
-        // the records are of 1970
+        // Disable retention, since the records have timestamps in 1970.
         ("log.retention.ms", "-1"),
     ]);
     let bootstrap = broker.bootstrap();
@@ -63,7 +63,7 @@ async fn make(admin: &Admin, topic: &str) {
     assert_eq!(made.expect("an answer")[0].1, Ok(()), "{topic}");
 }
 
-/// Records `from..from + RECORDS` of each partition.
+/// Produces records `from..from + RECORDS` to each partition.
 async fn fill(bootstrap: &str, topic: &str, codec: Compression, from: i64) {
     produce(bootstrap, topic, codec, from..from + RECORDS, value).await;
 }
@@ -73,7 +73,7 @@ fn value(partition: i32, offset: i64) -> String {
     format!("{partition}-{offset}")
 }
 
-/// Records with these offsets in each partition; their timestamps are their offsets, in seconds.
+/// Produces records with these offsets to each partition. Each timestamp is the offset, in seconds.
 async fn produce(
     bootstrap: &str,
     topic: &str,
@@ -100,7 +100,8 @@ async fn produce(
     }
     for (offset, delivery) in deliveries {
         let found = delivery.await.expect("written").offset;
-        // a broker that came back may know only that it has it
+        // A restarted broker may recognise a retried batch as a duplicate without knowing its
+        // offset.
         assert!(found == Offset(offset) || found == Offset::NONE, "{found} for {offset}");
     }
     producer.close(Duration::from_secs(30)).await;
@@ -120,10 +121,11 @@ fn start(config: ConsumerConfig) -> Consumer {
     Consumer::start(config).expect("an address")
 }
 
-/// What was read of each partition.
+/// The offsets read, per partition.
 type Read = BTreeMap<i32, BTreeSet<i64>>;
 
-/// Polls once, adds what came, and says how many it was; records of a partition come in order.
+/// Polls once, adds the records to `read` and returns their count. Asserts that each partition is
+/// in order.
 async fn poll(consumer: &Consumer, read: &mut Read, value: fn(i32, i64) -> String) -> usize {
     let records = consumer.poll(Duration::from_millis(20)).await.expect("records");
     let mut last: BTreeMap<i32, i64> = BTreeMap::new();
@@ -147,7 +149,7 @@ fn is_all(read: &Read, to: i64) -> bool {
         && read.values().all(|offsets| offsets.iter().copied().eq(0..to))
 }
 
-/// Without a group: from any offset, by time, from the ends, whatever the codec.
+/// Without a group: seeks by offset, by timestamp and to both ends, with every codec.
 async fn seeks(bootstrap: &str) {
     for codec in Compression::ALL {
         let mut plain = config(bootstrap, "unused");
@@ -177,8 +179,8 @@ async fn seeks(bootstrap: &str) {
     }
 }
 
-/// Three members read everything between them, also when one of them is dropped half way: it does
-/// not say goodbye, and its session runs out.
+/// Three members read everything between them, even when one is dropped half-way without leaving
+/// the group, so that its session expires.
 async fn shares(bootstrap: &str, assignor: Assignor) {
     let group = format!("shares-{}", assignor.name());
     let members: Vec<Consumer> = (0..3)
@@ -216,8 +218,8 @@ async fn shares(bootstrap: &str, assignor: Assignor) {
     }
 }
 
-/// A member that joins takes only its share: the other one reads the rest on, each record once,
-/// though it has committed nothing.
+/// In a cooperative rebalance, a new member takes only its share. The existing member continues
+/// with its remaining partitions and reads each record once, although it has committed nothing.
 async fn cooperates(bootstrap: &str) {
     let member = || {
         let mut config = config(bootstrap, "cooperates");
@@ -256,7 +258,7 @@ async fn cooperates(bootstrap: &str) {
     two.close().await;
 }
 
-/// The next member of the group begins where the last one stopped.
+/// Each new member of the group resumes where the previous one stopped.
 async fn resumes(bootstrap: &str) {
     let mut automatic = config(bootstrap, "resumes");
     automatic.auto_commit = Some(Duration::from_secs(3_600));
@@ -271,7 +273,7 @@ async fn resumes(bootstrap: &str) {
         while count(&fresh) < left.min(1_000) {
             poll(&consumer, &mut fresh, value).await;
         }
-        // commits what was read
+        // Closing commits the offsets read.
         consumer.close().await;
         for (partition, offsets) in fresh {
             let known = read.entry(partition).or_default();
@@ -283,7 +285,7 @@ async fn resumes(bootstrap: &str) {
     assert!(rounds >= 3, "{rounds}");
 }
 
-/// A static member that comes back gets what it had, without a rebalance.
+/// A static member that rejoins gets its previous assignment without a rebalance.
 async fn stays(bootstrap: &str) {
     let named = |name: &str| {
         let mut config = config(bootstrap, "stays");
@@ -312,7 +314,7 @@ async fn stays(bootstrap: &str) {
     two.close().await;
 }
 
-/// The broker is restarted in the middle: nothing is lost, and the group goes on.
+/// The broker restarts part-way: no record is lost, and the group keeps working.
 async fn survives(bootstrap: &str, broker: &mut Broker) {
     let mut small = config(bootstrap, "survives");
     small.max_poll_records = 50;
@@ -339,8 +341,8 @@ async fn survives(bootstrap: &str, broker: &mut Broker) {
     consumer.close().await;
 }
 
-/// The broker is killed while two members share what is being written: everything that was
-/// acknowledged is read, and what was committed stays.
+/// The broker is killed while two members consume records that are being produced. Every
+/// acknowledged record is read, and committed offsets survive.
 async fn crashes(bootstrap: &str, mut broker: Broker) {
     let admin = Admin::start(ClientConfig::new(bootstrap)).expect("an address");
     make(&admin, "crashes").await;
