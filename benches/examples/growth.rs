@@ -1,13 +1,13 @@
-//! What grows with the size of things: an append and a random read in a log of 1 GB and in one of
-//! 1 TB; a request with 1 to 20,000 partitions and with 1 to 5,000 connections.
+//! Scalability benchmark: the cost of an append and a random read in a 1 GB log and in a 1 TB log,
+//! and of a request with 1 to 20,000 partitions and with 1 to 5,000 connections.
 //!
 //! ```text
 //! cargo run --release -p ottla-benches --example growth -- log DIR
 //! cargo run --release -p ottla-benches --example growth -- broker target/release/ottla DIR
 //! ```
 //!
-//! The log of 1 TB is sparse: every segment has its full size and its whole index, and batches
-//! where they are read. DIR should lie on the file system that is asked about.
+//! The 1 TB log is sparse: every segment has its full size and a complete index, but holds batches
+//! only where they are read. DIR should be on the file system under test.
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -28,14 +28,14 @@ use serde_json::Value;
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 const USAGE: &str = "usage: growth log DIR | growth broker OTTLA DIR";
-/// Records of a batch, and their size.
+/// The number of records per batch, and the size of each.
 const RECORDS: i64 = 16;
 const RECORD_SIZE: usize = 1_000;
-/// Batches of a full segment: nearly 1 GiB.
+/// The number of batches in a full segment: nearly 1 GiB.
 const SEGMENT_BATCHES: u64 = 66_000;
-/// Reads of one measurement, and appends.
+/// The number of reads, and of appends, per measurement.
 const SAMPLES: u64 = 4_096;
-/// Measurements of each log, in turns; the median counts.
+/// Measurements per log. The logs alternate, and the median is reported.
 const TURNS: usize = 9;
 
 fn main() -> Outcome {
@@ -62,7 +62,8 @@ fn stamped(batch: &[u8], offset: i64) -> Vec<u8> {
     offset.to_be_bytes().iter().chain(rest).copied().collect()
 }
 
-/// The batch that is read as number `sample` of `segments` full segments.
+/// Returns the segment and batch that sample number `sample` reads, in a log of `segments` full
+/// segments.
 fn place(sample: u64, segments: u64) -> (u64, u64) {
     // scattered, and the same in every run
     let scattered = sample.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20;
@@ -73,7 +74,7 @@ fn first_offset(segment: u64, batch: u64) -> i64 {
     i64::try_from(segment * SEGMENT_BATCHES + batch).unwrap_or(0) * RECORDS
 }
 
-/// Makes the files of a log of so many full segments and an empty one.
+/// Creates the files of a log with `segments` full segments and one empty segment.
 fn make(dir: &Path, segments: u64, batch: &[u8]) -> Outcome {
     fs::create_dir_all(dir)?;
     let size = batch.len() as u64;
@@ -91,7 +92,7 @@ fn make(dir: &Path, segments: u64, batch: &[u8]) -> Outcome {
     for segment in 0..segments {
         let base = first_offset(segment, 0);
         let name = |suffix: &str| dir.join(format!("{base:020}.{suffix}"));
-        // the same entries in every segment: one file under many names
+        // every segment has the same index entries, so hard-link one file
         fs::hard_link(&index_file, name("index"))?;
         fs::hard_link(&times_file, name("timeindex"))?;
         File::create(name("log"))?.set_len(SEGMENT_BATCHES * size)?;
@@ -100,7 +101,7 @@ fn make(dir: &Path, segments: u64, batch: &[u8]) -> Outcome {
         let (segment, at) = place(sample, segments);
         let name = format!("{:020}.log", first_offset(segment, 0));
         let file = File::options().write(true).open(dir.join(name))?;
-        // a look-up begins at the last index entry before the offset: that is the batch before
+        // a lookup starts at the last index entry before the offset, which is the previous batch
         for at in at.saturating_sub(1)..=at {
             file.write_all_at(&stamped(batch, first_offset(segment, at)), at * size)?;
         }
@@ -123,7 +124,7 @@ fn open(dir: &Path) -> Outcome<Log> {
     Ok(Log::open(&open, &mut ())?.0)
 }
 
-/// Nanoseconds of one random read: the look-up, and the bytes.
+/// Returns the nanoseconds per random read, including the index lookup.
 fn read(log: &mut Log, segments: u64, size: u32) -> Outcome<f64> {
     let end = log.log_end_offset();
     let begun = Instant::now();
@@ -139,7 +140,7 @@ fn read(log: &mut Log, segments: u64, size: u32) -> Outcome<f64> {
     Ok(each(begun))
 }
 
-/// Nanoseconds of one append.
+/// Returns the nanoseconds per append.
 fn append(log: &mut Log, batch: &[u8]) -> Outcome<f64> {
     let header = BatchHeader::parse(batch)?;
     let mut batch = batch.to_vec();
@@ -173,7 +174,7 @@ fn logs(dir: &Path) -> Outcome {
         let begun = Instant::now();
         let mut log = open(&home)?;
         let opened = begun.elapsed();
-        // every segment has been read before: a broker keeps as many files open as it may
+        // warm up by reading every segment: a broker keeps as many files open as it can
         read(&mut log, segments, size)?;
         logs.push((name, segments, home, log, opened, Vec::new(), Vec::new()));
     }
@@ -196,7 +197,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// A broker of the program `ottla`; it ends with this value.
+/// An `ottla` broker process, killed on drop.
 struct Broker {
     ottla: PathBuf,
     address: String,
@@ -205,7 +206,7 @@ struct Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // nothing more can be done about one that is gone already
+        // the process may already have exited
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -227,7 +228,7 @@ impl Broker {
         let begun = Instant::now();
         while !ready.exists() {
             if begun.elapsed() > Duration::from_secs(60) {
-                return Err("the broker is not ready".into());
+                return Err("timed out waiting for the broker to start".into());
             }
             std::hint::spin_loop();
         }
@@ -244,7 +245,7 @@ impl Broker {
         Ok(serde_json::from_slice(&output.stdout)?)
     }
 
-    /// A line of a table: the cost of a request while something else is as it is.
+    /// Runs a produce benchmark and prints the cost per request as a table row labelled `what`.
     fn line(&self, what: &str, arguments: &[&str]) -> Outcome {
         let found = self.bench("produce", &[&["--seconds", "3"], arguments].concat())?;
         let number = |at: &str| found.pointer(at).and_then(Value::as_f64).unwrap_or(f64::NAN);
@@ -267,7 +268,7 @@ fn brokers(ottla: &Path, dir: &Path) -> Outcome {
         let home = dir.join("growth-broker");
         fs::create_dir_all(&home)?;
         let broker = Broker::start(ottla, &home)?;
-        // a request may create 10,000 at most
+        // one request can create at most 10,000 partitions
         let written = partitions.min(10_000).to_string();
         if partitions > 10_000 {
             broker.bench("topics", &["--partitions", &written, "--topic", "more", "--keep"])?;
@@ -292,7 +293,7 @@ fn brokers(ottla: &Path, dir: &Path) -> Outcome {
         .args(["--connections", "4500", "--hold", "12"])
         .stdout(Stdio::null())
         .spawn()?;
-    // by then the idle ones are connected
+    // the warm-up gives the idle connections time to connect
     let line = ["--warmup", "4", "--partitions", "16", "--connections", "500"];
     let line = [&line[..], &["--in-flight", "1", "--batch-records", "1"]].concat();
     let mixed = broker.line("500, and 4,500 idle", &line);

@@ -1,15 +1,16 @@
-//! What a broker's turn costs by epoll and by `io_uring`: receive requests, append each to a file,
-//! answer. No Kafka, no actors: only what the kernel asks for, CPU of the serving thread.
+//! Compares epoll and `io_uring` for a broker's I/O loop: receive requests, append each to a file,
+//! respond. There is no Kafka protocol and there are no actors, so the CPU time of the serving
+//! thread shows the kernel's cost alone.
 //!
 //! ```text
 //! cargo run --release -p ottla-benches --example rings -- DIR
 //! ```
 //!
-//! Three ways: `epoll` is four system calls a turn; `ring` takes sockets through the ring and
-//! appends by `pwritev`; `ring-all` appends through the ring as well. DIR should lie on the file
-//! system that is asked about.
+//! There are three modes: `epoll` makes four system calls per iteration; `ring` does socket I/O
+//! through the ring and appends with `pwritev`; `ring-all` also appends through the ring. DIR
+//! should be on the file system under test.
 //!
-//! The broker uses epoll because of what this showed on two cores with ext4, in µs a request:
+//! The broker uses epoll because of these results on two cores with ext4, in µs per request:
 //!
 //! | load | epoll | ring | ring-all |
 //! |---|---|---|---|
@@ -18,8 +19,8 @@
 //! | 64 connections, 10 in flight, 170 B | 1.25 | 1.18 | 1.33 |
 //! | 4 connections, 5 in flight, 16 KiB | 4.9 | 4.3 | 5.8 |
 //!
-//! A buffered append to ext4 goes to a worker thread of the ring, which costs more than the system
-//! call it saves.
+//! A buffered append to ext4 is handed to an `io_uring` worker thread, which costs more than the
+//! system call it saves.
 
 use std::error::Error;
 use std::fs::{self, File, OpenOptions};
@@ -38,15 +39,15 @@ use rustix::event::epoll;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// Bytes of an answer.
+/// The size of a response in bytes.
 const REPLY: usize = 60;
-/// Received at a time.
+/// The size of the receive buffer in bytes.
 const BUFFER: usize = 64 * 1024;
-/// The file starts anew here, so that it stays in memory.
+/// Writes wrap around at this file size, so that the file stays in the page cache.
 const FILE: u64 = 64 << 20;
-/// One measurement.
+/// The duration of one measurement.
 const TIME: Duration = Duration::from_secs(2);
-/// Measurements of each kind, in turns; the least counts.
+/// Measurements per mode. The modes alternate, and the minimum is reported.
 const TURNS: usize = 5;
 
 #[derive(Clone, Copy)]
@@ -91,7 +92,7 @@ fn main() -> Outcome {
     Ok(())
 }
 
-/// CPU of the serving thread a request, µs.
+/// Returns the serving thread's CPU time per request, in µs.
 fn measure(dir: &Path, load: Load, way: Way) -> Outcome<f64> {
     let path = dir.join("rings.log");
     let file = OpenOptions::new().write(true).create(true).truncate(true).open(&path)?;
@@ -127,7 +128,7 @@ fn thread_cpu() -> Duration {
     Duration::new(now.tv_sec.unsigned_abs(), now.tv_nsec as u32)
 }
 
-/// One thread keeps the requests of all connections in flight, until the time is over.
+/// Runs the client: one thread keeps requests in flight on all connections until the time is up.
 fn drive(address: std::net::SocketAddr, load: Load, over: &AtomicBool) -> Outcome {
     let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     let mut sockets = Vec::new();
@@ -168,7 +169,7 @@ struct Peer {
     socket: TcpStream,
     buffer: Vec<u8>,
     filled: usize,
-    /// Answers being sent through the ring.
+    /// The responses being sent through the ring.
     owed: Vec<u8>,
 }
 
@@ -181,7 +182,7 @@ struct Server {
 }
 
 impl Server {
-    /// Where the next request goes in the file.
+    /// Returns the file position for the next request.
     fn place(&mut self) -> u64 {
         let at = self.at;
         self.at = (self.at + self.size as u64) % FILE;
@@ -210,7 +211,7 @@ impl Server {
         Ok(self.served)
     }
 
-    /// Receives, appends and answers; false at the connection's end.
+    /// Receives, appends and responds. Returns false when the connection is closed.
     fn turn(&mut self, at: usize) -> Outcome<bool> {
         loop {
             let peer = self.peers.get_mut(at).ok_or("no such peer")?;
@@ -220,7 +221,7 @@ impl Server {
                 Ok(0) => return Ok(false),
                 Ok(received) => received,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(true),
-                // the client has gone with answers on their way
+                // the client disconnected with responses in flight
                 Err(_) => return Ok(false),
             };
             peer.filled += received;
@@ -235,7 +236,7 @@ impl Server {
         }
     }
 
-    /// Appends the whole requests that a connection has received; how many those are.
+    /// Appends the complete requests received on a connection, and returns their number.
     fn append(&mut self, at: usize) -> Outcome<usize> {
         let size = self.size;
         let whole = self.peers.get(at).ok_or("no such peer")?.filled / size;
@@ -292,7 +293,7 @@ impl Server {
         Ok(self.served)
     }
 
-    /// Appends what has come, by a system call or by the ring, and sends the answers behind it.
+    /// Appends the received requests, by system call or through the ring, then sends the responses.
     fn answer(&mut self, ring: &mut IoUring, at: usize, by_ring: bool) -> Outcome {
         let whole = if by_ring { self.submit_appends(ring, at)? } else { self.append(at)? };
         let entry = if whole == 0 {
@@ -307,7 +308,7 @@ impl Server {
         push(ring, &entry)
     }
 
-    /// Every append is linked to the next and the last to the answers.
+    /// Submits the appends as a linked chain that ends with the responses.
     fn submit_appends(&mut self, ring: &mut IoUring, at: usize) -> Outcome<usize> {
         let file = types::Fd(self.file.as_raw_fd());
         let size = self.size;
@@ -324,7 +325,7 @@ impl Server {
         Ok(whole)
     }
 
-    /// Drops the requests whose answers have been sent.
+    /// Drops the requests whose responses have been sent.
     fn compact(&mut self, at: usize) -> Outcome {
         let size = self.size;
         let peer = self.peers.get_mut(at).ok_or("no such peer")?;
@@ -352,8 +353,9 @@ const APPENDED: u64 = 3;
     reason = "the buffers of an entry live until its completion: peers outlive the ring"
 )]
 fn push(ring: &mut IoUring, entry: &squeue::Entry) -> Outcome {
-    // SAFETY: every buffer belongs to a peer or is its `owed`; neither moves nor is freed while an
-    // entry that names it is under way, as a peer has one receive or one answer under way
+    // SAFETY: every buffer is a peer's `buffer` or `unsent`. Neither is moved or freed while an
+    // entry that refers to it is in flight, because a peer has only one receive or one send in
+    // flight.
     while unsafe { ring.submission().push(entry) }.is_err() {
         ring.submit()?;
     }

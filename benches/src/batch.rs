@@ -1,4 +1,4 @@
-//! Batches, encoded once.
+//! Record batches for benchmarks, encoded once and reused.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ use ottla_core::record::{BatchBuilder, Compression};
 
 use crate::options::RecordOptions;
 
-/// Milliseconds of the calendar.
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
 pub(crate) fn wall_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
@@ -17,15 +17,15 @@ pub(crate) fn wall_ms() -> i64 {
 
 const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The payload of a message that is no record of a batch.
+/// Returns a random payload for a message that is sent outside a record batch.
 pub(crate) fn random_bytes(size: usize) -> Bytes {
     let mut bytes = vec![0; size];
     Rng::with_seed(SEED).fill(&mut bytes);
     bytes.into()
 }
 
-/// A batch with a valid checksum, of no particular producer. The values are random bytes; with a
-/// codec, random letters of sixteen, so that it has something to do.
+/// Encodes a batch with a valid checksum and no producer id. The values are random bytes. With a
+/// compression codec they use only 16 distinct byte values, so that they are compressible.
 pub(crate) fn encode(options: &RecordOptions, timestamp: i64) -> Bytes {
     let mut random = Rng::with_seed(SEED);
     let mask = if options.compression_type == Compression::None { 0xff } else { 0x0f };
@@ -55,7 +55,7 @@ mod tests {
             assert_eq!(header.records_count, 16);
             assert_eq!(header.size_in_bytes(), batch.len());
             let plain = compression_type == Compression::None;
-            // lz4 and snappy do not code entropy: they find nothing in random letters
+            // lz4 and snappy have no entropy coding, so they cannot compress these values
             assert!(!plain || batch.len() > 16_000, "{compression_type:?} {}", batch.len());
         }
     }

@@ -1,4 +1,4 @@
-//! The arithmetic of batching: what lingering for a batch buys where each request takes its time.
+//! Batching benchmark: the throughput gained by lingering when every request has a fixed latency.
 
 use std::sync::Arc;
 
@@ -16,39 +16,40 @@ use crate::report::{Report, rounded};
 use crate::stop::Stop;
 use crate::wire::{self, Api, Client, LATEST};
 
-/// Show the arithmetic of batching: one record a request against lingering for a batch.
+/// Benchmark batching: one record per request compared with lingering to fill a batch.
 ///
-/// One connection, one request at a time. A request takes as long as the broker takes, and the
-/// time of an imitated network: 2 ms a message are 500 a second; 8 ms to gather 1,000, and 2 ms to
-/// send them, are 100,000. The ratio without the network is measured too.
+/// Uses one connection with one request in flight. Each request takes the broker's time plus a
+/// simulated network delay. At 2 ms per message, that is 500 messages per second; with 8 ms to
+/// collect 1,000 and 2 ms to send them, it is 100,000. The ratio without the network delay is
+/// measured too.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct BatchingOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub common: Common,
-    /// Milliseconds that records are gathered, as `linger.ms`
+    /// Milliseconds to collect records for a batch, like `linger.ms`
     #[arg(long, value_name = "MS", default_value_t = 8.0)]
     pub linger: f64,
-    /// Records that are gathered in that time
+    /// Number of records collected in that time
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub batch: usize,
-    /// Bytes of a record's value
+    /// Size of each record value in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100)]
     pub record_size: usize,
-    /// Milliseconds of network that each request is charged with
+    /// Simulated network delay per request, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 2.0)]
     pub network: f64,
     /// Acknowledgements to wait for: 1 or all
     #[arg(long, value_name = "ACKS", default_value = "1", value_parser = crate::options::acks,
           allow_hyphen_values = true)]
     pub acks: i16,
-    /// Seconds of each of the four measurements
+    /// Duration of each of the four measurements, in seconds
     #[arg(long, value_name = "S", default_value_t = 2.0)]
     pub seconds: f64,
 }
 
-/// Gathers and sends, one request at a time.
+/// The bench actor that lingers and then sends, with one request in flight.
 struct Gatherer {
     client: Option<Client>,
 }
@@ -57,23 +58,23 @@ impl Actor for Gatherer {
     type Context = Context<Self>;
 }
 
-/// driver → Gatherer, ask: answered when the time is over.
+/// driver → Gatherer, request: runs one measurement and responds when the window ends.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<Gathered, BenchError>")]
 struct Gather {
     frame: Bytes,
-    /// Nanoseconds to gather, and nanoseconds of network.
+    /// The linger time and the simulated network delay, in nanoseconds.
     linger: u64,
     network: u64,
     window: Arc<Window>,
 }
 
-/// What one way of sending came to.
+/// The result of one of the four measurements.
 #[derive(Debug)]
 struct Gathered {
     requests: u64,
     seconds: f64,
-    /// Of the first record of each batch: the one that waits longest.
+    /// The latency of the first record of each batch, which waits longest.
     latencies: Latencies,
 }
 
@@ -139,7 +140,8 @@ async fn gather(client: &mut Client, order: &Gather) -> Result<Gathered, BenchEr
 pub(crate) async fn run(options: &BatchingOptions, stop: &Stop) -> Result<Report, BenchError> {
     let times = [options.linger, options.network, options.seconds];
     if !times.iter().all(|time| (0.0..1e6).contains(time)) || options.acks == 0 {
-        let what = "--linger, --network and --seconds must not be negative, and --acks not 0";
+        let what =
+            "--linger, --network and --seconds must not be negative, and --acks must not be 0";
         return Err(BenchError::options(what));
     }
     let mut client = Client::connect(&options.common.bootstrap_server).await?;

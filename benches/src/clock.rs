@@ -1,4 +1,4 @@
-//! The clock of a measurement, and a timer fine enough for an open loop.
+//! The benchmark clock, and a timer precise enough to pace an open loop.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -16,87 +16,91 @@ use tokio::io::unix::AsyncFd;
 /// Nanoseconds in a second.
 pub(crate) const SECOND: u64 = 1_000_000_000;
 
-/// Nanoseconds of the system's monotonic clock.
+/// Returns the monotonic clock in nanoseconds.
 pub(crate) fn now() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     seconds * SECOND + u64::try_from(time.tv_nsec).unwrap_or(0)
 }
 
-/// Seconds as nanoseconds; nothing for what is no duration.
+/// Converts seconds to nanoseconds. Returns 0 for an invalid duration.
 pub(crate) fn nanoseconds(seconds: f64) -> u64 {
     Duration::try_from_secs_f64(seconds)
         .map_or(0, |span| u64::try_from(span.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Returns when `at` has come, to the millisecond.
+/// Sleeps until `at`, with millisecond precision.
 pub(crate) async fn sleep_until(at: u64) {
     tokio::time::sleep(Duration::from_nanos(at.saturating_sub(now()))).await;
 }
 
-/// When load is sent, and when what is answered counts.
+/// The measurement window: when load is sent, and when responses count towards the result.
 ///
-/// It is opened once all are connected, or thousands of connections would be made inside it.
+/// The window is opened after all actors have connected, so that setting up thousands of
+/// connections is not measured.
 #[derive(Debug)]
 pub(crate) struct Window {
     warmup: u64,
     length: u64,
-    /// The first request is due.
+    /// The time at which the first request is due.
     begin: AtomicU64,
-    /// Nothing is sent any more.
+    /// The time at which sending stops.
     to: AtomicU64,
 }
 
 impl Window {
-    /// A window that counts for `seconds` behind `warmup`, and does not begin before it is opened.
+    /// Creates a window that measures for `seconds` after `warmup`. It does not start until it is
+    /// opened.
     pub(crate) fn new(warmup: f64, seconds: f64) -> Self {
         let (warmup, length) = (nanoseconds(warmup), nanoseconds(seconds));
         Self { warmup, length, begin: AtomicU64::new(u64::MAX), to: AtomicU64::new(u64::MAX) }
     }
 
-    /// Lets it begin soon.
+    /// Schedules the window to start shortly.
     pub(crate) fn open(&self) {
         self.begin.store(now() + 50_000_000, Ordering::Relaxed);
         self.to.store(self.from().saturating_add(self.length), Ordering::Relaxed);
     }
 
-    /// When the first request is due; never before it is opened.
+    /// Returns the time at which the first request is due, or `u64::MAX` before the window is
+    /// opened.
     pub(crate) fn begin(&self) -> u64 {
         self.begin.load(Ordering::Relaxed)
     }
 
-    /// When the warm-up is over.
+    /// Returns the time at which the warm-up ends.
     pub(crate) fn from(&self) -> u64 {
         self.begin().saturating_add(self.warmup)
     }
 
-    /// The end.
+    /// Returns the time at which the window ends.
     pub(crate) fn to(&self) -> u64 {
         self.to.load(Ordering::Relaxed)
     }
 
-    /// Ends the window now, if it is not over.
+    /// Ends the window now, unless it has already ended.
     pub(crate) fn end_now(&self) {
         self.to.fetch_min(now(), Ordering::Relaxed);
     }
 
-    /// Whether what happens at `at` counts.
+    /// Whether `at` is in the measured part of the window.
     pub(crate) fn counts(&self, at: u64) -> bool {
         at >= self.from() && at < self.to()
     }
 
-    /// Seconds that count.
+    /// Returns the length of the measured part in seconds.
     pub(crate) fn seconds(&self) -> f64 {
         seconds(self.to().saturating_sub(self.from()))
     }
 }
 
-/// Nanoseconds as seconds.
+/// Converts nanoseconds to seconds.
 pub(crate) fn seconds(nanoseconds: u64) -> f64 {
     Duration::from_nanos(nanoseconds).as_secs_f64()
 }
 
-/// Wakes a task at a time exact to some microseconds; the runtime's own timer knows milliseconds.
+/// A timer with a precision of a few microseconds. The runtime's own timer has millisecond
+/// resolution.
 #[derive(Debug)]
 pub(crate) struct Pacer {
     timer: AsyncFd<OwnedFd>,
@@ -104,16 +108,16 @@ pub(crate) struct Pacer {
 }
 
 impl Pacer {
-    /// A timer on the arbiter that calls this.
+    /// Creates a timer on the current arbiter.
     pub(crate) fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        #[expect(deprecated, reason = "an owned descriptor that nobody replaces is sound")]
+        #[expect(deprecated, reason = "sound for an owned file descriptor that is never replaced")]
         let timer = AsyncFd::with_interest(timer, Interest::READABLE)?;
         Ok(Self { timer, armed: 0 })
     }
 
-    /// Ready once `at` has come.
+    /// Returns `Ready` once the clock reaches `at`.
     pub(crate) fn poll_until(&mut self, cx: &mut Context<'_>, at: u64) -> Poll<io::Result<()>> {
         if now() >= at {
             return Poll::Ready(Ok(()));
@@ -129,7 +133,7 @@ impl Pacer {
             self.armed = at;
         }
         loop {
-            // an expiry of an earlier setting may still be reported
+            // an earlier deadline's expiry may still be reported
             ready!(self.timer.poll_read_ready(cx))?.clear_ready();
             if now() >= at {
                 return Poll::Ready(Ok(()));
@@ -137,7 +141,7 @@ impl Pacer {
         }
     }
 
-    /// Returns once `at` has come.
+    /// Waits until the clock reaches `at`.
     pub(crate) async fn until(&mut self, at: u64) -> io::Result<()> {
         std::future::poll_fn(|cx| self.poll_until(cx, at)).await
     }
@@ -150,7 +154,7 @@ mod tests {
     #[test]
     fn a_window_counts_between_its_ends_only() {
         let window = Window::new(1.0, 2.0);
-        assert!(!window.counts(now() + 2 * SECOND), "it is not open");
+        assert!(!window.counts(now() + 2 * SECOND), "the window is not open");
         window.open();
         let from = window.from();
         assert_eq!(from - window.begin(), SECOND);
@@ -159,7 +163,7 @@ mod tests {
         assert!(!window.counts(from + 2 * SECOND));
         assert!((window.seconds() - 2.0).abs() < 1e-9);
         window.end_now();
-        assert!(!window.counts(from), "it was ended before its warm-up was over");
+        assert!(!window.counts(from), "the window ended during its warm-up");
         assert!(window.seconds() < 1e-9);
     }
 

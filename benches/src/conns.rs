@@ -1,4 +1,4 @@
-//! Idle connections: what one costs the broker in processor time and in memory.
+//! Idle connection benchmark: the broker's CPU time and memory per connection.
 
 use std::time::Duration;
 
@@ -15,27 +15,27 @@ use crate::report::Report;
 use crate::stop::Stop;
 use crate::usage::{Cpu, Memory, growth};
 
-/// Measure connections that do nothing: how fast they are taken, what each costs.
+/// Benchmark idle connections: the accept rate and the cost of each connection.
 ///
-/// Each connects, asks for the versions, waits, and asks again before the end.
+/// Each client connects, sends ApiVersions, waits, and sends it again before disconnecting.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct ConnsOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub common: Common,
-    /// Connections, each a bench actor
+    /// Number of connections, one bench actor each
     #[arg(long, value_name = "N", default_value_t = 5000)]
     pub connections: usize,
-    /// Connections that are made at the same time
+    /// Number of connections to open concurrently
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub concurrency: usize,
-    /// Seconds to hold them
+    /// Seconds to hold the connections open
     #[arg(long, value_name = "S", default_value_t = 3.0)]
     pub hold: f64,
 }
 
-/// Holds one connection.
+/// The bench actor that holds one idle connection.
 struct Idler {
     protocol: Protocol,
     address: String,
@@ -46,7 +46,8 @@ impl Actor for Idler {
     type Context = Context<Self>;
 }
 
-/// driver → Idler, ask: answered when the broker has said its first words; connects if need be.
+/// driver → Idler, request: pings the broker, connecting first if necessary, and responds when the
+/// broker has.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), BenchError>")]
 struct Greet;
@@ -70,7 +71,7 @@ impl Handler<Greet> for Idler {
     }
 }
 
-/// Holds connections.
+/// Runs the idle connection benchmark.
 pub(crate) async fn run(
     options: &ConnsOptions,
     protocol: Protocol,
@@ -80,7 +81,7 @@ pub(crate) async fn run(
         return Err(BenchError::options("--connections and --concurrency must be at least 1"));
     }
     let pid = options.common.pid;
-    // whether it answers at all, before anything is counted
+    // check that the broker is reachable before measuring
     drop(Greeter::connect(protocol, &options.common.bootstrap_server).await?);
     let memory = pid.and_then(Memory::of);
     let cpu = pid.and_then(Cpu::of);

@@ -1,4 +1,4 @@
-//! End-to-end latency: from the moment a record was due to the moment a consumer has it.
+//! End-to-end latency: from a record's scheduled send time until a consumer receives it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,29 +17,29 @@ use crate::report::Report;
 use crate::stop::Stop;
 use crate::wire::{self, Api, Client, FetchLimits, FetchStream, Fetched, LATEST};
 
-/// Measure end-to-end latency: from when a record was due to when a consumer has it.
+/// Benchmark end-to-end latency: from a record's scheduled send time until a consumer receives it.
 ///
-/// Pairs of a producer, which sends single records at fixed times, and a fetcher that long-polls
-/// for them; each pair has a partition of its own.
+/// Runs pairs of a producer, which sends single records at a fixed rate, and a fetcher, which
+/// long-polls for them. Each pair has its own partition.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct E2eOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub common: Common,
-    /// The topic; made for the run and deleted after it
+    /// Topic name; the topic is created for the run and deleted afterwards
     #[arg(long, value_name = "NAME")]
     pub topic: Option<String>,
-    /// Keep the topic
+    /// Keep the topic after the run
     #[arg(long)]
     pub keep: bool,
-    /// Pairs of producer and fetcher, each with its partition
+    /// Number of producer and fetcher pairs, one partition each
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub pairs: u16,
-    /// Records a second, of all pairs together
+    /// Records per second, across all pairs
     #[arg(long, visible_alias = "throughput", value_name = "N", default_value_t = 1000.0)]
     pub rate: f64,
-    /// Bytes of a record's value
+    /// Size of each record value in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100)]
     pub record_size: usize,
     /// Acknowledgements to wait for: 0, 1 or all
@@ -51,10 +51,10 @@ pub struct E2eOptions {
     pub time: TimeOptions,
 }
 
-/// Requests without a reply before the producer of a pair waits.
+/// The maximum number of in-flight requests per producer.
 const IN_FLIGHT: usize = 10_000;
 
-/// Reads what the producer of its pair writes.
+/// The bench actor that fetches the records of its paired producer.
 struct Tailer {
     version: i16,
     topic: String,
@@ -114,7 +114,7 @@ struct Tail {
 }
 
 impl Tail {
-    /// Whether something is still to come; a record that was lost is not waited for.
+    /// Whether more records are expected. A deadline ends the wait for a lost record.
     fn expects_more(&self) -> bool {
         let window = &self.plan.window;
         let had = u64::try_from(self.next - self.base).unwrap_or(0);
@@ -148,7 +148,7 @@ impl Tail {
                 Err(BenchError::Refused { what: format!("Fetch of partition {partition}"), code })
             }
             Fetched::Batch { first, last, .. } if first > self.next || last < self.next => {
-                let what = format!("offset {first} came where {} was expected", self.next);
+                let what = format!("received offset {first}, expected {}", self.next);
                 Err(BenchError::Stored { what })
             }
             Fetched::Batch { last, .. } => {
@@ -158,7 +158,8 @@ impl Tail {
         }
     }
 
-    /// Offsets from `before` on were read at `at`; offset and schedule tell when each was due.
+    /// Records the latency of the offsets from `before` on, received at `at`. Each scheduled send
+    /// time is derived from the offset.
     fn arrived(&self, before: i64, at: u64) {
         let mut recorder = self.recorder.lock();
         recorder.counts.answered += 1;
@@ -174,7 +175,7 @@ impl Tail {
     }
 }
 
-/// Runs pairs.
+/// Runs the end-to-end latency benchmark.
 pub(crate) async fn run(options: &E2eOptions, stop: &Stop) -> Result<Report, BenchError> {
     options.time.check()?;
     pairs::check(options.pairs, options.rate)?;

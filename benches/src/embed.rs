@@ -1,5 +1,5 @@
-//! A broker in this very process, for measurements without a socket. The bench actors cannot start
-//! one: who runs them brings it along.
+//! Interfaces to an embedded broker, for benchmarks without sockets. This crate cannot start a
+//! broker, so the caller supplies the implementation.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -8,67 +8,68 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// What comes later.
+/// A boxed future that need not be `Send`.
 pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// Where the cores of a broker in this process are.
+/// The threads on which an embedded broker runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// So many threads of their own; 0: as many as the machine has cores.
+    /// This many dedicated threads; 0 means one per CPU core.
     Threads(usize),
-    /// The arbiter that it is started on.
+    /// The arbiter from which the broker is started.
     CurrentArbiter,
 }
 
-/// Starts brokers in this process.
+/// A factory for embedded brokers.
 pub trait Embedder: Sync {
-    /// Starts one with its data below `dir` (none: the system's temporary folder). What was wrong
-    /// comes back as text.
+    /// Starts a broker with its data under `dir`, or under the system's temporary directory if
+    /// `None`. Errors are returned as text.
     fn start(&self, place: Place, dir: Option<PathBuf>)
     -> Later<Result<Box<dyn Embedded>, String>>;
 
-    /// Starts one as tests do, with a socket or without.
+    /// Starts an ephemeral broker as tests do, with or without a listener.
     fn ephemeral(&self, listens: bool) -> Later<Result<Box<dyn Ephemeral>, String>>;
 }
 
-/// A broker that is used for a moment.
+/// A short-lived embedded broker.
 pub trait Ephemeral {
     /// Appends a record to a topic that does not exist yet, and returns Kafka's error code, 0 if
     /// there is none.
     fn first_append(&self) -> Later<i16>;
 
-    /// Stops it and removes its data.
+    /// Stops the broker and removes its data.
     fn stop(self: Box<Self>) -> Later<()>;
 }
 
-/// A running broker in this process.
+/// A running embedded broker.
 pub trait Embedded {
-    /// Makes a topic.
+    /// Creates a topic.
     fn create(&self, topic: &str, partitions: u16) -> Later<Result<(), String>>;
 
-    /// What a bench actor needs to append the same again and again to a partition.
+    /// Returns an appender with which a bench actor repeatedly appends the same payload to a
+    /// partition.
     fn appender(&self, topic: &str, partition: i32, acks: i16, load: &Load) -> Box<dyn Appender>;
 
-    /// How many records a partition holds.
+    /// Returns the number of records in a partition.
     fn stored(&self, topic: &str, partition: i32) -> Later<Result<i64, String>>;
 
-    /// Stops it and removes its data.
+    /// Stops the broker and removes its data.
     fn stop(self: Box<Self>) -> Later<()>;
 }
 
-/// What is appended at once.
+/// The payload of one append.
 #[derive(Clone, Debug)]
 pub enum Load {
-    /// A batch that was encoded before, by somebody else.
+    /// A batch that was already encoded outside the broker.
     Encoded(Bytes),
-    /// The values of records that are put into a batch once.
+    /// Record values that are encoded into a batch once.
     Sealed(Arc<[Bytes]>),
-    /// The values of records that are put into a batch each time.
+    /// Record values that are encoded into a new batch for every append.
     Values(Arc<[Bytes]>),
 }
 
 /// Appends to one partition.
 pub trait Appender: Send {
-    /// Appends, and returns Kafka's error code, 0 if there is none.
+    /// Appends the payload, and returns Kafka's error code, or 0 on success.
     fn append(&self) -> Later<i16>;
 }

@@ -1,5 +1,5 @@
-//! Brokers for tests, started and stopped inside this process one after the other: how long each
-//! takes, what it costs, and whether all is given back.
+//! Ephemeral engine benchmark: starts and stops embedded test brokers one after another, and
+//! measures time, CPU and resource leaks.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use crate::report::{Report, digits, time};
 use crate::stop::Stop;
 use crate::usage::{Cpu, Memory};
 
-/// Measure ephemeral engines in this process: start, first append, stop, and what is left of them.
+/// Benchmark ephemeral embedded engines: startup, first append, shutdown, and resource leaks.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct EnginesOptions {
-    /// How many, one after the other
+    /// Number of engines to run, one after another
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub count: u32,
-    /// Without a socket
+    /// Start the engines without a network listener
     #[arg(long)]
     pub without_listener: bool,
-    /// Nothing is appended: start and stop alone
+    /// Only start and stop the engines, without appending
     #[arg(long)]
     pub unused: bool,
     /// Print the result as one line of JSON
@@ -29,20 +29,20 @@ pub struct EnginesOptions {
     pub json: bool,
 }
 
-/// How long what an engine had may take to be gone after the last stop.
+/// Seconds to wait after the last stop for threads and file descriptors to be released.
 const SETTLE_S: f64 = 15.0;
 
-/// Starts, uses and stops engines; to be called inside a running actix system.
+/// Starts, uses and stops engines. Must be called inside a running actix system.
 ///
 /// # Errors
-/// An engine did not start, or did not take a record.
+/// An engine fails to start or rejects a record.
 pub async fn engines(
     options: &EnginesOptions,
     embedder: &dyn Embedder,
 ) -> Result<Report, BenchError> {
     let stop = Stop::listen();
     let mut spans = Spans::default();
-    // what the first one needs stays for the others: threads for blocking work, memory
+    // warm up: the first engine's blocking threads and memory are reused by the others
     one(options, embedder, &mut Spans::default()).await?;
     let own = std::process::id();
     let (begun, cpu, held) = (now(), Cpu::of(own).unwrap_or_default(), Held::now());
@@ -80,7 +80,7 @@ pub async fn engines(
     Ok(report)
 }
 
-/// How long each part took.
+/// The latencies of each phase.
 #[derive(Default)]
 struct Spans {
     start: Latencies,
@@ -93,7 +93,7 @@ async fn one(
     embedder: &dyn Embedder,
     spans: &mut Spans,
 ) -> Result<(), BenchError> {
-    let wrong = |what: String| BenchError::options(format!("an engine in this process: {what}"));
+    let wrong = |what: String| BenchError::options(format!("embedded engine: {what}"));
     let begun = now();
     let engine = embedder.ephemeral(!options.without_listener).await.map_err(wrong)?;
     let started = now();
@@ -101,7 +101,7 @@ async fn one(
     if !options.unused {
         let code = engine.first_append().await;
         if code != 0 {
-            return Err(BenchError::Refused { what: "an append".into(), code });
+            return Err(BenchError::Refused { what: "append".into(), code });
         }
         spans.append.record(started, now());
     }
@@ -111,7 +111,7 @@ async fn one(
     Ok(())
 }
 
-/// What this process holds.
+/// The resources that this process holds.
 #[derive(Clone, Copy, Debug)]
 struct Held {
     threads: f64,
@@ -138,7 +138,7 @@ impl Held {
     }
 }
 
-/// The result for a reader.
+/// Formats the result as human-readable text.
 #[must_use]
 pub fn text(report: &Report) -> String {
     let json = report.json();

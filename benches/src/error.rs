@@ -1,99 +1,99 @@
-//! Why a measurement has no result.
+//! Benchmark errors.
 
 use std::fmt;
 use std::io;
 
 use kafka_protocol::ResponseError;
 
-/// Why a measurement has no result.
+/// An error that prevents a benchmark from producing a result.
 #[derive(Debug)]
 pub enum BenchError {
-    /// Nobody answers at the address.
+    /// Connecting to the address failed.
     Unreachable {
-        /// `HOST:PORT`, as it was given.
+        /// The `HOST:PORT` as given.
         address: String,
-        /// What the system says.
+        /// The OS error.
         source: io::Error,
     },
-    /// A connection broke in the middle of the work.
+    /// A connection failed during the benchmark.
     Lost {
-        /// What the connection was for.
+        /// The purpose of the connection.
         what: &'static str,
-        /// What the system says.
+        /// The OS error.
         source: io::Error,
     },
-    /// The broker closed a connection in the middle of the work.
+    /// The broker closed a connection during the benchmark.
     Closed {
-        /// What the connection was for.
+        /// The purpose of the connection.
         what: &'static str,
     },
-    /// A reply that does not parse, or that nobody asked for.
+    /// A response is malformed or unexpected.
     Malformed {
         /// The API's name.
         api: &'static str,
     },
-    /// The broker has no version of an API that the bench actors speak.
+    /// The broker and the bench actors have no version of an API in common.
     Version {
         /// The API's name.
         api: &'static str,
-        /// The versions of the bench actors.
+        /// The version range that the bench actors support.
         ours: (i16, i16),
-        /// The broker's versions, if it has the API at all.
+        /// The broker's version range, if it supports the API at all.
         theirs: Option<(i16, i16)>,
     },
-    /// The broker refused a request.
+    /// The broker rejected a request.
     Refused {
-        /// What was asked for.
+        /// The rejected request.
         what: String,
         /// Kafka's error code.
         code: i16,
     },
-    /// A server that has no error codes of Kafka's refused something.
+    /// A server that does not use Kafka's error codes rejected a request.
     Declined {
-        /// What was asked for.
+        /// The rejected request.
         what: String,
-        /// What the server says.
+        /// The server's error message.
         reason: String,
     },
-    /// What was asked for did not come in time.
+    /// An operation timed out.
     Late {
-        /// What was waited for.
+        /// The awaited response or event.
         what: String,
     },
-    /// Records are missing, doubled, broken or out of order.
+    /// Records are missing, duplicated, corrupt or out of order.
     Stored {
-        /// What is wrong.
+        /// The description of the mismatch.
         what: String,
     },
-    /// Options that do not go together, or a value that cannot be.
+    /// Options conflict, or a value is invalid.
     Options {
-        /// What to do about it.
+        /// The error message, with advice.
         what: String,
     },
-    /// A file, a process or a socket of this machine failed.
+    /// A local file, process or socket operation failed.
     System {
-        /// What was done.
+        /// The failed operation.
         what: String,
-        /// What the system says.
+        /// The OS error.
         source: io::Error,
     },
-    /// Ended by Ctrl-C before there was anything to report.
+    /// Ctrl-C interrupted the benchmark before it had a result.
     Interrupted,
 }
 
 impl BenchError {
-    /// A failure of this machine.
+    /// Returns a function that wraps a local I/O error.
     pub(crate) fn system(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let what = what.into();
         move |source| Self::System { what, source }
     }
 
-    /// A wrong option.
+    /// Creates an error for an invalid option.
     pub(crate) fn options(what: impl Into<String>) -> Self {
         Self::Options { what: what.into() }
     }
 
-    /// An error code, if it is one.
+    /// Turns a nonzero Kafka error code into an error.
     pub(crate) fn check(what: impl FnOnce() -> String, code: i16) -> Result<(), Self> {
         if code == 0 { Ok(()) } else { Err(Self::Refused { what: what(), code }) }
     }
@@ -113,21 +113,25 @@ impl fmt::Display for BenchError {
             Self::Unreachable { address, source } => {
                 write!(f, "cannot connect to {address}: {source}; is a broker listening there?")
             }
-            Self::Lost { what, source } => write!(f, "{what}: the connection broke: {source}"),
+            Self::Lost { what, source } => write!(f, "{what}: connection lost: {source}"),
             Self::Closed { what } => write!(f, "{what}: the broker closed the connection"),
-            Self::Malformed { api } => write!(f, "the broker's reply to {api} makes no sense"),
-            Self::Version { api, theirs: None, .. } => write!(f, "the broker does not offer {api}"),
+            Self::Malformed { api } => {
+                write!(f, "malformed or unexpected {api} response from the broker")
+            }
+            Self::Version { api, theirs: None, .. } => {
+                write!(f, "the broker does not support {api}")
+            }
             Self::Version { api, ours, theirs: Some(theirs) } => write!(
                 f,
-                "{api}: the broker has versions {} to {}, the bench actors {} to {}",
+                "{api}: no common version: broker supports {} to {}, benchmark {} to {}",
                 theirs.0, theirs.1, ours.0, ours.1
             ),
             Self::Refused { what, code } => write!(f, "{what}: {}", code_name(*code)),
             Self::Declined { what, reason } => write!(f, "{what}: {reason}"),
-            Self::Late { what } => write!(f, "{what}: not in time"),
+            Self::Late { what } => write!(f, "timed out waiting for {what}"),
             Self::Stored { what } | Self::Options { what } => f.write_str(what),
             Self::System { what, source } => write!(f, "{what}: {source}"),
-            Self::Interrupted => f.write_str("interrupted before there was a result"),
+            Self::Interrupted => f.write_str("interrupted before a result was available"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The threads that bench actors live on, and what they have counted.
+//! The threads that run bench actors, and their counters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +12,18 @@ use crate::clock::Window;
 use crate::error::BenchError;
 use crate::histogram::Latencies;
 
-/// driver → a bench actor, ask: answered when its connection is open.
+/// driver → bench actor, request: opens the actor's connection and responds once it is open.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), BenchError>")]
 pub(crate) struct Connect;
 
-/// driver → a bench actor, ask: answered when its part of the load is over and the last reply in.
+/// driver → bench actor, request: runs the actor's share of the load and responds after the last
+/// response has arrived.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), BenchError>")]
 pub(crate) struct Begin;
 
-/// An actor that bears load.
+/// An actor that generates load.
 pub(crate) trait Bearer:
     Actor<Context = Context<Self>> + Handler<Connect> + Handler<Begin>
 {
@@ -30,17 +31,17 @@ pub(crate) trait Bearer:
 
 impl<A> Bearer for A where A: Actor<Context = Context<A>> + Handler<Connect> + Handler<Begin> {}
 
-/// What the actors of one thread have counted. It is shared by them and read by the driver: a
-/// histogram for each of thousands of connections would be more memory than the broker's.
+/// The counters of all actors on one thread, read by the driver. They are shared because a
+/// histogram for each of thousands of connections would use more memory than the broker.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts {
-    /// Requests given to the socket.
+    /// Requests written to the socket.
     pub(crate) sent: u64,
-    /// Requests that are over, whatever became of them.
+    /// Requests that have completed, successfully or not.
     pub(crate) answered: u64,
-    /// Requests that were answered well inside the window.
+    /// Requests that completed successfully inside the window.
     pub(crate) counted: u64,
-    /// Replies with an error.
+    /// Responses with an error code.
     pub(crate) errors: u64,
     /// The first error code.
     pub(crate) first_error: i16,
@@ -50,9 +51,9 @@ pub(crate) struct Counts {
     pub(crate) messages: u64,
     /// Bytes of batches read.
     pub(crate) bytes: u64,
-    /// Bytes of replies read.
+    /// Bytes of responses read.
     pub(crate) wire: u64,
-    /// Replies without a record.
+    /// Responses without records.
     pub(crate) empty: u64,
 }
 
@@ -72,7 +73,7 @@ impl Counts {
         self.empty += other.empty;
     }
 
-    /// What was counted since `earlier`.
+    /// Returns the counts since `earlier`.
     pub(crate) fn since(&self, earlier: &Self) -> Self {
         Self {
             sent: self.sent - earlier.sent,
@@ -88,7 +89,7 @@ impl Counts {
         }
     }
 
-    /// One reply with an error code.
+    /// Counts one response with an error code.
     pub(crate) fn refused(&mut self, code: i16) {
         if self.errors == 0 {
             self.first_error = code;
@@ -103,18 +104,18 @@ pub(crate) struct Recorder {
     pub(crate) counts: Counts,
     /// Latencies inside the window.
     pub(crate) latencies: Latencies,
-    /// How late requests of an open loop left.
+    /// The delay between the scheduled and actual send times in an open loop.
     pub(crate) lag: Latencies,
-    /// Latencies since the live view last asked.
+    /// Latencies since the live view was last updated.
     pub(crate) recent: Latencies,
 }
 
 /// A recorder that the actors of one thread share.
 pub(crate) type SharedRecorder = Arc<Mutex<Recorder>>;
 
-/// The threads.
+/// The threads that run bench actors, each with its recorder.
 pub(crate) struct Fleet {
-    /// None if the actors live on somebody else's thread.
+    /// The owned arbiters; empty if the actors run on the caller's arbiter.
     arbiters: Vec<Arbiter>,
     handles: Vec<ArbiterHandle>,
     recorders: Vec<SharedRecorder>,
@@ -130,13 +131,14 @@ impl Fleet {
         Self { arbiters, handles, recorders }
     }
 
-    /// Has no thread of its own: its actors live on this one, and end when they are let go.
+    /// Creates a fleet without its own threads. Its actors run on the current arbiter and stop when
+    /// their addresses are dropped.
     pub(crate) fn on_current_arbiter() -> Self {
         let (handles, recorders) = (vec![Arbiter::current()], vec![SharedRecorder::default()]);
         Self { arbiters: Vec::new(), handles, recorders }
     }
 
-    /// Starts an actor on one of the threads, by turns.
+    /// Starts an actor on a thread chosen round-robin by `index`.
     pub(crate) fn spawn<A: Actor<Context = Context<A>>>(
         &self,
         index: usize,
@@ -147,14 +149,14 @@ impl Fleet {
         A::start_in_arbiter(&self.handles[thread], move |_| factory(recorder))
     }
 
-    /// Everything counted so far.
+    /// Returns the counters summed over all threads.
     pub(crate) fn counts(&self) -> Counts {
         let mut all = Counts::default();
         self.recorders.iter().for_each(|recorder| all.add(&recorder.lock().counts));
         all
     }
 
-    /// Every latency inside the window, and every lag.
+    /// Returns the latencies inside the window and the send lag, merged over all threads.
     pub(crate) fn latencies(&self) -> (Latencies, Latencies) {
         let (mut latencies, mut lag) = (Latencies::new(), Latencies::new());
         for recorder in &self.recorders {
@@ -174,21 +176,22 @@ impl Fleet {
         recent
     }
 
-    /// Stops the threads; the actors and their connections end with them.
+    /// Stops the threads, which also stops their actors and closes the connections.
     pub(crate) fn stop(self) {
         for arbiter in self.arbiters {
             arbiter.stop();
-            // a thread that panicked is as gone as one that stopped
+            // ignore a panic: the thread has ended either way
             drop(arbiter.join());
         }
     }
 }
 
-/// Connections that are opened at a time: fewer than a broker's backlog takes
-/// (`socket.listen.backlog.size`, 50), as what is beyond it waits a second for its next attempt.
+/// The number of connections opened concurrently. It is below a broker's listen backlog
+/// (`socket.listen.backlog.size`, 50), because a connection that overflows the backlog waits one
+/// second to retry.
 const AT_A_TIME: usize = 32;
 
-/// Asks all actors to connect, some at a time.
+/// Connects all actors, a limited number at a time.
 pub(crate) async fn connect_all<A: Bearer>(actors: &[Addr<A>]) -> Result<(), BenchError> {
     for some in actors.chunks(AT_A_TIME) {
         for answer in join_all(some.iter().map(|actor| actor.send(Connect))).await {
@@ -198,11 +201,11 @@ pub(crate) async fn connect_all<A: Bearer>(actors: &[Addr<A>]) -> Result<(), Ben
     Ok(())
 }
 
-/// Seconds for the last replies behind the end of the window.
+/// How long to wait for outstanding responses after the window ends.
 const LAST_REPLIES: Duration = Duration::from_secs(20);
 
-/// Asks all actors to begin; the first failure among them comes back once all have ended, or have
-/// been waited for long enough behind the window's end.
+/// Starts the load on all actors. Returns the first failure once all have finished, or times out if
+/// they are still running long after the window has ended.
 pub(crate) async fn begin_all<A: Bearer>(
     actors: Vec<Addr<A>>,
     window: Arc<Window>,
@@ -222,11 +225,11 @@ pub(crate) async fn begin_all<A: Bearer>(
         answers = all => {
             answers.into_iter().try_for_each(|one| one.unwrap_or_else(|_| Err(gone())))
         }
-        () = limit => Err(BenchError::Late { what: "the last replies".into() }),
+        () = limit => Err(BenchError::Late { what: "the last responses".into() }),
     }
 }
 
-/// The actor panicked, or its thread has stopped.
+/// Returns the error for an actor that panicked or whose thread has stopped.
 fn gone() -> BenchError {
     BenchError::Closed { what: "bench actor" }
 }

@@ -1,7 +1,7 @@
-//! What this machine can do without any broker: the least that a request, or a megabyte, must cost.
+//! Machine baselines ("floors"): the minimum cost of a request or a megabyte, without any broker.
 //!
-//! Blocking threads on bare sockets and files; the processor time is that of the thread that stands
-//! for the broker.
+//! The measurements use blocking threads on plain sockets and files. The CPU time is that of the
+//! thread in the broker's role.
 
 use std::fs::File;
 use std::hint::black_box;
@@ -21,14 +21,14 @@ use crate::histogram::{Latencies, as_f64};
 use crate::options::RecordOptions;
 use crate::report::Report;
 
-/// Measure this machine without a broker: what bare sockets, files and checksums cost.
+/// Benchmark this machine without a broker: the baseline cost of sockets, files and checksums.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct FloorsOptions {
-    /// Where to write a file of at most 2 GB, which is removed
+    /// Directory for a temporary file of at most 2 GB
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub dir: PathBuf,
-    /// Seconds of each of the measurements
+    /// Duration of each measurement, in seconds
     #[arg(long, value_name = "S", default_value_t = 1.0)]
     pub seconds: f64,
     /// Print the result as one line of JSON
@@ -36,12 +36,12 @@ pub struct FloorsOptions {
     pub json: bool,
 }
 
-/// The largest file that is written.
+/// The maximum size of the temporary file.
 const FILE_LIMIT: u64 = 2_000_000_000;
-/// Bytes of a bare round trip.
+/// The message size of a round trip, in bytes.
 const PING: usize = 64;
 
-/// Processor time of this thread.
+/// Returns the CPU time of the current thread.
 pub(crate) fn thread_cpu() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
@@ -52,7 +52,7 @@ fn microseconds_per_mb(cpu: Duration, bytes: u64) -> f64 {
     cpu.as_secs_f64() * 1e12 / as_f64(bytes.max(1))
 }
 
-/// Two ends of a connection.
+/// Returns both ends of a loopback connection.
 fn pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let client = TcpStream::connect(listener.local_addr()?)?;
@@ -62,10 +62,10 @@ fn pair() -> io::Result<(TcpStream, TcpStream)> {
     Ok((client, server))
 }
 
-/// Measures all of it; blocks for some seconds.
+/// Measures all baselines. Blocks for several seconds.
 ///
 /// # Errors
-/// A socket or a file failed.
+/// A socket or file operation fails.
 pub fn floors(options: &FloorsOptions) -> Result<Report, BenchError> {
     let records = RecordOptions {
         record_size: 1000,
@@ -77,9 +77,12 @@ pub fn floors(options: &FloorsOptions) -> Result<Report, BenchError> {
         .map_err(|_| BenchError::options("--seconds must not be negative"))?;
     let path = options.dir.join(format!("ottla-floors-{}", std::process::id()));
     let result = all(&data, seconds, &path);
-    // it may not have been made
+    // the file may not have been created
     _ = std::fs::remove_file(&path);
-    result.map_err(BenchError::system(format!("measuring in {}", options.dir.display())))
+    result.map_err(BenchError::system(format!(
+        "cannot run the benchmark in {}",
+        options.dir.display()
+    )))
 }
 
 fn all(data: &[u8], seconds: Duration, path: &Path) -> io::Result<Report> {
@@ -97,7 +100,7 @@ fn all(data: &[u8], seconds: Duration, path: &Path) -> io::Result<Report> {
     Ok(report)
 }
 
-/// Latencies of 64 bytes there and back, and what the answering side spends on each.
+/// Returns the latencies of 64-byte round trips, and the server's CPU µs per round trip.
 fn round_trips(span: Duration) -> io::Result<(Latencies, f64)> {
     let (mut client, mut server) = pair()?;
     let answering: JoinHandle<(Duration, u64)> = std::thread::spawn(move || {
@@ -122,7 +125,7 @@ fn round_trips(span: Duration) -> io::Result<(Latencies, f64)> {
     Ok((latencies, cpu.as_secs_f64() * 1e6 / as_f64(count.max(1))))
 }
 
-/// What it costs to receive a megabyte.
+/// Returns the CPU µs to receive a megabyte.
 fn receive(data: &[u8], span: Duration) -> io::Result<f64> {
     let (mut client, mut server) = pair()?;
     let receiving = std::thread::spawn(move || {
@@ -144,7 +147,7 @@ fn receive(data: &[u8], span: Duration) -> io::Result<f64> {
     Ok(receiving.join().unwrap_or_default())
 }
 
-/// What it costs to append a megabyte to the page cache.
+/// Returns the CPU µs to append a megabyte to the page cache.
 fn append(data: &[u8], span: Duration, path: &Path) -> io::Result<f64> {
     let mut file = File::create(path)?;
     let (begun, cpu, mut bytes) = (Instant::now(), thread_cpu(), 0);
@@ -155,7 +158,7 @@ fn append(data: &[u8], span: Duration, path: &Path) -> io::Result<f64> {
     Ok(microseconds_per_mb(thread_cpu() - cpu, bytes))
 }
 
-/// What the checksum of a megabyte costs.
+/// Returns the CPU µs to checksum a megabyte.
 fn checksum(data: &[u8], span: Duration) -> f64 {
     let (begun, cpu, mut bytes) = (Instant::now(), thread_cpu(), 0);
     while begun.elapsed() < span / 4 {
@@ -165,7 +168,7 @@ fn checksum(data: &[u8], span: Duration) -> f64 {
     microseconds_per_mb(thread_cpu() - cpu, bytes)
 }
 
-/// What it costs to send a megabyte of a cached file.
+/// Returns the CPU µs to send a megabyte of a cached file.
 fn send_file(span: Duration, path: &Path) -> io::Result<f64> {
     let (mut client, server) = pair()?;
     let reading = std::thread::spawn(move || {
@@ -174,7 +177,7 @@ fn send_file(span: Duration, path: &Path) -> io::Result<f64> {
     });
     let file = File::open(path)?;
     let length = file.metadata()?.len();
-    // what was just written is cached; this makes sure
+    // read the file once to make sure that it is in the page cache
     io::copy(&mut File::open(path)?, &mut io::sink())?;
     let (begun, cpu, mut bytes, mut offset) = (Instant::now(), thread_cpu(), 0, 0);
     while begun.elapsed() < span {

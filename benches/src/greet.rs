@@ -1,16 +1,16 @@
-//! The first words with a server of either protocol: for idle connections, and for a start.
+//! The handshake with a Kafka or NATS server, for the idle connection and startup benchmarks.
 
 use crate::error::BenchError;
 use crate::{nats, wire};
 
-/// What a server speaks.
+/// The protocol of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Kafka,
     Nats,
 }
 
-/// A connection that has exchanged the first words.
+/// A connection of either protocol that has completed its handshake.
 #[derive(Debug)]
 pub(crate) enum Greeter {
     Kafka(wire::Client),
@@ -18,7 +18,7 @@ pub(crate) enum Greeter {
 }
 
 impl Greeter {
-    /// Connects, and has the first answer: the versions, or PONG.
+    /// Connects and waits for the first response: ApiVersions or PONG.
     pub(crate) async fn connect(protocol: Protocol, address: &str) -> Result<Self, BenchError> {
         match protocol {
             Protocol::Kafka => wire::Client::connect(address).await.map(Self::Kafka),
@@ -26,7 +26,7 @@ impl Greeter {
         }
     }
 
-    /// The smallest exchange again.
+    /// Repeats the smallest request, ApiVersions or PING.
     pub(crate) async fn greet(&mut self) -> Result<(), BenchError> {
         match self {
             Self::Kafka(client) => client.api_versions().await.map(drop),
@@ -34,7 +34,7 @@ impl Greeter {
         }
     }
 
-    /// Whether the server serves: it names its nodes, or JetStream answers.
+    /// Whether the server is ready: its metadata lists brokers, or JetStream responds.
     pub(crate) async fn serves(&mut self) -> bool {
         match self {
             Self::Kafka(client) => {

@@ -1,4 +1,4 @@
-//! Growth: whether a request costs more as partitions and connections become more.
+//! Scalability benchmark: whether a request costs more with more partitions or connections.
 
 use ottla_core::record::Compression;
 use serde_json::{Value, json};
@@ -9,20 +9,20 @@ use crate::produce::{self, Path, ProduceOptions};
 use crate::report::Report;
 use crate::stop::Stop;
 
-/// Measure growth: the cost of a request as partitions and connections become more.
+/// Benchmark scalability: the cost per request as partitions and connections increase.
 ///
-/// Batches of 150 records over more and more partitions, and single records over more and more
-/// connections, one request each.
+/// Sends batches of 150 records to an increasing number of partitions, then single records over an
+/// increasing number of connections with one request in flight each.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct GrowthOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub common: Common,
-    /// Numbers of partitions
+    /// Partition counts to measure
     #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "1,10,100,1000,10000")]
     pub partitions: Vec<u16>,
-    /// Numbers of connections
+    /// Connection counts to measure
     #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "1,10,100,1000,5000")]
     pub connections: Vec<usize>,
     #[command(flatten)]
@@ -30,7 +30,7 @@ pub struct GrowthOptions {
     pub time: TimeOptions,
 }
 
-/// Runs one size after the other.
+/// Runs the benchmark for each size in turn.
 pub(crate) async fn run(options: &GrowthOptions, stop: &Stop) -> Result<Report, BenchError> {
     let mut report = Report::new("growth");
     let mut sound = true;
@@ -111,7 +111,7 @@ fn point(size: u64, result: &Value) -> Value {
     })
 }
 
-/// What a request costs at the largest size, in what it costs at the smallest.
+/// Returns the ratio of the cost per request at the largest size to that at the smallest.
 fn growth(points: &[Value]) -> Option<f64> {
     let cost = |point: Option<&Value>| point?.get("cpu_us_per_req")?.as_f64();
     let (first, last) = (cost(points.first())?, cost(points.last())?);

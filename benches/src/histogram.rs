@@ -1,9 +1,9 @@
-//! Latencies.
+//! Latency histograms.
 
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
-/// Latencies in microseconds, to three digits.
+/// A histogram of latencies in microseconds, with three significant digits.
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies(Histogram<u64>);
 
@@ -13,43 +13,44 @@ impl Default for Latencies {
     }
 }
 
-/// Two minutes: nothing waits longer.
+/// The highest trackable latency: two minutes, longer than any wait.
 const HIGHEST: u64 = 120_000_000;
 
 impl Latencies {
-    /// None yet.
+    /// Creates an empty histogram.
     pub(crate) fn new() -> Self {
         match Histogram::new_with_bounds(1, HIGHEST, 3) {
             Ok(histogram) => Self(histogram),
-            // the bounds are constants that it takes
+            // the bounds are valid constants
             Err(error) => unreachable!("{error:?}"),
         }
     }
 
-    /// Adds what took from `begun` to `ended`, in nanoseconds: for an open loop `begun` is when it
-    /// was due, not when it was sent, so that waiting for a slow answer counts.
+    /// Records the latency from `begun` to `ended`, both in nanoseconds. In an open loop `begun` is
+    /// the scheduled rather than the actual send time, so that queueing behind a slow response
+    /// counts.
     pub(crate) fn record(&mut self, begun: u64, ended: u64) {
         self.0.saturating_record(ended.saturating_sub(begun) / 1000);
     }
 
-    /// Adds all of `other`.
+    /// Merges `other` into this histogram.
     pub(crate) fn add(&mut self, other: &Self) {
-        // both have the same bounds
+        // cannot fail: both histograms have the same bounds
         _ = self.0.add(&other.0);
     }
 
-    /// How many there are.
+    /// Returns the number of samples.
     #[cfg(test)]
     pub(crate) fn count(&self) -> u64 {
         self.0.len()
     }
 
-    /// The latency that `quantile` (0 to 1) of them do not exceed, in microseconds.
+    /// Returns the latency at `quantile` (0 to 1), in microseconds.
     pub(crate) fn quantile(&self, quantile: f64) -> u64 {
         self.0.value_at_quantile(quantile)
     }
 
-    /// What goes into a result; nothing if there are none.
+    /// Returns the summary for a result, or null if there are no samples.
     pub(crate) fn to_json(&self) -> Value {
         if self.0.is_empty() {
             return Value::Null;
@@ -65,8 +66,8 @@ impl Latencies {
         })
     }
 
-    /// Points of the curve of percentiles, from the median to the last nines that have samples:
-    /// (1 / (1 - quantile), microseconds).
+    /// Returns the points of the percentile curve as (1 / (1 - quantile), microseconds), up to the
+    /// highest quantile that the sample count supports.
     pub(crate) fn curve(&self) -> Vec<(f64, f64)> {
         let mut points = Vec::new();
         let mut inverse = 1.0;
@@ -80,7 +81,7 @@ impl Latencies {
     }
 }
 
-/// A count as a number to calculate with.
+/// Converts a count to `f64`.
 pub(crate) fn as_f64(count: u64) -> f64 {
     count as f64
 }

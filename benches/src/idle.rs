@@ -1,4 +1,4 @@
-//! A broker that is left alone: its memory and its processor time.
+//! Idle broker benchmark: memory and CPU usage without any load.
 
 use std::time::Duration;
 
@@ -8,25 +8,25 @@ use crate::report::Report;
 use crate::stop::Stop;
 use crate::usage::{Memory, Meter};
 
-/// Measure a broker that nobody uses: memory and processor time. Needs --pid.
+/// Measure the memory and CPU usage of an idle broker. Requires --pid.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct IdleOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub common: Common,
-    /// Seconds to wait first
+    /// Seconds to wait before measuring
     #[arg(long, value_name = "S", default_value_t = 1.0)]
     pub after: f64,
-    /// Seconds that are measured
+    /// Seconds to measure
     #[arg(long, value_name = "S", default_value_t = 4.0)]
     pub seconds: f64,
 }
 
-/// Watches the broker.
+/// Runs the idle broker benchmark.
 pub(crate) async fn run(options: &IdleOptions, stop: &Stop) -> Result<Report, BenchError> {
     let Some(pid) = options.common.pid else {
-        return Err(BenchError::options("idle needs the --pid of the broker"));
+        return Err(BenchError::options("idle requires the broker's --pid"));
     };
     let span = |seconds| {
         Duration::try_from_secs_f64(seconds)
@@ -44,7 +44,7 @@ pub(crate) async fn run(options: &IdleOptions, stop: &Stop) -> Result<Report, Be
     pause(measured).await;
     let used = meter.stop();
     let (Some(memory), Some(percent)) = (Memory::of(pid), used.broker_percent()) else {
-        return Err(BenchError::options(format!("there is no process {pid}")));
+        return Err(BenchError::options(format!("process {pid} not found")));
     };
     let mut report = Report::new("rss");
     report.set("broker", memory.to_json());

@@ -1,14 +1,15 @@
-//! Bench actors: load for any broker that speaks Kafka's protocol, and what it costs the broker.
+//! Bench actors: a load generator for any Kafka-compatible broker that also measures the broker's
+//! resource usage.
 //!
-//! A bench actor bears one connection. It is a light client of its own (`wire` knows seven
-//! requests), so that a broker and its load fit on one small machine: the batch is encoded once, a
-//! request is written with one vectored write and never patched, replies are read in place. Actors
-//! are spread over the threads of a fleet; the driver asks them to connect, asks them to begin, and
-//! watches the clock, `/proc` and the counters.
+//! Each bench actor drives one connection with a minimal client (`wire` supports seven request
+//! types), so that a broker and its load fit on one small machine: the batch is encoded once, a
+//! request is sent unmodified with one vectored write, and responses are parsed in place. The
+//! actors are spread over the threads of a fleet. The driver tells them to connect and then to
+//! start, and samples the clock, `/proc` and the counters.
 //!
-//! A closed loop sends when a slot is free. An open loop sends at fixed times, and latency counts
-//! from the time a request was due, not from when it could be sent: a broker that stalls is
-//! charged for all that waited.
+//! A closed loop sends whenever an in-flight slot is free. An open loop sends on a fixed schedule
+//! and measures latency from the scheduled rather than the actual send time, so a broker stall
+//! counts against every request that it delayed.
 
 mod bare;
 mod batch;
@@ -71,36 +72,36 @@ pub use topics::TopicsOptions;
 use greet::Protocol;
 use stop::Stop;
 
-/// What is measured.
+/// The benchmark to run.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum Bench {
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Produce(ProduceOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Consume(ConsumeOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     E2e(E2eOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Batching(BatchingOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Conns(ConnsOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Topics(TopicsOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Startup(StartupOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Idle(IdleOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Growth(GrowthOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Cold(ColdOptions),
-    /// Measure NATS JetStream with the same load, in its own protocol
+    /// Benchmark NATS JetStream with the same load, using the NATS protocol
     #[command(subcommand)]
     Nats(NatsBench),
 }
 
 impl Bench {
-    /// What every kind of measurement is given.
+    /// Returns the options common to all benchmarks.
     #[must_use]
     pub fn common(&self) -> &Common {
         match self {
@@ -118,7 +119,7 @@ impl Bench {
         }
     }
 
-    /// The same, to be changed.
+    /// Returns the options common to all benchmarks, mutably.
     pub fn common_mut(&mut self) -> &mut Common {
         match self {
             Self::Produce(ProduceOptions { common, .. })
@@ -141,7 +142,7 @@ impl Bench {
         }
     }
 
-    /// A line of JSON for a measurement without a result.
+    /// Returns the JSON result for a failed benchmark.
     #[must_use]
     pub fn failure(&self, error: &BenchError) -> serde_json::Value {
         let mut report = Report::default();
@@ -160,17 +161,17 @@ impl Bench {
         }
     }
 
-    /// Measures; to be called inside a running actix system. What is to be measured inside this
-    /// process needs an `embedder`.
+    /// Runs the benchmark. Must be called inside a running actix system. Benchmarks of an embedded
+    /// broker require an `embedder`.
     ///
     /// # Errors
-    /// There is no result.
+    /// The benchmark fails before it has a result.
     pub async fn run(&self, embedder: Option<&dyn Embedder>) -> Result<Report, BenchError> {
         raise_open_files();
         self.run_until(&Stop::listen(), embedder).await
     }
 
-    /// Measures, or stops early.
+    /// Runs the benchmark until it completes or `stop` is triggered.
     pub(crate) async fn run_until(
         &self,
         stop: &Stop,
@@ -195,10 +196,10 @@ impl Bench {
     }
 }
 
-/// Lets this process open as many connections as its hard limit allows.
+/// Raises the file descriptor limit of this process to its hard limit.
 fn raise_open_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    // with fewer, connections fail and say so
+    // if this fails, connections beyond the limit report their own errors
     _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }

@@ -1,4 +1,4 @@
-//! The line that changes while load is on, on a terminal only.
+//! The live progress line, shown during a run if stderr is a terminal.
 
 use std::convert::Infallible;
 use std::io::{IsTerminal, Write};
@@ -9,20 +9,20 @@ use crate::fleet::Fleet;
 use crate::histogram::as_f64;
 use crate::report::{count, time};
 
-/// How often the line changes.
+/// The refresh interval of the progress line.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// What a request stands for in the line.
+/// How the progress line derives messages and bytes from the counters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Unit {
-    /// Each answered request brings so many messages of so many bytes.
+    /// Each completed request carries `messages` messages of `bytes` bytes each.
     Requests { messages: f64, bytes: f64 },
     /// The actors count messages and bytes themselves.
     Counted,
 }
 
-/// Writes the line every second until the window is over; does nothing where standard error is no
-/// terminal.
+/// Updates the progress line every second until the future is dropped. Does nothing if stderr is
+/// not a terminal.
 pub(crate) async fn watch(fleet: &Fleet, window: &Window, unit: Unit) -> Infallible {
     if !std::io::stderr().is_terminal() {
         return std::future::pending().await;
@@ -60,12 +60,12 @@ pub(crate) async fn watch(fleet: &Fleet, window: &Window, unit: Unit) -> Infalli
 }
 
 fn show(line: &str) {
-    // a view that cannot be written is no reason to end a measurement
+    // a failure to show progress must not end the benchmark
     _ = write!(std::io::stderr(), "\r\x1b[2K{line}");
     _ = std::io::stderr().flush();
 }
 
-/// Takes the line away.
+/// Erases the progress line.
 pub(crate) fn clear() {
     if std::io::stderr().is_terminal() {
         show("");

@@ -1,29 +1,29 @@
-//! Memory that is there before a measurement begins.
+//! Pre-faults memory before a measurement.
 //!
-//! A virtual machine gives memory that it does not use back to its host, and gets it page by page
-//! when it is touched again: a microsecond or more a page, ten times what an append to it costs.
-//! The first of two brokers would pay for the other. So both find it touched.
+//! A virtual machine returns unused memory to its host and faults it back in page by page. That
+//! costs a microsecond or more per page, ten times as much as appending to the page. Without
+//! pre-faulting, the first of two brokers would pay this cost for the second.
 
 use std::fs;
 
 use memmap2::MmapMut;
 
-/// Touched at a time.
+/// The size of each mapping.
 const PIECE: usize = 64 << 20;
-/// Within a page.
+/// The distance between touched bytes: no more than one page.
 const STRIDE: usize = 4096;
 
-/// Touches `megabytes` of memory, at most a third of what is available, and gives it back to the
-/// system, where what a broker appends to the page cache will find it.
+/// Touches `megabytes` of memory, at most a third of what is available, then returns it to the OS
+/// so that the page cache can use it for the broker's appends.
 ///
-/// Mapped and unmapped by hand: an allocator keeps what is freed for a while, and a row would run
-/// beside memory that nobody has.
+/// The memory is mapped and unmapped directly, because an allocator would retain it for a while and
+/// make it unavailable during the benchmark.
 pub(crate) fn touch(megabytes: u64) {
     let wanted = megabytes.min(available_mb() / 3) << 20;
     let pieces = usize::try_from(wanted).unwrap_or(0) / PIECE;
     let mut held = Vec::with_capacity(pieces);
     for _ in 0..pieces {
-        // what cannot be had is met by the row
+        // best effort: the benchmark pays for any remaining page faults
         let Ok(mut piece) = MmapMut::map_anon(PIECE) else { break };
         for byte in piece.iter_mut().step_by(STRIDE) {
             *byte = 1;
@@ -50,7 +50,7 @@ mod tests {
         let before = resident();
         touch(1024);
         let kept = resident().saturating_sub(before);
-        // other tests run beside this one
+        // leave slack for tests that run concurrently
         assert!(kept < 256 << 20, "{kept} bytes are still held");
     }
 }

@@ -1,4 +1,4 @@
-//! What every bench command takes, and what those that send records take.
+//! Options shared by all bench commands, and by those that send records.
 
 use std::path::PathBuf;
 
@@ -6,29 +6,29 @@ use ottla_core::record::Compression;
 
 use crate::error::BenchError;
 
-/// Where the broker is and what to do with the result.
+/// Options for the broker address and the output.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Common {
     /// Address of the broker
     #[arg(long, value_name = "HOST:PORT", default_value = "localhost:9092")]
     pub bootstrap_server: String,
-    /// Process id of a broker on this machine: its processor time and memory are measured
+    /// Process id of a local broker, to measure its CPU and memory usage
     #[arg(long, value_name = "PID")]
     pub pid: Option<u32>,
-    /// Threads for the bench actors
+    /// Number of threads for the bench actors
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub threads: usize,
     /// Print the result as one line of JSON
     #[arg(long)]
     pub json: bool,
-    /// A name for the measurement, kept in the result
+    /// Name of the measurement, included in the result
     #[arg(long, value_name = "TEXT")]
     pub label: Option<String>,
-    /// A name for the broker, kept in the result
+    /// Name of the broker, included in the result
     #[arg(long, value_name = "TEXT")]
     pub broker: Option<String>,
-    /// Draw the result into this SVG file
+    /// Plot the result to this SVG file
     #[arg(long, value_name = "FILE.svg")]
     pub plot: Option<PathBuf>,
 }
@@ -37,25 +37,25 @@ pub struct Common {
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct TopicOptions {
-    /// The topic; made for the run and deleted after it if it is not there
+    /// Topic name; if the topic does not exist, it is created for the run and deleted afterwards
     #[arg(long, value_name = "NAME")]
     pub topic: Option<String>,
-    /// Partitions of the topic
+    /// Number of partitions of the topic
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub partitions: u16,
-    /// Replication factor of a topic that is made
+    /// Replication factor, if the topic is created
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub replication_factor: i16,
-    /// A setting of a topic that is made; may be given again
+    /// Topic setting, if the topic is created; can be repeated
     #[arg(long = "topic-config", value_name = "KEY=VALUE", value_parser = setting)]
     pub settings: Vec<(String, String)>,
-    /// Keep a topic that was made for the run
+    /// Keep the topic if it was created for the run
     #[arg(long)]
     pub keep: bool,
 }
 
 fn setting(text: &str) -> Result<(String, String), &'static str> {
-    let (key, value) = text.split_once('=').ok_or("write it as key=value")?;
+    let (key, value) = text.split_once('=').ok_or("expected key=value")?;
     Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
@@ -63,72 +63,72 @@ fn setting(text: &str) -> Result<(String, String), &'static str> {
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[group(skip)]
 pub struct RecordOptions {
-    /// Bytes of a record's value
+    /// Size of each record value in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100)]
     pub record_size: usize,
-    /// Records of a batch
+    /// Records per batch
     #[arg(long, value_name = "N", default_value_t = 150)]
     pub batch_records: usize,
-    /// Codec of the batches: none, gzip, snappy, lz4 or zstd; with a codec, the values can be
-    /// compressed to about half
+    /// Compression codec: none, gzip, snappy, lz4 or zstd; with a codec, the values are
+    /// compressible to about half their size
     #[arg(long, value_name = "CODEC", default_value = "none", value_parser = codec)]
     pub compression_type: Compression,
 }
 
 fn codec(text: &str) -> Result<Compression, &'static str> {
-    Compression::from_name(text).ok_or("not one of none, gzip, snappy, lz4, zstd")
+    Compression::from_name(text).ok_or("expected one of none, gzip, snappy, lz4, zstd")
 }
 
-/// The largest request: Kafka's `socket.request.max.bytes`.
+/// The maximum request size: Kafka's `socket.request.max.bytes`.
 const LARGEST: usize = 100 * 1024 * 1024;
 
 impl RecordOptions {
-    /// Refuses what no broker takes.
+    /// Rejects batch sizes that no broker accepts.
     pub(crate) fn check(&self) -> Result<(), BenchError> {
         if self.batch_records == 0 {
             return Err(BenchError::options("--batch-records must be at least 1"));
         }
         if self.batch_records.saturating_mul(self.record_size.saturating_add(16)) > LARGEST {
-            return Err(BenchError::options("a batch of more than 100 MB is taken by no broker"));
+            return Err(BenchError::options("batch too large: brokers accept at most 100 MB"));
         }
         Ok(())
     }
 }
 
-/// How long it goes on.
+/// The duration of a benchmark.
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[group(skip)]
 pub struct TimeOptions {
-    /// Seconds that are measured
+    /// Seconds to measure
     #[arg(long, value_name = "S", default_value_t = 5.0)]
     pub seconds: f64,
-    /// Seconds of load before, that are not
+    /// Seconds of unmeasured warm-up load
     #[arg(long, value_name = "S", default_value_t = 2.0)]
     pub warmup: f64,
 }
 
 impl TimeOptions {
-    /// Refuses what is no time.
+    /// Rejects invalid durations.
     pub(crate) fn check(&self) -> Result<(), BenchError> {
         let possible = |seconds: f64| (0.0..1e6).contains(&seconds);
         if possible(self.seconds) && possible(self.warmup) && self.seconds > 0.0 {
             return Ok(());
         }
-        Err(BenchError::options("--seconds must be more than 0, and --warmup not less"))
+        Err(BenchError::options("--seconds must be positive, and --warmup must not be negative"))
     }
 }
 
-/// `acks` as producers write it.
+/// Parses `acks` as written in a producer configuration.
 pub(crate) fn acks(text: &str) -> Result<i16, &'static str> {
     match text {
         "0" => Ok(0),
         "1" => Ok(1),
         "-1" | "all" => Ok(-1),
-        _ => Err("not one of 0, 1, all"),
+        _ => Err("expected one of 0, 1, all"),
     }
 }
 
-/// A number of bytes or records that may be written as `1e9`.
+/// Parses a number of bytes or records, which may be written like `1e9`.
 pub(crate) fn large(text: &str) -> Result<u64, &'static str> {
     match text.parse::<f64>() {
         Ok(number) if (0.0..=1e18).contains(&number) => Ok(number as u64),

@@ -1,4 +1,4 @@
-//! Pairs of a sender and a reader, whatever they speak: connected, let loose, stopped, reported.
+//! Runs sender and reader pairs of either protocol, and reports their end-to-end latency.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use crate::run::{Observed, observe};
 use crate::stop::Stop;
 use crate::usage::Work;
 
-/// Senders and readers. Each side has its own threads, or the time one takes would count as the
-/// broker's.
+/// Paired senders and readers. Each side has its own threads, so that neither side's CPU time shows
+/// up as broker latency.
 pub(crate) struct Pairs<S: Actor, R: Actor> {
     senders: Fleet,
     readers: Fleet,
@@ -25,7 +25,7 @@ pub(crate) struct Pairs<S: Actor, R: Actor> {
 }
 
 impl<S: Bearer, R: Bearer> Pairs<S, R> {
-    /// No pair yet, and `threads` threads for each side.
+    /// Starts `threads` threads for each side, with no pairs yet.
     pub(crate) fn start(threads: usize) -> Self {
         Self {
             senders: Fleet::start(threads),
@@ -46,8 +46,8 @@ impl<S: Bearer, R: Bearer> Pairs<S, R> {
         self.reading.push(self.readers.spawn(index, reader));
     }
 
-    /// Connects all, lets them run through the window, and stops them; `record_size` is in the
-    /// result.
+    /// Connects all pairs, runs them for the window, and stops them. `record_size` is used to
+    /// compute the result.
     pub(crate) async fn run(
         mut self,
         window: &Arc<Window>,
@@ -86,7 +86,7 @@ impl<S: Bearer, R: Bearer> Pairs<S, R> {
         }
     }
 
-    /// The result; none if they ended before the window did.
+    /// Builds the result, or returns `None` if the run ended before the measurement started.
     fn report(&self, observed: &Observed, record_size: usize, stop: &Stop) -> Option<Report> {
         let mut report = Report::new("tail");
         let used = observed.used?;
@@ -97,7 +97,7 @@ impl<S: Bearer, R: Bearer> Pairs<S, R> {
         report.latencies("ack_us", &acks);
         report.set("send_lag_us", lag.to_json());
         observed.write(&mut report, stop);
-        // what the senders were told; readers fail at the first error
+        // report the senders' errors; a reader fails the run at its first error
         report.set("errors", sent.errors);
         if sent.errors > 0 {
             report.set("first_error", sent.first_error);
@@ -114,10 +114,10 @@ impl<S: Bearer, R: Bearer> Pairs<S, R> {
     }
 }
 
-/// Refuses numbers that are no load.
+/// Rejects a pair count or rate that would generate no load.
 pub(crate) fn check(pairs: u16, rate: f64) -> Result<(), BenchError> {
     if pairs == 0 || !(rate > 0.0 && rate < 1e9) {
-        return Err(BenchError::options("--pairs must be at least 1 and --rate more than 0"));
+        return Err(BenchError::options("--pairs must be at least 1, and --rate must be positive"));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Results: one line of JSON, or the same as text.
+//! Benchmark results, as one line of JSON or as text.
 
 use serde_json::{Map, Value, json};
 
@@ -12,7 +12,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// A result of a kind of measurement.
+    /// Creates an empty result for the benchmark type `mode`.
     pub(crate) fn new(mode: &str) -> Self {
         let mut report = Self::default();
         report.set("mode", mode);
@@ -29,13 +29,13 @@ impl Report {
         self.set(name, rounded(value));
     }
 
-    /// Sets a field to the figures of latencies, and keeps their curve for the plot.
+    /// Sets a field to a latency summary, and keeps the percentile curve for the plot.
     pub(crate) fn latencies(&mut self, name: &str, latencies: &Latencies) {
         self.set(name, latencies.to_json());
         self.curves.push((name.trim_end_matches("_us").to_owned(), latencies.curve()));
     }
 
-    /// Takes over a curve of another result under a name of its own, in place of an earlier one.
+    /// Copies `curve` from another result under `name`, replacing any curve with that name.
     pub(crate) fn take_curve(&mut self, curve: &str, other: &Self, name: &str) {
         self.curves.retain(|(kept, _)| kept != name);
         let found = other.curves.iter().filter(|(of, _)| of == curve);
@@ -53,7 +53,7 @@ impl Report {
         Value::Object(self.fields.clone())
     }
 
-    /// The result as a few lines for a reader.
+    /// The result as human-readable text.
     #[must_use]
     pub fn text(&self) -> String {
         let text = crate::text::lines(&self.json()).join("\n");
@@ -63,7 +63,7 @@ impl Report {
         }
     }
 
-    /// The result as a picture.
+    /// The result as an SVG plot.
     #[must_use]
     pub fn svg(&self) -> String {
         let mode = self.fields.get("mode").and_then(Value::as_str).unwrap_or_default();
@@ -71,27 +71,27 @@ impl Report {
         crate::svg::percentiles(label, &self.curves)
     }
 
-    /// Whether the measurement can be believed: nothing failed, nothing is missing.
+    /// Whether the result is valid: nothing failed and no records are missing.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         sound(&self.json())
     }
 
-    /// Whether Ctrl-C ended it.
+    /// Whether Ctrl-C interrupted the benchmark.
     #[must_use]
     pub fn was_interrupted(&self) -> bool {
         self.fields.get("interrupted") == Some(&json!(true))
     }
 }
 
-/// Whether a result says that nothing failed and nothing is missing.
+/// Whether a JSON result reports no failures and no missing records.
 pub(crate) fn sound(result: &Value) -> bool {
     let no = |name: &str| result.get(name).is_none_or(|value| value == &json!(0));
     let yes = |name: &str| result.get(name).is_none_or(|value| value == &json!(true));
     no("errors") && yes("stored_ok") && yes("delivered_ok") && result.get("failed").is_none()
 }
 
-/// Three decimals, or none for what is large: more would be noise.
+/// Rounds to three decimals, or to an integer from 1,000 up. More digits would be noise.
 pub(crate) fn rounded(value: f64) -> f64 {
     if !value.is_finite() {
         return 0.0;
@@ -99,7 +99,7 @@ pub(crate) fn rounded(value: f64) -> f64 {
     if value.abs() >= 1000.0 { value.round() } else { (value * 1000.0).round() / 1000.0 }
 }
 
-/// A number for a reader: three digits and a unit prefix.
+/// Formats a number with three significant digits and an SI prefix.
 pub(crate) fn count(value: f64) -> String {
     let (scaled, unit) = match value.abs() {
         v if v >= 1e9 => (value / 1e9, " G"),
@@ -110,7 +110,7 @@ pub(crate) fn count(value: f64) -> String {
     format!("{}{unit}", digits(scaled))
 }
 
-/// Microseconds for a reader.
+/// Formats microseconds with a suitable unit.
 pub(crate) fn time(microseconds: f64) -> String {
     match microseconds.abs() {
         v if v >= 1e6 => format!("{} s", digits(microseconds / 1e6)),
@@ -119,7 +119,7 @@ pub(crate) fn time(microseconds: f64) -> String {
     }
 }
 
-/// Three digits.
+/// Formats a number with about three significant digits.
 pub(crate) fn digits(value: f64) -> String {
     let text = match value.abs() {
         v if v >= 99.95 => return format!("{value:.0}"),

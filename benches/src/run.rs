@@ -1,4 +1,5 @@
-//! One run of a fleet: all connect, the window opens, they begin, they are watched until they end.
+//! Drives one run of a fleet: connects the actors, opens the window, starts the load and measures
+//! it.
 
 use std::sync::Arc;
 
@@ -14,27 +15,27 @@ use crate::report::Report;
 use crate::stop::Stop;
 use crate::usage::{Meter, Used};
 
-/// What became of a run.
+/// The outcome of a run.
 pub(crate) struct Run {
     pub(crate) observed: Observed,
-    /// Latencies, and how late requests of an open loop left.
+    /// The request latencies, and the send lag of an open loop.
     pub(crate) latencies: (Latencies, Latencies),
 }
 
-/// What was seen of any load.
+/// The measurements common to every kind of load.
 pub(crate) struct Observed {
-    /// What was used inside the window; none if it ended before.
+    /// The resource usage inside the window; `None` if the run ended during the warm-up.
     pub(crate) used: Option<Used>,
-    /// What was counted inside the window.
+    /// The counts inside the window.
     pub(crate) inside: Counts,
-    /// What was counted in all.
+    /// The counts of the whole run.
     pub(crate) all: Counts,
-    /// What ended it.
+    /// The error that ended the run, if any.
     pub(crate) failed: Option<BenchError>,
 }
 
 impl Observed {
-    /// Writes down errors and whether it was ended early.
+    /// Adds the errors, and whether the run was interrupted, to the report.
     pub(crate) fn write(&self, report: &mut Report, stop: &Stop) {
         report.set("errors", self.all.errors);
         if self.all.errors > 0 {
@@ -49,7 +50,7 @@ impl Observed {
     }
 }
 
-/// Lets actors that bear load connect, then begin, and measures until they are done.
+/// Connects and starts the load actors, and measures until they finish.
 pub(crate) async fn run_fleet<A: Bearer>(
     fleet: Fleet,
     actors: Vec<Addr<A>>,
@@ -71,8 +72,7 @@ pub(crate) async fn run_fleet<A: Bearer>(
     run
 }
 
-/// Measures from the window's beginning to its end while `work` goes on, and waits for the end of
-/// `work`.
+/// Measures for the duration of the window while `work` runs, then waits for `work` to finish.
 pub(crate) async fn observe(
     fleet: &Fleet,
     window: &Window,
@@ -84,7 +84,7 @@ pub(crate) async fn observe(
     let ended = Notify::new();
     let until = async |at| {
         tokio::select! {
-            // on a stalled machine all may have come: then the time is what counts
+            // after a machine stall all branches may be ready; the timer takes priority
             biased;
             () = crate::clock::sleep_until(at) => true,
             () = stop.wait() => false,

@@ -1,9 +1,9 @@
-//! Standstills of the machine: a thread on each core that sleeps two milliseconds at a time and
-//! writes down by how much it woke late.
+//! Detects machine stalls: a thread on each core sleeps 2 ms at a time and records how late it
+//! wakes.
 //!
-//! At real-time priority neither the broker nor the bench actors can keep it waiting; what it sees
-//! is the kernel's own work on its core, and a host that holds the whole virtual machine still. The
-//! latter holds all cores at once.
+//! At real-time priority, neither the broker nor the bench actors can delay these threads. They see
+//! only kernel work on their core, and pauses of the whole virtual machine by its host, which stall
+//! all cores at once.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -20,33 +20,33 @@ use crate::floors::thread_cpu;
 use crate::histogram::{Latencies, as_f64};
 use crate::report::Report;
 
-/// Slept at a time: a wake-up of a core that slept costs a virtual machine some 20 µs, and what is
-/// found this way is no shorter than what it is to explain.
+/// The sleep interval in nanoseconds. Waking an idle core costs a virtual machine about 20 µs, and
+/// the stalls of interest are long enough to be detected at this interval.
 const NAP: u64 = 2_000_000;
-/// What is later than this is a gap.
+/// A wake-up that is late by more than this many nanoseconds counts as a gap.
 const GAP: u64 = 4_000_000;
-/// Gaps of a core that are remembered one by one.
+/// The maximum number of gaps recorded per core.
 const MOST: usize = 10_000;
 
-/// The running threads.
+/// The running stall detection threads.
 pub(crate) struct StallMeter {
     ended: Arc<AtomicBool>,
     threads: Vec<JoinHandle<Core>>,
 }
 
-/// What the thread of one core has seen.
+/// The measurements of one core's thread.
 #[derive(Debug, Default)]
 struct Core {
     late: Latencies,
-    /// From when it should have woken to when it did.
+    /// The scheduled and the actual wake-up time of each gap.
     gaps: Vec<(u64, u64)>,
     real_time: bool,
-    /// Share of the core that the thread itself took.
+    /// The fraction of the core that the measuring thread itself used.
     cpu: f64,
 }
 
 impl StallMeter {
-    /// Begins on each core that this process may use.
+    /// Starts a thread on each core that this process may use.
     pub(crate) fn start() -> Self {
         let ended = Arc::new(AtomicBool::new(false));
         let allowed = sched_getaffinity(None).unwrap_or_default();
@@ -60,7 +60,7 @@ impl StallMeter {
         Self { ended, threads }
     }
 
-    /// Ends; a thread that cannot be asked has seen nothing.
+    /// Stops the threads. A thread that panicked contributes no measurements.
     pub(crate) fn stop(self) -> Stalls {
         self.ended.store(true, Ordering::Relaxed);
         Stalls(self.threads.into_iter().map(|thread| thread.join().unwrap_or_default()).collect())
@@ -70,14 +70,14 @@ impl StallMeter {
 fn watch(core: usize, ended: &AtomicBool) -> Core {
     let mut only = CpuSet::new();
     only.set(core);
-    // wherever else it runs, it still sees when the whole machine stands still
+    // if pinning fails, the thread still detects stalls of the whole machine
     _ = sched_setaffinity(None, &only);
     let mut seen = Core { real_time: real_time(), ..Core::default() };
     let (begun, cpu) = (now(), thread_cpu());
     let nap = Timespec { tv_sec: 0, tv_nsec: NAP.cast_signed() };
     loop {
         let due = now() + NAP;
-        // a signal wakes it early, and then it is not late
+        // a signal can wake the thread early, which does not count as late
         _ = clock_nanosleep_relative(ClockId::Monotonic, &nap);
         let woke = now();
         seen.late.record(due, woke);
@@ -93,7 +93,7 @@ fn watch(core: usize, ended: &AtomicBool) -> Core {
     seen
 }
 
-/// Asks for real-time priority for this thread, by the system's own tool; whether it was given.
+/// Requests real-time priority for this thread with `chrt`. Returns whether it was granted.
 fn real_time() -> bool {
     let thread = gettid().as_raw_nonzero().to_string();
     let mut tool = Command::new("chrt");
@@ -101,11 +101,11 @@ fn real_time() -> bool {
     tool.status().is_ok_and(|status| status.success())
 }
 
-/// What all cores have seen.
+/// The stall measurements of all cores.
 pub(crate) struct Stalls(Vec<Core>);
 
 impl Stalls {
-    /// Adds the figures to a result.
+    /// Adds the stall statistics to a result.
     pub(crate) fn write(&self, report: &mut Report) {
         let mut late = Latencies::new();
         self.0.iter().for_each(|core| late.add(&core.late));
@@ -122,7 +122,7 @@ impl Stalls {
         report.number("stall_meter_cpu_pct", cpu);
     }
 
-    /// How long all cores were held at the same time.
+    /// Returns the total time for which all cores were stalled at once.
     fn all_at_once(&self) -> u64 {
         let mut cores = self.0.iter().map(|core| core.gaps.clone());
         let first = cores.next().unwrap_or_default();
@@ -150,7 +150,7 @@ mod tests {
         assert_eq!(stalls.0.len(), sched_getaffinity(None).unwrap().count() as usize);
         for core in &stalls.0 {
             let naps = core.late.count();
-            assert!((1..=most).contains(&naps), "a nap is no shorter than it should be: {naps}");
+            assert!((1..=most).contains(&naps), "sleeps must not end early: {naps}");
             assert!(core.gaps.len() <= MOST && core.cpu < 1.0);
         }
         let mut report = Report::new("x");

@@ -1,4 +1,4 @@
-//! A broker's start: from the start of its process to the first replies.
+//! Startup benchmark: the time from launching a broker process to its first responses.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -15,36 +15,36 @@ use crate::report::Report;
 use crate::stop::Stop;
 use crate::usage::{Cpu, Memory};
 
-/// Measure a start: start the command, ask it until it answers, and stop it.
+/// Benchmark startup: run the command, poll until the broker responds, then stop it.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct StartupOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub common: Common,
-    /// Leave the broker running; its process id is in the result
+    /// Leave the broker running; its process id is included in the result
     #[arg(long)]
     pub keep_running: bool,
-    /// Seconds that the start may take
+    /// Startup timeout in seconds
     #[arg(long, value_name = "S", default_value_t = 60.0)]
     pub timeout: f64,
-    /// The broker's command, behind `--`; it must stay in the foreground
+    /// Command that starts the broker, after `--`; it must stay in the foreground
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub command: Vec<OsString>,
 }
 
-/// A broker that was started; dropping it kills it.
+/// A running broker process, killed on drop.
 pub(crate) struct Started {
     child: Option<Child>,
-    /// The start, as figures.
+    /// The startup measurements.
     pub(crate) report: Report,
 }
 
-/// How long a broker may take to end when it is asked to.
+/// How long a broker may take to exit after SIGTERM.
 const END: u64 = 30 * SECOND;
 
 impl Started {
-    /// Starts a broker and waits until it answers at `address`.
+    /// Starts a broker and waits until it responds at `address`.
     pub(crate) async fn start(
         command: Command,
         (protocol, address): (Protocol, &str),
@@ -52,12 +52,13 @@ impl Started {
         stop: &Stop,
     ) -> Result<Self, BenchError> {
         if tokio::net::TcpStream::connect(address).await.is_ok() {
-            let what = format!("{address} is taken: a broker answers there before the start");
+            let what = format!("{address} is already in use: another server is listening there");
             return Err(BenchError::Options { what });
         }
         let program = command.get_program().to_string_lossy().into_owned();
         let mut command = command;
-        // signals of the terminal are for this process, which ends the broker itself
+        // use a separate process group, so that Ctrl-C reaches only this process, which then stops
+        // the broker
         command.stdin(Stdio::null()).process_group(0);
         let begun = now();
         let child = command.spawn().map_err(BenchError::system(format!("cannot run {program}")))?;
@@ -76,11 +77,11 @@ impl Started {
         let mut answered = false;
         loop {
             if let Some(status) = self.ended() {
-                let what = format!("the broker ended before it served: {status}");
+                let what = format!("the broker exited before it was ready: {status}");
                 return Err(BenchError::Options { what });
             }
             if seconds(now() - begun) > timeout {
-                return Err(BenchError::Late { what: "the start of the broker".into() });
+                return Err(BenchError::Late { what: "the broker to start".into() });
             }
             if stop.asked() {
                 return Err(BenchError::Interrupted);
@@ -118,19 +119,20 @@ impl Started {
         self.child.as_mut()?.try_wait().ok().flatten()
     }
 
-    /// Lets it go on by itself.
+    /// Detaches the process, so that it keeps running.
     fn leave(&mut self) {
         self.child = None;
     }
 
-    /// Asks it to end and waits; returns how long it took. It is killed if that is too long.
+    /// Sends SIGTERM, waits for the exit, and returns the seconds taken. Kills the process on
+    /// timeout.
     pub(crate) async fn stop(&mut self) -> f64 {
         let begun = now();
         let id = self.pid().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
         if let Some(id) = id
             && self.ended().is_none()
         {
-            // it may end at this very moment
+            // the process may have just exited
             _ = kill_process(id, Signal::TERM);
         }
         while self.child.is_some() && self.ended().is_none() && now() - begun < END {
@@ -142,7 +144,7 @@ impl Started {
 
     fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // nothing to do about a process that cannot be killed
+            // nothing can be done if the kill fails
             _ = child.kill();
             _ = child.wait();
         }
@@ -155,19 +157,19 @@ impl Drop for Started {
     }
 }
 
-/// Starts a broker, and stops it.
+/// Runs the startup benchmark.
 pub(crate) async fn run(
     options: &StartupOptions,
     protocol: Protocol,
     stop: &Stop,
 ) -> Result<Report, BenchError> {
     let Some((program, arguments)) = options.command.split_first() else {
-        return Err(BenchError::options("give the broker's command behind --"));
+        return Err(BenchError::options("specify the broker's command after --"));
     };
     let mut command = Command::new(program);
     command.args(arguments);
     if options.common.json {
-        // standard output is for the result
+        // stdout is reserved for the result
         command.stdout(Stdio::null());
     }
     let at = (protocol, options.common.bootstrap_server.as_str());

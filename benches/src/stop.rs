@@ -1,14 +1,15 @@
-//! Ctrl-C: the first ends a measurement early, with what there is; the second ends the process.
+//! Ctrl-C handling: the first ends the benchmark early with a partial result; the second exits the
+//! process.
 
 use std::sync::Arc;
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// The exit code of a run that Ctrl-C ended.
+/// The exit code of a run interrupted by Ctrl-C.
 pub const INTERRUPTED: u8 = 130;
 
-/// Knows whether the run is to end.
+/// A cancellation signal for a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Stop(watch::Receiver<bool>);
 
@@ -18,13 +19,13 @@ impl Stop {
         let (asked, stop) = watch::channel(false);
         actix::spawn(async move {
             let kinds = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
-            // without handlers the signals end the process as they always do
+            // without handlers, the signals keep their default action and end the process
             let (Ok(mut interrupt), Ok(mut terminate)) = kinds else { return };
             tokio::select! {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
-            // nobody listens once the run is over
+            // there may be no receiver left if the run has finished
             asked.send_replace(true);
             tokio::select! {
                 _ = interrupt.recv() => {}
@@ -35,7 +36,7 @@ impl Stop {
         Self(stop)
     }
 
-    /// A part of the run, which ends with it or when the sender says so.
+    /// Creates a child signal, triggered either by this signal or by the returned sender.
     pub(crate) fn part(&self) -> (Arc<watch::Sender<bool>>, Self) {
         let (asked, part) = watch::channel(false);
         let asked = Arc::new(asked);
@@ -49,16 +50,16 @@ impl Stop {
         (asked, Self(part))
     }
 
-    /// Whether the run is to end.
+    /// Whether a stop has been requested.
     pub(crate) fn asked(&self) -> bool {
         *self.0.borrow()
     }
 
-    /// Returns when the run is to end.
+    /// Waits until a stop is requested.
     pub(crate) async fn wait(&self) {
         let mut stop = self.0.clone();
         if stop.wait_for(|asked| *asked).await.is_err() {
-            // no signal can come any more
+            // the sender is gone, so no stop can be requested any more
             std::future::pending().await
         }
     }

@@ -1,7 +1,7 @@
-//! Pictures, drawn by hand: a curve of percentiles and bars side by side.
+//! Hand-written SVG plots: percentile curves and grouped bar charts.
 //!
-//! They bring their background with them and follow the reader's choice of light or dark, so that
-//! they can be read on any page.
+//! Each plot has its own background and follows the viewer's light or dark theme, so that it is
+//! legible on any page.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use crate::report::time;
 
 const WIDTH: f64 = 760.0;
 
-/// Background, words, side notes, lines, and the colours of the series: on light, and on dark.
+/// The colours of the background, text, notes, grid lines and series, for light and dark themes.
 const STYLE: &str = "\
 .bg{fill:#fff;stroke:#d1d9e0}.t{fill:#1f2328}.n{fill:#59636e}.g{stroke:#d1d9e0}\
 .c0{color:#0969da}.c1{color:#bc6a00}.c2{color:#1a7f37}.c3{color:#8250df}.c4{color:#cf222e}\
@@ -18,10 +18,10 @@ const STYLE: &str = "\
 .bg{fill:#0d1117;stroke:#3d444d}.t{fill:#f0f6fc}.n{fill:#9198a1}.g{stroke:#3d444d}\
 .c0{color:#4493f8}.c1{color:#db8d1f}.c2{color:#3fb950}.c3{color:#ab7df8}.c4{color:#f85149}\
 .c5{color:#9198a1}}";
-/// How many series have a colour of their own.
+/// The number of distinct series colours.
 const SERIES: usize = 6;
 
-/// Text that may stand inside an element.
+/// Escapes text for use in XML.
 fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
@@ -64,13 +64,13 @@ fn rect(out: &mut String, (x, y): (f64, f64), width: f64, height: f64, series: u
     );
 }
 
-/// Where a value lies between two others on a logarithmic scale, from 0 to 1.
+/// Returns the position of `value` between `low` and `high` on a logarithmic scale, from 0 to 1.
 fn log_share(value: f64, low: f64, high: f64) -> f64 {
     let span = (high / low).ln();
     if span > 0.0 { ((value / low).ln() / span).clamp(0.0, 1.0) } else { 0.0 }
 }
 
-/// Powers of ten around the values.
+/// Returns the powers of ten that enclose the values.
 fn decades(values: impl Iterator<Item = f64>) -> (f64, f64) {
     let (low, high) = values
         .filter(|value| *value > 0.0)
@@ -88,8 +88,8 @@ fn steps(low: f64, high: f64) -> impl Iterator<Item = f64> {
         .take_while(move |step| *step <= high * 1.01)
 }
 
-/// Latency by percentile, one curve for each name: to the right each step is another nine, upwards
-/// each step is ten times as long.
+/// Plots latency by percentile, one curve per name. Both axes are logarithmic: each step right adds
+/// a nine to the percentile, and each step up multiplies the latency by ten.
 pub(crate) fn percentiles(title: &str, curves: &[(String, Vec<(f64, f64)>)]) -> String {
     const HEIGHT: f64 = 420.0;
     let (left, right, top, bottom) = (80.0, WIDTH - 20.0, 40.0, HEIGHT - 60.0);
@@ -130,7 +130,7 @@ fn legend(out: &mut String, left: f64, y: f64, index: usize, name: &str) {
     text(out, (x + 18.0, y), "start", "t", name);
 }
 
-/// A bar and what is written at its end.
+/// A bar and its label.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Bar {
     pub(crate) value: f64,
@@ -144,14 +144,14 @@ pub(crate) type Row = (String, Vec<Option<Bar>>);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Chart<'a> {
     pub(crate) title: &'a str,
-    /// A line below the title: what was measured, where and when.
+    /// The subtitle: what was measured, where and when.
     pub(crate) note: &'a str,
     pub(crate) series: &'a [&'a str],
     pub(crate) rows: &'a [Row],
 }
 
-/// Bars side by side. Each row has a scale of its own, from nothing to its longest bar: what is
-/// compared are the series, not the rows.
+/// Plots grouped bars. Each row is scaled from zero to its longest bar, because the chart compares
+/// series, not rows.
 pub(crate) fn bars(chart: &Chart<'_>) -> String {
     const BAR: f64 = 14.0;
     let (left, right, top) = (230.0, WIDTH - 210.0, 84.0);
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn they_can_be_read_on_light_and_on_dark() {
         let svg = chart(&[("row".to_owned(), vec![bar(1.0), bar(2.0)])]);
-        assert!(svg.contains("class=\"bg\""), "a background of its own");
+        assert!(svg.contains("class=\"bg\""), "the plot has its own background");
         let (light, dark) = STYLE.split_once("@media").unwrap();
         for class in svg.split("class=\"").skip(1).map(|rest| &rest[..rest.find('"').unwrap()]) {
             let rule = format!(".{class}{{");

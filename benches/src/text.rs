@@ -1,4 +1,4 @@
-//! A result as text: the same for one run and for the cells of a comparison.
+//! Text formatting of results, for a single run and for the cells of a comparison table.
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use crate::error::code_name;
 use crate::report::{count, digits, time};
 use crate::usage::disturbance;
 
-/// The lines of a result for a reader.
+/// Formats a result as human-readable lines.
 pub(crate) fn lines(result: &Value) -> Vec<String> {
     let mut lines = Vec::new();
     for part in parts(result) {
@@ -16,7 +16,7 @@ pub(crate) fn lines(result: &Value) -> Vec<String> {
     lines
 }
 
-/// The few figures of a result that a cell of a table has room for.
+/// Formats the key figures of a result for a table cell.
 pub(crate) fn cell(result: &Value) -> String {
     if let Some(error) = result.get("error").and_then(Value::as_str) {
         return format!("error: {error}");
@@ -44,7 +44,7 @@ pub(crate) fn cell(result: &Value) -> String {
             number(result, "/broker/rss_mb").map(|n| format!("{} MB resident", digits(n)))
         }
         _ => {
-            // where each message is a request of its own
+            // with NATS, each message is a separate request
             let unit = if result["protocol"] == "nats" { "message" } else { "request" };
             number(result, "/broker/cpu_us_per_req").map(|n| format!("{} µs/{unit}", digits(n)))
         }
@@ -62,7 +62,7 @@ pub(crate) fn cell(result: &Value) -> String {
     cell
 }
 
-/// A result in one line.
+/// Formats a result as one line.
 pub(crate) fn line(result: &Value) -> String {
     parts(result).join("; ")
 }
@@ -77,7 +77,7 @@ fn with(out: &mut Vec<String>, value: Option<f64>, show: impl FnOnce(f64) -> Str
     }
 }
 
-/// The parts of a result, each beginning with a word for what it is about.
+/// Returns the parts of a result, each starting with a one-word heading.
 fn parts(result: &Value) -> Vec<String> {
     let mut parts = Vec::new();
     if let Some(error) = result.get("error").and_then(Value::as_str) {
@@ -123,7 +123,7 @@ fn latency(result: &Value, name: &str, field: &str) -> Option<String> {
     Some(format!("{name} {}", shown.collect::<Vec<_>>().join(" ")))
 }
 
-/// A field, the word it is shown under, and how.
+/// A JSON field, its heading, and its formatter.
 type Figure = (&'static str, &'static str, fn(f64) -> String);
 
 /// Figures that only some measurements have.
@@ -131,7 +131,7 @@ const FIGURES: &[Figure] = &[
     ("api_versions_s", "ready", |s| format!("first reply after {}", time(s * 1e6))),
     ("metadata_s", "ready", |s| format!("metadata after {}", time(s * 1e6))),
     ("cpu_s", "ready", |s| match s {
-        // the kernel counts in hundredths of a second
+        // the kernel reports CPU time in 10 ms ticks
         s if s < 0.01 => "under 10 ms of CPU".to_owned(),
         s => format!("{} of CPU", time(s * 1e6)),
     }),
@@ -176,7 +176,7 @@ fn figures(result: &Value) -> Vec<String> {
     parts.into_iter().map(|(word, shown)| format!("{word} {}", shown.join(", "))).collect()
 }
 
-/// What a request costs at each size of a growing thing.
+/// Formats the cost per request at each size of a scalability benchmark.
 fn growth(result: &Value, list: &str) -> Vec<String> {
     let points = result.get(list).and_then(Value::as_array);
     let shown = points.into_iter().flatten().map(|point| {
@@ -214,7 +214,7 @@ fn client(result: &Value) -> Option<String> {
     Some(format!("client {own:.0} % of a core, others {others:.0} %{host}{disturbed}"))
 }
 
-/// What a reader must not miss.
+/// Formats errors, failures and the stored-record check, which the user must not miss.
 fn trouble(result: &Value) -> Vec<String> {
     let mut parts = Vec::new();
     let get = |name: &str| result.get(name).and_then(Value::as_i64).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Many partitions: how long it takes to make them and to write to each for the first time.
+//! Partition benchmark: the time to create many partitions and write the first batch to each.
 
 use crate::clock::{now, seconds};
 use crate::error::BenchError;
@@ -10,10 +10,10 @@ use crate::stop::Stop;
 use crate::usage::{Cpu, Memory, growth};
 use crate::wire::{Client, LATEST};
 
-/// Measure many partitions: creating them, and the first batch to each.
+/// Benchmark creating many partitions and writing the first batch to each.
 ///
-/// Makes one topic of --partitions partitions and writes one batch to each, up to a hundred
-/// partitions in a request.
+/// Creates one topic with --partitions partitions and writes one batch to each, up to 100
+/// partitions per request.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct TopicsOptions {
@@ -25,7 +25,7 @@ pub struct TopicsOptions {
     pub topic: TopicOptions,
 }
 
-/// Makes the topic and writes to it.
+/// Creates the topic and writes to it.
 pub(crate) async fn run(options: &TopicsOptions, stop: &Stop) -> Result<Report, BenchError> {
     let pid = options.common.pid;
     let mut client = Client::connect(&options.common.bootstrap_server).await?;

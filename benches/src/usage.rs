@@ -1,4 +1,4 @@
-//! What the broker, this client and the machine used, from `/proc`.
+//! Resource usage of the broker, this client and the machine, read from `/proc`.
 
 use std::fs;
 
@@ -8,29 +8,29 @@ use crate::clock::{now, seconds};
 use crate::histogram::as_f64;
 use crate::report::rounded;
 
-/// Processor seconds.
+/// CPU time in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Cpu {
-    /// In user mode.
+    /// The time in user mode.
     pub(crate) user: f64,
-    /// In the kernel.
+    /// The time in kernel mode.
     pub(crate) system: f64,
 }
 
 impl Cpu {
-    /// What process `id` has used since it began, ended threads included.
+    /// Returns the CPU time of process `id` since its start, including threads that have exited.
     pub(crate) fn of(id: u32) -> Option<Self> {
         Self::parse(&fs::read_to_string(format!("/proc/{id}/stat")).ok()?, tick())
     }
 
     fn parse(stat: &str, tick: f64) -> Option<Self> {
-        // the name of the program stands in parentheses and may hold anything
+        // the program name is in parentheses and may contain any character
         let mut fields = stat.get(stat.rfind(')')? + 2..)?.split(' ').skip(11);
         let mut next = || fields.next()?.parse::<f64>().ok().map(|ticks| ticks / tick);
         Some(Self { user: next()?, system: next()? })
     }
 
-    /// Both together.
+    /// Returns user plus system time.
     pub(crate) fn total(self) -> f64 {
         self.user + self.system
     }
@@ -40,7 +40,7 @@ impl Cpu {
     }
 }
 
-/// The kernel's clock ticks in a second.
+/// Returns the kernel's clock ticks per second.
 fn tick() -> f64 {
     as_f64(rustix::param::clock_ticks_per_second())
 }
@@ -48,7 +48,7 @@ fn tick() -> f64 {
 /// The memory of a process, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Memory {
-    /// Resident.
+    /// The resident set size.
     pub(crate) resident: u64,
     anonymous: u64,
     file: u64,
@@ -57,7 +57,7 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// What process `id` has now.
+    /// Returns the current memory usage of process `id`.
     pub(crate) fn of(id: u32) -> Option<Self> {
         Some(Self::parse(&fs::read_to_string(format!("/proc/{id}/status")).ok()?))
     }
@@ -76,7 +76,7 @@ impl Memory {
         }
     }
 
-    /// What goes into a result.
+    /// Returns the summary for a result.
     pub(crate) fn to_json(self) -> Value {
         let mb = |bytes: u64| rounded(as_f64(bytes) / 1e6);
         json!({
@@ -89,12 +89,12 @@ impl Memory {
     }
 }
 
-/// The growth of a process's resident memory in bytes; none without a process.
+/// Returns the growth of resident memory in bytes, or `None` if a sample is missing.
 pub(crate) fn growth(before: Option<Memory>, after: Option<Memory>) -> Option<f64> {
     Some(as_f64(after?.resident) - as_f64(before?.resident))
 }
 
-/// Seconds the machine was busy, and was kept waiting by its host.
+/// Returns the machine's busy time and steal time, in seconds.
 pub(crate) fn machine() -> (f64, f64) {
     parse_machine(&fs::read_to_string("/proc/stat").unwrap_or_default(), tick())
 }
@@ -104,7 +104,7 @@ fn parse_machine(stat: &str, tick: f64) -> (f64, f64) {
     let ticks = line.split_whitespace().skip(1).map(|field| field.parse::<f64>().unwrap_or(0.0));
     let mut busy = 0.0;
     let mut stolen = 0.0;
-    // user, nice, system, idle, waiting for disks, interrupts, soft interrupts, stolen
+    // user, nice, system, idle, iowait, irq, softirq, steal
     for (index, count) in ticks.enumerate() {
         match index {
             0 | 1 | 2 | 5 | 6 => busy += count / tick,
@@ -115,29 +115,31 @@ fn parse_machine(stat: &str, tick: f64) -> (f64, f64) {
     (busy, stolen)
 }
 
-/// Megabytes that wait to be written to disks.
+/// Returns the megabytes of pages that are dirty or under write-back.
 pub(crate) fn dirty_mb() -> f64 {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let lines = text.lines().filter(|l| l.starts_with("Dirty:") || l.starts_with("Writeback:"));
     lines.filter_map(|l| l.split_whitespace().nth(1)?.parse::<f64>().ok()).sum::<f64>() / 1e3
 }
 
-/// Percent of a core that others may use, and that the host may take, before a result is marked.
+/// The CPU usage of other processes and the steal time, in percent of a core, above which a result
+/// is marked as disturbed.
 const DISTURBING: [(&str, f64); 2] = [("other_cpu_pct", 25.0), ("steal_pct", 5.0)];
 
-/// How much others on the machine, or its host, disturbed a measurement; above 1 it is marked.
+/// Returns how much other processes or the VM host disturbed a measurement. Above 1, the result is
+/// marked.
 pub(crate) fn disturbance(result: &Value) -> f64 {
     let share = |(name, most): &(&str, f64)| result.get(*name)?.as_f64().map(|part| part / most);
     DISTURBING.iter().filter_map(share).fold(0.0, f64::max)
 }
 
-/// The load average of the last minute.
+/// Returns the one-minute load average.
 pub(crate) fn load() -> f64 {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ').next().and_then(|first| first.parse().ok()).unwrap_or(0.0)
 }
 
-/// What all three had used at a moment.
+/// A snapshot of the CPU time of the broker, the client and the machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Meter {
     pid: Option<u32>,
@@ -147,22 +149,22 @@ pub(crate) struct Meter {
     at: u64,
 }
 
-/// What the broker did in the time that was measured.
+/// The work that the broker did during the measurement.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Work {
-    /// Messages.
+    /// The number of messages.
     pub(crate) messages: f64,
     /// Megabytes on the wire.
     pub(crate) megabytes: f64,
-    /// Requests.
+    /// The number of requests.
     pub(crate) requests: f64,
 }
 
 impl Meter {
-    /// Begins to measure; the broker's highest memory counts from now.
+    /// Starts measuring, and resets the broker's peak RSS.
     pub(crate) fn start(pid: Option<u32>) -> Self {
         if let Some(pid) = pid {
-            // only the owner of the process may; then the peak is that of its whole life
+            // only the process's owner may do this; otherwise the peak covers its whole lifetime
             _ = fs::write(format!("/proc/{pid}/clear_refs"), "5");
         }
         Self {
@@ -189,12 +191,12 @@ impl Meter {
     }
 }
 
-/// What was used between two moments.
+/// The resource usage over an interval.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Used {
-    /// Between the two.
+    /// The length of the interval.
     pub(crate) seconds: f64,
-    /// The broker's processor time.
+    /// The broker's CPU time.
     pub(crate) broker: Option<Cpu>,
     memory: Option<Memory>,
     client: Cpu,
@@ -208,11 +210,11 @@ impl Used {
         self.broker.map(|cpu| cpu.total() / self.seconds.max(1e-9) * 100.0)
     }
 
-    /// Adds the figures to a result.
+    /// Adds the usage figures to a result.
     pub(crate) fn write(&self, out: &mut Map<String, Value>, work: Work) {
         let percent = |s: f64| json!(rounded(s / self.seconds.max(1e-9) * 100.0));
         out.insert("client_cpu_pct".into(), percent(self.client.total()));
-        // what neither used: the work of others, or the kernel's own, on the same machine
+        // the remainder is other processes, or the kernel's own work
         let known = self.broker.unwrap_or_default().total() + self.client.total();
         out.insert("other_cpu_pct".into(), percent(self.machine - known));
         if self.stolen > 0.0 {
@@ -268,7 +270,7 @@ mod tests {
         };
         assert!(of(25.0, 5.0) <= 1.0);
         assert!(of(26.0, 0.0) > 1.0 && of(0.0, 6.0) > 1.0);
-        assert!(of(10.0, 4.0) > of(15.0, 1.0), "the host weighs more");
+        assert!(of(10.0, 4.0) > of(15.0, 1.0), "steal time has more weight");
         assert!(disturbance(&json!({})) <= 0.0);
     }
 

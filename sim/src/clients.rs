@@ -1,4 +1,4 @@
-//! Honest clients: they write, read, commit, and note what they are told.
+//! Well-behaved clients that produce, consume and commit, and record every result in the history.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,18 +23,18 @@ pub(crate) const TOPIC: &str = "t";
 pub(crate) const PARTITIONS: i32 = 3;
 const GROUP: &str = "g";
 
-/// What all clients of a run share.
+/// The state shared by all clients of a run.
 #[derive(Clone)]
 pub(crate) struct Clients {
     pub(crate) net: Socket,
-    /// Where the brokers are.
+    /// The bootstrap servers.
     pub(crate) bootstrap: String,
     pub(crate) history: Rc<RefCell<History>>,
-    /// It is time to come to an end.
+    /// Set when the clients should finish.
     pub(crate) over: Rc<Cell<bool>>,
-    /// How long a producer rests at most between its records.
+    /// The maximum pause between a producer's sends.
     pub(crate) pace_ms: u64,
-    /// Nothing goes wrong: nothing may be refused.
+    /// Whether the run has no faults, in which case nothing may be rejected.
     pub(crate) is_calm: bool,
 }
 
@@ -50,20 +50,20 @@ impl Clients {
         ClientConfig { transport, client_id, request_timeout, ..ClientConfig::new(&self.bootstrap) }
     }
 
-    /// Makes the topic.
+    /// Creates the topic under test.
     ///
     /// # Errors
-    /// It cannot be made.
+    /// The topic cannot be created.
     pub(crate) async fn create_topic(&self) -> Result<(), String> {
         let admin = Admin::start(self.config("admin")).map_err(text)?;
         let made = admin.create_topics(&[NewTopic::new(TOPIC, PARTITIONS)], false).await;
         match made.map_err(text)?.pop() {
             Some((_, Ok(()))) => Ok(()),
-            other => Err(format!("the topic could not be made: {other:?}")),
+            other => Err(format!("cannot create the topic: {other:?}")),
         }
     }
 
-    /// Writes records until it is over, and waits for what becomes of them.
+    /// Produces records until the run ends, then waits for their delivery results.
     ///
     /// # Errors
     /// The producer cannot be started.
@@ -81,7 +81,7 @@ impl Clients {
                 let partition = i32::try_from(random() % PARTITIONS as u64).unwrap_or(0);
                 let mut record = NewRecord::new(TOPIC, id.value());
                 record.partition = Some(partition);
-                // one that is refused was never sent
+                // a record that is rejected here was never sent
                 let Ok(delivery) = client.send(record).await else { continue };
                 let history = Rc::clone(&self.history);
                 waiting.push(actix_rt::spawn(async move {
@@ -110,7 +110,7 @@ impl Clients {
         }
     }
 
-    /// Reads all partitions, again from the beginning now and then, until it is over.
+    /// Reads all partitions until the run ends, restarting from the beginning at random intervals.
     ///
     /// # Errors
     /// The consumer cannot be started.
@@ -137,7 +137,7 @@ impl Clients {
         Ok(consumer)
     }
 
-    /// Reads as a member of a group and commits what it has read, until it is over.
+    /// Consumes as a group member and commits the consumed offsets until the run ends.
     ///
     /// # Errors
     /// The consumer cannot be started.
@@ -152,7 +152,7 @@ impl Clients {
         let begun = Instant::now();
         while !self.over.get() {
             let Ok(records) = consumer.poll(Duration::from_millis(500)).await else {
-                // what could not be read is asked for again
+                // seek, so that records that failed to be read are fetched again
                 for partition in consumer.assignment() {
                     if let Ok(at) = consumer.position(&partition).await {
                         consumer.seek(&partition, at).map_err(text)?;
@@ -178,11 +178,10 @@ impl Clients {
                         history.commit(partition.partition, committed.offset.0);
                     }
                 }
-                // members come in the first seconds
+                // rebalances can fail commits in the first seconds, while members join
                 Err(error) if self.is_calm && begun.elapsed() > Duration::from_secs(10) => {
-                    history.violate(format!(
-                        "a member cannot commit though nothing is wrong: {error}"
-                    ));
+                    history
+                        .violate(format!("offset commit failed in a run without faults: {error}"));
                 }
                 Err(_) => {}
             }
@@ -191,7 +190,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Checks what the group has committed against what was stored before it was asked for.
+    /// Checks the group's fetched offsets against the commits acknowledged before the fetch.
     fn resume(&self, now: &BTreeMap<TopicPartition, Offset>, before: &BTreeMap<Partition, i64>) {
         for (partition, stored) in before {
             let known = now.get(&TopicPartition::new(TOPIC, *partition));
@@ -199,8 +198,8 @@ impl Clients {
         }
     }
 
-    /// Looks at what the group has committed, and deletes records from the beginning of a partition
-    /// now and then, until it is over.
+    /// Periodically checks the group's committed offsets and deletes records from the start of a
+    /// partition, until the run ends.
     ///
     /// # Errors
     /// The client cannot be started.
@@ -222,12 +221,14 @@ impl Clients {
             let Ok(Some((end, _))) = admin.offset(&partition, range.1).await else { continue };
             let count = u64::try_from(end.0 - start.0).unwrap_or(0);
             let before = Offset(start.0 + i64::try_from(random() % (count + 1)).unwrap_or(0));
-            // one whose answer is lost may have been carried out
+            // record the deletion first: it may be applied even if the response is lost
             self.history.borrow_mut().delete(partition.partition, before.0);
             if let Ok(start) = admin.delete_records(&partition, before).await
                 && start < before
             {
-                let what = format!("{partition} begins at {start} after all before {before} went");
+                let what = format!(
+                    "{partition}: log start offset is {start} after deleting up to {before}"
+                );
                 self.history.borrow_mut().violate(what);
             }
         }
@@ -235,10 +236,10 @@ impl Clients {
         Ok(())
     }
 
-    /// Reads every partition to its end, and what the group has committed.
+    /// Checks the group's committed offsets, and reads every partition to its end.
     ///
     /// # Errors
-    /// Not all could be read in time.
+    /// A request fails, or the logs cannot be read completely in time.
     pub(crate) async fn read_all(&self) -> Result<Logs, String> {
         let admin = Admin::start(self.config("admin")).map_err(text)?;
         let committed = admin.group_offsets(GROUP).await.map_err(text)?;
@@ -268,7 +269,7 @@ impl Clients {
             if is_whole(&logs) {
                 consumer.close().await;
                 for partition in partitions() {
-                    // retention goes on meanwhile
+                    // retention may have advanced the log start offset in the meantime
                     let start = admin.offset(&partition, OffsetSpec::Earliest).await;
                     let start = start.map_err(text)?.map_or(0, |(offset, _)| offset.0);
                     let log = logs.entry(partition.partition).or_default();
@@ -281,7 +282,7 @@ impl Clients {
                 logs.entry(record.partition).or_default().push((record.offset.0, value));
             }
         }
-        Err(format!("the logs could not be read to their ends at {ends:?}"))
+        Err(format!("cannot read the logs up to their end offsets {ends:?}"))
     }
 }
 

@@ -1,5 +1,5 @@
-//! The disks of a simulated machine: a [`CrashDisk`] whose calls are traced, and which can be
-//! full or broken.
+//! The disks of a simulated machine: a [`CrashDisk`] whose calls are traced, and which can be full
+//! or fail.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -15,30 +15,30 @@ use parking_lot::Mutex;
 
 use crate::trace::Trace;
 
-/// What the system says of a disk that cannot be read or written.
+/// The errno of a failed disk.
 const EIO: i32 = 5;
 
-/// The size of a disk.
+/// The disk size in bytes.
 const TOTAL: u64 = 4 << 20;
 
-/// Where log directories are.
+/// The parent of the log directories.
 pub(crate) const ROOT: &str = "/data";
 
-/// The file system of one machine. Clones are the same one.
+/// The file system of one machine. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct SimDisk {
     disk: CrashDisk,
     full: Arc<Mutex<Option<Rest>>>,
-    /// Nothing below this directory can be read or written.
+    /// The failed directory, if any. All I/O below it fails.
     broken: Arc<Mutex<Option<PathBuf>>>,
     trace: Trace,
 }
 
-/// What a full disk has left.
+/// The remaining space on a full disk.
 #[derive(Clone, Copy, Debug)]
 struct Rest {
     free: u64,
-    /// Whoever has filled it takes what becomes free as well.
+    /// Whether the process that filled the disk also consumes any space that is freed.
     is_taken: bool,
 }
 
@@ -47,23 +47,23 @@ impl SimDisk {
         Self { disk: CrashDisk::new(), full: Arc::default(), broken: Arc::default(), trace }
     }
 
-    /// What is found after a crash. This one is dead from now on.
+    /// Simulates a crash and returns the disk as found afterwards. `self` is unusable from then on.
     pub(crate) fn restart(&self, survival: Survival) -> Self {
         Self { disk: self.disk.restart(survival), ..Self::new(self.trace.clone()) }
     }
 
-    /// From now on there is no room for anything new, or there is again.
+    /// Makes the disk full, or restores its free space.
     pub(crate) fn set_full(&self, is_full: bool) {
         let rest = || Rest { free: 0, is_taken: random().is_multiple_of(2) };
         *self.full.lock() = is_full.then(rest);
     }
 
-    /// From now on this directory is on a broken disk, or none is.
+    /// Makes the disk of log directory `dir` fail, or repairs it with `None`.
     pub(crate) fn set_broken(&self, dir: Option<&str>) {
         *self.broken.lock() = dir.map(|name| Path::new(ROOT).join(name));
     }
 
-    /// The files of records of each partition of a topic, oldest first.
+    /// Returns the segment files of each partition of a topic, oldest first.
     pub(crate) fn segments(&self, topic: &str) -> Vec<Vec<PathBuf>> {
         let list = |dir: &Path| self.disk.list(dir).unwrap_or_default().into_iter();
         let root = Path::new(ROOT);
@@ -82,7 +82,7 @@ impl SimDisk {
         segments.collect()
     }
 
-    /// Whether a partition's log is on its way to another log directory.
+    /// Whether a partition has a future replica, that is, it is moving to another log directory.
     pub(crate) fn is_moving(&self, log: &Path) -> bool {
         let list = |dir: &Path| self.disk.list(dir).unwrap_or_default().into_iter();
         let copies = list(Path::new(ROOT)).flat_map(|dir| list(&Path::new(ROOT).join(dir.name)));
@@ -90,8 +90,7 @@ impl SimDisk {
         copied.any(|partition| log.file_name().is_some_and(|name| *name == *partition.dir_name()))
     }
 
-    /// Whether the broker has noted in each log directory that it has recovered what the last loss
-    /// of power left.
+    /// Whether the broker has marked every log directory as recovered from the last power loss.
     pub(crate) fn is_recovered(&self) -> bool {
         let now = self.disk.boot_id().map(String::into_bytes);
         let dirs = self.disk.list(Path::new(ROOT)).unwrap_or_default();
@@ -99,7 +98,8 @@ impl SimDisk {
             .all(|dir| self.content(&Path::new(ROOT).join(dir.name).join(".boot")).ok() == now)
     }
 
-    /// A bit near this one that does not belong to the offset of a batch: nothing sums that up.
+    /// Returns a bit position near `bit` that is outside any batch's base offset, which no checksum
+    /// covers.
     pub(crate) fn summed_bit(&self, path: &Path, bit: u64) -> io::Result<u64> {
         let content = self.content(path)?;
         let (mut start, wanted) = (0, usize::try_from(bit).unwrap_or(0) / 8 % content.len().max(1));
@@ -113,13 +113,13 @@ impl SimDisk {
         Ok(wanted as u64 * 8 + bit % 8)
     }
 
-    /// What a file holds.
+    /// Returns the content of a file.
     pub(crate) fn content(&self, path: &Path) -> io::Result<Vec<u8>> {
         let content = self.disk.read_small(path, usize::MAX)?;
         content.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// Turns a bit of a file around.
+    /// Flips one bit of a file.
     pub(crate) fn flip(&self, path: &Path, bit: u64) -> io::Result<()> {
         let file = self.disk.open(path, OpenMode::Write)?;
         let mut byte = [0];
@@ -130,7 +130,7 @@ impl SimDisk {
         file.sync_data()
     }
 
-    /// Takes a file away, and returns what it held.
+    /// Removes a file and returns its content.
     pub(crate) fn take(&self, path: &Path) -> io::Result<Vec<u8>> {
         let content = self.content(path)?;
         self.disk.remove_file(path)?;
@@ -138,7 +138,7 @@ impl SimDisk {
         Ok(content)
     }
 
-    /// Puts a file back that was taken away.
+    /// Restores a removed file.
     pub(crate) fn put_back(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let file = self.disk.open(path, OpenMode::Create)?;
         file.write_at(&[IoSlice::new(content)], 0)?;
@@ -146,7 +146,7 @@ impl SimDisk {
         path.parent().map_or(Ok(()), |dir| self.disk.sync_dir(dir))
     }
 
-    /// Takes room for so many bytes.
+    /// Allocates space for `bytes`, or fails if the disk is full.
     fn take_room(&self, bytes: u64) -> io::Result<()> {
         let mut full = self.full.lock();
         let Some(rest) = &mut *full else { return Ok(()) };
@@ -225,7 +225,7 @@ impl DiskLayer for SimDisk {
     }
 
     fn dirty_allowance(&self) -> u64 {
-        // so little that logs have to wait for a slow disk
+        // small enough that a slow disk throttles appends
         64 << 10
     }
 }

@@ -1,4 +1,4 @@
-//! What clients did and saw, and what must hold of it.
+//! The history of client operations, and the invariants checked against it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,7 +14,7 @@ pub(crate) type Partition = i32;
 /// The records of each partition, by offset.
 pub(crate) type Logs = BTreeMap<Partition, Vec<(i64, Bytes)>>;
 
-/// A record, as its producer knows it: who it is, and the how many-th record of that one.
+/// The identity of a record: its producer and its sequence number within that producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecordId {
     pub(crate) producer: u32,
@@ -22,7 +22,7 @@ pub(crate) struct RecordId {
 }
 
 impl RecordId {
-    /// The record's value: its id, and padding that follows from it.
+    /// Returns the record's value: its id followed by deterministic padding.
     pub(crate) fn value(self) -> Bytes {
         let length = (self.producer as usize * 31 + self.number as usize * 17) % 400;
         let mut value = format!("{}:{}:", self.producer, self.number).into_bytes();
@@ -30,7 +30,7 @@ impl RecordId {
         value.into()
     }
 
-    /// Reads what [`Self::value`] wrote; none if it is anything else.
+    /// Parses a value written by [`Self::value`]. Returns `None` for anything else.
     fn of(value: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(value).ok()?;
         let mut parts = text.split(':');
@@ -40,21 +40,22 @@ impl RecordId {
     }
 }
 
-/// Everything that was said to clients, as far as it can be checked.
+/// Every checkable result that clients have received.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// Where each record is; no offset for one that had been written before its answer got lost.
+    /// The partition and offset of each acknowledged record. The offset is missing if the record
+    /// was written by an attempt whose response was lost.
     acknowledged: BTreeMap<RecordId, (Partition, Option<i64>)>,
     seen: BTreeMap<(Partition, i64), Bytes>,
     committed: BTreeMap<Partition, i64>,
-    /// The furthest that somebody has told a partition's start to be.
+    /// The highest log start offset requested for each partition.
     deleted: BTreeMap<Partition, i64>,
-    /// How many bytes of a partition stay at least, where old records go by size.
+    /// The minimum bytes retained per partition, if size-based retention is enabled.
     retention: Option<u64>,
     violations: Vec<String>,
 }
 
-/// No record takes more on disk beside its value, even if it is alone in its batch.
+/// The maximum on-disk overhead of a record beyond its value, even when alone in its batch.
 const AROUND: usize = 75;
 
 impl History {
@@ -62,14 +63,14 @@ impl History {
         Self { retention, ..Self::default() }
     }
 
-    /// A producer was told that its record is stored.
+    /// Records that a producer received an acknowledgement.
     pub(crate) fn acknowledge(&mut self, id: RecordId, partition: Partition, offset: Option<i64>) {
         if let Some(before) = self.acknowledged.insert(id, (partition, offset)) {
-            self.violate(format!("{id:?} was answered twice: {before:?} and {offset:?}"));
+            self.violate(format!("{id:?} was acknowledged twice: {before:?} and {offset:?}"));
         }
     }
 
-    /// Whether producers know of every record in a segment that it is stored.
+    /// Whether every record in a segment has been acknowledged to its producer.
     pub(crate) fn is_acknowledged(&self, segment: Vec<u8>) -> bool {
         let segment = Bytes::from(segment);
         BatchIter::new(&segment).map_while(Result::ok).all(|batch| {
@@ -81,15 +82,19 @@ impl History {
         })
     }
 
-    /// A consumer was given a record.
+    /// Records that a consumer received a record, and checks it against earlier reads.
     pub(crate) fn see(&mut self, partition: Partition, offset: i64, value: Bytes) {
         let wrong = match self.seen.entry((partition, offset)) {
             Entry::Occupied(before) if *before.get() == value => return,
             Entry::Occupied(before) => {
-                format!("was {:?} and is {:?}", RecordId::of(before.get()), RecordId::of(&value))
+                format!(
+                    "changed from {:?} to {:?}",
+                    RecordId::of(before.get()),
+                    RecordId::of(&value)
+                )
             }
             Entry::Vacant(_) if RecordId::of(&value).is_none() => {
-                format!("holds what nobody wrote: {value:?}")
+                format!("holds a record that was never produced: {value:?}")
             }
             Entry::Vacant(new) => {
                 new.insert(value);
@@ -99,31 +104,33 @@ impl History {
         self.violate(format!("{partition}@{offset} {wrong}"));
     }
 
-    /// A group's offset is stored.
+    /// Records an acknowledged offset commit.
     pub(crate) fn commit(&mut self, partition: Partition, offset: i64) {
         let before = self.committed.entry(partition).or_default();
         *before = offset.max(*before);
     }
 
-    /// What groups were told is stored so far.
+    /// Returns the highest acknowledged commit of each partition.
     pub(crate) fn committed(&self) -> BTreeMap<Partition, i64> {
         self.committed.clone()
     }
 
-    /// A group was told where it had got to, after `stored` had been committed.
+    /// Checks that a fetched group offset is not below `stored`, which was committed earlier.
     pub(crate) fn resume(&mut self, partition: Partition, offset: i64, stored: i64) {
         if offset < stored {
-            self.violate(format!("{partition}: {stored} was committed and {offset} is known"));
+            self.violate(format!(
+                "{partition}: committed offset regressed from {stored} to {offset}"
+            ));
         }
     }
 
-    /// Records before an offset were deleted on request.
+    /// Records a request to delete the records before an offset.
     pub(crate) fn delete(&mut self, partition: Partition, before: i64) {
         let known = self.deleted.entry(partition).or_default();
         *known = before.max(*known);
     }
 
-    /// Something else does not hold.
+    /// Records an invariant violation, with the simulated time.
     pub(crate) fn violate(&mut self, what: String) {
         self.violations.push(format!("{}: {what}", moment()));
     }
@@ -133,31 +140,34 @@ impl History {
         self.acknowledged.len()
     }
 
-    /// What is there after a start must be what was there before. Only where a log begins may have
-    /// changed: more went by size, or a deletion is not known any more after a sudden end.
+    /// Checks that a restart did not change the logs. Only the log start offset may differ:
+    /// retention may have advanced it, or a crash may have undone a deletion.
     pub(crate) fn compare(&mut self, before: &Logs, after: &Logs) {
         for (partition, before) in before {
             let after = after.get(partition).map_or(&[][..], Vec::as_slice);
             let common = before.iter().rev().zip(after.iter().rev());
             let (last, found) = (before.last(), after.last());
             if let Some((was, is)) = common.into_iter().find(|(was, is)| was != is) {
-                self.violate(format!("{partition}: a start has made {is:?} of {was:?}"));
+                self.violate(format!("{partition}: a restart changed record {was:?} to {is:?}"));
             } else if last != found && !(before.is_empty() || after.is_empty()) {
                 self.violate(format!(
-                    "{partition}: a start has changed the end: {last:?}, {found:?}"
+                    "{partition}: a restart changed the last record from {last:?} to {found:?}"
                 ));
             }
         }
     }
 
-    /// Compares all that was said with what lies in the logs at the end.
+    /// Checks the whole history against the final logs, and returns all violations.
     pub(crate) fn check(mut self, logs: &Logs) -> Vec<String> {
         for (&partition, log) in logs {
             for (offset, value) in log {
                 self.see(partition, *offset, value.clone());
             }
             if let Some(gap) = log.windows(2).find(|pair| pair[1].0 != pair[0].0 + 1) {
-                self.violate(format!("{partition}: behind {} comes {}", gap[0].0, gap[1].0));
+                self.violate(format!(
+                    "{partition}: offset gap: {} is followed by {}",
+                    gap[0].0, gap[1].0
+                ));
             }
             self.check_order(partition, log);
             self.check_retention(partition, log);
@@ -166,7 +176,7 @@ impl History {
         self.violations
     }
 
-    /// Each record of a producer once, in the order in which it was sent.
+    /// Checks that each producer's records appear once and in send order.
     fn check_order(&mut self, partition: Partition, log: &[(i64, Bytes)]) {
         let mut last: BTreeMap<u32, u32> = BTreeMap::new();
         for (offset, value) in log {
@@ -174,13 +184,17 @@ impl History {
             if let Some(before) = last.insert(id.producer, id.number)
                 && before >= id.number
             {
-                let what = format!("{partition}@{offset}: {id:?} comes behind number {before}");
+                let what = format!(
+                    "{partition}@{offset}: {id:?} is duplicated or out of order, \
+                     after number {before}"
+                );
                 self.violate(what);
             }
         }
     }
 
-    /// What went by size is not missed, if enough was left.
+    /// Checks that size-based retention kept enough data, and treats the records it removed as
+    /// deleted.
     fn check_retention(&mut self, partition: Partition, log: &[(i64, Bytes)]) {
         let (Some(bytes), Some((start, _))) = (self.retention, log.first()) else { return };
         let deleted = self.deleted.get(&partition).copied().unwrap_or(0);
@@ -189,7 +203,9 @@ impl History {
         }
         let left: usize = log.iter().map(|(_, value)| value.len() + AROUND).sum();
         if (left as u64) < bytes {
-            self.violate(format!("{partition}: at most {left} bytes are left, and {bytes} stay"));
+            self.violate(format!(
+                "{partition}: retention kept at most {left} bytes, expected {bytes}"
+            ));
         }
         self.delete(partition, *start);
     }
@@ -204,12 +220,12 @@ impl History {
         for (id, &(partition, offset)) in &self.acknowledged {
             let found = there.get(id).filter(|(there, _)| *there == partition).map(|(_, at)| *at);
             let is_there = found.is_some_and(|at| offset.is_none_or(|offset| offset == at));
-            // without an offset it cannot be told whether it was among the deleted ones
+            // without an offset, there is no telling whether the record was deleted
             let deleted = self.deleted.get(&partition).copied().unwrap_or(0);
             if !is_there && offset.unwrap_or(0) >= deleted {
                 let found = there.get(id);
                 lost.push(format!(
-                    "{partition}@{offset:?}: {id:?} was acknowledged and is lost (there: {found:?})"
+                    "{partition}@{offset:?}: acknowledged record {id:?} is lost (found: {found:?})"
                 ));
             }
         }
@@ -250,16 +266,16 @@ mod tests {
             assert!(found.len() == 1 && found[0].contains(what), "{found:?}");
         };
         one(|history| history.acknowledge(id(1, 1), 0, Some(0)), &[], "is lost");
-        one(|_| {}, &[(0, id(1, 1)), (1, id(1, 1))], "comes behind");
-        one(|_| {}, &[(0, id(1, 2)), (1, id(1, 1))], "comes behind");
-        one(|_| {}, &[(0, id(1, 1)), (2, id(1, 2))], "behind 0 comes 2");
-        one(|history| history.see(0, 0, id(2, 1).value()), &[(0, id(1, 1))], "and is");
-        one(|history| history.see(0, 7, Bytes::from_static(b"x")), &[], "nobody wrote");
+        one(|_| {}, &[(0, id(1, 1)), (1, id(1, 1))], "duplicated or out of order");
+        one(|_| {}, &[(0, id(1, 2)), (1, id(1, 1))], "duplicated or out of order");
+        one(|_| {}, &[(0, id(1, 1)), (2, id(1, 2))], "0 is followed by 2");
+        one(|history| history.see(0, 0, id(2, 1).value()), &[(0, id(1, 1))], "changed from");
+        one(|history| history.see(0, 7, Bytes::from_static(b"x")), &[], "never produced");
         let back = |history: &mut History| {
             history.commit(0, 5);
             history.resume(0, 4, history.committed()[&0]);
         };
-        one(back, &[], "was committed");
+        one(back, &[], "committed offset regressed");
     }
 
     #[test]

@@ -1,21 +1,22 @@
-//! Whole brokers and their clients on one thread, under faults that follow from a seed.
+//! Deterministic simulation: complete brokers and their clients on one thread, with faults derived
+//! from a seed.
 //!
-//! What runs are the actors and clients that are shipped. Their machine is simulated: time passes
-//! when nobody has anything left to do, the disk keeps written and synced bytes apart, connections
-//! take their time and break. The same seed gives the same run, down to each byte written; the
-//! [trace](Outcome::trace) says so. What clients were told is compared with what is there at the
-//! end.
+//! The simulation runs the production actors and clients on simulated machines: time advances when
+//! all tasks are idle, the disk distinguishes written from fsynced bytes, and connections have
+//! latency and can fail. The same seed reproduces the same run, down to every byte written, as the
+//! [trace](Outcome::trace) hash verifies. The results that clients received are checked against the
+//! final logs.
 //!
-//! | file | what it is |
+//! | module | purpose |
 //! |---|---|
-//! | `plan` | which faults come when |
-//! | `shape` | what kind of broker and clients it is |
-//! | `machine` | a machine with a broker on it, and what can happen to both |
-//! | `disk`, `net`, `line` | what the machine is made of |
-//! | `clients` | producers, readers and members of a group |
-//! | `history` | what clients were told, and what must hold of it |
-//! | `wire` | requests and answers on a connection, and what must hold of them |
-//! | `shorten` | the fewest faults that still break something |
+//! | `plan` | the fault schedule |
+//! | `run_config` | the broker and client settings of a seed |
+//! | `machine` | a machine running a broker, and fault injection |
+//! | `disk`, `net`, `connection` | the simulated disk and network |
+//! | `clients` | producers, standalone consumers and group members |
+//! | `history` | the results that clients received, and their invariants |
+//! | `wire` | the requests and responses on a connection, and their invariants |
+//! | `minimize` | reduces a failing fault schedule |
 
 mod clients;
 mod disk;
@@ -49,54 +50,54 @@ use trace::Trace;
 pub use plan::{Event, FAULTS, Fault};
 pub use shorten::shorten;
 
-/// When every run begins: the first of January 2026.
+/// The start time of every run: 1 January 2026.
 pub const BEGINNING: Tick = Tick { monotonic_ms: 1_000_000, wall_ms: 1_767_225_600_000 };
 
-/// How long clients may take to come to an end once all is well again.
+/// The timeout for clients to finish once the faults have stopped.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// What to simulate.
+/// The parameters of a simulation.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How long faults come, in simulated time.
+    /// How long faults are injected, in simulated time.
     pub length: Duration,
-    /// Which.
+    /// The kinds of fault to inject.
     pub faults: Vec<Fault>,
-    /// How many machines there are, each with a broker.
+    /// The number of machines, each running one broker.
     pub machines: u8,
 }
 
-/// What came of one run.
+/// The result of one run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// From what it followed.
+    /// The seed of the run.
     pub seed: u64,
-    /// The same for two runs that did the same.
+    /// The trace hash, equal for two runs that behaved identically.
     pub trace: u64,
-    /// How many calls of the disk and pieces sent that stands for.
+    /// The number of traced steps, such as disk calls and network sends.
     pub steps: u64,
-    /// Records that producers were told are stored.
+    /// The number of records acknowledged to producers.
     pub records: usize,
-    /// The faults, in order.
+    /// The injected faults, in order.
     pub plan: Vec<Event>,
-    /// What does not hold.
+    /// The invariant violations found.
     pub violations: Vec<String>,
 }
 
-/// Simulates what follows from a seed.
+/// Runs the simulation for a seed.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Outcome {
     run_after(|| {}, seed, options)
 }
 
-/// As [`run`], with something done first on the thread that simulates: what a test plants there is
-/// in force for this run alone.
+/// Like [`run`], but calls `first` on the simulation thread beforehand, so that a bug that a test
+/// injects there affects only this run.
 #[must_use]
 pub fn run_after(first: impl FnOnce() + Send + 'static, seed: u64, options: &Options) -> Outcome {
     run_plan(first, seed, options, plan::draw(seed, options))
 }
 
-/// Simulates a seed with other faults than its own.
+/// Runs a seed with an explicit fault schedule instead of its own.
 #[must_use]
 fn run_plan(
     first: impl FnOnce() + Send + 'static,
@@ -105,7 +106,7 @@ fn run_plan(
     plan: Vec<Event>,
 ) -> Outcome {
     let (known, options) = (plan.clone(), options.clone());
-    // a thread of its own has nothing left of the run before
+    // a fresh thread has no state left over from the previous run
     let thread = std::thread::Builder::new().name(format!("seed-{seed}"));
     let thread = thread.spawn(move || {
         first();
@@ -114,7 +115,7 @@ fn run_plan(
                 .enable_time()
                 .start_paused(true)
                 .build();
-            runtime.expect("a runtime without sockets needs nothing of the system")
+            runtime.expect("a runtime without I/O needs no OS resources")
         });
         system.block_on(live(seed, &options, &plan))
     });
@@ -129,7 +130,7 @@ fn run_plan(
     match thread.map(std::thread::JoinHandle::join) {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(_)) => lost("the simulation panicked"),
-        Err(error) => lost(&format!("the system gives no thread: {error}")),
+        Err(error) => lost(&format!("cannot spawn the simulation thread: {error}")),
     }
 }
 
@@ -179,7 +180,7 @@ async fn play(
 ) -> Result<Logs, String> {
     let begun = Instant::now();
     let started = timeout(PATIENCE, try_join_all(machines.iter_mut().map(Machine::start))).await;
-    started.map_err(|_| "the brokers do not form a cluster")??;
+    started.map_err(|_| "timed out waiting for the cluster to form")??;
     clients.create_topic().await?;
     let mut tasks = Vec::new();
     for producer in 1..=3 {
@@ -198,35 +199,40 @@ async fn play(
         live_until(machine, begun + length).await
     });
     let lived = timeout(length + PATIENCE, try_join_all(lives)).await;
-    lived.map_err(|_| "a broker does not come back")??;
+    lived.map_err(|_| "timed out waiting for a broker to restart")??;
 
     clients.over.set(true);
     for task in tasks {
         let ended = timeout(PATIENCE, task).await;
-        ended.map_err(|_| "a client waits for ever")?.map_err(|_| "a client panicked")??;
+        ended
+            .map_err(|_| "timed out waiting for a client to finish")?
+            .map_err(|_| "a client panicked")??;
     }
     let logs = timeout(PATIENCE, clients.read_all()).await;
-    let logs = logs.map_err(|_| "the logs cannot be read in time")??;
-    // connections that were closed have their last turns
+    let logs = logs.map_err(|_| "timed out reading the logs")??;
+    // let closed connections finish their cleanup
     tokio::time::sleep(Duration::from_secs(1)).await;
     if let [machine] = machines
         && machine.held() != (0, 0)
     {
-        return Err(format!("without any client, {:?} is held", machine.held()));
+        return Err(format!(
+            "memory budget leaked without clients: (bytes, waiters) = {:?}",
+            machine.held()
+        ));
     }
-    // what was written is there, however the process ended
+    // written records must survive both a clean restart and a kill
     let again = machines.iter_mut().map(|machine| {
         let in_order = random().is_multiple_of(2);
         machine.suffer(if in_order { Fault::Restart } else { Fault::Kill })
     });
     try_join_all(again).await?;
     let again = timeout(PATIENCE, clients.read_all()).await;
-    let again = again.map_err(|_| "the logs cannot be read in time")??;
+    let again = again.map_err(|_| "timed out reading the logs after the final restart")??;
     clients.history.borrow_mut().compare(&logs, &again);
     Ok(logs)
 }
 
-/// Lets time pass; a broker that says that it cannot go on is started again.
+/// Advances to `until`, restarting the broker whenever it reports a fatal error.
 async fn live_until(machine: &mut Machine, until: Instant) -> Result<(), String> {
     loop {
         tokio::select! {

@@ -1,4 +1,4 @@
-//! One connection in memory: it takes its time, breaks, or goes silent.
+//! An in-memory connection that has latency, and can be reset or silently drop data.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -20,10 +20,10 @@ use crate::net::{Cuts, Place};
 use crate::trace::{Trace, moment};
 use crate::wire::Wire;
 
-/// Bytes on their way in one direction; who writes more waits.
+/// The maximum bytes in flight in one direction. Beyond that, the writer blocks.
 const WINDOW: usize = 256 * 1024;
 
-/// How long bytes are on their way, in microseconds.
+/// The range of network latency, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Delay {
     pub(crate) least: u64,
@@ -37,10 +37,10 @@ impl Delay {
     }
 }
 
-/// What is wrong with how the broker treats connections.
+/// Collects violations in a broker's handling of connections.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
-    /// The broker is on its way out, or gone: it owes nobody an answer.
+    /// Whether the broker is shutting down or down, and so need not respond.
     pub(crate) is_down: AtomicBool,
     pub(crate) complaints: Mutex<Vec<String>>,
 }
@@ -48,15 +48,15 @@ pub(crate) struct Watch {
 /// One direction of a connection.
 #[derive(Debug, Default)]
 struct Lane {
-    /// What is on its way, and when each piece is there.
+    /// The chunks in flight, each with its arrival time.
     pieces: VecDeque<(Instant, Bytes)>,
     held: usize,
     last: Option<Instant>,
-    /// When the end of the stream is there, if who writes has said so.
+    /// The arrival time of EOF, if the writer has shut down.
     ends: Option<Instant>,
-    /// What is written gets lost from now on.
+    /// Whether writes are silently dropped.
     silent: bool,
-    /// Nobody reads any more.
+    /// Whether the reading end has been dropped.
     deserted: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -66,7 +66,7 @@ struct Lane {
 #[derive(Debug)]
 struct Line {
     lanes: [Lane; 2],
-    /// Who connected, and to whom.
+    /// The connecting host and the accepting host.
     places: [Place; 2],
     delay: Delay,
     cuts: Arc<Cuts>,
@@ -77,7 +77,7 @@ struct Line {
 }
 
 impl Line {
-    /// Looks at what one side has written, which is there at `at`.
+    /// Checks the bytes written by one side, which arrive at `at`.
     fn look(&mut self, side: usize, bytes: &[u8], at: Instant) {
         if side == 0 {
             self.wire.asked(bytes, at);
@@ -86,7 +86,7 @@ impl Line {
         }
     }
 
-    /// The broker says that it writes no more, though a client waits.
+    /// Reports a violation if the broker closes the connection while a client awaits responses.
     fn look_at_end(&self) {
         let client_is_there = self.lanes[0].ends.is_none() && !self.lanes[1].deserted;
         let is_down = self.broken || self.watch.is_down.load(Ordering::Relaxed);
@@ -94,7 +94,7 @@ impl Line {
         if open > 0 && client_is_there && !is_down {
             let [from, to] = self.places;
             let complaint = format!(
-                "{}: {to} closes a connection on which {open} requests of {from} wait",
+                "{}: node {to} closed a connection with {open} pending requests from host {from}",
                 moment()
             );
             self.watch.complaints.lock().push(complaint);
@@ -111,7 +111,7 @@ impl Line {
 /// One end of a connection.
 pub(crate) struct End {
     line: Arc<Mutex<Line>>,
-    /// The lane it writes to; it reads the other.
+    /// The index of the direction that this end writes to. It reads from the other.
     side: usize,
     sleep: Option<Pin<Box<Sleep>>>,
 }
@@ -122,30 +122,30 @@ impl fmt::Debug for End {
     }
 }
 
-/// What can be done to a connection from outside.
+/// A handle for injecting faults into a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle(Arc<Mutex<Line>>);
 
 impl Handle {
-    /// Both ends are told that the other has gone away.
+    /// Resets the connection for both ends.
     pub(crate) fn reset(&self) {
         let mut line = self.0.lock();
         line.broken = true;
         line.wake();
     }
 
-    /// Nothing that the broker writes arrives any more, or that either side does; nobody is told.
+    /// Silently drops all further data from the broker, or at random from both sides.
     pub(crate) fn silence(&self) {
         let first = usize::from(random().is_multiple_of(2));
         self.0.lock().lanes.iter_mut().skip(first).for_each(|lane| lane.silent = true);
     }
 
-    /// One of the two machines has no power any more: nobody tells the other.
+    /// Silently drops all further data in both directions, as when one machine loses power.
     pub(crate) fn forsake(&self) {
         self.0.lock().lanes.iter_mut().for_each(|lane| lane.silent = true);
     }
 
-    /// Whether a machine is at one of its ends.
+    /// Whether the given host is one of the connection's ends.
     pub(crate) fn touches(&self, place: Place) -> bool {
         self.0.lock().places.contains(&place)
     }
@@ -156,9 +156,9 @@ impl Handle {
     }
 }
 
-/// What a connection is made of.
+/// The parameters of a new connection.
 pub(crate) struct Parts {
-    /// Who connects, and to whom.
+    /// The connecting host and the accepting host.
     pub(crate) places: [Place; 2],
     pub(crate) delay: Delay,
     pub(crate) cuts: Arc<Cuts>,
@@ -166,7 +166,7 @@ pub(crate) struct Parts {
     pub(crate) trace: Trace,
 }
 
-/// Makes a connection: the end of who connects, the other one, and a handle.
+/// Creates a connection. Returns the client end, the server end and a fault handle.
 pub(crate) fn connection(parts: Parts) -> (End, End, Handle) {
     let Parts { places, delay, cuts, watch, trace } = parts;
     let (lanes, wire) = ([Lane::default(), Lane::default()], Wire::default());
@@ -249,7 +249,7 @@ impl AsyncWrite for End {
             return Poll::Ready(Ok(bytes.len()));
         }
         let count = room.min(bytes.len());
-        // what was written first arrives first
+        // preserve the order of writes
         let at = (Instant::now() + delay).max(lane.last.unwrap_or_else(Instant::now)).max(passes);
         lane.last = Some(at);
         lane.held += count;
@@ -272,7 +272,7 @@ impl AsyncWrite for End {
 }
 
 impl End {
-    /// Says that nothing more is written.
+    /// Shuts down the writing side.
     fn end(&self) {
         let mut line = self.line.lock();
         let delay = line.delay.draw();
@@ -294,7 +294,7 @@ impl Drop for End {
     fn drop(&mut self) {
         self.end();
         let mut line = self.line.lock();
-        // nobody reads any more: who writes must not wait for room
+        // the reader is gone, so wake a writer that is blocked on the window
         let lane = &mut line.lanes[1 - self.side];
         lane.deserted = true;
         if let Some(writer) = lane.writer.take() {

@@ -1,4 +1,4 @@
-//! A simulated machine with a broker on it, and what can happen to both.
+//! A simulated machine running a broker, and the faults that can be injected into both.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind::NotFound};
@@ -20,23 +20,23 @@ use crate::plan::Fault;
 use crate::shape::Shape;
 use crate::trace::Trace;
 
-/// How long a disk stays slow or full.
+/// The base duration of a temporary fault, such as a slow or full disk.
 const SPELL: Duration = Duration::from_secs(3);
-/// How many times as long a slow disk takes.
+/// The slowdown factor of a slow disk.
 const SLOW: u32 = 100;
-/// How wrong a clock is at most. A broker that is an hour behind refuses records, as Kafka does.
+/// The maximum clock skew. A broker that is an hour behind rejects records, as Kafka does.
 const SKEW_MS: i64 = 30 * 60 * 1_000;
-/// How often a start may fail before the run is given up.
+/// The number of failed start attempts after which the run fails.
 const STARTS: u32 = 60;
 
-/// One of these, if there are any.
+/// Picks a random item, if there is any.
 fn pick<T>(from: impl Iterator<Item = T>) -> Option<T> {
     let mut all: Vec<T> = from.collect();
     let at = random().checked_rem(all.len() as u64)?;
     Some(all.swap_remove(usize::try_from(at).ok()?))
 }
 
-/// What all machines of a run share.
+/// The state shared by all machines of a run.
 pub(crate) struct Surroundings {
     pub(crate) world: Rc<SimulatedWorld>,
     pub(crate) net: Network,
@@ -45,10 +45,10 @@ pub(crate) struct Surroundings {
     pub(crate) shape: Shape,
 }
 
-/// The machine.
+/// A simulated machine and its broker.
 pub(crate) struct Machine {
     place: Place,
-    /// How many there are.
+    /// The number of machines in the run.
     machines: u8,
     world: Rc<SimulatedWorld>,
     clock: Clock,
@@ -57,7 +57,7 @@ pub(crate) struct Machine {
     trace: Trace,
     history: Rc<RefCell<History>>,
     settings: Vec<(&'static str, String)>,
-    /// Its log directories, by name.
+    /// The names of the log directories.
     dirs: Vec<&'static str>,
     broker: Option<Broker>,
 }
@@ -80,10 +80,10 @@ impl Machine {
         }
     }
 
-    /// Starts the broker, again and again while that fails.
+    /// Starts the broker, retrying on failure.
     ///
     /// # Errors
-    /// It does not start; why.
+    /// Every attempt fails; the last error is returned.
     pub(crate) async fn start(&mut self) -> Result<(), String> {
         let mut error = String::new();
         for _ in 0..STARTS {
@@ -103,15 +103,15 @@ impl Machine {
                 Err(refused) => error = refused.to_string(),
             }
             self.net.close();
-            tracing::info!(error, "the broker does not start");
+            tracing::info!(error, "broker failed to start");
             tokio::time::sleep(Duration::from_secs(1)).await;
-            // whoever runs it makes room, at the latest now
+            // by now an operator would have freed disk space
             self.disk.set_full(false);
         }
         Err(error)
     }
 
-    /// Returns when the broker says that it cannot go on.
+    /// Waits until the broker reports a fatal error.
     pub(crate) async fn lost(&self) {
         match &self.broker {
             Some(broker) => drop(broker.lost().await),
@@ -119,7 +119,7 @@ impl Machine {
         }
     }
 
-    /// Ends the process at once.
+    /// Kills the broker process.
     pub(crate) async fn kill(&mut self) {
         self.net.close();
         if let Some(broker) = self.broker.take() {
@@ -127,7 +127,7 @@ impl Machine {
         }
     }
 
-    /// Stops the broker in order.
+    /// Shuts the broker down gracefully.
     pub(crate) async fn stop(&mut self) {
         self.net.excuse();
         if let Some(broker) = self.broker.take() {
@@ -136,13 +136,13 @@ impl Machine {
         self.net.close();
     }
 
-    /// Lets a fault happen, and sees to it that the broker runs again after it.
+    /// Injects a fault, and makes sure that the broker is running afterwards.
     ///
     /// # Errors
-    /// It does not.
+    /// The broker does not start again.
     pub(crate) async fn suffer(&mut self, fault: Fault) -> Result<(), String> {
         self.trace.note("fault", fault as u64, &[self.place]);
-        tracing::info!(%fault, machine = self.place, "a fault");
+        tracing::info!(%fault, machine = self.place, "injecting fault");
         match fault {
             Fault::Kill => self.come_back(Survival::Written).await,
             Fault::Power => {
@@ -171,7 +171,7 @@ impl Machine {
                 self.world.slow_work(&self.clock, SLOW);
                 let (world, clock) = (Rc::clone(&self.world), self.clock.clone());
                 let spell = SPELL * u32::try_from(random() % 10 + 1).unwrap_or(1);
-                // more may happen meanwhile
+                // recover in the background, so that other faults can overlap
                 actix_rt::spawn(async move {
                     tokio::time::sleep(spell).await;
                     world.slow_work(&clock, 1);
@@ -224,20 +224,21 @@ impl Machine {
         }
     }
 
-    /// Sends some replicas to other log directories. Whatever happens next finds them on their way.
+    /// Starts moving some replicas to other log directories, so that later faults hit them
+    /// mid-move.
     fn relocate(&self) {
         let Some(broker) = &self.broker else { return };
         let mut partitions = broker.node().partitions.list();
         partitions.sort_unstable();
         for partition in partitions {
             let to = pick(self.dirs.iter()).filter(|_| random().is_multiple_of(2));
-            // one that was given up goes nowhere
+            // an offline replica cannot be moved
             to.map(|name| broker.send_replica(&partition, &format!("{ROOT}/{name}")).is_ok());
         }
     }
 
-    /// A bit of a closed segment turns, and is right again when the broker was stopped: nothing
-    /// that was done meanwhile may have cost a record.
+    /// Flips a bit in a closed segment, and restores it after stopping the broker. Nothing that the
+    /// broker did in between may lose a record.
     async fn rot(&mut self) -> io::Result<Result<(), String>> {
         let logs = self.disk.segments(TOPIC);
         let closed = logs.iter().flat_map(|log| log.split_last().map_or(&[][..], |(_, rest)| rest));
@@ -246,18 +247,18 @@ impl Machine {
         self.disk.flip(file, bit)?;
         tokio::time::sleep(SPELL).await;
         self.stop().await;
-        // it may be on its way out, and come back when power is lost
+        // the segment may be pending deletion, which a power loss could undo
         let removed = PathBuf::from(format!("{}.deleted", file.display()));
         let healed = self.disk.flip(file, bit).or_else(|_| self.disk.flip(&removed, bit));
         healed.or_else(|error| if error.kind() == NotFound { Ok(()) } else { Err(error) })?;
         Ok(self.start().await)
     }
 
-    /// A segment is taken away from between two others, and put back later. No producer still waits
-    /// for an answer about it: without it, nobody can tell that a record is sent again. A log that
-    /// goes to another directory meanwhile would arrive without it, and is spared.
+    /// Removes a segment from the middle of a log and restores it later. Only fully acknowledged
+    /// segments are chosen, because without the segment the broker could not deduplicate a retry. A
+    /// log that is moving to another directory is skipped, because its copy would lack the segment.
     async fn lose_segment(&mut self) -> io::Result<Result<(), String>> {
-        // before that, what is missing is taken for lost with the power
+        // wait for recovery, or the missing segment would be attributed to the power loss
         for _ in 0..STARTS {
             if self.disk.is_recovered() {
                 break;
@@ -280,7 +281,8 @@ impl Machine {
         }
         tokio::time::sleep(SPELL).await;
         self.end().await;
-        // unless all before it were deleted on request meanwhile, and it would have been with them
+        // restore it, unless DeleteRecords has since removed all earlier segments and would have
+        // removed this one too
         let logs = self.disk.segments(TOPIC);
         let is_before = |other: &PathBuf| other.parent() == file.parent() && other < file;
         if logs.iter().flatten().any(is_before) {
@@ -289,7 +291,7 @@ impl Machine {
         Ok(self.start().await)
     }
 
-    /// The process dies, or the machine; both come back after a while.
+    /// Crashes the process or the machine, and restarts it after a delay.
     async fn come_back(&mut self, survival: Survival) -> Result<(), String> {
         self.die(survival).await;
         self.return_soon().await
@@ -302,13 +304,13 @@ impl Machine {
     }
 
     async fn die(&mut self, survival: Survival) {
-        // what is under way on the disk does not get further
+        // cut off the disk first, so that in-flight I/O does not complete
         let disk = self.disk.restart(survival);
         self.kill().await;
         self.disk = disk;
     }
 
-    /// The broker's process ends, in order or not.
+    /// Ends the broker process, at random gracefully or by a crash.
     async fn end(&mut self) {
         match random() % 2 {
             0 => self.stop().await,
@@ -316,7 +318,7 @@ impl Machine {
         }
     }
 
-    /// What clients hold in the broker's memory, and how many wait for some.
+    /// Returns the bytes in use in the broker's memory budget, and the number of waiters.
     pub(crate) fn held(&self) -> (u64, usize) {
         let credits = self.broker.as_ref().map(|broker| &broker.node().credits);
         credits.map_or((0, 0), |credits| (credits.used(), credits.waiting()))

@@ -1,4 +1,4 @@
-//! A network in memory between machines and clients.
+//! An in-memory network between machines and clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,16 +18,16 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::line::{Delay, End, Handle, Parts, Watch, connection};
 use crate::trace::Trace;
 
-/// Who is at the end of a connection: a machine by its number, from 1 on, or the clients.
+/// A network host: a machine numbered from 1, or the clients.
 pub(crate) type Place = u8;
 
-/// Where the clients are.
+/// The host of all clients.
 pub(crate) const CLIENTS: Place = 0;
 
-/// How often somebody looks whether a machine without power has some again.
+/// How often a pending connect checks whether a powered-off machine is back.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Where a machine is found.
+/// Returns the IP address of a host.
 pub(crate) fn host(place: Place) -> String {
     format!("10.0.0.{place}")
 }
@@ -36,18 +36,19 @@ fn place(host: &str) -> Place {
     host.rsplit('.').next().and_then(|number| number.parse().ok()).unwrap_or(CLIENTS)
 }
 
-/// From whom to whom nothing gets through, and until when. It gets there then, as TCP sends again.
+/// The network partitions: for each sender and receiver, the time until which traffic is blocked.
+/// Blocked data arrives afterwards, as TCP retransmits it.
 #[derive(Debug, Default)]
 pub(crate) struct Cuts(Mutex<BTreeMap<(Place, Place), Instant>>);
 
 impl Cuts {
-    /// When what is sent now gets through at the earliest.
+    /// Returns the earliest time at which data sent now can get through.
     pub(crate) fn until(&self, from: Place, to: Place) -> Instant {
         self.0.lock().get(&(from, to)).copied().unwrap_or_else(Instant::now)
     }
 }
 
-/// The network. Clones are the same one.
+/// The simulated network. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Network {
     state: Arc<Mutex<State>>,
@@ -58,13 +59,13 @@ pub(crate) struct Network {
 
 #[derive(Default)]
 struct State {
-    /// Whoever listens, by host and port.
+    /// The listening servers, by host and port.
     servers: BTreeMap<(String, u16), (Arc<Server>, Arc<Listener>)>,
     open: Vec<Handle>,
-    /// Machines without power.
+    /// The machines that are powered off.
     dark: BTreeSet<Place>,
     watches: BTreeMap<Place, Arc<Watch>>,
-    /// How many connections there were.
+    /// The number of connections made so far.
     count: u16,
 }
 
@@ -73,12 +74,12 @@ impl Network {
         Self { state: Arc::default(), delay, cuts: Arc::default(), trace }
     }
 
-    /// The network as somebody sees it.
+    /// Returns one host's view of the network.
     pub(crate) fn at(&self, place: Place) -> Socket {
         Socket { net: self.clone(), place }
     }
 
-    /// What was wrong with how brokers treated connections.
+    /// Takes the violations found in the brokers' handling of connections.
     pub(crate) fn complaints(&self) -> Vec<String> {
         let state = self.state.lock();
         state
@@ -91,7 +92,7 @@ impl Network {
     async fn connect(&self, from: Place, host: &str, port: u16) -> io::Result<End> {
         let to = place(host);
         sleep(self.delay.draw()).await;
-        // the answer comes back the other way
+        // the handshake needs both directions to be open
         sleep_until(self.cuts.until(from, to).max(self.cuts.until(to, from))).await;
         while self.state.lock().dark.contains(&to) {
             sleep(LOOK_AGAIN).await;
@@ -120,7 +121,7 @@ impl Network {
     }
 }
 
-/// One machine's way into the network, or the clients'.
+/// The network interface of one machine, or of the clients.
 #[derive(Clone)]
 pub(crate) struct Socket {
     net: Network,
@@ -132,12 +133,12 @@ impl Socket {
         Arc::clone(self.net.state.lock().watches.entry(self.place).or_default())
     }
 
-    /// From now on the broker here may leave requests without an answer: it goes.
+    /// Marks this host's broker as going down, so that it may leave requests without a response.
     pub(crate) fn excuse(&self) {
         self.watch().is_down.store(true, Ordering::Relaxed);
     }
 
-    /// Nobody listens here any more, and whoever is connected is told.
+    /// Stops listening on this host and resets its connections.
     pub(crate) fn close(&self) {
         self.excuse();
         let host = host(self.place);
@@ -145,7 +146,7 @@ impl Socket {
         self.reset();
     }
 
-    /// There is no power here: nobody is told anything.
+    /// Powers this host off. Its peers are not notified.
     pub(crate) fn darken(&self) {
         self.excuse();
         let mut state = self.net.state.lock();
@@ -153,13 +154,13 @@ impl Socket {
         state.open.iter().filter(|line| line.touches(self.place)).for_each(Handle::forsake);
     }
 
-    /// There is power again, and nothing is known of former connections.
+    /// Powers this host on again, and resets its earlier connections.
     pub(crate) fn lighten(&self) {
         self.net.state.lock().dark.remove(&self.place);
         self.reset();
     }
 
-    /// Resets every connection from or to here.
+    /// Resets every connection from or to this host.
     pub(crate) fn reset(&self) {
         let open = {
             let mut state = self.net.state.lock();
@@ -168,8 +169,8 @@ impl Socket {
         open.iter().for_each(Handle::reset);
     }
 
-    /// What is sent between here and there gets through only after `spell`: in both directions, or
-    /// in one.
+    /// Blocks traffic between this host and `other` for the given time, at random in one direction
+    /// or both.
     pub(crate) fn cut(&self, other: Place, spell: Duration) {
         let (until, ways) = (Instant::now() + spell, random() % 3);
         let mut cuts = self.net.cuts.0.lock();
@@ -181,7 +182,7 @@ impl Socket {
         }
     }
 
-    /// Lets one connection from or to here go silent.
+    /// Makes one random connection of this host silently drop data.
     pub(crate) fn silence_one(&self) {
         let mut state = self.net.state.lock();
         state.open.retain(|line| !line.is_over());

@@ -1,4 +1,4 @@
-//! Which faults come when: a plan that follows from a seed.
+//! The fault schedule, derived from a seed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,57 +6,56 @@ use std::time::Duration;
 
 use crate::Options;
 
-/// What can go wrong.
+/// A kind of fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// The broker's process dies; what it wrote stays.
+    /// The broker process is killed. Everything it wrote survives.
     Kill,
-    /// The machine loses power: of what was not synced any part may be left.
+    /// The machine loses power. Any part of the data that was not fsynced may be lost.
     Power,
-    /// The broker is stopped in order and started again.
+    /// The broker shuts down gracefully and restarts.
     Restart,
     /// Every connection is reset.
     Reset,
-    /// One connection goes silent: answers arrive nowhere, perhaps requests neither, and nobody is
-    /// told.
+    /// One connection silently drops responses, and possibly requests too.
     Silence,
-    /// The disk takes a hundred times as long for a few seconds.
+    /// The disk is 100 times slower for a few seconds.
     SlowDisk,
     /// The disk is full for a few seconds.
     FullDisk,
-    /// The disk of one log directory can be neither read nor written for a few seconds; then it
-    /// can, and the broker is started again.
+    /// The disk of one log directory fails all I/O for a few seconds. Then it is repaired and the
+    /// broker restarts.
     BrokenDisk,
-    /// A bit of a file of records is another one for a few seconds.
+    /// One bit of a segment file is flipped for a few seconds.
     Rot,
-    /// A file of records from the middle of a log is missing for a few seconds.
+    /// A segment file from the middle of a log is missing for a few seconds.
     Gap,
-    /// The broker is started again with its log directories in another order, or with one more, and
-    /// replicas are sent from one to another while clients go on.
+    /// The broker restarts with its log directories reordered or with an additional one, and
+    /// replicas move between them under client load.
     Dirs,
-    /// The machine stands still for a few seconds, and does not notice.
+    /// The machine is paused for a few seconds without noticing.
     Pause,
-    /// The machine comes back with new disks, which are empty.
+    /// The machine restarts with new, empty disks.
     NewDisks,
-    /// Nothing gets through between two machines for a few seconds, or only in one direction.
+    /// A network partition separates two machines for a few seconds, in one direction or both.
     Cut,
-    /// The machine's time of day is set wrong, by up to half an hour either way.
+    /// The machine's wall clock is skewed by up to half an hour in either direction.
     Clock,
 }
 
 impl Fault {
-    /// Whether records may be gone from the machine that were not synced, or all.
+    /// Whether the fault can lose the machine's unsynced records, or all of them.
     pub(crate) fn loses(self) -> bool {
         matches!(self, Self::Power | Self::NewDisks)
     }
 
-    /// Whether it says something about a broker that is alone.
+    /// Whether the fault is meaningful for a single broker.
     fn concerns_one(self) -> bool {
         !matches!(self, Self::Pause | Self::Cut | Self::NewDisks)
     }
 }
 
-/// All of them, with their names.
+/// All faults, with their names.
 pub const FAULTS: [(&str, Fault); 15] = [
     ("kill", Fault::Kill),
     ("power", Fault::Power),
@@ -88,18 +87,18 @@ impl FromStr for Fault {
     fn from_str(name: &str) -> Result<Self, String> {
         let found = FAULTS.iter().find(|(known, _)| *known == name).map(|(_, fault)| *fault);
         let known = FAULTS.map(|(name, _)| name).join(", ");
-        found.ok_or_else(|| format!("there is no fault {name:?}; there are: {known}"))
+        found.ok_or_else(|| format!("unknown fault {name:?}; expected one of: {known}"))
     }
 }
 
-/// A fault and when it comes, counted from the start.
+/// A scheduled fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// When.
+    /// The time of the fault, from the start of the run.
     pub at: Duration,
-    /// What.
+    /// The fault to inject.
     pub fault: Fault,
-    /// To which machine, from 1 on.
+    /// The affected machine, numbered from 1.
     pub machine: u8,
 }
 
@@ -109,10 +108,12 @@ impl fmt::Display for Event {
     }
 }
 
-/// Draws a plan for a run of some length: a fault each ten seconds or so, at times several at once.
+/// Generates the fault schedule of a run: about one fault every ten seconds, sometimes several at
+/// once.
 pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
     let Options { length, machines, .. } = *options;
-    // a leader that lacks a segment hands the hole on to whoever has yet to fetch what was in it
+    // no missing segments in a cluster: a leader would pass the gap on to followers that have not
+    // fetched that range yet
     let fits = |fault: &&Fault| match machines {
         1 => fault.concerns_one(),
         _ => **fault != Fault::Gap,
@@ -123,8 +124,8 @@ pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
     if faults.is_empty() {
         return plan;
     }
-    // a second loss of power may take what the first has left unsynced, and new disks what others
-    // have yet to copy
+    // limit data loss: a second power loss may take what the first left unsynced, and new disks may
+    // take what other brokers have not replicated yet
     let (one_loss, mut lost, mut emptied) = (machines > 1 && dice.bool(), false, false);
     let mut at = 0;
     let end = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);

@@ -1,18 +1,19 @@
-//! Faults that are put into the broker on purpose are found.
+//! Checks that the simulator finds bugs deliberately injected into the broker.
 //!
-//! `OTTLA_SIM_PLANTED=all` looks for them under all faults of the world, as a user would; without
-//! it each is looked for under those that bring it out, which takes less time.
+//! `OTTLA_SIM_PLANTED=all` searches with all faults enabled, as a user would. Otherwise each bug is
+//! searched for only with the faults that trigger it, which is faster.
 
 use ottla_core::base::{Bug, plant};
 use parking_lot::Mutex;
 
 use super::*;
 
-/// Seeds within which each must be found.
+/// The number of seeds within which each bug must be found.
 const SEEDS: u64 = 2_000;
 
 fn search(bug: Bug, (machines, faults): (u8, &[Fault])) -> Option<(u64, String)> {
-    // it shows where a leader has just been elected at the end, and more short runs end like that
+    // `EarlyEnd` shows only if a leader was elected just before the run ends, which is more likely
+    // with short runs
     let length = Duration::from_secs(if bug == Bug::EarlyEnd { 10 } else { 60 });
     let options = Options { length, faults: faults.to_vec(), machines };
     (0..SEEDS).find_map(|seed| {
@@ -32,7 +33,7 @@ fn planted_bugs_are_found() {
             Bug::CutTooMuch => (1, &[Fault::Kill]),
             Bug::ForgottenProducers => (1, &[Fault::Silence, Fault::Restart]),
             Bug::EarlyAnswer | Bug::StaleSync => (1, &[Fault::Power, Fault::SlowDisk]),
-            // members are told that they are gone: with a fault that may be so
+            // this bug evicts group members, which faults could also cause legitimately
             Bug::CancelledTimer => return (1, &[]),
             Bug::IndexOffByOne | Bug::HalfCommit | Bug::DeleteTooMuch | Bug::RetainTooLittle => {
                 (1, &[])

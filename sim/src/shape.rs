@@ -1,31 +1,31 @@
-//! What kind of broker and clients a seed has.
+//! The broker and client settings derived from a seed.
 
 use std::time::Duration;
 
 use crate::net::{Place, host};
 use crate::plan::{Event, Fault};
 
-/// Where brokers listen for clients, and for each other's controllers.
+/// The ports of the client listener and the controller listener.
 pub(crate) const CLIENTS: u16 = 9092;
 const CONTROLLERS: u16 = 9093;
 
-/// Settings of a run that follow from its seed.
+/// The settings of a run, derived from its seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Shape {
-    /// How long a producer rests at most between its records, in milliseconds.
+    /// The maximum pause between a producer's sends, in milliseconds.
     pub(crate) pace_ms: u64,
-    /// How many bytes of a partition stay at least, where old records go by size.
+    /// The minimum bytes retained per partition, if size-based retention is enabled.
     pub(crate) retention: Option<u64>,
-    /// How often the broker writes down up to where all is synced.
+    /// The interval between recovery point checkpoints.
     checkpoint_ms: u64,
-    /// Whether a record is synced before it is acknowledged.
+    /// Whether records are fsynced before they are acknowledged.
     syncs: bool,
-    /// Over how many connections a broker follows another.
+    /// The number of replica fetchers per leader.
     fetchers: u8,
 }
 
-/// Whether one machine loses power while the disk of another is broken, or has yet to be caught up
-/// with. A record is promised two copies, so only a sync can save it then.
+/// Whether one machine loses power while another has a failed disk or is still catching up after
+/// one. Only two replicas of a record are guaranteed, so only fsync can save it then.
 fn two_copies_suffer(plan: &[Event]) -> bool {
     const NEAR: Duration = Duration::from_secs(10);
     let all = |fault| plan.iter().filter(move |event| event.fault == fault);
@@ -36,7 +36,8 @@ fn two_copies_suffer(plan: &[Event]) -> bool {
 }
 
 impl Shape {
-    /// Where power is lost, only what is synced is stored: by the broker, or by one of the others.
+    /// Derives the settings. Enables fsync if the planned faults could otherwise lose every replica
+    /// of an acknowledged record.
     pub(crate) fn draw(seed: u64, plan: &[Event], machines: u8) -> Self {
         let mut dice = fastrand::Rng::with_seed(seed ^ 0x7368_6170);
         let pace_ms = [200, 600, 2_000][dice.usize(..3)];
@@ -47,7 +48,8 @@ impl Shape {
         Self { pace_ms, retention, checkpoint_ms, syncs, fetchers: [1, 1, 1, 3][dice.usize(..4)] }
     }
 
-    /// Small segments, so that there are many, and settings that let things happen within a minute.
+    /// Returns the broker settings: small segments, so that there are many, and intervals short
+    /// enough to trigger within a minute.
     pub(crate) fn settings(&self, place: Place, machines: u8) -> Vec<(&'static str, String)> {
         let address = host(place);
         let mut settings = vec![
@@ -65,7 +67,7 @@ impl Shape {
         if machines == 1 {
             settings.push(("listeners", format!("PLAINTEXT://{address}:{CLIENTS}")));
         } else {
-            // the last of an even number does not vote
+            // with an even number of machines, the last one is not a voter
             let voters = machines - u8::from(machines.is_multiple_of(2));
             let votes = place <= voters;
             let voters = (1..=voters).map(|id| format!("{id}@{}:{CONTROLLERS}", host(id)));

@@ -1,8 +1,8 @@
-//! The fewest faults that still break something.
+//! Minimizes a failing fault schedule.
 
 use crate::{Options, Outcome, run_plan};
 
-/// Leaves out faults one by one, as long as something is still violated.
+/// Removes faults one by one, keeping each removal after which the run still has a violation.
 #[must_use]
 pub fn shorten(found: Outcome, options: &Options) -> Outcome {
     let mut shortest = found;

@@ -1,4 +1,4 @@
-//! A few seeds of each kind.
+//! Simulation tests, with a few seeds for each scenario.
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn a_calm_minute_breaks_nothing() {
     holds(1, &options(&[]));
 }
 
-/// Whatever ran before it in the same process.
+/// The trace must not depend on earlier runs in the same process.
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let options = options(&FAULTS.map(|(_, fault)| fault));
@@ -44,7 +44,7 @@ fn three_brokers_hold_whatever_happens_to_them() {
     }
 }
 
-/// Three brokers suffer nothing but this, again and again.
+/// Checks a three-broker cluster under repeated injections of this one fault.
 fn three_hold_under(fault: Fault) {
     let outcome = holds(1, &Options { machines: 3, ..options(&[fault]) });
     assert!(outcome.plan.len() > 2, "{:?}", outcome.plan);

@@ -1,4 +1,4 @@
-//! What happened in a run, as one number: two runs that did the same have the same.
+//! A hash of everything that happened in a run, equal for two runs that behaved identically.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use parking_lot::Mutex;
 
 use crate::BEGINNING;
 
-/// The time in a run, for people.
+/// Formats the simulated time since the start of the run.
 pub(crate) fn moment() -> String {
     let since = monotonic_ms().saturating_sub(BEGINNING.monotonic_ms);
     format!("{:.3} s", since as f64 / 1000.0)
 }
 
-/// The trace of one run. Clones are the same trace.
+/// The trace of one run. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trace(Arc<Mutex<State>>);
 
@@ -25,7 +25,7 @@ struct State {
 }
 
 impl Trace {
-    /// Adds a step.
+    /// Adds a step to the hash.
     pub(crate) fn note(&self, what: &str, number: u64, bytes: &[u8]) {
         let mut state = self.0.lock();
         tracing::trace!(step = state.steps, what, number, length = bytes.len());
@@ -35,7 +35,7 @@ impl Trace {
         state.steps += 1;
     }
 
-    /// The number, and how many steps it stands for.
+    /// Returns the hash and the number of steps.
     pub(crate) fn sum(&self) -> (u64, u64) {
         let state = self.0.lock();
         (state.hash.finish(), state.steps)

@@ -1,35 +1,36 @@
-//! What goes over one connection, looked at from outside: each request is answered once, in order.
+//! Checks the traffic on one connection: each request gets exactly one response, in order.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Length, API key, version and correlation id.
+/// The size of a request's length, API key, version and correlation id.
 const REQUEST: usize = 12;
-/// Length and correlation id.
+/// The size of a response's length and correlation id.
 const ANSWER: usize = 8;
 
-/// A connection may be closed for being idle in the moment in which a request comes.
+/// The grace period for a new request: the broker may close an idle connection just as a request
+/// arrives.
 const SEEN: Duration = Duration::from_millis(100);
 
-/// The requests of a connection that have no answer yet.
+/// Tracks the requests of a connection that await a response.
 #[derive(Debug, Default)]
 pub(crate) struct Wire {
     requests: Frames,
     answers: Frames,
-    /// Each with when it is there.
+    /// The correlation id and arrival time of each pending request.
     open: VecDeque<(i32, Instant)>,
 }
 
 impl Wire {
-    /// A client has written this, which is there at `at`.
+    /// Processes bytes written by the client, which arrive at `at`.
     pub(crate) fn asked(&mut self, bytes: &[u8], at: Instant) {
         let Self { requests, open, .. } = self;
         requests.take(bytes, REQUEST, |id| open.push_back((id, at)));
     }
 
-    /// The broker has written this; what is wrong with it.
+    /// Processes bytes written by the broker. Returns a violation, if any.
     pub(crate) fn answered(&mut self, bytes: &[u8]) -> Option<String> {
         let Self { answers, open, .. } = self;
         let mut wrong = None;
@@ -37,29 +38,30 @@ impl Wire {
             Some((next, _)) if next == id => {}
             next => {
                 let next = next.map(|(next, _)| next);
-                wrong = Some(format!("{id} is answered, and {next:?} is what waits for it"));
+                wrong = Some(format!("response has correlation id {id}, expected {next:?}"));
             }
         });
         wrong
     }
 
-    /// How many requests have no answer, though the broker has had the time to see them.
+    /// Returns the number of requests without a response, excluding those in the grace period.
     pub(crate) fn open(&self) -> usize {
         let now = Instant::now();
         self.open.iter().filter(|(_, at)| *at + SEEN < now).count()
     }
 }
 
-/// A stream of frames, of which only the heads matter.
+/// A parser for a stream of frames that reads only their headers.
 #[derive(Debug, Default)]
 struct Frames {
     head: Vec<u8>,
-    /// Bytes of this frame that are still to come behind its head.
+    /// The number of bytes of the current frame that remain after its header.
     left: usize,
 }
 
 impl Frames {
-    /// Takes the next bytes of the stream, and gives out the correlation id that ends each head.
+    /// Consumes the next bytes of the stream, and calls `each` with the correlation id that ends
+    /// each header.
     fn take(&mut self, mut bytes: &[u8], head: usize, mut each: impl FnMut(i32)) {
         while !bytes.is_empty() {
             let missing = head - self.head.len();
@@ -89,7 +91,7 @@ mod tests {
     use super::*;
 
     fn request(id: i32, body: usize) -> Vec<u8> {
-        let length = i32::try_from(8 + body).expect("short");
+        let length = i32::try_from(8 + body).expect("the length fits");
         let mut bytes = length.to_be_bytes().to_vec();
         bytes.extend([0, 3, 0, 1]);
         bytes.extend(id.to_be_bytes());
@@ -98,7 +100,7 @@ mod tests {
     }
 
     fn answer(id: i32, body: usize) -> Vec<u8> {
-        let length = i32::try_from(4 + body).expect("short");
+        let length = i32::try_from(4 + body).expect("the length fits");
         let mut bytes = length.to_be_bytes().to_vec();
         bytes.extend(id.to_be_bytes());
         bytes.resize(8 + body, 7);
@@ -106,7 +108,7 @@ mod tests {
     }
 
     fn long_ago() -> Instant {
-        Instant::now().checked_sub(SEEN * 2).expect("the system runs for longer")
+        Instant::now().checked_sub(SEEN * 2).expect("the system has been up for longer")
     }
 
     #[test]

@@ -1,8 +1,9 @@
-//! The bare server: what the kernel must do for a broker, and nothing beside it.
+//! The bare server: a baseline that does only the kernel work that every broker needs.
 //!
-//! One thread receives whole requests, checks the sum of each batch, appends it to the file of its
-//! partition, and answers all requests of one receive with one send. The bench actors load it as
-//! they load a broker, so its figures are the least that the machine asks for that load just then.
+//! One thread receives complete requests, verifies each batch's checksum, appends the batch to its
+//! partition's file, and responds to all requests of one receive with one send. The bench actors
+//! drive it like a broker, so its results are the minimum cost of that load on this machine at that
+//! time.
 
 mod protocol;
 mod server;
@@ -20,31 +21,31 @@ use crate::error::BenchError;
 use crate::stop::Stop;
 use server::Server;
 
-/// Run the bare server: a yardstick for brokers, not a broker.
+/// Run the bare server: a performance baseline for brokers, not a broker itself.
 ///
-/// One thread does what the kernel must do for a broker and nothing else: receive, check the sums,
-/// append, answer. It knows the requests of `bench produce`, `conns` and `topics` alone, listens
-/// on loopback, trusts its one client program, keeps nothing safe, cannot be read from, and removes
-/// its data when it ends.
+/// One thread does only the kernel work that every broker needs: receive, verify checksums, append,
+/// respond. It supports only the requests of `bench produce`, `conns` and `topics`, listens on
+/// loopback, trusts its client, offers no durability, cannot be consumed from, and removes its data
+/// on exit.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct BareOptions {
-    /// Port on 127.0.0.1; 0: any that is free
+    /// Port on 127.0.0.1; 0 picks a free port
     #[arg(long, value_name = "PORT", default_value_t = 0)]
     pub port: u16,
-    /// Write the address to this file once it listens
+    /// Write the address to this file once the server is listening
     #[arg(long, value_name = "FILE")]
     pub port_file: Option<PathBuf>,
-    /// Where to make a folder for its data, which is removed at the end [default: the system's
-    /// temporary folder]
+    /// Parent of the data directory, which is removed on exit [default: the system's temporary
+    /// directory]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }
 
-/// Serves until SIGINT or SIGTERM; to be called inside a running actix system.
+/// Serves until SIGINT or SIGTERM. Must be called inside a running actix system.
 ///
 /// # Errors
-/// It cannot listen, or the system failed it.
+/// Binding the port or another system call fails.
 pub async fn bare(options: &BareOptions) -> Result<(), BenchError> {
     crate::raise_open_files();
     let stop = Stop::listen();
@@ -53,7 +54,7 @@ pub async fn bare(options: &BareOptions) -> Result<(), BenchError> {
     if let Some(path) = &options.port_file {
         write_whole(path, &address).map_err(BenchError::system(path.display().to_string()))?;
     }
-    eprintln!("bare server, a yardstick and not a broker, on {address}; Ctrl-C ends it");
+    eprintln!("bare server (a baseline, not a broker) listening on {address}; Ctrl-C to stop");
     let outcome = tokio::select! {
         outcome = &mut server => outcome,
         () = stop.wait() => {
@@ -62,10 +63,10 @@ pub async fn bare(options: &BareOptions) -> Result<(), BenchError> {
         }
     };
     let outcome = outcome.unwrap_or_else(|panic| Err(io::Error::other(panic)));
-    outcome.map_err(BenchError::system("the bare server"))
+    outcome.map_err(BenchError::system("bare server"))
 }
 
-/// Writes the file under another name first: whoever waits for it never reads half of it.
+/// Writes the file atomically by renaming, so that a waiting reader never sees partial content.
 fn write_whole(path: &Path, address: &str) -> io::Result<()> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(format!(".{}", std::process::id()));
@@ -73,10 +74,10 @@ fn write_whole(path: &Path, address: &str) -> io::Result<()> {
     std::fs::rename(&unfinished, path)
 }
 
-/// A server on a thread of its own.
+/// A server running on its own thread.
 struct Serving {
     address: String,
-    /// The server ends when this is dropped.
+    /// Dropping this socket stops the server.
     bell: UnixStream,
     server: JoinHandle<io::Result<()>>,
 }
@@ -88,7 +89,7 @@ impl Serving {
             let (bell, ear) = UnixStream::pair()?;
             Ok((listener.local_addr()?.to_string(), bell, Server::new(listener, ear, dir)?))
         };
-        let what = format!("listening on 127.0.0.1:{port}");
+        let what = format!("cannot listen on 127.0.0.1:{port}");
         let (address, bell, server) = listen().map_err(BenchError::system(what))?;
         Ok(Self { address, bell, server: tokio::task::spawn_blocking(|| server.run()) })
     }
@@ -109,7 +110,7 @@ mod tests {
             let bench = crate::compare::parse(&words).unwrap();
             let report = bench.run_until(&Stop::listen(), None).await.unwrap();
             let left = std::fs::read_dir(&scratch.0).unwrap().count();
-            assert_eq!(left, 0, "topics of a run go with it");
+            assert_eq!(left, 0, "a run deletes its topics");
             drop(bell);
             server.await.unwrap().unwrap();
             report

@@ -1,4 +1,4 @@
-//! What the bare server knows of Kafka's protocol: one version of each request that the bench
+//! The bare server's subset of the Kafka protocol: one version of each request that the bench
 //! actors send.
 
 use std::fmt;
@@ -9,12 +9,12 @@ use bytes::BufMut;
 use super::topics::{Topics, UNKNOWN_PARTITION};
 use crate::wire::{Api, EARLIEST, Fields, LATEST, Short, close_frame, put_length, put_string};
 
-/// The largest request that is taken.
+/// The maximum request size.
 pub(super) const LARGEST: usize = 16 << 20;
-/// Bytes of answers to what has come at once.
+/// The maximum total size of the responses to requests received together.
 const ANSWERS: usize = 8 << 20;
 
-/// A request by its key and version.
+/// An API key and version.
 type Spoken = (i16, i16);
 const PRODUCE: Spoken = (Api::PRODUCE.key, 7);
 const LIST_OFFSETS: Spoken = (Api::LIST_OFFSETS.key, 2);
@@ -27,10 +27,10 @@ const ALL: [Spoken; 6] =
 
 const UNSUPPORTED_VERSION: i16 = 35;
 const UNSUPPORTED_TIMESTAMP: i16 = 43;
-/// The only node.
+/// The id of the only broker.
 const NODE: i32 = 1;
 
-/// Why a connection is closed.
+/// The reason for closing a connection.
 #[derive(Debug)]
 pub(super) enum Refused {
     Malformed,
@@ -42,12 +42,14 @@ pub(super) enum Refused {
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Malformed => f.write_str("a malformed request"),
-            Self::TooLarge => write!(f, "a request above {LARGEST} bytes, or too much to answer"),
-            Self::Unknown(key, version) => {
-                write!(f, "a request with key {key}, version {version}, which it does not know")
+            Self::Malformed => f.write_str("malformed request"),
+            Self::TooLarge => {
+                write!(f, "request larger than {LARGEST} bytes, or responses too large")
             }
-            Self::System(error) => write!(f, "the system: {error}"),
+            Self::Unknown(key, version) => {
+                write!(f, "unsupported request: API key {key}, version {version}")
+            }
+            Self::System(error) => write!(f, "I/O error: {error}"),
         }
     }
 }
@@ -64,14 +66,14 @@ impl From<io::Error> for Refused {
     }
 }
 
-/// The bytes of the first request with its length in front, once those four are there.
+/// Returns the size of the first request including its length prefix, once the prefix has arrived.
 pub(super) fn frame_size(received: &[u8]) -> Result<Option<usize>, Refused> {
     let Some(length) = received.first_chunk() else { return Ok(None) };
     let length = usize::try_from(i32::from_be_bytes(*length)).map_err(|_| Refused::Malformed)?;
     if length > LARGEST { Err(Refused::TooLarge) } else { Ok(Some(4 + length)) }
 }
 
-/// Batches one behind the other of one partition, to be appended with one call.
+/// Consecutive batches for one partition, appended with one system call.
 #[derive(Debug, Default)]
 struct Batches<'a> {
     partition: (&'a str, i32),
@@ -100,7 +102,8 @@ impl<'a> Batches<'a> {
     }
 }
 
-/// Deals with the whole requests that have come; the answers go to `out`. Returns their bytes.
+/// Handles all complete requests in `received` and writes the responses to `out`. Returns the
+/// number of bytes consumed.
 pub(super) fn answer(
     received: &[u8],
     topics: &mut Topics,
@@ -120,7 +123,7 @@ pub(super) fn answer(
         let wanted = if (key, version) == PRODUCE {
             produce(&mut request, topics, &mut batches, out)?
         } else {
-            // which may delete what has not been appended
+            // append pending batches first: this request may delete their topic
             batches.append(topics)?;
             rare((key, version), &mut request, topics, port, out)?;
             true
@@ -138,7 +141,7 @@ pub(super) fn answer(
     Ok(received.len() - rest.len())
 }
 
-/// Whether an answer is wanted.
+/// Handles a Produce request. Returns whether the client expects a response.
 fn produce<'a>(
     request: &mut Fields<'a>,
     topics: &mut Topics,
@@ -169,7 +172,7 @@ fn produce<'a>(
             out.put_i32(index);
             out.put_i16(taken.err().unwrap_or(0));
             out.put_i64(taken.unwrap_or(-1));
-            // no time of the log's own; the log begins at 0
+            // no log append time; the log start offset is 0
             out.put_i64(-1);
             out.put_i64(0);
         }
@@ -178,7 +181,7 @@ fn produce<'a>(
     Ok(acks != 0)
 }
 
-/// All requests but Produce.
+/// Handles every request other than Produce.
 fn rare(
     spoken: Spoken,
     request: &mut Fields<'_>,
@@ -188,7 +191,7 @@ fn rare(
 ) -> Result<(), Refused> {
     match spoken {
         API_VERSIONS => versions(0, out),
-        // answered in the version that every client reads
+        // respond with version 0, which every client can parse
         (key, _) if key == API_VERSIONS.0 => versions(UNSUPPORTED_VERSION, out),
         METADATA => return metadata(request, topics, port, out),
         CREATE_TOPICS => create(request, topics, out)?,
@@ -207,7 +210,7 @@ fn rare(
     Ok(())
 }
 
-/// Answers an array with an array.
+/// Writes a response array with one element per element of a request array.
 fn each<'a>(
     request: &mut Fields<'a>,
     out: &mut Vec<u8>,
@@ -238,7 +241,7 @@ fn metadata(
     let names = (0..asked.max(0))
         .map(|_| Ok(request.text()?.unwrap_or_default()))
         .collect::<Result<Vec<&str>, Short>>();
-    // null asks for all
+    // a null array requests all topics
     let names = if asked < 0 { topics.names().collect() } else { names? };
     out.put_i32(0);
     put_length(out, 1);
@@ -261,7 +264,7 @@ fn metadata(
             out.put_i16(0);
             out.put_i32(partition);
             out.put_i32(NODE);
-            // the replicas, and those in sync
+            // the replicas and the ISR
             (0..2).for_each(|_| out.put_slice(&[0, 0, 0, 1, 0, 0, 0, 1]));
         }
         if out.len() > ANSWERS {
@@ -276,7 +279,8 @@ fn create(request: &mut Fields<'_>, topics: &mut Topics, out: &mut Vec<u8>) -> R
     each(request, out, |request, out| {
         let (name, partitions, _) =
             (request.text()?.unwrap_or_default(), request.i32()?, request.i16()?);
-        // assignments to nodes, then settings: there is one node, and nothing to set
+        // skip the replica assignments and the configs: there is one broker and nothing to
+        // configure
         for _ in 0..request.count()? {
             request.i32()?;
             let nodes = request.count()?;
@@ -287,7 +291,7 @@ fn create(request: &mut Fields<'_>, topics: &mut Topics, out: &mut Vec<u8>) -> R
             request.text()?;
         }
         put_string(out, name);
-        // -1 is the default
+        // -1 selects the default partition count
         out.put_i16(topics.create(name, if partitions == -1 { 1 } else { partitions }));
         out.put_i16(-1);
         Ok(())
@@ -295,7 +299,7 @@ fn create(request: &mut Fields<'_>, topics: &mut Topics, out: &mut Vec<u8>) -> R
 }
 
 fn offsets(request: &mut Fields<'_>, topics: &mut Topics, out: &mut Vec<u8>) -> Result<(), Short> {
-    // the replica and the isolation level
+    // skip the replica id and the isolation level
     request.take(5)?;
     out.put_i32(0);
     each(request, out, |request, out| {

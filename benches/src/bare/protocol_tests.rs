@@ -1,4 +1,4 @@
-//! What the bare server answers, and what it closes a connection for.
+//! Tests of the bare server's responses, and of the requests that make it close a connection.
 
 use bytes::Bytes;
 use ottla_core::record::Compression;
@@ -11,7 +11,7 @@ use crate::wire::{frames, produce_reply};
 
 const PORT: u16 = 9;
 
-/// Topics in a folder of the test's own, with one topic of two partitions.
+/// Creates one topic with two partitions in a scratch directory.
 fn topics(test: &str) -> (Topics, Scratch) {
     let scratch = Scratch::new(None, test).unwrap();
     let mut topics = Topics::new(scratch.0.clone());
@@ -24,7 +24,7 @@ fn batch() -> Bytes {
     batch::encode(&RecordOptions { record_size: 20, batch_records: 3, compression_type }, 5)
 }
 
-/// Requests that write `batch` to partitions 0 to 2, of which the last is not there.
+/// Returns requests that write `batch` to partitions 0 to 2. Partition 2 does not exist.
 fn produce_requests(acks: i16, batch: &Bytes) -> Vec<Vec<u8>> {
     let frames = frames(PRODUCE.1, "t", &[0, 1, 2], 1, acks, batch);
     frames.iter().map(|frame| frame.pieces.concat()).collect()
@@ -41,14 +41,14 @@ fn request((key, version): Spoken, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// The answers' correlation ids and first error codes.
+/// Returns the correlation id and first error code of each response.
 fn codes(mut answers: &[u8]) -> Vec<(i32, i16)> {
     let mut found = Vec::new();
     while let Some(size) = frame_size(answers).unwrap() {
         found.push(produce_reply(PRODUCE.1, &answers[4..size]).unwrap());
         answers = &answers[size..];
     }
-    assert!(answers.is_empty(), "answers are whole");
+    assert!(answers.is_empty(), "responses are complete");
     found
 }
 
@@ -77,7 +77,7 @@ fn what_is_appended_is_what_came() {
     let received = [first.clone(), first.clone(), produce_requests(0, &batch).concat()].concat();
     let mut out = Vec::new();
     assert_eq!(answer(&received, &mut topics, PORT, &mut out).unwrap(), received.len());
-    assert_eq!(codes(&out), [(0, 0), (0, 0)], "acks 0 has no answer");
+    assert_eq!(codes(&out), [(0, 0), (0, 0)], "acks=0 gets no response");
     let written = |partition: &str| std::fs::read(scratch.0.join("1").join(partition)).unwrap();
     assert_eq!(written("0"), batch.repeat(3));
     assert_eq!(written("1"), batch.to_vec());

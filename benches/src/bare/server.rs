@@ -1,4 +1,4 @@
-//! The one thread of the bare server: wait, receive, append, answer.
+//! The bare server's single-threaded event loop: wait, receive, append, respond.
 
 use std::io;
 use std::net::TcpListener;
@@ -14,18 +14,18 @@ use rustix::net::{RecvFlags, SendFlags, SocketFlags};
 use super::protocol::{Refused, answer, frame_size};
 use super::topics::Topics;
 
-/// Connections at once; more are closed.
+/// The maximum number of connections; further ones are closed.
 const PEERS: usize = 20_000;
-/// Events that one wait returns.
+/// The maximum number of events per epoll wait.
 const EVENTS: usize = 256;
-/// Bytes of a buffer that requests are received into; it grows for a larger one.
+/// The initial size of a receive buffer, which grows for larger requests.
 const BUFFER: usize = 128 * 1024;
-/// The least room that is received into.
+/// The minimum free space in the buffer for a receive call.
 const ROOM: usize = 32 * 1024;
-/// Unused buffers that are kept.
+/// The maximum number of pooled buffers.
 const KEPT: usize = 64;
 
-/// What an event is about, where it is not a connection.
+/// The epoll tokens of events that do not belong to a connection.
 const LISTENER: u64 = u64::MAX;
 const BELL: u64 = u64::MAX - 1;
 
@@ -33,22 +33,22 @@ const BELL: u64 = u64::MAX - 1;
 #[derive(Debug)]
 struct Peer {
     socket: OwnedFd,
-    /// The beginning of a request; holds no memory while there is none.
+    /// A partially received request; unallocated if there is none.
     begun: Vec<u8>,
-    /// Answers that the socket has not taken: nothing is received before it has.
+    /// Response bytes that the socket has not accepted yet. Receiving pauses until they are sent.
     owed: Vec<u8>,
 }
 
-/// Everything the thread has.
+/// The state of the server thread.
 #[derive(Debug)]
 pub(super) struct Server {
     poll: OwnedFd,
     listener: TcpListener,
     port: u16,
-    /// Its other end is dropped to end the server.
+    /// The server stops when the other end of this socket is dropped.
     _ear: UnixStream,
     topics: Topics,
-    /// By their descriptors.
+    /// The connections, indexed by file descriptor.
     peers: Vec<Option<Peer>>,
     connected: usize,
     unused: Vec<Vec<u8>>,
@@ -59,7 +59,7 @@ impl Server {
     pub(super) fn new(listener: TcpListener, ear: UnixStream, dir: &Path) -> io::Result<Self> {
         let poll = epoll::create(CreateFlags::CLOEXEC)?;
         listener.set_nonblocking(true)?;
-        // what it accepts inherits this
+        // accepted sockets inherit this option
         rustix::net::sockopt::set_tcp_nodelay(&listener, true)?;
         epoll::add(&poll, &listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
         epoll::add(&poll, &ear, EventData::new_u64(BELL), EventFlags::IN)?;
@@ -76,7 +76,7 @@ impl Server {
         })
     }
 
-    /// Serves until the bell is dropped.
+    /// Serves until the other end of the stop socket is dropped.
     pub(super) fn run(mut self) -> io::Result<()> {
         let mut events: Vec<Event> = Vec::with_capacity(EVENTS);
         loop {
@@ -119,9 +119,9 @@ impl Server {
         }
     }
 
-    /// Something has come, or there is room again for what is owed.
+    /// Handles an event on a connection: it is readable, or writable again for unsent responses.
     fn turn(&mut self, at: usize) {
-        // one that went a moment ago may still have an event
+        // a connection that was just closed may still have an event
         let Some(Some(mut peer)) = self.peers.get_mut(at).map(Option::take) else { return };
         match self.serve(&mut peer) {
             Ok(true) => {
@@ -131,12 +131,12 @@ impl Server {
                 return;
             }
             Ok(false) => {}
-            Err(refused) => eprintln!("bare server: closes a connection because of {refused}"),
+            Err(refused) => eprintln!("bare server: closing connection: {refused}"),
         }
         self.connected -= 1;
     }
 
-    /// Receives once, and answers; false at the connection's end.
+    /// Receives once and responds. Returns false when the connection is closed.
     fn serve(&mut self, peer: &mut Peer) -> Result<bool, Refused> {
         if !peer.owed.is_empty() {
             return self.send_owed(peer);
@@ -163,7 +163,7 @@ impl Server {
         self.send(peer)
     }
 
-    /// Sends the answers; what the socket does not take is owed.
+    /// Sends the responses, and queues the bytes that the socket does not accept.
     fn send(&mut self, peer: &mut Peer) -> Result<bool, Refused> {
         if self.answers.is_empty() {
             return Ok(true);
@@ -192,7 +192,7 @@ impl Server {
     }
 }
 
-/// How much a socket takes; none if the other end is gone.
+/// Sends bytes and returns how many the socket accepted, or `None` if the peer has disconnected.
 fn sent(socket: &OwnedFd, bytes: &[u8]) -> Result<Option<usize>, Refused> {
     match rustix::net::send(socket, bytes, SendFlags::NOSIGNAL) {
         Ok(sent) => Ok(Some(sent)),

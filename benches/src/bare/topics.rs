@@ -1,4 +1,4 @@
-//! Topics of the bare server: a file and a count of offsets for each partition.
+//! The bare server's topics: a file and a log end offset for each partition.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -8,11 +8,11 @@ use std::sync::Arc;
 use ottla_core::record::{BatchHeader, verify_crc};
 use ottla_core::storage::{Disk, DiskFile, OpenMode, RealDisk};
 
-/// Topics at once, and the partitions of one.
+/// The maximum number of topics, and of partitions per topic.
 const TOPICS: usize = 1000;
 const PARTITIONS: i32 = 10_000;
 
-/// Kafka's error codes that it answers with.
+/// The Kafka error codes that the server returns.
 const CORRUPT: i16 = 2;
 pub(super) const UNKNOWN_PARTITION: i16 = 3;
 const INVALID_TOPIC: i16 = 17;
@@ -24,7 +24,7 @@ const STORAGE: i16 = 56;
 #[derive(Debug)]
 pub(super) struct Topics {
     dir: PathBuf,
-    /// Names a new topic's folder.
+    /// The number of topics created so far, used to name their directories.
     made: u64,
     topics: HashMap<String, Topic>,
 }
@@ -40,7 +40,7 @@ struct Topic {
 pub(super) struct Partition {
     file: Arc<dyn DiskFile>,
     size: u64,
-    /// Where its log ends, in offsets.
+    /// The log end offset.
     pub(super) end: i64,
 }
 
@@ -63,7 +63,7 @@ impl Topics {
         self.topics.get_mut(topic)?.partitions.get_mut(partition)
     }
 
-    /// Makes a topic; an error code, or 0.
+    /// Creates a topic. Returns an error code, or 0.
     pub(super) fn create(&mut self, name: &str, partitions: i32) -> i16 {
         if self.topics.contains_key(name) {
             return EXISTS;
@@ -83,14 +83,14 @@ impl Topics {
         let made: io::Result<Vec<Partition>> =
             RealDisk.create_dir_all(&dir).and_then(|()| (0..partitions).map(open).collect());
         let Ok(partitions) = made else {
-            // the whole folder goes at the end
+            // no cleanup here: the whole data directory is removed on exit
             return STORAGE;
         };
         self.topics.insert(name.to_owned(), Topic { dir, partitions });
         0
     }
 
-    /// Removes a topic and its files; an error code, or 0.
+    /// Deletes a topic and its files. Returns an error code, or 0.
     pub(super) fn delete(&mut self, name: &str) -> i16 {
         let Some(topic) = self.topics.remove(name) else { return UNKNOWN_PARTITION };
         RealDisk.remove_dir_all(&topic.dir).map_or(STORAGE, |()| 0)
@@ -98,7 +98,8 @@ impl Topics {
 }
 
 impl Partition {
-    /// Checks a batch and gives it its offset; it is appended later, in this order.
+    /// Validates a batch and assigns its base offset. Batches are appended later, in the same
+    /// order.
     pub(super) fn take(&mut self, batch: &[u8]) -> Result<i64, i16> {
         let header = BatchHeader::parse(batch).map_err(|_| CORRUPT)?;
         let whole = header.size_in_bytes() == batch.len() && header.last_offset_delta >= 0;
@@ -110,7 +111,7 @@ impl Partition {
         Ok(first)
     }
 
-    /// Appends batches with one call, those above 32 KB together in pieces of 16 KB.
+    /// Appends batches with one call. More than 32 KB in total is written in chunks of 16 KB.
     pub(super) fn append(&mut self, batches: &[IoSlice<'_>]) -> io::Result<()> {
         self.file.write_at(batches, self.size)?;
         self.size += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();

@@ -1,5 +1,5 @@
-//! The files of a topic, below the broker's log directory: written out, dropped from the page
-//! cache, read as fast as they come.
+//! The segment files of a topic in the broker's log directory: flushing, evicting from the page
+//! cache, and reading at full speed.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut, Read};
@@ -11,25 +11,25 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::error::BenchError;
 
-/// Read at a time.
+/// The size of each read.
 const PIECE: usize = 256 * 1024;
-/// Places of a file that are looked at.
+/// The number of positions per file that are probed for being cached.
 const PLACES: u64 = 16;
-/// Pages that a core holds back for a moment go when they are asked for again.
+/// Eviction attempts. Pages that a CPU holds briefly are evicted on a retry.
 const ATTEMPTS: usize = 3;
 
 /// The log files of a topic.
 pub(super) struct Files(Vec<PathBuf>);
 
 impl Files {
-    /// Finds them; a partition without a folder is an error.
+    /// Finds the segment files. A missing partition directory is an error.
     pub(super) fn find(dir: &Path, topic: &str, partitions: u16) -> Result<Self, BenchError> {
         let mut found = Vec::new();
         for partition in 0..partitions {
             let folder = dir.join(format!("{topic}-{partition}"));
             let entries = std::fs::read_dir(&folder).map_err(|error| {
                 let folder = folder.display();
-                BenchError::options(format!("{folder}: {error}; is --log-dir the broker's?"))
+                BenchError::options(format!("{folder}: {error}; check --log-dir"))
             })?;
             let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
             found.extend(paths.filter(|path| path.extension().is_some_and(|e| e == "log")));
@@ -38,8 +38,8 @@ impl Files {
         Ok(Self(found))
     }
 
-    /// Writes them out and drops them from the page cache. Comes back with the share of the places
-    /// that were looked at and are still in it; none where the system cannot tell.
+    /// Flushes the files and evicts them from the page cache. Returns the fraction of probed
+    /// positions that are still cached, or `None` if the system cannot tell.
     pub(super) fn drop_pages(&self) -> io::Result<Option<f64>> {
         let mut cached = None;
         for _ in 0..ATTEMPTS {
@@ -60,7 +60,7 @@ impl Files {
         let (mut there, mut all) = (0_u32, 0_u32);
         for path in &self.0 {
             let file = File::open(path)?;
-            // or a look at one page would fetch its neighbours
+            // disable readahead, or probing one page would load its neighbours
             fadvise(&file, 0, None, Advice::Random)?;
             let length = file.metadata()?.len();
             for place in 0..PLACES.min(length) {
@@ -78,7 +78,7 @@ impl Files {
         Ok(Some(f64::from(there) / f64::from(all.max(1))))
     }
 
-    /// Reads all of them once, or until it is to end; returns the bytes.
+    /// Reads all files once, or until `ended` is set. Returns the bytes read.
     pub(super) fn read(&self, ended: &AtomicBool) -> io::Result<u64> {
         let mut buffer = vec![0; PIECE];
         let mut bytes = 0;
@@ -95,7 +95,7 @@ impl Files {
     }
 }
 
-/// Refuses to fill a disk.
+/// Fails if the disk has less than `wanted` bytes free.
 pub(super) fn check_space(dir: &Path, wanted: u64) -> Result<(), BenchError> {
     let shown = dir.display();
     let disk = statvfs(dir).map_err(|e| BenchError::options(format!("--log-dir {shown}: {e}")))?;
@@ -105,7 +105,7 @@ pub(super) fn check_space(dir: &Path, wanted: u64) -> Result<(), BenchError> {
     }
     let gb = |bytes: u64| crate::report::count(crate::histogram::as_f64(bytes));
     let what = format!(
-        "{shown} has {}B free and this takes {}B: give a smaller --fill",
+        "not enough disk space: {shown} has {}B free and {}B are needed; reduce --fill",
         gb(free),
         gb(wanted)
     );
@@ -118,7 +118,8 @@ mod tests {
 
     #[test]
     fn pages_of_a_file_are_dropped_and_read_again() {
-        // beside the test program: the temporary folder may be memory, which drops nothing
+        // use the test binary's directory: the temporary directory may be in memory, where nothing
+        // is evicted
         let own = std::env::current_exe().unwrap();
         let dir = own.parent().unwrap().join(format!("ottla-cold-{}", std::process::id()));
         let folder = dir.join("t-0");
@@ -134,7 +135,7 @@ mod tests {
         let missing = Files::find(&dir, "t", 2);
         std::fs::remove_dir_all(&dir).unwrap();
         assert_eq!((before, dropped, after), (Some(1.0), Some(0.0), Some(1.0)));
-        assert_eq!((read, none), (3 << 20, 0), "the log alone");
+        assert_eq!((read, none), (3 << 20, 0), "only the .log file is read");
         let error = missing.err().unwrap().to_string();
         assert!(error.contains("t-1") && error.contains("--log-dir"), "{error}");
     }

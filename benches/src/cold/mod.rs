@@ -1,5 +1,5 @@
-//! Cold reads: what a consumer of records that are no longer in memory does to a producer, and what
-//! the machine does to it when anyone at all reads the same files.
+//! Cold read benchmark: how a consumer of records outside the page cache affects a producer,
+//! compared with a plain reader of the same files.
 
 mod files;
 mod table;
@@ -28,11 +28,11 @@ use files::{Files, check_space};
 
 pub(crate) use table::table;
 
-/// Measure cold reads: a producer alone, beside a bare reader of the files, beside a consumer.
+/// Benchmark cold reads: a producer alone, alongside a bare file reader, and alongside a consumer.
 ///
-/// Fills a topic, and before each turn drops its files from the page cache. The bare reader has
-/// nothing of the broker in it: what it does to the producer, the machine does. A turn takes
-/// --seconds, or less where its reader is through. The topics are deleted at the end.
+/// Fills a topic and evicts its files from the page cache before each scenario. The bare reader
+/// bypasses the broker, so its effect on the producer is due to the machine alone. A scenario lasts
+/// --seconds, or less if its reader finishes early. The topics are deleted at the end.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct ColdOptions {
@@ -42,40 +42,40 @@ pub struct ColdOptions {
     /// The broker's log directory, on this machine
     #[arg(long, value_name = "DIR")]
     pub log_dir: PathBuf,
-    /// Bytes of the cold topic
+    /// Size of the cold topic in bytes
     #[arg(long, value_name = "BYTES", default_value = "4e9", value_parser = crate::options::large)]
     pub fill: u64,
-    /// Partitions of the cold topic
+    /// Number of partitions of the cold topic
     #[arg(long, value_name = "N", default_value_t = 4)]
     pub cold_partitions: u16,
-    /// Connections of its consumer
+    /// Number of consumer connections
     #[arg(long, value_name = "N", default_value_t = 2)]
     pub readers: usize,
-    /// Times that each turn is taken
+    /// Number of times to run each scenario
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub rounds: u32,
-    /// Seconds between dropping the files and a turn, while the host takes the freed pages back
+    /// Seconds to wait after evicting the files, while the VM host reclaims the freed pages
     #[arg(long, value_name = "S", default_value_t = 8.0)]
     pub settle: f64,
-    /// Seconds to wait before that, at most, until the machine is quiet
+    /// Maximum seconds to wait for the machine to become idle, before --settle
     #[arg(long, value_name = "S", default_value_t = 20.0)]
     pub quiet: f64,
-    /// Partitions that are produced to
+    /// Number of partitions to produce to
     #[arg(long, value_name = "N", default_value_t = 16)]
     pub partitions: u16,
-    /// Bytes of a record's value
+    /// Size of each record value in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 1000)]
     pub record_size: usize,
-    /// Records of a batch
+    /// Records per batch
     #[arg(long, value_name = "N", default_value_t = 16)]
     pub batch_records: usize,
-    /// Messages a second, sent at fixed times
+    /// Messages per second, sent on a fixed schedule
     #[arg(long, visible_alias = "throughput", value_name = "N", default_value_t = 20_000.0)]
     pub rate: f64,
-    /// Connections of the producer
+    /// Number of producer connections
     #[arg(long, value_name = "N", default_value_t = 4)]
     pub connections: usize,
-    /// Requests of a connection that may be without a reply
+    /// Maximum in-flight requests per connection
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub in_flight: usize,
     /// Acknowledgements to wait for: 0, 1 or all
@@ -87,12 +87,12 @@ pub struct ColdOptions {
     pub time: TimeOptions,
 }
 
-/// A reader that is through sooner ends a turn only after so long.
+/// The minimum duration of a scenario, even if its reader finishes sooner.
 const SHORTEST: u64 = SECOND;
-/// Left free on the disk.
+/// The disk space to leave free, in bytes.
 const SPARE: f64 = 1e9;
 
-/// What is beside the producer.
+/// The load that runs alongside the producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Turn {
     Alone,
@@ -115,8 +115,8 @@ impl ColdOptions {
         self.time.check()?;
         let settle = (0.0..1e4).contains(&self.settle);
         if !settle || self.rate <= 0.0 || self.fill == 0 || self.rounds == 0 || self.readers == 0 {
-            let what = "--rate, --fill, --rounds and --readers must be more than 0, and --settle \
-                        not less";
+            let what = "--rate, --fill, --rounds and --readers must be positive, and --settle \
+                 must not be negative";
             return Err(BenchError::options(what));
         }
         let produced = self.rate
@@ -176,7 +176,7 @@ fn topic(name: Option<String>, partitions: u16) -> TopicOptions {
     TopicOptions { topic: name, partitions, replication_factor: 1, settings: vec![], keep: false }
 }
 
-/// Fills a topic and takes the turns.
+/// Fills a topic and runs the scenarios.
 pub(crate) async fn run(options: &ColdOptions, stop: &Stop) -> Result<Report, BenchError> {
     options.check()?;
     let mut client = Client::connect(&options.common.bootstrap_server).await?;
@@ -197,7 +197,7 @@ async fn filled(
     cold: &RunTopic,
     hot: &RunTopic,
 ) -> Result<Report, BenchError> {
-    // a folder that is not there is seen before gigabytes are written
+    // detect a missing partition directory before writing gigabytes
     produce::prime(client, &cold.topic).await?;
     Files::find(&options.log_dir, &cold.topic.name, options.cold_partitions)?;
     let rate = consume::fill(client, cold, &options.records(), options.fill, stop).await?;
@@ -207,7 +207,7 @@ async fn filled(
     let (mut lines, mut best): (Vec<Value>, Vec<(Turn, f64)>) = (Vec::new(), Vec::new());
     'rounds: for round in 0..options.rounds {
         let mut order = [Turn::Alone, Turn::Bare, Turn::Consumer];
-        // none is always the first
+        // rotate, so that no scenario always runs first
         order.rotate_left(round as usize % 3);
         for turn in order {
             let Some(taken) = take(options, stop, (cold, hot), turn).await? else {
@@ -237,13 +237,13 @@ async fn filled(
     Ok(report)
 }
 
-/// Tells how far it is.
+/// Prints a scenario's result to stderr as progress.
 fn note(line: &Value) {
     let turn = line["turn"].as_str().unwrap_or_default();
     eprintln!("{turn:<8} {}", crate::text::line(line));
 }
 
-/// One turn; none if it was ended before there was a result.
+/// Runs one scenario. Returns `None` if it was interrupted.
 async fn take(
     options: &ColdOptions,
     stop: &Stop,
@@ -253,7 +253,8 @@ async fn take(
     let files = Files::find(&options.log_dir, &cold.topic.name, options.cold_partitions)?;
     let files = Arc::new(files);
     let dropping = Arc::clone(&files);
-    let cached = blocking("dropping cached files", move || dropping.drop_pages()).await?;
+    let cached =
+        blocking("cannot evict files from the page cache", move || dropping.drop_pages()).await?;
     quiet(options.quiet).await;
     tokio::select! {
         () = tokio::time::sleep(Duration::from_secs_f64(options.settle)) => {}
@@ -284,7 +285,7 @@ async fn take(
         return Ok(None);
     }
     let (mut report, rate) = (early(produced)?, read?);
-    // that the reader ended it is how it should be
+    // it is normal for the reader to end the scenario
     report.fields().remove("interrupted");
     report.set("mode", "cold");
     report.set("turn", turn.name());
@@ -301,17 +302,18 @@ async fn take(
     Ok(Some(report))
 }
 
-/// Says why there is no result where the reader ended the turn too soon.
+/// Explains a missing result when the reader finished during the producer's warm-up.
 fn early(produced: Result<Report, BenchError>) -> Result<Report, BenchError> {
     produced.map_err(|error| match error {
         BenchError::Interrupted => BenchError::options(
-            "the reader was through before the producer was warm: give a larger --fill",
+            "the reader finished during the producer's warm-up: increase --fill",
         ),
         other => other,
     })
 }
 
-/// Reads the cold topic once, or until the turn ends; MB/s, or none where nobody reads.
+/// Reads the cold topic once, or until the scenario ends. Returns MB/s, or `None` if the scenario
+/// has no reader.
 async fn read(
     options: &ColdOptions,
     part: &Stop,
@@ -327,7 +329,7 @@ async fn read(
         Turn::Bare => {
             let ended = Arc::new(AtomicBool::new(false));
             let (files, until, begun) = (Arc::clone(files), Arc::clone(&ended), now());
-            let reading = blocking("reading the cold files", move || files.read(&until));
+            let reading = blocking("cannot read the cold files", move || files.read(&until));
             let asked = async {
                 part.wait().await;
                 ended.store(true, Ordering::Relaxed);
@@ -340,7 +342,7 @@ async fn read(
             let from = topic(Some(cold.topic.name.clone()), options.cold_partitions);
             let line = consume::run(&options.consumer(from), part).await?.json();
             if !sound(&line) {
-                let what = format!("the consumer: {}", crate::text::line(&line));
+                let what = format!("the consumer failed: {}", crate::text::line(&line));
                 return Err(BenchError::Stored { what });
             }
             Ok(line["mb_per_s"].as_f64().map(rounded))

@@ -1,4 +1,4 @@
-//! The table of cold reads: a producer alone, beside a bare reader, beside a consumer.
+//! The result table of the cold read benchmark.
 
 use std::fmt::Write;
 
@@ -7,14 +7,14 @@ use serde_json::Value;
 use crate::report::{digits, time};
 use crate::usage::disturbance;
 
-/// What a row is called, by what is beside the producer.
+/// The name and row label of each scenario.
 const ROWS: [(&str, &str); 3] =
     [("alone", "nothing"), ("bare", "a bare reader"), ("consumer", "a consumer")];
 
-/// How a figure is found in the rounds of a turn.
+/// A function that selects one figure from the rounds of a scenario.
 type Pick = fn(&[&Value], &str) -> Option<f64>;
 
-/// A table in Markdown; each row twice, with the round that was disturbed least and the medians.
+/// Renders a Markdown table with two rows per scenario: the least disturbed round and the medians.
 pub(crate) fn table(turns: &[Value]) -> String {
     let mut out = String::from(
         "| beside the producer | of the rounds | p50 | p99 | p99.9 | max | sent late, p99 \
@@ -63,7 +63,7 @@ fn shown(value: Option<f64>, show: fn(f64) -> String) -> String {
     value.map_or_else(|| "–".to_owned(), show)
 }
 
-/// Stands for a figure that is computed.
+/// A pseudo path for the disturbance, which is computed rather than stored.
 const DISTURBANCE: &str = "disturbance";
 const STEAL: &str = "/steal_pct";
 
@@ -71,13 +71,13 @@ fn number(line: &Value, path: &str) -> Option<f64> {
     let figure = || line.pointer(path)?.as_f64();
     match path {
         DISTURBANCE => Some(disturbance(line)),
-        // a result in which the host took nothing does not have it
+        // results omit this field when there was no steal time
         STEAL => figure().or(Some(0.0)),
         _ => figure(),
     }
 }
 
-/// That of the round that was disturbed least.
+/// Returns the figure of the least disturbed round.
 fn least(rounds: &[&Value], path: &str) -> Option<f64> {
     let calm = rounds.iter().min_by(|a, b| disturbance(a).total_cmp(&disturbance(b)))?;
     number(calm, path)
@@ -119,6 +119,10 @@ mod tests {
         assert!(rows[5].contains("| 8 ms | 50 µs | 8 × | 2 × |"), "{table}");
         let columns = |line: &str| line.matches('|').count();
         assert!(table.lines().all(|line| columns(line) == columns(rows[0])), "{table}");
-        assert_eq!(super::table(&turns[..1]).lines().count(), 4, "what was not run is left out");
+        assert_eq!(
+            super::table(&turns[..1]).lines().count(),
+            4,
+            "scenarios that were not run are omitted"
+        );
     }
 }

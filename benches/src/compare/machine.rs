@@ -1,9 +1,9 @@
-//! What a page says of where and when it was made.
+//! The machine, version and date details for a result page.
 
 use std::path::Path;
 use std::process::Command;
 
-/// Cores, processor, memory and kernel.
+/// Describes the core count, CPU model, memory and kernel.
 pub(super) fn machine() -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let field = |text: &str, name: &str| {
@@ -21,8 +21,8 @@ pub(super) fn machine() -> String {
     )
 }
 
-/// The commit that this program was built in, if its source is still there; marked where files
-/// have changed since.
+/// Returns the commit of this program's source tree, if the tree still exists, with a mark if it
+/// has uncommitted changes.
 pub(super) fn commit() -> String {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let here = if here.is_dir() { here } else { Path::new(".") };
@@ -38,7 +38,7 @@ pub(super) fn commit() -> String {
     }
 }
 
-/// What a program says with `--version`: the last word of its first line.
+/// Returns a program's version: the last word of the first line of its `--version` output.
 pub(super) fn version_of(program: &Path) -> String {
     let asked = Command::new(program).arg("--version").output();
     let text = asked.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
@@ -47,7 +47,7 @@ pub(super) fn version_of(program: &Path) -> String {
     word.unwrap_or_default().trim_start_matches('v').to_owned()
 }
 
-/// The date of a day, counted from 1970, as YYYY-MM-DD.
+/// Formats a number of days since 1970 as YYYY-MM-DD.
 pub(super) fn date(day: i64) -> String {
     // eras of 400 years that begin in March, so that the leap day is the last of its year
     let shifted = day + 719_468;

@@ -1,33 +1,34 @@
-//! The measurements of a comparison, as the command lines that anyone can type.
+//! The benchmarks of a comparison, written as command lines that users can also run by hand.
 
 use crate::greet::Protocol;
 
-/// One measurement.
+/// One benchmark of the matrix.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
-    /// Its name; `PART` and `CONN` are filled in.
+    /// The row's label. `PART` and `CONN` are placeholders.
     label: &'static str,
-    /// What follows `ottla bench`; `TIME`, `FILL`, `TENTH`, `JIT`, `PART` and `CONN` are filled in.
+    /// The arguments to `ottla bench`. `TIME`, `FILL`, `TENTH`, `JIT`, `PART` and `CONN` are
+    /// placeholders.
     command: &'static str,
-    /// The same for NATS, where that is a fair comparison.
+    /// The equivalent arguments for NATS, if a fair comparison is possible.
     nats: Option<&'static str>,
-    /// Another load on the same broker meanwhile, which is not measured.
+    /// The arguments of an unmeasured background load on the same broker.
     beside: Option<&'static str>,
-    /// Whether the short form has it.
+    /// Whether the short form includes this row.
     pub(super) short: bool,
-    /// What the least that the row must cost is made of without the bare server.
+    /// How to compute the row's minimum cost without the bare server.
     pub(super) floor: Floor,
 }
 
-/// What the least cost of a row is made of, where the bare server has no figure for it.
+/// How a row's minimum cost is computed when the bare server has no result for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Floor {
     None,
-    /// A request: receive, append, checksum.
+    /// Per request: receive, append and checksum.
     Append,
-    /// A request: the answering side of a bare round trip.
+    /// Per request: the server side of a plain round trip.
     RoundTrip,
-    /// A megabyte: sendfile.
+    /// Per megabyte: sendfile.
     SendFile,
 }
 
@@ -53,9 +54,9 @@ const WARM_UP: &str = "warm-up";
 
 use Floor::{Append, None, RoundTrip, SendFile};
 
-/// All of them, in order. A publisher of NATS may have at least as many messages without an
-/// acknowledgement as a producer of the same row; its connections keep to one stream each, so that
-/// four of them use four streams where a topic has 16 partitions.
+/// All rows, in order. A NATS publisher may have at least as many unacknowledged messages as the
+/// Kafka producer of the same row. Each NATS connection uses a single stream, so four connections
+/// use four streams where the topic has 16 partitions.
 pub(super) const ROWS: &[Row] = &[
     both("rss-idle", "idle --after 1 --seconds 4", None).nats("idle --after 1 --seconds 4"),
     both(WARM_UP, "produce --partitions 4 --seconds JIT --warmup 0", None)
@@ -192,7 +193,7 @@ pub(super) const ROWS: &[Row] = &[
     both("rss-after", "idle --after 2 --seconds 4", None).nats("idle --after 2 --seconds 4"),
 ];
 
-/// How long and how much.
+/// The durations and sizes for a comparison.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Extent {
     pub(super) seconds: f64,
@@ -204,24 +205,25 @@ pub(super) struct Extent {
 }
 
 impl Row {
-    /// Its name.
+    /// Returns the label with its placeholders replaced.
     pub(super) fn label(&self, extent: &Extent) -> String {
         let (partitions, connections) = (extent.partitions, extent.connections);
         let label = self.label.replace("PART", &partitions.to_string());
         label.replace("CONN", &connections.to_string())
     }
 
-    /// Whether it is the load that only lets a broker get warm.
+    /// Whether this row only warms up the broker.
     pub(super) fn is_warm_up(&self) -> bool {
         self.label == WARM_UP
     }
 
-    /// Whether the bare server can bear it too.
+    /// Whether the bare server can run this row too.
     pub(super) fn is_for_bare(&self) -> bool {
         ["produce-", "single-", "rate-", "conns-"].iter().any(|kind| self.label.starts_with(kind))
     }
 
-    /// The command line for a server of a protocol, filled in; none where the row is not for it.
+    /// Returns the arguments for `protocol` with placeholders replaced, or `None` if the row does
+    /// not apply to it.
     pub(super) fn words(&self, protocol: Protocol, extent: &Extent) -> Option<Vec<String>> {
         let command = match protocol {
             Protocol::Kafka => self.command,
@@ -230,7 +232,7 @@ impl Row {
         Some(filled_in(command, extent))
     }
 
-    /// The command line of the load beside it, if there is one.
+    /// Returns the arguments of the background load, if there is one.
     pub(super) fn words_beside(&self, extent: &Extent) -> Option<Vec<String>> {
         self.beside.map(|command| filled_in(command, extent))
     }
@@ -274,9 +276,9 @@ mod tests {
             connections: 10,
         };
         let labels: BTreeSet<&str> = ROWS.iter().map(|row| row.label).collect();
-        assert_eq!(labels.len(), ROWS.len(), "labels are different");
+        assert_eq!(labels.len(), ROWS.len(), "labels are unique");
         let topics = ROWS.iter().find(|row| row.label.starts_with("topics")).unwrap();
-        assert_eq!(topics.label(&extent), "topics-10", "a label says what was run");
+        assert_eq!(topics.label(&extent), "topics-10", "the label shows the actual size");
         let mut commands = 0;
         for row in ROWS {
             for protocol in [Protocol::Kafka, Protocol::Nats] {

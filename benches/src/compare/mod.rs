@@ -1,4 +1,4 @@
-//! The whole matrix, on Ottla and on other brokers by turns.
+//! Runs the whole benchmark matrix on Ottla and other brokers, alternating between them.
 
 mod machine;
 mod matrix;
@@ -25,44 +25,44 @@ use crate::stop::Stop;
 use crate::usage;
 use matrix::{Extent, ROWS, Row};
 
-/// Compare Ottla with other brokers: the whole matrix on all of them, by turns.
+/// Compare Ottla with other brokers by running the whole benchmark matrix on each.
 ///
-/// Starts them on loopback, and beside them the bare server, whose cost in a row is its floor.
-/// Runs each row on one and then on the next, and writes a page with tables, the raw lines and the
-/// plots. Without a COMMAND and --nats, Ottla alone. `benches/compare` fetches the others and calls
-/// this with them.
+/// Starts the brokers on loopback, along with the bare server, whose cost is the baseline (floor)
+/// for each row. Runs each row on one broker after another, and writes a page with tables, the raw
+/// results and the plots. Without a COMMAND or --nats, runs only Ottla. `benches/compare` downloads
+/// the other brokers and calls this command with them.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct CompareOptions {
-    /// The short form: under five minutes
+    /// Run the short form, which takes under five minutes
     #[arg(long)]
     pub short: bool,
-    /// Seconds that each row is measured [default: 5, short: 1.5]
+    /// Seconds to measure each row [default: 5, short: 1.5]
     #[arg(long, value_name = "S")]
     pub seconds: Option<f64>,
-    /// Times that each row is measured on each broker; the median counts
+    /// Number of times to measure each row on each broker; the median is reported
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub rounds: usize,
-    /// Only rows whose label contains this, or one of several texts with commas between
+    /// Run only rows whose label contains one of these comma-separated strings
     #[arg(long, value_name = "TEXT")]
     pub only: Option<String>,
-    /// Seconds to wait, at most, until the machine is quiet before a row [default: 20, short: 3]
+    /// Maximum seconds to wait for the machine to become idle before a row [default: 20, short: 3]
     #[arg(long, value_name = "S")]
     pub quiet: Option<f64>,
-    /// Folder for the page, the raw lines and the plots
+    /// Output directory for the page, the raw results and the plots
     #[arg(long, value_name = "DIR", default_value = "benches/results")]
     pub out: PathBuf,
-    /// Name of the files [default: today's date]
+    /// Base name of the output files [default: today's date]
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// Also draw the three plots that README shows, into the same folder
+    /// Also write the three README plots to the output directory
     #[arg(long)]
     pub readme: bool,
-    /// Folder for the data of Ottla and for the floors [default: a new one in the system's
-    /// temporary folder]
+    /// Directory for the data of Ottla and of the baseline measurements [default: a new one in the
+    /// system's temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Port of Ottla
+    /// Port for Ottla
     #[arg(long, value_name = "PORT", default_value_t = 29092)]
     pub port: u16,
     /// The other broker's name
@@ -74,21 +74,21 @@ pub struct CompareOptions {
     /// The other broker's version, for the page
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub other_version: String,
-    /// Program of a NATS server, to run the rows of which its messages allow a fair comparison
+    /// Path of a NATS server binary, to run the rows that allow a fair comparison with it
     #[arg(long, value_name = "FILE")]
     pub nats: Option<PathBuf>,
-    /// Port of the NATS server
+    /// Port for the NATS server
     #[arg(long, value_name = "PORT", default_value_t = 29095)]
     pub nats_port: u16,
-    /// A file that is locked during each measurement, where others measure on the same machine
+    /// File to lock during each measurement, to coordinate with other benchmarks on this machine
     #[arg(long, value_name = "FILE")]
     pub lock: Option<PathBuf>,
-    /// The other broker's command, behind `--`; it must stay in the foreground
+    /// Command that starts the other broker, after `--`; it must stay in the foreground
     #[arg(last = true, value_name = "COMMAND")]
     pub command: Vec<OsString>,
 }
 
-/// Words of a command line as a measurement.
+/// A benchmark parsed from command-line arguments.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true)]
 struct Line {
@@ -111,7 +111,7 @@ struct Broker {
 /// The name of the bare server, which has no columns of its own.
 const BARE: &str = "bare";
 
-/// Which broker it is.
+/// The name, version and protocol of a broker.
 #[derive(Clone, Debug)]
 struct About {
     name: String,
@@ -150,12 +150,12 @@ impl CompareOptions {
     }
 }
 
-/// A folder that goes when it is dropped.
+/// A temporary directory, removed on drop.
 #[derive(Debug)]
 pub(crate) struct Scratch(pub(crate) PathBuf);
 
 impl Scratch {
-    /// A new folder of this process, named after what it is for.
+    /// Creates a directory named after its purpose and this process's id.
     pub(crate) fn new(parent: Option<&Path>, what: &str) -> Result<Self, BenchError> {
         let parent = parent.map_or_else(std::env::temp_dir, Path::to_owned);
         let dir = parent.join(format!("ottla-{what}-{}", std::process::id()));
@@ -166,28 +166,28 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // what cannot be removed stays, and its name says whose it is
+        // best effort: a leftover directory is identifiable by its name
         _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-/// What a comparison came to.
+/// The outcome of a comparison.
 #[derive(Debug)]
 pub struct Comparison {
-    /// The table, as it stands on the page.
+    /// The result table as it appears on the page.
     pub table: String,
-    /// The page that was written.
+    /// The path of the written page.
     pub page: PathBuf,
-    /// Whether no record was lost and no row failed; times never count.
+    /// Whether no record was lost and no row failed. Performance does not affect this.
     pub sound: bool,
-    /// Whether Ctrl-C ended it before its last row.
+    /// Whether Ctrl-C interrupted the comparison before its last row.
     pub interrupted: bool,
 }
 
-/// Runs the matrix; to be called inside a running actix system.
+/// Runs the matrix. Must be called inside a running actix system.
 ///
 /// # Errors
-/// A broker did not start, or the page cannot be written.
+/// A broker fails to start, or the page cannot be written.
 pub async fn compare(options: &CompareOptions) -> Result<Comparison, BenchError> {
     crate::raise_open_files();
     let stop = Stop::listen();
@@ -199,7 +199,7 @@ pub async fn compare(options: &CompareOptions) -> Result<Comparison, BenchError>
     for (position, row) in options.rows().enumerate() {
         for round in 0..options.rounds.max(1) {
             let mut order: Vec<&Broker> = brokers.iter().filter(|one| one.runs(row)).collect();
-            // none is always the first
+            // rotate, so that no broker always runs first
             let turn = (position + round) % order.len().max(1);
             order.rotate_left(turn);
             for broker in order {
@@ -223,7 +223,7 @@ pub async fn compare(options: &CompareOptions) -> Result<Comparison, BenchError>
     page::write(options, &abouts, &lines, stop.asked())
 }
 
-/// Starts Ottla and whatever else there is to compare it with.
+/// Starts Ottla and the servers to compare it with.
 async fn start_all(
     options: &CompareOptions,
     scratch: &Path,
@@ -258,20 +258,20 @@ async fn start_all(
     match start_bare(scratch, stop, lines).await {
         Ok(bare) => brokers.push(bare),
         Err(BenchError::Interrupted) => return Err(BenchError::Interrupted),
-        // the floors that were measured at the start stand in
-        Err(error) => eprintln!("no bare server: {error}"),
+        // fall back to the baselines measured at the start
+        Err(error) => eprintln!("cannot start the bare server: {error}"),
     }
     Ok(brokers)
 }
 
-/// This very program as the bare server, on a port that is free.
+/// Starts this executable as the bare server on a free port.
 async fn start_bare(
     scratch: &Path,
     stop: &Stop,
     lines: &mut Vec<Value>,
 ) -> Result<Broker, BenchError> {
     let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
-    let address = free.map_err(BenchError::system("looking for a free port"))?;
+    let address = free.map_err(BenchError::system("cannot find a free port"))?;
     let mut command = Command::new(own_program()?);
     command.args(["bench", "bare", "--port", &address.port().to_string(), "--dir"]);
     command.arg(scratch).stdout(Stdio::null()).stderr(Stdio::null());
@@ -281,7 +281,7 @@ async fn start_bare(
 }
 
 fn own_program() -> Result<PathBuf, BenchError> {
-    std::env::current_exe().map_err(BenchError::system("finding this program"))
+    std::env::current_exe().map_err(BenchError::system("cannot locate the current executable"))
 }
 
 async fn start(
@@ -301,7 +301,7 @@ async fn start(
     Ok(Broker { about, address, started })
 }
 
-/// This very program, as a broker with default settings.
+/// Returns the command that runs this executable as a broker with default settings.
 pub(crate) fn ottla(port: u16, scratch: &Path) -> Result<Command, BenchError> {
     let mut command = Command::new(own_program()?);
     command.arg("start");
@@ -309,7 +309,7 @@ pub(crate) fn ottla(port: u16, scratch: &Path) -> Result<Command, BenchError> {
         format!("listeners=PLAINTEXT://127.0.0.1:{port}"),
         format!("log.dirs={}", scratch.join("ottla").display()),
         "offsets.topic.num.partitions=8".to_owned(),
-        // so that the space of a deleted topic comes back before the next row
+        // reclaim a deleted topic's disk space before the next row
         "log.segment.delete.delay.ms=1000".to_owned(),
     ] {
         command.arg("--override").arg(setting);
@@ -330,7 +330,7 @@ async fn measure_floors(options: &CompareOptions, scratch: &Path) -> Result<Valu
     Ok(report.json())
 }
 
-/// Runs one row on one broker, if it is for it; a failure is a line too.
+/// Runs one row on one broker, if the row applies to it. A failure also yields a result line.
 async fn measure(
     options: &CompareOptions,
     row: &Row,
@@ -353,7 +353,7 @@ async fn measure(
         let _locked = Locked::take(options.lock.as_deref()).await?;
         quiet(options.quiet.unwrap_or(if options.short { 3.0 } else { 20.0 })).await;
         if row.floor == matrix::Floor::Append {
-            // last of all: the host takes it back bit by bit, every two seconds
+            // do this last: the VM host reclaims free memory gradually, every two seconds
             touch_memory(options.short).await;
         }
         let Some(mut words) = row.words_beside(&extent) else {
@@ -362,7 +362,7 @@ async fn measure(
         words.extend(["--bootstrap-server".to_owned(), broker.address.clone()]);
         let beside = parse(&words)?;
         let both = tokio::join!(bench.run_until(stop, None), beside.run_until(stop, None));
-        // without the load the figure would say something else
+        // the result is invalid if the background load failed
         both.1.and(both.0)
     };
     Some(match measured.await {
@@ -371,14 +371,14 @@ async fn measure(
     })
 }
 
-/// What is to be appended finds memory that the machine has.
+/// Pre-faults memory for the page cache that the appends will use.
 async fn touch_memory(short: bool) {
     let megabytes = if short { 1_500 } else { 8_000 };
-    // what cannot be touched is met by the row
+    // best effort: the benchmark pays for any remaining page faults
     _ = tokio::task::spawn_blocking(move || crate::memory::touch(megabytes)).await;
 }
 
-/// Waits until the machine does little and few pages wait for the disk, but not for ever.
+/// Waits up to `longest` seconds until the machine is nearly idle and has few dirty pages.
 pub(crate) async fn quiet(longest: f64) {
     let begun = now();
     while seconds(now() - begun) < longest {
@@ -392,7 +392,7 @@ pub(crate) async fn quiet(longest: f64) {
 }
 
 /// A lock on a file, held until it is dropped.
-struct Locked(#[expect(dead_code, reason = "the lock goes when the file is closed")] Option<File>);
+struct Locked(#[expect(dead_code, reason = "closing the file releases the lock")] Option<File>);
 
 impl Locked {
     async fn take(path: Option<&Path>) -> Result<Self, BenchError> {
@@ -409,7 +409,7 @@ impl Locked {
     }
 }
 
-/// Tells how far it is.
+/// Prints a result to stderr as progress.
 fn note(line: &Value) {
     let word = |name: &str| line.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     let label = if word("label").is_empty() { word("mode") } else { word("label") };

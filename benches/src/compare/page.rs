@@ -1,5 +1,4 @@
-//! The page of a comparison: what was run and where, the table, how to read it, the plots, and
-//! beside it the raw lines.
+//! Writes the result page of a comparison (setup, table, legend and plots) and the raw results.
 
 use std::fmt::Write;
 
@@ -14,7 +13,7 @@ use crate::error::BenchError;
 use crate::greet::Protocol;
 use crate::report::{count, digits, sound, time};
 
-/// Writes the page and everything beside it.
+/// Writes the page, the raw results and the plots.
 pub(super) fn write(
     options: &CompareOptions,
     brokers: &[About],
@@ -58,7 +57,7 @@ impl About {
         format!("{} {}", self.title(), self.version).trim().to_owned()
     }
 
-    /// Its name as its makers write it.
+    /// Returns the broker's official product name.
     fn title(&self) -> &str {
         match self.name.as_str() {
             "ottla" => "Ottla",
@@ -106,7 +105,7 @@ impl Page<'_> {
         out
     }
 
-    /// What was run, where and how often.
+    /// Writes the summary of what was run, where and how often.
     fn run(&self, out: &mut String) {
         let extent = self.options.extent();
         let versions: Vec<String> = self.brokers.iter().map(About::words).collect();
@@ -146,7 +145,7 @@ impl Page<'_> {
         );
     }
 
-    /// The command that does the same again.
+    /// Returns the command that repeats this comparison.
     fn command(&self) -> String {
         let options = self.options;
         let mut words = vec!["benches/compare".to_owned()];
@@ -180,7 +179,7 @@ impl Page<'_> {
         out.push_str(FLOORS);
     }
 
-    /// What each row runs.
+    /// Writes the command line of each row.
     fn commands(&self, out: &mut String) {
         let extent = self.options.extent();
         out.push_str(

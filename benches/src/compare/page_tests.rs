@@ -1,4 +1,4 @@
-//! What a page says, and what it must not leave out.
+//! Tests of the content of the result page.
 
 use clap::Parser;
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use super::super::matrix::Extent;
 use super::*;
 
-/// The lines of a small run of two brokers.
+/// Returns the result lines of a small run with two brokers.
 pub(crate) fn lines() -> Vec<Value> {
     let line = |broker: &str, rate: f64, others: f64, cost: f64| {
         json!({"mode": "produce", "label": "produce-1KBx16-p16-acks1", "broker_name": broker,
@@ -22,7 +22,7 @@ pub(crate) fn lines() -> Vec<Value> {
     ]
 }
 
-/// That of the whole form.
+/// Returns the scale of the full (not short) form.
 pub(crate) fn extent() -> Extent {
     options(&[]).extent()
 }
@@ -61,7 +61,7 @@ fn a_page_says_how_it_was_made() {
     assert!(text.contains("What differs with NATS"), "{text}");
     let typed = "ottla bench nats produce --seconds 1.5 --warmup 0.5 --streams 16 --connections 64";
     assert!(text.contains(typed), "{text}");
-    assert!(text.lines().all(|line| line.chars().count() <= 260), "lines can be read");
+    assert!(text.lines().all(|line| line.chars().count() <= 260), "lines have a readable length");
 }
 
 #[test]

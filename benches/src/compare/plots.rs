@@ -1,5 +1,5 @@
-//! The plots of a comparison: those of the page, with every row that was run, and the three that
-//! README shows, with few.
+//! The plots of a comparison: those on the result page, with every row that was run, and the three
+//! for the README, with selected rows.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use super::table::{median, rounds};
 use crate::report::{count, digits, time};
 use crate::svg::{self, Bar, Chart};
 
-/// What a plot shows of a row: a field, and how it is written.
+/// The plotted value: a JSON pointer and its formatter.
 type Shown = (&'static str, fn(f64) -> String);
 
 const MESSAGES: Shown = ("/msgs_per_s", |n| format!("{}/s", count(n)));
@@ -16,7 +16,8 @@ const MEGABYTE_COST: Shown = ("/broker/cpu_us_per_mb", |n| format!("{} µs", cou
 const PRODUCE_P99: Shown = ("/lat_us/p99", time);
 const DELIVERY_P99: Shown = ("/e2e_us/p99", time);
 
-/// A plot of the page: the end of its file's name, its title, what it shows and of which rows.
+/// A plot on the page: its file name suffix, title, plotted value, and the label prefixes of its
+/// rows.
 struct Plot {
     kind: &'static str,
     title: &'static str,
@@ -53,10 +54,10 @@ const PLOTS: &[Plot] = &[
     },
 ];
 
-/// A row of a plot of README: what it is called there, its label, what is shown.
+/// A row of a README plot: its caption, its matrix label, and the plotted value.
 type Pick = (&'static str, &'static str, Shown);
 
-/// The plots of README: the end of the file's name, title and rows.
+/// The README plots: file name suffix, title and rows.
 const README: &[(&str, &str, &[Pick])] = &[
     (
         "throughput",
@@ -91,14 +92,14 @@ const README: &[(&str, &str, &[Pick])] = &[
     ),
 ];
 
-/// A file that is drawn.
+/// A rendered plot.
 pub(super) struct Drawn {
     pub(super) file: String,
     pub(super) title: &'static str,
     pub(super) svg: String,
 }
 
-/// The plots of a page, those without a row left out.
+/// Renders the plots of the page, omitting those without rows.
 pub(super) fn of_page(
     name: &str,
     note: &str,
@@ -116,7 +117,7 @@ pub(super) fn of_page(
     PLOTS.iter().filter_map(drawn).collect()
 }
 
-/// The plots that README shows.
+/// Renders the README plots.
 pub(super) fn of_readme(note: &str, brokers: &[&str], lines: &[Value]) -> Vec<Drawn> {
     let drawn = |(kind, title, picks): &(&str, &'static str, &[Pick])| {
         let rows = picks
@@ -141,7 +142,8 @@ fn draw(
     Some(Drawn { file, title, svg })
 }
 
-/// The bars of a row, each the median of its rounds with their range; none if no broker ran it.
+/// Returns the bars of a row, each showing the median and range of its rounds, or `None` if no
+/// broker ran the row.
 fn row(
     brokers: &[&str],
     lines: &[Value],
@@ -176,7 +178,11 @@ mod tests {
         let labels: Vec<String> = ROWS.iter().map(|row| row.label(&extent())).collect();
         let plots = of_page("today", "note", &["a", "b"], &labels, &lines());
         let files: Vec<&str> = plots.iter().map(|plot| plot.file.as_str()).collect();
-        assert_eq!(files, ["today-throughput.svg", "today-cpu.svg"], "no latency, nothing read");
+        assert_eq!(
+            files,
+            ["today-throughput.svg", "today-cpu.svg"],
+            "no latency or consume results to plot"
+        );
         assert!(plots[0].svg.contains("600/s (300/s to 600/s)") && plots[0].svg.contains("200/s"));
         assert_eq!(plots[0].svg.matches("produce-1KBx16-p16-acks1").count(), 1);
     }

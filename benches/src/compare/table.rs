@@ -1,5 +1,5 @@
-//! The table of a comparison: a row for each measurement, what the first broker gains on each of
-//! the others, and how far it is from the least that the row can cost.
+//! The table of a comparison: one row per benchmark, with the first broker's ratio to each other
+//! broker and to the row's minimum cost.
 
 use std::fmt::Write;
 
@@ -10,13 +10,13 @@ use super::matrix::{Extent, Floor, ROWS};
 use crate::report::{digits, sound};
 use crate::usage::disturbance;
 
-/// The lines of all rounds of a row.
+/// Returns the result lines of all rounds of a row on one broker.
 pub(super) fn rounds<'a>(lines: &'a [Value], label: &str, broker: &str) -> Vec<&'a Value> {
     lines.iter().filter(|line| line["label"] == label && line["broker_name"] == broker).collect()
 }
 
-/// The round with the median of a figure, among those that have it. Of two in the middle it is the
-/// one that others and the host disturbed less.
+/// Returns the round with the median `figure`, among those that have it. Of two middle rounds, the
+/// less disturbed one is chosen.
 pub(super) fn median<'a>(
     rounds: &[&'a Value],
     figure: impl Fn(&Value) -> Option<f64>,
@@ -27,14 +27,15 @@ pub(super) fn median<'a>(
     middle.iter().map(|(_, line)| *line).min_by(|a, b| disturbance(a).total_cmp(&disturbance(b)))
 }
 
-/// The line of a row that counts: the one of median speed; a failed one only if all have failed.
+/// Returns the result to report for a row: the round with the median speed, or a failed round if
+/// all failed.
 fn line<'a>(lines: &'a [Value], label: &str, broker: &str) -> Option<&'a Value> {
     let rounds = rounds(lines, label, broker);
     let speed = |line: &Value| line.get("error").is_none().then(|| speed(line).unwrap_or(0.0));
     median(&rounds, speed).or(rounds.first().copied())
 }
 
-/// The labels that a table has, in their order, and their floors.
+/// Returns the table's row labels in order, each with its floor.
 pub(super) fn labels(extent: &Extent) -> Vec<(String, Floor)> {
     let rows = ROWS.iter().filter(|row| !row.is_warm_up());
     std::iter::once(("startup".to_owned(), Floor::None))
@@ -42,7 +43,7 @@ pub(super) fn labels(extent: &Extent) -> Vec<(String, Floor)> {
         .collect()
 }
 
-/// The table; `brokers` are their names, the one that is judged first.
+/// Renders the table. `brokers` lists the names, starting with the broker under evaluation.
 pub(super) fn table(extent: &Extent, brokers: &[&str], lines: &[Value]) -> String {
     let (own, others) = brokers.split_first().map_or(("", &[][..]), |(own, rest)| (*own, rest));
     let mut out = format!("| row | {} |", brokers.join(" | "));
@@ -76,7 +77,8 @@ fn cell(line: &Value) -> String {
     crate::text::cell(line).replace('|', "\\|").replace('\n', " ")
 }
 
-/// The bare server beside the broker that is judged, whose name is `own`; none where it ran no row.
+/// Renders a table that compares the broker named `own` with the bare server, or returns `None` if
+/// the bare server ran no row.
 pub(super) fn beside_bare(extent: &Extent, own: &str, lines: &[Value]) -> Option<String> {
     let mut rows = String::new();
     for (label, _) in labels(extent) {
@@ -89,12 +91,12 @@ pub(super) fn beside_bare(extent: &Extent, own: &str, lines: &[Value]) -> Option
     (!rows.is_empty()).then(|| head + &rows)
 }
 
-/// How many times what the bare server spends the broker does.
+/// Returns the broker's cost as a multiple of the bare server's.
 fn factor(ours: &Value, bare: &Value) -> Option<f64> {
     Some(cost(ours)? / cost(bare)?)
 }
 
-/// What the bare server spends in a row is the least that it can cost.
+/// Formats the bare server's cost in a row as that row's floor.
 fn of_bare(ours: &Value, bare: &Value) -> Option<String> {
     let least = cost(bare).filter(|_| sound(bare))?;
     let unit = if bare["mode"] == "conns" { "connection" } else { "request" };
@@ -106,25 +108,25 @@ fn times(gain: Option<f64>) -> String {
     gain.map_or_else(|| "–".to_owned(), |gain| format!("{} ×", digits(gain)))
 }
 
-/// How much faster and how much thriftier the first is than the second.
+/// Returns the speed and CPU efficiency ratios of the first result to the second. Higher is better.
 fn gains(ours: &Value, theirs: &Value) -> (Option<f64>, Option<f64>) {
     let ratio = |gain: &dyn Fn(&Value) -> Option<f64>| {
         let (ours, theirs) = (gain(ours)?, gain(theirs)?);
         (theirs > 0.0).then(|| ours / theirs)
     };
-    // where one has no batches, a request of the other is many of its own
+    // NATS has no batches, so compare the cost per message instead of per request
     let nats = ours["protocol"] == "nats" || theirs["protocol"] == "nats";
     let cost = move |result: &Value| if nats { message_cost(result) } else { cost(result) };
     (ratio(&speed), ratio(&|result| cost(result).map(|cost| 1.0 / cost)))
 }
 
-/// How good a row is, more is better: its rate, or how often its time goes into a second.
+/// Returns a score where higher is better: the row's rate, or the inverse of its time or memory.
 fn speed(result: &Value) -> Option<f64> {
     let rate = |name: &str| result.get(name).and_then(Value::as_f64);
     let inverse =
         |pointer: &str| result.pointer(pointer)?.as_f64().map(|time| 1.0 / time.max(1e-9));
     if result.get("behind_reqs").is_some() {
-        // at a fixed rate what counts is latency
+        // at a fixed rate, compare latency
         return inverse("/lat_us/p99").or_else(|| inverse("/e2e_us/p99"));
     }
     rate("msgs_per_s")
@@ -134,7 +136,7 @@ fn speed(result: &Value) -> Option<f64> {
         .or_else(|| if result["mode"] == "rss" { inverse("/broker/rss_mb") } else { None })
 }
 
-/// What the broker spends on a request, a megabyte read, a connection or the whole.
+/// Returns the broker's CPU time per request, per megabyte read, per connection, or in total.
 fn cost(result: &Value) -> Option<f64> {
     let fields = ["/broker/cpu_us_per_req", "/broker_cpu_us_per_conn", "/broker_cpu_s", "/cpu_s"];
     let first = if result["mode"] == "consume" { "/broker/cpu_us_per_mb" } else { fields[0] };
@@ -143,14 +145,14 @@ fn cost(result: &Value) -> Option<f64> {
     found.next().filter(|cost| *cost > 0.0)
 }
 
-/// What the broker spends on a message; where there are none, on the whole.
+/// Returns the broker's CPU time per message, or the row's usual cost if it has no messages.
 fn message_cost(result: &Value) -> Option<f64> {
     let message = result.pointer("/broker/cpu_us_per_msg").and_then(Value::as_f64);
     message.filter(|cost| *cost > 0.0).or_else(|| cost(result))
 }
 
-/// The least that a row can cost, from the floors at the start of the run, and how many times that
-/// it costs the broker.
+/// Formats a row's minimum cost, computed from the baselines at the start of the run, and the
+/// broker's cost as a multiple of it.
 fn least(floor: Floor, result: &Value, floors: &Value) -> Option<String> {
     let of = |name: &str| floors.get(name).and_then(Value::as_f64);
     let (least, unit) = match floor {

@@ -1,4 +1,4 @@
-//! Which line counts, what is divided by what.
+//! Tests of which round the table reports and how it computes ratios.
 
 use serde_json::json;
 
@@ -11,7 +11,7 @@ fn of_two_rounds_the_less_disturbed_counts_and_more_is_better() {
     let row = table.lines().nth(2).unwrap();
     assert!(row.contains("600 msg/s") && !row.contains("300 msg/s"), "{row}");
     assert!(row.ends_with("| 3 × | 4 × | 13.4 µs/request, 1.87 × that |"), "{row}");
-    assert_eq!(table.lines().count(), 3, "rows without a result are left out");
+    assert_eq!(table.lines().count(), 3, "rows without a result are omitted");
 }
 
 #[test]
@@ -33,13 +33,20 @@ fn the_bare_server_says_what_a_row_must_cost() {
     let with = table(&lines);
     let row = with.lines().nth(2).unwrap();
     assert!(row.ends_with("| 3 × | 4 × | 12.5 µs/request (bare server), 2 × that |"), "{row}");
-    assert_eq!(with.lines().next().unwrap().matches("bare").count(), 0, "no column of its own");
+    assert_eq!(
+        with.lines().next().unwrap().matches("bare").count(),
+        0,
+        "the bare server has no column"
+    );
     let beside = beside_bare(&extent(), "a", &lines).unwrap();
     assert_eq!(beside.lines().count(), 3, "{beside}");
     assert!(beside.contains("**12.5 µs/request**") && beside.ends_with("| 2 × |\n"), "{beside}");
     bare["stored_ok"] = json!(false);
     *lines.last_mut().unwrap() = bare;
-    assert!(table(&lines).contains("| 13.4 µs/request, 1.87 × that |"), "a failed row is no floor");
+    assert!(
+        table(&lines).contains("| 13.4 µs/request, 1.87 × that |"),
+        "a failed run is not used as the floor"
+    );
     lines.pop();
     assert_eq!(beside_bare(&extent(), "a", &lines), None);
 }

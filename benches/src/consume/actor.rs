@@ -1,4 +1,4 @@
-//! A fetcher: one connection that asks for the next records, reads them over and asks again.
+//! The fetcher actor: one connection that fetches records in a loop and discards them.
 
 use std::sync::Arc;
 
@@ -12,46 +12,45 @@ use crate::wire::{self, FetchLimits, FetchStream, Fetched};
 
 const WHAT: &str = "Fetch";
 
-/// What all fetchers have in common.
+/// The settings shared by all fetchers.
 #[derive(Debug)]
 pub(crate) struct FetchPlan {
     pub(crate) version: i16,
     pub(crate) topic: String,
     pub(crate) limits: FetchLimits,
     pub(crate) verify: bool,
-    /// Reads to the end once, instead of again and again until the window is over.
+    /// Whether to read to the end once, instead of repeatedly until the window ends.
     pub(crate) once: bool,
-    /// Bytes of the buffer that replies are read through.
+    /// The size of the receive buffer in bytes.
     pub(crate) buffer: usize,
     pub(crate) window: Arc<Window>,
 }
 
-/// A partition that is read from `start` to `end`.
+/// The offset range to read from one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Range {
     pub(crate) partition: i32,
     pub(crate) start: i64,
     pub(crate) end: i64,
     pub(crate) next: i64,
-    /// Whether the present reply has records of it.
+    /// Whether the current response has records of this partition.
     served: bool,
 }
 
 impl Range {
-    /// To be read from its start.
+    /// Creates a range positioned at `start`.
     pub(crate) fn new(partition: i32, start: i64, end: i64) -> Self {
         Self { partition, start, end, next: start, served: false }
     }
 
-    /// Takes a batch; the first of a reply may begin before what was asked for, the others
-    /// follow without a gap.
+    /// Checks a batch's offsets and advances. The first batch of a response may start before the
+    /// fetch offset; later batches must be contiguous.
     fn take(&mut self, first: i64, last: i64) -> Result<(), BenchError> {
         let next = self.next;
         if first > next || last < next || self.served && first != next {
             let partition = self.partition;
             let what = format!(
-                "partition {partition}: a batch of offsets {first} to {last} where {next} was \
-                 expected"
+                "partition {partition}: received offsets {first} to {last}, expected {next}"
             );
             return Err(BenchError::Stored { what });
         }
@@ -61,7 +60,7 @@ impl Range {
     }
 }
 
-/// Reads its partitions.
+/// The bench actor that fetches its assigned partitions.
 pub(crate) struct Fetcher {
     plan: Arc<FetchPlan>,
     address: String,
@@ -71,7 +70,7 @@ pub(crate) struct Fetcher {
 }
 
 impl Fetcher {
-    /// A fetcher that has yet to connect.
+    /// Creates a fetcher that is not connected yet.
     pub(crate) fn new(
         plan: Arc<FetchPlan>,
         address: String,
@@ -155,7 +154,7 @@ async fn read(
     Ok(())
 }
 
-/// Records and bytes of what came.
+/// Validates a fetched item, and returns its record count and size in bytes.
 fn took(ranges: &mut [Range], fetched: Fetched) -> Result<(u64, usize), BenchError> {
     match fetched {
         Fetched::Refused { partition, code } => {
@@ -170,8 +169,8 @@ fn took(ranges: &mut [Range], fetched: Fetched) -> Result<(u64, usize), BenchErr
     }
 }
 
-/// Begins again where the end was reached, or lets go of it; those that were served go to the end
-/// of the list, as Kafka's consumer does.
+/// Rewinds partitions that have reached their end, or drops them with `once`. Partitions that
+/// returned records move to the end of the list, as in Kafka's consumer.
 fn next_round(ranges: &mut Vec<Range>, once: bool) {
     if once {
         ranges.retain(|range| range.next < range.end);
@@ -194,7 +193,7 @@ mod tests {
         let mut range = Range::new(0, 10, 100);
         assert!(range.take(11, 20).is_err(), "offset 10 is missing");
         range.take(5, 14).unwrap();
-        assert!(range.take(14, 20).is_err(), "offset 14 came twice");
+        assert!(range.take(14, 20).is_err(), "offset 14 is a duplicate");
         assert!(range.take(16, 20).is_err(), "offset 15 is missing");
         range.take(15, 99).unwrap();
         assert_eq!(range.next, 100);

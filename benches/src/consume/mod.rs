@@ -1,4 +1,4 @@
-//! Fetchers: how fast a log is read, and what a megabyte costs the broker.
+//! Consume benchmark: fetch throughput and the broker's cost per megabyte.
 
 mod actor;
 
@@ -20,10 +20,10 @@ use crate::wire::{Api, Client, EARLIEST, FetchLimits, LATEST};
 
 pub(crate) use actor::{FetchPlan, Fetcher, Range};
 
-/// Measure reading: throughput and what a megabyte costs the broker.
+/// Benchmark consuming: throughput and the broker's cost per megabyte.
 ///
-/// Reads a topic from its start to its end, again and again. Without a --topic that has records,
-/// one is filled first. Every batch is looked at: a missing or repeated offset is an error.
+/// Reads a topic from start to end repeatedly. Unless --topic names a topic with records, one is
+/// filled first. Every batch is checked: a missing or duplicate offset is an error.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct ConsumeOptions {
@@ -39,36 +39,37 @@ pub struct ConsumeOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub time: TimeOptions,
-    /// Connections, each a bench actor; they divide the partitions, or each reads one of them
+    /// Number of connections, one bench actor each; they split the partitions, or read one each if
+    /// there are more connections than partitions
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub connections: usize,
-    /// Bytes that an empty topic is filled with before; such as 1e9
+    /// Bytes to write to an empty topic first, such as 1e9
     #[arg(long, value_name = "BYTES", default_value = "1e9", value_parser = crate::options::large)]
     pub fill: u64,
-    /// Compute the checksum of every batch
+    /// Verify the checksum of every batch
     #[arg(long)]
     pub verify: bool,
-    /// Read to the end once
+    /// Read to the end only once
     #[arg(long)]
     pub once: bool,
-    /// Bytes of the buffer that replies are read through
+    /// Size of the receive buffer in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 262_144)]
     pub receive_buffer: usize,
-    /// As `fetch.max.wait.ms`
+    /// Same as `fetch.max.wait.ms`
     #[arg(long, value_name = "MS", default_value_t = 500)]
     pub fetch_max_wait_ms: i32,
-    /// As `fetch.min.bytes`
+    /// Same as `fetch.min.bytes`
     #[arg(long, value_name = "BYTES", default_value_t = 1)]
     pub fetch_min_bytes: i32,
-    /// As `fetch.max.bytes`
+    /// Same as `fetch.max.bytes`
     #[arg(long, value_name = "BYTES", default_value_t = 52_428_800)]
     pub fetch_max_bytes: i32,
-    /// As `max.partition.fetch.bytes`
+    /// Same as `max.partition.fetch.bytes`
     #[arg(long, value_name = "BYTES", default_value_t = 1_048_576)]
     pub max_partition_fetch_bytes: i32,
 }
 
-/// Runs fetchers.
+/// Runs the consume benchmark.
 pub(crate) async fn run(options: &ConsumeOptions, stop: &Stop) -> Result<Report, BenchError> {
     options.time.check()?;
     options.records.check()?;
@@ -126,8 +127,8 @@ async fn measured(
     Ok(report)
 }
 
-/// Divides the partitions of each node among its connections; where there are more connections
-/// than partitions, several read the same.
+/// Splits each broker's partitions among its connections. With more connections than partitions,
+/// several connections read the same partition.
 fn spread(
     led: &[(String, Vec<i32>)],
     ranges: &[Range],
@@ -188,13 +189,13 @@ fn write(plan: &FetchPlan, run: Run, report: &mut Report, stop: &Stop) -> Result
     report.set("empty_fetches", counts.empty);
     report.latencies("fetch_lat_us", &latencies);
     used.write(report.fields(), Work { messages, megabytes, requests });
-    // a fetcher fails at the first gap
+    // a fetcher fails at the first offset gap
     report.set("offsets_contiguous", observed.failed.is_none());
     observed.write(report, stop);
     Ok(())
 }
 
-/// Fills a topic with about `bytes` bytes, evenly; returns MB/s.
+/// Fills a topic with about `bytes` bytes, spread evenly over its partitions. Returns MB/s.
 pub(crate) async fn fill(
     client: &mut Client,
     topic: &RunTopic,
@@ -231,12 +232,14 @@ pub(crate) async fn fill(
         return Err(BenchError::Interrupted);
     }
     if counts.answered < quota {
-        return Err(BenchError::Late { what: format!("{bytes} bytes in {FILL_LIMIT} s") });
+        return Err(BenchError::Late {
+            what: format!("the topic to fill ({bytes} bytes in {FILL_LIMIT} s)"),
+        });
     }
     Ok(as_f64(counts.answered * size) / 1e6 / seconds(now() - begun).max(1e-9))
 }
 
-/// The longest that filling a topic may take, in seconds.
+/// The timeout for filling a topic, in seconds.
 const FILL_LIMIT: f64 = 600.0;
 
 #[cfg(test)]

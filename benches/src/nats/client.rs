@@ -1,4 +1,4 @@
-//! A connection for requests to JetStream's API, one at a time.
+//! A client for the JetStream API, with one request in flight.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,25 +10,25 @@ use super::protocol;
 use crate::clock::now;
 use crate::error::BenchError;
 
-/// The longest a request may take.
+/// The request timeout.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Bytes of a connection's buffer unless it reads messages; answers are smaller.
+/// The buffer size of a connection that consumes no messages. API responses are smaller than this.
 const CONTROL: usize = 16 * 1024;
-/// The subscription that answers come to.
+/// The subscription id for API responses.
 const ANSWERS: usize = 1;
-/// The subscription that everything else comes to.
+/// The subscription id for all other messages.
 pub(super) const MESSAGES: usize = 2;
-/// JetStream's code of a consumer or stream that is not there.
+/// JetStream's error codes for a consumer or stream that does not exist.
 const GONE: [u64; 2] = [10_014, 10_059];
 
-/// A name that nobody else listens to.
+/// Returns a unique inbox subject.
 fn inbox() -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let next = NEXT.fetch_add(1, Ordering::Relaxed);
     format!("_INBOX.ottla-{}-{}-{next}", std::process::id(), now())
 }
 
-/// What a stream holds.
+/// The message count and sequence range of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StreamState {
     pub(super) messages: u64,
@@ -36,7 +36,7 @@ pub(super) struct StreamState {
     pub(super) last: u64,
 }
 
-/// A connection that asks.
+/// A connection for JetStream API requests.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(super) link: Link,
@@ -45,7 +45,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Connects; its buffer is that of a connection that only asks.
+    /// Connects with a small buffer that suffices for API requests.
     pub(crate) async fn connect(address: &str) -> Result<Self, BenchError> {
         Self::with_buffer(address, CONTROL).await
     }
@@ -56,7 +56,7 @@ impl Client {
         Ok(Self { link, inbox: inbox(), asked: 0 })
     }
 
-    /// PING and PONG: the smallest exchange.
+    /// Sends PING and waits for PONG, the smallest round trip.
     pub(crate) async fn greet(&mut self) -> Result<(), BenchError> {
         match tokio::time::timeout(LIMIT, self.link.greet()).await {
             Ok(outcome) => outcome,
@@ -64,15 +64,15 @@ impl Client {
         }
     }
 
-    /// Subscribes to what is not the answer to a request; returns the subject, which only this
-    /// connection listens to. Messages to it are of the subscription [`MESSAGES`].
+    /// Subscribes to a private subject for messages other than API responses, and returns the
+    /// subject. Its subscription id is [`MESSAGES`].
     pub(super) async fn subscribe(&mut self) -> Result<String, BenchError> {
         let subject = format!("{}-m", self.inbox);
         self.link.send(format!("SUB {subject} {MESSAGES}\r\n").as_bytes()).await?;
         Ok(subject)
     }
 
-    /// Asks JetStream's API; `what` stands in errors.
+    /// Sends a JetStream API request. `what` describes it in errors.
     async fn ask(&mut self, what: &str, subject: &str, body: &Value) -> Result<Value, BenchError> {
         if self.asked == 0 {
             self.link.send(format!("SUB {}.* {ANSWERS}\r\n", self.inbox).as_bytes()).await?;
@@ -85,7 +85,7 @@ impl Client {
         let answered = async {
             loop {
                 let message = self.link.message().await?;
-                // what comes late of a pull is not meant
+                // ignore late messages from an earlier pull
                 if message.subscription == ANSWERS
                     && self.link.inbox.part(&message.subject) == reply.as_bytes()
                 {
@@ -96,7 +96,7 @@ impl Client {
         };
         let answer: Vec<u8> = match tokio::time::timeout(LIMIT, answered).await {
             Ok(answer) => answer?,
-            Err(_) => return Err(BenchError::Late { what: format!("the answer to {what}") }),
+            Err(_) => return Err(BenchError::Late { what: format!("a response ({what})") }),
         };
         let answer: Value =
             serde_json::from_slice(&answer).map_err(|_| BenchError::Malformed { api: WHAT })?;
@@ -110,13 +110,13 @@ impl Client {
         }
     }
 
-    /// Whether JetStream is there.
+    /// Checks that JetStream is available.
     pub(crate) async fn account(&mut self) -> Result<(), BenchError> {
         self.ask("account", "INFO", &Value::Null).await.map(drop)
     }
 
-    /// Creates a stream of one subject with its own name, in files, with one replica and all else
-    /// as the server has it; says whether it was not there before.
+    /// Creates a stream with one subject of the same name, file storage, one replica and otherwise
+    /// the server's defaults. Returns whether the stream is new.
     pub(super) async fn create_stream(&mut self, name: &str) -> Result<bool, BenchError> {
         let config = json!({
             "name": name,
@@ -131,13 +131,13 @@ impl Client {
         Ok(made["did_create"] == true)
     }
 
-    /// Deletes a stream and all that it holds.
+    /// Deletes a stream and its messages.
     pub(super) async fn delete_stream(&mut self, name: &str) -> Result<(), BenchError> {
         let what = format!("deleting stream {name}");
         self.ask(&what, &format!("STREAM.DELETE.{name}"), &Value::Null).await.map(drop)
     }
 
-    /// What a stream holds now.
+    /// Returns the current state of a stream.
     pub(super) async fn stream(&mut self, name: &str) -> Result<StreamState, BenchError> {
         let what = format!("stream {name}");
         let info = self.ask(&what, &format!("STREAM.INFO.{name}"), &Value::Null).await?;
@@ -152,8 +152,8 @@ impl Client {
         })
     }
 
-    /// Creates a pull consumer that gives everything from sequence number `from` on and wants no
-    /// acknowledgements; it is gone a minute after nobody pulls.
+    /// Creates a pull consumer without acknowledgements that delivers from sequence number `from`.
+    /// The server deletes it after a minute of inactivity.
     pub(super) async fn create_consumer(
         &mut self,
         stream: &str,
@@ -177,7 +177,7 @@ impl Client {
         self.ask(&format!("consumer of {stream}"), &subject, &request).await.map(drop)
     }
 
-    /// Deletes a consumer; one that is gone is as good.
+    /// Deletes a consumer. Succeeds if the consumer does not exist.
     pub(super) async fn delete_consumer(
         &mut self,
         stream: &str,
@@ -196,7 +196,8 @@ impl Client {
     }
 }
 
-/// A request for the next `batch` messages of a consumer, sent to `reply`; it stands for `seconds`.
+/// Encodes a request for a consumer's next `batch` messages, delivered to `reply`. It expires after
+/// `seconds`.
 pub(super) fn pull(stream: &str, consumer: &str, reply: &str, batch: u64, seconds: u64) -> Vec<u8> {
     let body = json!({"batch": batch, "expires": seconds * crate::clock::SECOND}).to_string();
     let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}");

@@ -1,4 +1,4 @@
-//! End-to-end latency: from the moment a message was due to the moment a consumer has it.
+//! End-to-end latency: from a message's scheduled send time until a consumer receives it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,23 +20,24 @@ use crate::produce::Plan;
 use crate::report::Report;
 use crate::stop::Stop;
 
-/// Measure end-to-end latency on JetStream: from when a message was due to when a consumer has it.
+/// Benchmark end-to-end latency on JetStream: from a message's scheduled send time until a consumer
+/// receives it.
 ///
-/// Pairs of a publisher, which sends messages at fixed times, and a pull consumer whose pulls wait
-/// for them; each pair has a stream of its own.
+/// Runs pairs of a publisher, which sends messages at a fixed rate, and a pull consumer, which
+/// long-polls for them. Each pair has its own stream.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct NatsE2eOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub common: Common,
-    /// Pairs of publisher and consumer, each with its stream
+    /// Number of publisher and consumer pairs, one stream each
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub pairs: u16,
-    /// Messages a second, of all pairs together
+    /// Messages per second, across all pairs
     #[arg(long, visible_alias = "throughput", value_name = "N", default_value_t = 1000.0)]
     pub rate: f64,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100)]
     pub record_size: usize,
     #[command(flatten)]
@@ -44,14 +45,14 @@ pub struct NatsE2eOptions {
     pub time: TimeOptions,
 }
 
-/// Messages without an acknowledgement before the publisher of a pair waits.
+/// The maximum number of unacknowledged messages per publisher.
 const IN_FLIGHT: usize = 10_000;
-/// Messages of a pull that waits for them.
+/// The number of messages requested per pull.
 const BATCH: u64 = 500;
-/// Seconds behind the window for what is still on its way.
+/// Seconds to wait for in-flight messages after the window ends.
 const PATIENCE: u64 = 5;
 
-/// Reads what the publisher of its pair sends.
+/// The bench actor that consumes the messages of its paired publisher.
 struct Tailer {
     plan: Arc<Plan>,
     task: Arc<Task>,
@@ -112,7 +113,7 @@ struct Tail {
 }
 
 impl Tail {
-    /// Whether something is still to come; a message that was lost is not waited for.
+    /// Whether more messages are expected. A deadline ends the wait for a lost message.
     fn expects_more(&self, next: u64) -> bool {
         next - self.first < self.task.sent.load(Ordering::Acquire) && now() < self.limit()
     }
@@ -126,13 +127,13 @@ impl Tail {
         let stands = self.limit().saturating_sub(now()) / SECOND + 60;
         let mut pulls = Pulls::new(&self.task.stream, self.first, u64::MAX - 1);
         while self.expects_more(pulls.next) {
-            // while one is being served the next is there already
+            // keep two pulls outstanding, so that the server always has one to serve
             while let Some(batch) = pulls.ask(BATCH, 2, now()) {
                 let request = client::pull(&self.task.stream, CONSUMER, &reply, batch, stands);
                 client.link.send(&request).await?;
             }
             let before = pulls.next;
-            // the window may end early, and a message that was lost never comes
+            // time out, because the window may end early and a lost message never arrives
             let waited = tokio::time::timeout(TICK, client.link.message());
             let Ok(message) = waited.await else { continue };
             let mut message = Some(message?);
@@ -147,8 +148,8 @@ impl Tail {
         Ok(())
     }
 
-    /// Messages from `before` to `next` were read at `at`; place and schedule tell when each was
-    /// due.
+    /// Records the latency of the messages from `before` to `next`, received at `at`. Each
+    /// scheduled send time is derived from the sequence number.
     fn arrived(&self, before: u64, next: u64, at: u64) {
         let mut recorder = self.recorder.lock();
         recorder.counts.answered += 1;
@@ -163,10 +164,10 @@ impl Tail {
     }
 }
 
-/// How often a consumer that gets nothing looks whether there is something to come.
+/// How often an idle consumer checks whether more messages are expected.
 const TICK: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// Runs pairs.
+/// Runs the end-to-end latency benchmark.
 pub(super) async fn run(options: &NatsE2eOptions, stop: &Stop) -> Result<Report, BenchError> {
     options.time.check()?;
     publish::check_size(options.record_size)?;
@@ -196,7 +197,7 @@ async fn measured(
         let (to_read, task) = (Arc::clone(&plan), Arc::clone(task));
         pairs.add(
             move |recorder| Publisher::new(of, to_send, recorder),
-            // the streams are new: their first message is the publisher's first
+            // the streams are new, so the publisher's first message has sequence number 1
             move |recorder| Tailer { plan: to_read, task, first: 1, recorder, client: None },
         );
     }

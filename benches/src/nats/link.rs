@@ -1,4 +1,4 @@
-//! A connection to a NATS server: what has come and is not taken yet, and the first words.
+//! A connection to a NATS server: the receive buffer and the handshake.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,18 +10,18 @@ use super::protocol::{self, Message, Operation};
 use crate::error::BenchError;
 use crate::wire;
 
-/// What the connection is for, in errors.
+/// The name of the connection in error messages.
 pub(super) const WHAT: &str = "NATS";
 const MALFORMED: BenchError = BenchError::Malformed { api: WHAT };
-/// The longest that the first words may take.
+/// The handshake timeout.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Bytes that have come, taken as operations; an operation that is larger than the whole is an
+/// A receive buffer that is parsed into operations. An operation larger than the buffer is an
 /// error.
 #[derive(Debug)]
 pub(super) struct Inbox {
     buffer: Box<[u8]>,
-    /// Where the operation begins that was taken last.
+    /// The start of the most recently parsed operation.
     taken: usize,
     begin: usize,
     end: usize,
@@ -32,7 +32,7 @@ impl Inbox {
         Self { buffer: vec![0; capacity.max(1024)].into(), taken: 0, begin: 0, end: 0 }
     }
 
-    /// Room for what comes next; what was taken is forgotten.
+    /// Returns the free space for the next read. Operations that were already parsed are discarded.
     pub(super) fn room(&mut self) -> &mut [u8] {
         if self.begin == self.end {
             (self.begin, self.end) = (0, 0);
@@ -43,12 +43,12 @@ impl Inbox {
         self.buffer.get_mut(self.end..).unwrap_or_default()
     }
 
-    /// `length` bytes of the room have been filled.
+    /// Marks `length` bytes of the free space as filled.
     pub(super) fn filled(&mut self, length: usize) {
         self.end = (self.end + length).min(self.buffer.len());
     }
 
-    /// The next operation that is whole.
+    /// Parses the next complete operation.
     pub(super) fn take(&mut self) -> Result<Option<Operation>, BenchError> {
         let rest = self.buffer.get(self.begin..self.end).unwrap_or_default();
         match protocol::parse(rest).map_err(|protocol::Malformed| MALFORMED)? {
@@ -62,17 +62,17 @@ impl Inbox {
         }
     }
 
-    /// The bytes of a part of the operation that was taken last.
+    /// Returns a part of the most recently parsed operation.
     pub(super) fn part(&self, part: &Range<usize>) -> &[u8] {
         self.buffer.get(self.taken + part.start..self.taken + part.end).unwrap_or_default()
     }
 
-    /// A part as text.
+    /// Returns a part of the most recently parsed operation as text.
     pub(super) fn text(&self, part: &Range<usize>) -> String {
         String::from_utf8_lossy(self.part(part)).into_owned()
     }
 
-    /// A status instead of a message is an error.
+    /// Fails if the message carries a status header.
     pub(super) fn refused(&self, what: &str, message: &Message) -> Result<(), BenchError> {
         match protocol::status(self.part(&message.headers)) {
             None => Ok(()),
@@ -81,16 +81,16 @@ impl Inbox {
     }
 }
 
-/// What the server says instead of doing it.
+/// Builds the error for a request that the server rejected.
 pub(super) fn declined(what: &str, reason: &str) -> BenchError {
     let reason = match reason {
-        "503" => "503, nobody serves it; is JetStream on (nats-server -js)?",
+        "503" => "503 no responders; is JetStream enabled (nats-server -js)?",
         other => other,
     };
     BenchError::Declined { what: what.to_owned(), reason: reason.to_owned() }
 }
 
-/// A connection, one operation after the other.
+/// A connection that reads operations sequentially.
 #[derive(Debug)]
 pub(super) struct Link {
     stream: TcpStream,
@@ -98,7 +98,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Connects and exchanges the first words.
+    /// Connects and performs the handshake.
     pub(super) async fn open(address: &str, capacity: usize) -> Result<Self, BenchError> {
         let stream = wire::connect(address).await?;
         let mut link = Self { stream, inbox: Inbox::new(capacity) };
@@ -106,9 +106,10 @@ impl Link {
             let Operation::Info(info) = link.next().await? else { return Err(MALFORMED) };
             let info: serde_json::Value =
                 serde_json::from_slice(link.inbox.part(&info)).map_err(|_| MALFORMED)?;
-            for (field, what) in [("auth_required", "a login"), ("tls_required", "TLS")] {
+            for (field, what) in [("auth_required", "authentication"), ("tls_required", "TLS")] {
                 if info[field] == true {
-                    let what = format!("{address} wants {what}, which the bench actors have not");
+                    let what =
+                        format!("{address} requires {what}, which the benchmark does not support");
                     return Err(BenchError::options(what));
                 }
             }
@@ -117,29 +118,29 @@ impl Link {
         };
         match tokio::time::timeout(LIMIT, greeted).await {
             Ok(outcome) => outcome.map(|()| link),
-            Err(_) => Err(BenchError::Late { what: format!("the first words of {address}") }),
+            Err(_) => Err(BenchError::Late { what: format!("the handshake with {address}") }),
         }
     }
 
-    /// The stream and what has come of it, for an actor that polls them itself.
+    /// Returns the socket and the receive buffer, for an actor that polls them itself.
     pub(super) fn into_parts(self) -> (TcpStream, Inbox) {
         (self.stream, self.inbox)
     }
 
-    /// Sends whole operations.
+    /// Sends complete operations.
     pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<(), BenchError> {
         let written = self.stream.write_all(bytes).await;
         written.map_err(|source| BenchError::Lost { what: WHAT, source })
     }
 
-    /// Says PING and waits for PONG.
+    /// Sends PING and waits for PONG.
     pub(super) async fn greet(&mut self) -> Result<(), BenchError> {
         self.send(b"PING\r\n").await?;
         while self.next().await? != Operation::Pong {}
         Ok(())
     }
 
-    /// The next operation but for those that are answered or of no interest here.
+    /// Returns the next operation. Responds to PING itself and turns `-ERR` into an error.
     async fn next(&mut self) -> Result<Operation, BenchError> {
         loop {
             match self.inbox.take()? {
@@ -153,7 +154,7 @@ impl Link {
         }
     }
 
-    /// The next message.
+    /// Waits for the next message.
     pub(super) async fn message(&mut self) -> Result<Message, BenchError> {
         loop {
             if let Operation::Message(message) = self.next().await? {
@@ -162,7 +163,7 @@ impl Link {
         }
     }
 
-    /// The next message if it has come already.
+    /// Returns the next message if it is already buffered.
     pub(super) async fn message_here(&mut self) -> Result<Option<Message>, BenchError> {
         loop {
             match self.inbox.take()? {

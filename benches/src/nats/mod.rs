@@ -1,9 +1,8 @@
-//! The same load for NATS JetStream, whose clients speak a protocol of their own.
+//! The same benchmarks for NATS JetStream, which has its own protocol.
 //!
-//! `protocol` knows the operations as bytes, `link` a connection, `client` the few requests to
-//! JetStream's API. A publisher sends one message that was encoded once; a puller reads what it
-//! asked for where it lies. Streams are in files, with one replica and all else as the server has
-//! it.
+//! `protocol` encodes and parses operations, `link` manages a connection, and `client` makes the
+//! few JetStream API requests. A publisher repeats one pre-encoded message; a puller parses
+//! messages in place. Streams use file storage, one replica and otherwise the server's defaults.
 
 mod client;
 mod e2e;
@@ -30,28 +29,28 @@ use crate::report::Report;
 use crate::startup::{self, StartupOptions};
 use crate::stop::Stop;
 
-/// What is measured on a NATS server.
+/// The benchmark to run on a NATS server.
 #[derive(Clone, Debug, clap::Subcommand)]
 #[command(mut_subcommands(|command| {
     command.mut_arg("bootstrap_server", |argument| argument.default_value("localhost:4222"))
 }))]
 pub enum NatsBench {
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Produce(PublishOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     Consume(PullOptions),
-    #[expect(missing_docs, reason = "the options have the text")]
+    #[expect(missing_docs, reason = "documented on the options type")]
     E2e(NatsE2eOptions),
-    /// Measure connections that do nothing: each says PING, waits, and says it again
+    /// Benchmark idle connections: each sends PING, waits, and sends PING again
     #[command(long_about = None)]
     Conns(ConnsOptions),
-    /// Measure a start: start the command, ask it until JetStream answers, and stop it
+    /// Benchmark startup: run the command, poll until JetStream responds, then stop it
     #[command(long_about = None)]
     Startup(StartupOptions),
 }
 
 impl NatsBench {
-    /// What every kind of measurement is given.
+    /// Returns the options common to all benchmarks.
     pub(crate) fn common(&self) -> &Common {
         match self {
             Self::Produce(options) => &options.common,
@@ -62,7 +61,7 @@ impl NatsBench {
         }
     }
 
-    /// Measures, or stops early.
+    /// Runs the benchmark until it completes or `stop` is triggered.
     pub(crate) async fn run(&self, stop: &Stop) -> Result<Report, BenchError> {
         match self {
             Self::Produce(options) => publish::run(options, stop).await,

@@ -1,4 +1,4 @@
-//! The client's side of the NATS protocol as bytes: operations read where they lie, and written.
+//! The client side of the NATS wire protocol: in-place parsing and encoding of operations.
 //!
 //! ```text
 //! server → client   INFO {…}␍␊   PING␍␊   PONG␍␊   +OK␍␊   -ERR '…'␍␊
@@ -8,50 +8,51 @@
 //!                   PUB subject reply length␍␊payload␍␊
 //!                   HPUB subject reply headers length␍␊NATS/1.0␍␊key: value␍␊␍␊payload␍␊
 //! ```
-//! `length` of an operation with headers is that of headers and payload together.
+//! In an operation with headers, `length` covers both the headers and the payload.
 
 use std::ops::Range;
 
 use bytes::BufMut;
 
-/// The longest line that is believed; INFO may name many servers.
+/// The maximum accepted line length. INFO may list many servers.
 const LONGEST_LINE: usize = 64 * 1024;
-/// The largest payload that is believed.
+/// The maximum accepted payload size.
 const LARGEST: usize = 64 * 1024 * 1024;
 
-/// Bytes that are no operation.
+/// The error for bytes that are not a valid operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
-/// A message: where its parts lie, counted from the first byte of the operation.
+/// The byte ranges of a message's parts, relative to the start of the operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Message {
-    /// Where it was published: for what a consumer delivers, the stream's subject, not the one that
-    /// was subscribed to.
+    /// The subject that the message was published to. For a consumer's deliveries this is the
+    /// stream's subject, not the subscribed one.
     pub(super) subject: Range<usize>,
-    /// The subscription that it is for.
+    /// The subscription id.
     pub(super) subscription: usize,
-    /// Empty where there is none.
+    /// The reply subject; empty if there is none.
     pub(super) reply: Range<usize>,
-    /// Empty where there are none.
+    /// The headers; empty if there are none.
     pub(super) headers: Range<usize>,
     pub(super) payload: Range<usize>,
 }
 
-/// What a server says.
+/// An operation sent by a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
-    /// Who it is, as JSON.
+    /// Server information, as JSON.
     Info(Range<usize>),
     Message(Message),
     Ping,
     Pong,
     Ok,
-    /// Why it closes the connection, or what it refuses.
+    /// The reason for closing the connection or rejecting an operation.
     Error(Range<usize>),
 }
 
-/// The first operation of `bytes` and how many bytes it takes; none while it is not whole.
+/// Parses the first operation in `bytes` and returns it with its length, or `None` if it is
+/// incomplete.
 pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Operation, usize)>, Malformed> {
     let Some(newline) = bytes.iter().take(LONGEST_LINE).position(|byte| *byte == b'\n') else {
         return if bytes.len() < LONGEST_LINE { Ok(None) } else { Err(Malformed) };
@@ -120,18 +121,19 @@ fn digits(bytes: &[u8]) -> Option<usize> {
     std::str::from_utf8(bytes).ok()?.parse().ok()
 }
 
-/// The status in the first line of headers, such as `503 No Responders`; none where they are only
-/// headers.
+/// Returns the status in the first header line, such as `503 No Responders`, or `None` if there is
+/// no status.
 pub(super) fn status(headers: &[u8]) -> Option<&str> {
     let line = headers.split(|byte| *byte == b'\r').next()?;
     let text = std::str::from_utf8(line.strip_prefix(b"NATS/1.0")?).ok()?.trim();
     (!text.is_empty()).then_some(text)
 }
 
-/// The stream's sequence number in the acknowledgement of a publish; none where it is an error.
+/// Returns the stream sequence number in a publish acknowledgement, or `None` if it reports an
+/// error.
 pub(super) fn acknowledged(payload: &[u8]) -> Option<u64> {
     const FIELD: &[u8] = b"\"seq\":";
-    // the error comes first where there is one, and has a sequence number of 0 behind it
+    // an error response starts with the error, followed by a sequence number of 0
     if payload.starts_with(b"{\"error\"") {
         return None;
     }
@@ -141,16 +143,16 @@ pub(super) fn acknowledged(payload: &[u8]) -> Option<u64> {
     std::str::from_utf8(rest.get(..length)?).ok()?.parse().ok()
 }
 
-/// The stream's sequence number in the reply subject of a message that a consumer was given:
-/// `$JS.ACK.stream.consumer.deliveries.STREAM.consumer.time.pending`, with a domain, the account's
-/// hash before the stream and a token behind it where the server has domains.
+/// Returns the stream sequence number in a delivered message's reply subject:
+/// `$JS.ACK.stream.consumer.deliveries.STREAM.consumer.time.pending`. A server with domains inserts
+/// the domain and the account hash before the stream, and appends a token.
 pub(super) fn delivered(reply: &[u8]) -> Option<u64> {
     let mut tokens = reply.split(|byte| *byte == b'.');
     let count = reply.iter().filter(|byte| **byte == b'.').count() + 1;
     if (tokens.next()?, tokens.next()?) != (b"$JS", b"ACK") {
         return None;
     }
-    // what follows are stream, consumer and deliveries, behind a domain and a hash if there are any
+    // skip the stream, consumer and delivery count, and the domain and hash if present
     let skipped = match count {
         9 => 3,
         11.. => 5,
@@ -159,7 +161,7 @@ pub(super) fn delivered(reply: &[u8]) -> Option<u64> {
     std::str::from_utf8(tokens.nth(skipped)?).ok()?.parse().ok()
 }
 
-/// A whole publish; with `headers` an HPUB.
+/// Encodes a PUB operation, or an HPUB if there are `headers`.
 pub(super) fn publish(
     subject: &str,
     reply: &str,
@@ -182,7 +184,7 @@ pub(super) fn publish(
     out
 }
 
-/// What a client says first.
+/// The client's handshake operation.
 pub(super) const CONNECT: &str = concat!(
     "CONNECT {\"verbose\":false,\"pedantic\":false,\"tls_required\":false,\
      \"name\":\"ottla-bench\",\"lang\":\"rust\",\"version\":\"",

@@ -1,13 +1,13 @@
-//! Operations, whole, cut anywhere, and such as no server sends.
+//! Parser tests with complete, truncated and malformed operations.
 
 use super::*;
 
 fn whole(bytes: &[u8]) -> (Operation, usize) {
-    parse(bytes).unwrap().expect("it is whole")
+    parse(bytes).unwrap().expect("the operation is complete")
 }
 
 fn parts(bytes: &[u8]) -> [&[u8]; 4] {
-    let (Operation::Message(message), _) = whole(bytes) else { panic!("no message") };
+    let (Operation::Message(message), _) = whole(bytes) else { panic!("not a message") };
     assert_eq!(message.subscription, 1);
     [message.subject, message.reply, message.headers, message.payload].map(|part| &bytes[part])
 }
@@ -45,7 +45,7 @@ fn what_is_cut_is_waited_for() {
     for bytes in [&b"MSG a 1 back 5\r\nhello\r\n"[..], b"HMSG a 1 12 14\r\nNATS/1.0\r\n\r\nhi\r\n"]
     {
         for end in 0..bytes.len() {
-            assert_eq!(parse(&bytes[..end]), Ok(None), "cut at {end}");
+            assert_eq!(parse(&bytes[..end]), Ok(None), "truncated at {end}");
         }
         assert_eq!(whole(bytes).1, bytes.len());
     }
@@ -69,7 +69,7 @@ fn what_no_server_sends_is_refused() {
     ] {
         assert_eq!(parse(bytes), Err(Malformed), "{:?}", String::from_utf8_lossy(bytes));
     }
-    assert_eq!(parse(&vec![b'x'; LONGEST_LINE]), Err(Malformed), "a line without an end");
+    assert_eq!(parse(&vec![b'x'; LONGEST_LINE]), Err(Malformed), "an unterminated line");
     assert_eq!(parse(&vec![b'x'; LONGEST_LINE - 1]), Ok(None));
 }
 

@@ -1,4 +1,5 @@
-//! Publishers: each message is a publish of its own, answered with its place in the stream.
+//! Publish benchmark: each message is a separate publish, acknowledged with its stream sequence
+//! number.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -19,12 +20,12 @@ use crate::run::{Observed, Run, run_fleet};
 use crate::stop::Stop;
 use crate::usage::Work;
 
-/// Measure publishing to JetStream: throughput, latency and what a message costs the server.
+/// Benchmark publishing to JetStream: throughput, latency and the server's cost per message.
 ///
-/// Each message is one publish, acknowledged when it is in the stream's file (not yet synced, as
-/// with Kafka's acks=1). Latency is that of a publish, from the moment a slot was free, or with
-/// --rate from the time it was due. At the end the streams' counts are compared with what was
-/// acknowledged.
+/// Each message is one publish, acknowledged once it is written to the stream's file (without
+/// fsync, like Kafka's acks=1). Latency is per publish, from when an in-flight slot was free or,
+/// with --rate, from the scheduled send time. At the end, the streams' message counts are checked
+/// against the acknowledgements.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct PublishOptions {
@@ -37,40 +38,41 @@ pub struct PublishOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub time: TimeOptions,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100)]
     pub record_size: usize,
-    /// Connections, each a bench actor
+    /// Number of connections, one bench actor each
     #[arg(long, value_name = "N", default_value_t = 4)]
     pub connections: usize,
-    /// Messages of a connection that may be without an acknowledgement
+    /// Maximum unacknowledged messages per connection
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub in_flight: usize,
-    /// Messages a second, sent at fixed times (open loop); 0: as many as go (closed loop)
+    /// Messages per second, sent on a fixed schedule (open loop); 0 sends as fast as possible
+    /// (closed loop)
     #[arg(long, visible_alias = "throughput", value_name = "N", default_value_t = 0.0)]
     pub rate: f64,
-    /// A header of each message; may be given again
+    /// Header to add to each message; can be repeated
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = header)]
     pub headers: Vec<(String, String)>,
 }
 
 fn header(text: &str) -> Result<(String, String), &'static str> {
-    let (key, value) = text.split_once('=').ok_or("write it as key=value")?;
+    let (key, value) = text.split_once('=').ok_or("expected key=value")?;
     if key.is_empty() || key.contains([':', '\r', '\n']) || value.contains(['\r', '\n']) {
-        return Err("a header is one line, and its key has no colon");
+        return Err("a header must be a single line, with a non-empty key that has no colon");
     }
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// The largest message: no server takes more than 64 MB.
+/// The maximum message size: no server accepts more than 64 MB.
 const LARGEST: usize = 64 * 1024 * 1024 - 1024;
 
-/// Refuses what no server takes.
+/// Rejects message sizes that no server accepts.
 pub(super) fn check_size(record_size: usize) -> Result<(), BenchError> {
     if record_size <= LARGEST {
         return Ok(());
     }
-    Err(BenchError::options("a message of more than 64 MB is taken by no server"))
+    Err(BenchError::options("message too large: NATS servers accept at most 64 MB"))
 }
 
 impl PublishOptions {
@@ -87,7 +89,7 @@ impl PublishOptions {
     }
 }
 
-/// What publishers are to do; the version and the acks of Kafka's requests mean nothing here.
+/// Builds the publishers' plan. The Kafka-specific `version` and `acks` are unused.
 pub(super) fn plan(in_flight: usize, connections: usize, rate: f64, window: Window) -> Arc<Plan> {
     Arc::new(Plan {
         version: 0,
@@ -99,7 +101,7 @@ pub(super) fn plan(in_flight: usize, connections: usize, rate: f64, window: Wind
     })
 }
 
-/// One task for each connection; the streams take turns.
+/// Creates one task per connection, assigning the streams round-robin.
 pub(super) fn tasks(
     address: &str,
     streams: &[String],
@@ -124,7 +126,7 @@ pub(super) fn tasks(
     turns.map(task).collect()
 }
 
-/// Lets publishers carry out a plan.
+/// Runs publishers according to a plan.
 pub(super) async fn drive(
     plan: &Arc<Plan>,
     tasks: &[Arc<Task>],
@@ -142,7 +144,7 @@ pub(super) async fn drive(
     run_fleet(fleet, publishers, &plan.window, common.pid, stop, unit).await
 }
 
-/// Runs publishers.
+/// Runs the publish benchmark.
 pub(super) async fn run(options: &PublishOptions, stop: &Stop) -> Result<Report, BenchError> {
     options.check()?;
     let mut client = Client::connect(&options.common.bootstrap_server).await?;

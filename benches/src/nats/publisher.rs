@@ -1,5 +1,5 @@
-//! A publisher: one connection that sends the same message again and again, and counts its
-//! acknowledgements, which come in the order of the messages.
+//! The publisher actor: one connection that repeatedly sends the same message and counts the
+//! acknowledgements, which arrive in send order.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -21,12 +21,12 @@ use crate::error::BenchError;
 use crate::fleet::{Begin, Connect, SharedRecorder};
 use crate::produce::Plan;
 
-/// Bytes given to the socket with one call, about.
+/// The approximate number of bytes per socket write.
 const BLOCK: usize = 64 * 1024;
-/// Room for acknowledgements that are read at once.
+/// The size of the receive buffer for acknowledgements.
 const INBOX: usize = 64 * 1024;
 
-/// What one connection sends.
+/// The workload of one connection.
 #[derive(Debug)]
 pub(super) struct Task {
     pub(super) address: String,
@@ -34,20 +34,20 @@ pub(super) struct Task {
     pub(super) stream: String,
     pub(super) payload: Bytes,
     pub(super) headers: Vec<(String, String)>,
-    /// The most messages.
+    /// The maximum number of messages to send.
     pub(super) quota: u64,
-    /// Messages that were sent, once that is known; until then more than anyone could send.
+    /// The number of messages sent; `u64::MAX` until the publisher has finished.
     pub(super) sent: AtomicU64,
 }
 
 impl Task {
-    /// The whole publish, acknowledged at `reply`.
+    /// Encodes the publish operation, to be acknowledged on the subject `reply`.
     pub(super) fn frame(&self, reply: &str) -> Vec<u8> {
         protocol::publish(&self.stream, reply, &self.headers, &self.payload)
     }
 }
 
-/// Publishes its share.
+/// The bench actor that publishes one task's messages.
 pub(super) struct Publisher {
     plan: Arc<Plan>,
     task: Arc<Task>,
@@ -56,7 +56,7 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    /// A publisher that has yet to connect.
+    /// Creates a publisher that is not connected yet.
     pub(super) fn new(plan: Arc<Plan>, task: Arc<Task>, recorder: SharedRecorder) -> Self {
         Self { plan, task, recorder, pipe: None }
     }
@@ -75,7 +75,8 @@ impl Handler<Connect> for Publisher {
         let opened = async move {
             let mut client = Client::with_buffer(&task.address, INBOX).await?;
             let reply = client.subscribe().await?;
-            // the server knows the subscription before anything is acknowledged
+            // ping, so that the server has registered the subscription before the first
+            // acknowledgement
             client.greet().await?;
             let (stream, inbox) = client.link.into_parts();
             Pipe::new((stream, inbox), plan, task, &reply, recorder)
@@ -102,17 +103,17 @@ impl Handler<Begin> for Publisher {
     }
 }
 
-/// The bytes that are to leave: copies of one message, and answers to PING between two of them.
+/// The send buffer: copies of one message, with PONG responses inserted between messages.
 #[derive(Debug)]
 struct Outlet {
-    /// As many copies as one call takes.
+    /// As many copies of the message as fit in one write.
     block: Vec<u8>,
     frame: usize,
-    /// Bytes of messages that have not left.
+    /// The number of message bytes not sent yet.
     owed: usize,
-    /// Bytes of the present message that have left.
+    /// The number of bytes of the current message already sent.
     phase: usize,
-    /// What goes before the next message.
+    /// The PONG responses to send before the next message.
     answers: Vec<u8>,
 }
 
@@ -123,7 +124,7 @@ impl Outlet {
         Self { block, frame: frame.len(), owed: 0, phase: 0, answers: Vec::new() }
     }
 
-    /// What leaves next; empty if there is nothing.
+    /// Returns the bytes to send next; empty if there are none.
     fn next(&self) -> &[u8] {
         if self.answers.is_empty() {
             let end = (self.phase + self.owed).min(self.block.len());
@@ -132,11 +133,11 @@ impl Outlet {
         if self.phase == 0 {
             return &self.answers;
         }
-        // to the end of the present message, so that the answers can go
+        // finish only the current message, so that the PONG responses can follow
         self.block.get(self.phase..self.frame).unwrap_or_default()
     }
 
-    /// `length` bytes of it have left.
+    /// Marks `length` bytes as sent.
     fn left(&mut self, length: usize) {
         if self.phase == 0 && !self.answers.is_empty() {
             self.answers.drain(..length.min(self.answers.len()));
@@ -147,7 +148,7 @@ impl Outlet {
     }
 }
 
-/// The connection and what is under way on it.
+/// A connection and its in-flight messages.
 struct Pipe {
     stream: TcpStream,
     inbox: Inbox,
@@ -156,9 +157,9 @@ struct Pipe {
     recorder: SharedRecorder,
     pacer: Option<Pacer>,
     out: Outlet,
-    /// When each message without an acknowledgement was due.
+    /// The scheduled send time of each unacknowledged message.
     unanswered: VecDeque<u64>,
-    /// The sequence number acknowledged last.
+    /// The most recently acknowledged sequence number.
     last: u64,
     sent: u64,
 }
@@ -181,7 +182,8 @@ impl Pipe {
         Ok(Self { stream, inbox, plan, task, recorder, pacer, out, unanswered, last: 0, sent: 0 })
     }
 
-    /// Reads what came, sends what is due; ready when there is nothing left to do.
+    /// Reads acknowledgements and sends the messages that are due. Returns `Ready` when the run is
+    /// complete.
     fn turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<(), BenchError>> {
         loop {
             self.receive(cx)?;
@@ -265,7 +267,7 @@ impl Pipe {
         }
     }
 
-    /// Takes the acknowledgement of the oldest message.
+    /// Handles the acknowledgement of the oldest in-flight message.
     fn acknowledged(&mut self, message: &Message, now: u64) -> Result<(), BenchError> {
         let stream = &self.task.stream;
         let what = || format!("publish to {stream}");
@@ -275,7 +277,8 @@ impl Pipe {
             return Err(declined(&what(), &String::from_utf8_lossy(payload)));
         };
         if sequence <= self.last {
-            let what = format!("{stream}: message {sequence} acknowledged behind {}", self.last);
+            let what =
+                format!("{stream}: out-of-order ack: message {sequence} after {}", self.last);
             return Err(BenchError::Stored { what });
         }
         self.last = sequence;
@@ -284,7 +287,7 @@ impl Pipe {
         Ok(())
     }
 
-    /// Adds up what is known only at the end.
+    /// Records the totals that are known only at the end of the run.
     fn close(&self) {
         self.task.sent.store(self.sent, Ordering::Release);
         let mut recorder = self.recorder.lock();

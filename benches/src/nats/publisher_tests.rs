@@ -1,13 +1,13 @@
-//! What leaves a publisher, byte by byte.
+//! Byte-level tests of a publisher's send buffer.
 
 use super::*;
 
-/// Lets `length` bytes leave, never more than the outlet offers.
+/// Drains `length` bytes, never more at a time than the buffer offers.
 fn leave(out: &mut Outlet, mut length: usize, left: &mut Vec<u8>) {
     while length > 0 {
         let next = out.next();
         let step = next.len().min(length);
-        assert!(step > 0, "there is something to leave");
+        assert!(step > 0, "the buffer has bytes to send");
         left.extend_from_slice(&next[..step]);
         out.left(step);
         length -= step;
@@ -25,7 +25,7 @@ fn a_partly_written_message_goes_on_where_it_stopped() {
             let length = step.min(out.owed);
             leave(&mut out, length, &mut left);
         }
-        assert_eq!(left, frame.repeat(3), "by {step}");
+        assert_eq!(left, frame.repeat(3), "step size {step}");
     }
 }
 
@@ -43,7 +43,7 @@ fn an_answer_goes_between_two_messages() {
         }
         let before = if cut == 0 { 0 } else { frame.len() };
         assert_eq!(&left[..before], &frame[..before]);
-        assert_eq!(&left[before..before + 6], b"PONG\r\n", "cut at {cut}");
+        assert_eq!(&left[before..before + 6], b"PONG\r\n", "split at {cut}");
         assert_eq!(left.len(), frame.len() * 2 + 6);
     }
 }

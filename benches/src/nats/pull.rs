@@ -1,4 +1,4 @@
-//! Pull consumers: how fast a stream is read, and what a megabyte costs the server.
+//! Pull consumer benchmark: read throughput and the server's cost per megabyte.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ use crate::run::{Run, run_fleet};
 use crate::stop::Stop;
 use crate::usage::Work;
 
-/// Measure reading from JetStream: throughput and what a megabyte costs the server.
+/// Benchmark consuming from JetStream: throughput and the server's cost per megabyte.
 ///
-/// Each connection has a pull consumer of its own, without acknowledgements, and reads a stream
-/// from its start to its end, again and again. Without a --stream that has messages, one is filled
-/// first. A missing or repeated sequence number is an error.
+/// Each connection has its own pull consumer, without acknowledgements, and reads a stream from
+/// start to end repeatedly. Unless --stream names a stream with messages, one is filled first. A
+/// missing or duplicate sequence number is an error.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct PullOptions {
@@ -34,30 +34,30 @@ pub struct PullOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub time: TimeOptions,
-    /// Bytes of a message, where a stream is filled
+    /// Message size in bytes, when filling a stream
     #[arg(long, value_name = "BYTES", default_value_t = 100)]
     pub record_size: usize,
-    /// Connections, each a bench actor that reads a whole stream
+    /// Number of connections, each a bench actor that reads a whole stream
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub connections: usize,
-    /// Messages of a pull
+    /// Messages per pull
     #[arg(long, value_name = "N", default_value_t = 500)]
     pub batch: u64,
-    /// Pulls of a connection that are under way
+    /// In-flight pulls per connection
     #[arg(long, value_name = "N", default_value_t = 2)]
     pub pulls: usize,
-    /// Bytes that empty streams are filled with before; such as 1e9
+    /// Bytes to write to empty streams first, such as 1e9
     #[arg(long, value_name = "BYTES", default_value = "1e8", value_parser = crate::options::large)]
     pub fill: u64,
-    /// Read to the end once
+    /// Read to the end only once
     #[arg(long)]
     pub once: bool,
-    /// Bytes of the buffer that messages are read through
+    /// Size of the receive buffer in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 262_144)]
     pub receive_buffer: usize,
 }
 
-/// Runs pullers.
+/// Runs the pull consumer benchmark.
 pub(super) async fn run(options: &PullOptions, stop: &Stop) -> Result<Report, BenchError> {
     options.time.check()?;
     publish::check_size(options.record_size)?;
@@ -110,7 +110,7 @@ async fn measured(
     Ok(report)
 }
 
-/// Fills empty streams; returns the megabytes a second.
+/// Fills empty streams. Returns MB/s.
 async fn fill(
     options: &PullOptions,
     client: &mut Client,
@@ -119,7 +119,7 @@ async fn fill(
 ) -> Result<f64, BenchError> {
     let messages = (options.fill / u64::try_from(options.record_size.max(1)).unwrap_or(1)).max(1);
     let address = &options.common.bootstrap_server;
-    // each stream has at least one
+    // at least one connection per stream
     let connections = streams.names.len().max(4);
     let shape = (options.record_size, &[][..]);
     let tasks = publish::tasks(address, &streams.names, connections, shape, Some(messages));
@@ -135,8 +135,7 @@ async fn fill(
     }
     let stored = streams.messages(client).await?;
     if stored != messages {
-        let what =
-            format!("the streams hold {stored} messages of {messages} they were filled with");
+        let what = format!("the streams hold {stored} messages after filling, expected {messages}");
         return Err(BenchError::Stored { what });
     }
     let megabytes = as_f64(messages) * options.record_size as f64 / 1e6;
@@ -180,7 +179,7 @@ fn write(
     report.latencies("fetch_lat_us", &latencies);
     used.write(report.fields(), Work { messages, megabytes, requests });
     observed.write(report, stop);
-    // a gap ends the run: without a failure there is none
+    // a sequence gap fails the run, so success implies that there was none
     report.set("offsets_contiguous", observed.failed.is_none());
     Ok(())
 }

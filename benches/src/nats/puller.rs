@@ -1,5 +1,5 @@
-//! A puller: one connection with a consumer of its own, that reads a stream from its start to its
-//! end and begins again.
+//! The puller actor: one connection with its own consumer, which reads a stream from start to end
+//! repeatedly.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use crate::clock::{SECOND, Window, now};
 use crate::error::BenchError;
 use crate::fleet::{Begin, Connect, SharedRecorder};
 
-/// What all pullers have in common.
+/// The settings shared by all pullers.
 #[derive(Debug)]
 pub(super) struct PullPlan {
     pub(super) address: String,
-    /// Messages of a pull.
+    /// The number of messages per pull.
     pub(super) batch: u64,
-    /// Pulls that are under way on a connection.
+    /// The number of in-flight pulls per connection.
     pub(super) pulls: usize,
-    /// Reads to the end once, instead of again and again until the window is over.
+    /// Whether to read to the end once, instead of repeatedly until the window ends.
     pub(super) once: bool,
-    /// Bytes of the buffer that messages are read through.
+    /// The size of the receive buffer in bytes.
     pub(super) buffer: usize,
     pub(super) window: Arc<Window>,
 }
 
-/// The part of a stream that is read.
+/// The sequence range to read from a stream.
 #[derive(Clone, Debug)]
 pub(super) struct Span {
     pub(super) index: usize,
@@ -37,7 +37,7 @@ pub(super) struct Span {
     pub(super) last: u64,
 }
 
-/// Reads its stream.
+/// The bench actor that reads one stream.
 pub(super) struct Puller {
     plan: Arc<PullPlan>,
     span: Span,
@@ -46,7 +46,7 @@ pub(super) struct Puller {
 }
 
 impl Puller {
-    /// A puller that has yet to connect.
+    /// Creates a puller that is not connected yet.
     pub(super) fn new(plan: Arc<PullPlan>, span: Span, recorder: SharedRecorder) -> Self {
         Self { plan, span, recorder, client: None }
     }
@@ -98,33 +98,33 @@ impl Handler<Begin> for Puller {
     }
 }
 
-/// The pulls of one consumer: what was asked for, and what must come next.
+/// Tracks one consumer's in-flight pulls and its next expected message.
 #[derive(Debug)]
 pub(super) struct Pulls {
     stream: String,
-    /// The sequence number that must come next.
+    /// The next expected sequence number.
     pub(super) next: u64,
     last: u64,
-    /// Messages up to the last that nobody has asked for.
+    /// The number of messages not requested yet.
     unasked: u64,
-    /// For each pull under way how many messages are still to come, and when it was sent.
+    /// The outstanding message count and the send time of each in-flight pull.
     under_way: VecDeque<(u64, u64)>,
 }
 
 impl Pulls {
-    /// To read the messages `next` to `last`.
+    /// Creates a tracker for the messages `next` to `last`.
     pub(super) fn new(stream: &str, next: u64, last: u64) -> Self {
         let unasked = (last + 1).saturating_sub(next);
         Self { stream: stream.to_owned(), next, last, unasked, under_way: VecDeque::new() }
     }
 
-    /// Whether something is to come.
+    /// Whether more messages are expected.
     pub(super) fn expects_more(&self) -> bool {
         self.next <= self.last
     }
 
-    /// How many messages the next pull is to ask for, sent at `now`; none if there are enough
-    /// pulls.
+    /// Registers a pull sent at `now` and returns its batch size, or `None` if no further pull is
+    /// needed.
     pub(super) fn ask(&mut self, batch: u64, pulls: usize, now: u64) -> Option<u64> {
         let batch = batch.min(self.unasked);
         if batch == 0 || self.under_way.len() >= pulls {
@@ -135,11 +135,12 @@ impl Pulls {
         Some(batch)
     }
 
-    /// Takes the message of a sequence number; says when the pull was sent that it is the last of.
+    /// Accepts the message with this sequence number. If it completes a pull, returns that pull's
+    /// send time.
     pub(super) fn take(&mut self, sequence: u64) -> Result<Option<u64>, BenchError> {
         if sequence != self.next {
             let (stream, next) = (&self.stream, self.next);
-            let what = format!("{stream}: message {sequence} came where {next} was expected");
+            let what = format!("{stream}: received message {sequence}, expected {next}");
             return Err(BenchError::Stored { what });
         }
         let (left, begun) =
@@ -155,7 +156,8 @@ impl Pulls {
     }
 }
 
-/// The sequence number of a message that a pull has brought; none of what is for another.
+/// Returns the sequence number of a pulled message, or `None` if the message belongs to another
+/// subscription.
 pub(super) fn sequence(client: &Client, message: &Message) -> Result<Option<u64>, BenchError> {
     let inbox = &client.link.inbox;
     if message.subscription != client::MESSAGES {
@@ -221,12 +223,12 @@ mod tests {
         let mut pulls = Pulls::new("s", 11, 35);
         assert_eq!(pulls.ask(10, 2, 1), Some(10));
         assert_eq!(pulls.ask(10, 2, 2), Some(10));
-        assert_eq!(pulls.ask(10, 2, 3), None, "two are under way");
+        assert_eq!(pulls.ask(10, 2, 3), None, "two pulls are in flight");
         for sequence in 11..20 {
             assert_eq!(pulls.take(sequence).unwrap(), None);
         }
-        assert_eq!(pulls.take(20).unwrap(), Some(1), "the first pull is over");
-        assert_eq!(pulls.ask(10, 2, 4), Some(5), "up to the last");
+        assert_eq!(pulls.take(20).unwrap(), Some(1), "the first pull is complete");
+        assert_eq!(pulls.ask(10, 2, 4), Some(5), "only up to the last message");
         for sequence in 21..=35 {
             pulls.take(sequence).unwrap();
         }
@@ -237,10 +239,10 @@ mod tests {
     #[test]
     fn gaps_repetitions_and_what_nobody_asked_for_are_seen() {
         let mut pulls = Pulls::new("s", 1, 100);
-        assert!(pulls.take(1).is_err(), "nobody asked");
+        assert!(pulls.take(1).is_err(), "no pull is in flight");
         pulls.ask(100, 1, 0);
         pulls.take(1).unwrap();
-        assert!(pulls.take(1).is_err(), "1 came twice");
+        assert!(pulls.take(1).is_err(), "1 is a duplicate");
         assert!(pulls.take(3).is_err(), "2 is missing");
         pulls.take(2).unwrap();
     }

@@ -1,4 +1,5 @@
-//! The bench actors against a scripted peer: a small JetStream that counts messages, and can lie.
+//! Tests of the bench actors against a mock JetStream server that counts messages and can inject
+//! faults.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -10,25 +11,25 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// What the peer does wrong.
+/// The fault that the mock server injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     None,
-    /// Acknowledges every tenth message without keeping it.
+    /// Acknowledges every tenth message without storing it.
     Forgets,
-    /// Leaves out the third message of every pull.
+    /// Omits the third message of every pull.
     Skips,
-    /// Acknowledges with the same number again.
+    /// Repeats the same sequence number in acknowledgements.
     Repeats,
-    /// Has no JetStream: says so as NATS does, with a status.
+    /// Has JetStream disabled, and responds with a status as NATS does.
     NoJetStream,
-    /// Refuses publishes.
+    /// Rejects publishes.
     Full,
 }
 
 type Streams = Arc<Mutex<HashMap<String, u64>>>;
 
-/// Starts the peer; it ends with the test.
+/// Starts the mock server and returns its address. The server ends with the test.
 fn peer(fault: Fault) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -47,10 +48,10 @@ struct Peer {
     write: TcpStream,
     fault: Fault,
     streams: Streams,
-    /// What is subscribed to, and under which number.
+    /// The subscribed subjects and their subscription ids.
     subscribed: Vec<(String, String)>,
     published: u64,
-    /// For each consumer the next message.
+    /// The next sequence number of each consumer.
     next: HashMap<String, u64>,
 }
 
@@ -77,28 +78,28 @@ impl Peer {
                 ["PUB", subject, reply, length] => {
                     let mut payload = vec![0; length.parse::<usize>().unwrap() + 2];
                     self.read.read_exact(&mut payload).unwrap();
-                    assert!(payload.ends_with(b"\r\n"), "messages are whole");
+                    assert!(payload.ends_with(b"\r\n"), "messages are complete");
                     payload.truncate(payload.len() - 2);
                     self.published(subject, reply, &payload);
                 }
-                _ => panic!("what is {line:?}"),
+                _ => panic!("unexpected operation {line:?}"),
             }
         }
     }
 
     fn say(&mut self, bytes: &[u8]) {
-        // the bench actor may have gone
+        // the bench actor may have disconnected
         _ = self.write.write_all(bytes);
     }
 
-    /// The number of the subscription that hears `subject`.
+    /// Returns the id of the subscription that matches `subject`.
     fn hears(&self, subject: &str) -> String {
         let hears = |pattern: &str| match pattern.strip_suffix('*') {
             None => pattern == subject,
             Some(start) => subject.strip_prefix(start).is_some_and(|rest| !rest.contains('.')),
         };
         let found: Vec<_> = self.subscribed.iter().filter(|(p, _)| hears(p)).collect();
-        assert_eq!(found.len(), 1, "one subscription hears {subject}");
+        assert_eq!(found.len(), 1, "exactly one subscription matches {subject}");
         found[0].1.clone()
     }
 
@@ -126,7 +127,7 @@ impl Peer {
         }
         self.published += 1;
         if self.published.is_multiple_of(7) {
-            // in the middle of the load; the publisher must go on
+            // ping during the load; the publisher must continue
             self.say(b"PING\r\n");
         }
         let forgotten = self.fault == Fault::Forgets && self.published.is_multiple_of(10);
@@ -140,7 +141,7 @@ impl Peer {
             Fault::Full => {
                 json!({"error": {"code": 503, "err_code": 10_077, "description": "maximum bytes"}})
             }
-            // repeated numbers would end the run before the count is looked at
+            // duplicate sequence numbers would end the run before the count is checked
             Fault::Forgets => json!({"stream": subject, "seq": self.published}),
             _ => json!({"stream": subject, "seq": sequence}),
         };
@@ -178,7 +179,7 @@ impl Peer {
                 let stream = verb.trim_start_matches("CONSUMER.MSG.NEXT.").to_owned();
                 return self.deliver(&stream, rest, reply, body["batch"].as_u64().unwrap());
             }
-            other => panic!("what is {other}"),
+            other => panic!("unexpected API request {other}"),
         };
         self.answer(reply, answer.to_string().as_bytes());
     }
@@ -190,7 +191,7 @@ impl Peer {
                 continue;
             }
             let ack = format!("$JS.ACK.{stream}.{consumer}.1.{sequence}.{sequence}.1700.0");
-            // under the stream's subject, as real servers do
+            // deliver with the stream's subject, as real servers do
             self.message(&format!("{stream} {id} {ack}"), b"\r\nMSG is no message\r\n");
         }
         self.next.insert(consumer.to_owned(), next + batch);
@@ -246,11 +247,11 @@ fn refusals_and_repeated_acknowledgements_end_the_run() {
         Err(error) => error.to_string(),
     };
     let repeated = failure(Fault::Repeats);
-    assert!(repeated.contains("message 1 acknowledged behind 1"), "{repeated}");
+    assert!(repeated.contains("out-of-order ack: message 1 after 1"), "{repeated}");
     let full = failure(Fault::Full);
     assert!(full.contains("publish to ottla-bench-") && full.contains("maximum bytes"), "{full}");
     let absent = failure(Fault::NoJetStream);
-    assert!(absent.contains("is JetStream on (nats-server -js)?"), "{absent}");
+    assert!(absent.contains("is JetStream enabled (nats-server -js)?"), "{absent}");
 }
 
 const CONSUME: &str = "consume --seconds 0.3 --warmup 0.1 --fill 5000 --batch 7 --connections 2";
@@ -263,7 +264,7 @@ fn pullers_find_every_message() {
     assert!(result["msgs_per_s"].as_f64() > Some(0.0), "{result}");
     let once = run(Fault::None, &format!("{CONSUME} --once --streams 2")).unwrap();
     assert_eq!(once["offsets_contiguous"], true, "{once}");
-    // each of two streams once, and the peer has 19 bytes for every message
+    // each of the two streams is read once, and the mock sends 19 bytes per message
     assert_eq!(once["mb_per_s"].as_f64().map(|rate| rate > 0.0), Some(true), "{once}");
 }
 
@@ -274,7 +275,7 @@ fn a_missing_message_is_seen() {
         Ok(result) => result["failed"].to_string(),
         Err(error) => error.to_string(),
     };
-    assert!(text.contains("message 4 came where 3 was expected"), "{text}");
+    assert!(text.contains("received message 4, expected 3"), "{text}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The streams of a run: made for it, counted, and deleted after it.
+//! Creates, counts and deletes the streams of a run.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use crate::report::Report;
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct StreamOptions {
-    /// The stream, or what the names of several begin with; made for the run and deleted after it
-    /// if it is not there
+    /// Stream name, or the name prefix of several streams; a stream that does not exist is created
+    /// for the run and deleted afterwards
     #[arg(long, value_name = "NAME", value_parser = stream_name)]
     pub stream: Option<String>,
-    /// Streams, each with one subject; a connection keeps to one of them
+    /// Number of streams, each with one subject; each connection uses a single stream
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub streams: u16,
-    /// Keep streams that were made for the run
+    /// Keep the streams that were created for the run
     #[arg(long)]
     pub keep: bool,
 }
@@ -29,11 +29,11 @@ fn stream_name(text: &str) -> Result<String, &'static str> {
     if !text.is_empty() && text.len() <= 200 && text.chars().all(allowed) {
         Ok(text.to_owned())
     } else {
-        Err("letters, digits, - and _ only")
+        Err("only letters, digits, - and _ are allowed")
     }
 }
 
-/// Streams for a run.
+/// The streams used by a run.
 pub(super) struct RunStreams {
     pub(super) names: Vec<String>,
     made: Vec<String>,
@@ -41,7 +41,7 @@ pub(super) struct RunStreams {
 }
 
 impl RunStreams {
-    /// The streams that the options name, or such of its own.
+    /// Opens or creates the streams named in the options, or creates streams with generated names.
     pub(super) async fn open(
         client: &mut Client,
         options: &StreamOptions,
@@ -62,7 +62,7 @@ impl RunStreams {
                 Ok(true) => run.made.push(name),
                 Ok(false) => {}
                 Err(error) => {
-                    // the first failure is the one to tell
+                    // report the original error, not a cleanup error
                     _ = run.close(client).await;
                     return Err(error);
                 }
@@ -71,7 +71,7 @@ impl RunStreams {
         Ok(run)
     }
 
-    /// What each holds.
+    /// Returns the state of each stream.
     pub(super) async fn states(&self, client: &mut Client) -> Result<Vec<StreamState>, BenchError> {
         let mut states = Vec::with_capacity(self.names.len());
         for name in &self.names {
@@ -80,12 +80,12 @@ impl RunStreams {
         Ok(states)
     }
 
-    /// Messages in all of them.
+    /// Returns the total number of messages in the streams.
     pub(super) async fn messages(&self, client: &mut Client) -> Result<u64, BenchError> {
         Ok(self.states(client).await?.iter().map(|state| state.messages).sum())
     }
 
-    /// Compares what the server holds with what it has acknowledged.
+    /// Checks the stored message count against the acknowledgements.
     pub(super) async fn stored(
         &self,
         client: &mut Client,
@@ -94,7 +94,7 @@ impl RunStreams {
         report: &mut Report,
     ) -> Result<(), BenchError> {
         let mut stored = 0;
-        // what was sent and not answered when the run broke off may still be on its way
+        // messages that were unacknowledged when the run ended may still be in flight
         for _ in 0..50 {
             let now = self.messages(client).await?.saturating_sub(before);
             let settled = now == stored;
@@ -110,7 +110,7 @@ impl RunStreams {
         Ok(())
     }
 
-    /// Deletes those that were made for the run.
+    /// Deletes the streams that were created for the run.
     pub(super) async fn close(&self, client: &mut Client) -> Result<(), BenchError> {
         if self.keep {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Other people's producers, on the same records. Each is a program of its own that is timed from
-//! its start to its end, so give it enough to do.
+//! Third-party producers, run with the same records. Each is a separate process timed from start to
+//! exit, so it needs enough records to amortize its startup.
 
 use std::ffi::OsString;
 use std::io::{BufWriter, Write};
@@ -16,10 +16,11 @@ use crate::stop::Stop;
 use crate::usage::Cpu;
 
 const TOPIC: &str = "bench-external";
-/// Bytes of a record's value.
+/// The size of each record value in bytes.
 const SIZE: usize = 100;
 
-/// kcat reads lines from a file and hands each to librdkafka; none if it is not installed.
+/// Runs kcat, which passes each line of a file to librdkafka. Returns `None` if kcat is not
+/// installed.
 pub(super) async fn kcat(
     options: &PathsOptions,
     address: &str,
@@ -28,18 +29,20 @@ pub(super) async fn kcat(
     stop: &Stop,
 ) -> Result<Option<Value>, BenchError> {
     let lines = scratch.join("lines");
-    write_lines(&lines, options.external_records).map_err(BenchError::system("writing lines"))?;
+    write_lines(&lines, options.external_records)
+        .map_err(BenchError::system("cannot write kcat input"))?;
     let mut command = Command::new("kcat");
     command.args(["-P", "-b", address, "-t", TOPIC, "-p", "0", "-X", "acks=1"]);
     command.args(["-X", "batch.num.messages=150", "-X", "linger.ms=5", "-X"]);
     command.args(["queue.buffering.max.messages=100000", "-l"]).arg(&lines);
     let timed = timed(command, broker, stop).await;
-    // a file that is not there any more needs no removal
+    // the file may already be gone
     _ = std::fs::remove_file(&lines);
     Ok(timed?.map(|run| line("kcat (librdkafka)", options.external_records, &run, None)))
 }
 
-/// Kafka's own producer, as its performance tool uses it; none without its jars or without Java.
+/// Runs Kafka's Java producer through its performance tool. Returns `None` without the jars or
+/// without Java.
 pub(super) async fn java(
     options: &PathsOptions,
     address: &str,
@@ -47,7 +50,7 @@ pub(super) async fn java(
     stop: &Stop,
 ) -> Result<Option<Value>, BenchError> {
     let Some(libs) = &options.kafka_libs else {
-        eprintln!("no --kafka-libs: the row of Kafka's Java producer is left out");
+        eprintln!("--kafka-libs is not set: skipping Kafka's Java producer");
         return Ok(None);
     };
     let mut classes = OsString::from(libs);
@@ -57,29 +60,29 @@ pub(super) async fn java(
     command.args(["org.apache.kafka.tools.ProducerPerformance", "--topic", TOPIC]);
     let records = options.external_records.to_string();
     command.args(["--num-records", &records, "--record-size", "100", "--throughput", "-1"]);
-    // the virtual machine needs a while to compile what it runs most
+    // the JVM needs a warm-up to compile its hot paths
     command.args(["--warmup-records", &(options.external_records / 4).to_string()]);
     command.args(["--bootstrap-server", address, "--command-property", "acks=1"]);
     command.args(["enable.idempotence=false", "linger.ms=5", "batch.size=16384"]);
     let Some(run) = timed(command, broker, stop).await? else { return Ok(None) };
-    // what the tool itself has measured leaves out the start of the JVM
+    // use the tool's own rate, which excludes JVM startup
     let last = run.output.lines().rfind(|line| line.contains(" records/sec")).unwrap_or_default();
     let rate = last.split(", ").find_map(|part| part.split_once(" records/sec"));
     let rate = rate.and_then(|(number, _)| number.trim().parse().ok());
     Ok(Some(line("java", options.external_records, &run, rate)))
 }
 
-/// What a program did.
+/// The timing and output of a process.
 struct Timed {
     seconds: f64,
-    /// Of the program, and of the broker meanwhile.
+    /// The CPU seconds of the process, and of the broker during its run.
     cpu: f64,
     broker_cpu: f64,
     good: bool,
     output: String,
 }
 
-/// Runs a program to its end; none if there is no such program.
+/// Runs a program to completion. Returns `None` if it is not installed.
 async fn timed(
     mut command: Command,
     broker: Option<u32>,
@@ -92,7 +95,7 @@ async fn timed(
     let (begun, before) = (now(), of_broker());
     let child = match command.spawn() {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            eprintln!("{program} is not installed: its row is left out");
+            eprintln!("{program} is not installed: skipping its row");
             return Ok(None);
         }
         child => child.map_err(BenchError::system(format!("cannot run {program}")))?,
@@ -100,9 +103,12 @@ async fn timed(
     let mut child = Killed(child);
     let mut cpu = 0.0;
     let status = loop {
-        // short of its last moments, as a process that has ended has no figures any more
+        // sample while it runs, because an exited process has no statistics; this misses its last
+        // moments
         cpu = Cpu::of(child.0.id()).map_or(cpu, Cpu::total);
-        if let Some(status) = child.0.try_wait().map_err(BenchError::system("waiting"))? {
+        if let Some(status) =
+            child.0.try_wait().map_err(BenchError::system("cannot wait for the producer"))?
+        {
             break status;
         }
         if stop.asked() {
@@ -114,17 +120,17 @@ async fn timed(
     let mut output = String::new();
     if let Some(mut pipe) = child.0.stdout.take() {
         let read = std::io::Read::read_to_string(&mut pipe, &mut output);
-        read.map_err(BenchError::system("reading its output"))?;
+        read.map_err(BenchError::system("cannot read the producer's output"))?;
     }
     Ok(Some(Timed { seconds, cpu, broker_cpu, good: status.success(), output }))
 }
 
-/// A child that does not outlive the measurement.
+/// A child process that is killed on drop.
 struct Killed(Child);
 
 impl Drop for Killed {
     fn drop(&mut self) {
-        // it may have ended already
+        // the process may already have exited
         _ = self.0.kill();
         _ = self.0.wait();
     }
@@ -138,7 +144,7 @@ fn line(path: &str, records: u64, run: &Timed, rate: Option<f64>) -> Value {
         "secs": crate::report::rounded(run.seconds),
     });
     if !run.good {
-        // what it has not done has no rate
+        // a failed run has no meaningful rate
         line["failed"] = json!("it ended with an error");
         return line;
     }

@@ -1,4 +1,4 @@
-//! What a bare file costs for the same bytes: below this no way into a log can be.
+//! The cost of writing the same bytes to a plain file: the lower bound for every produce path.
 
 use std::fs::File;
 use std::io::{self, IoSlice};
@@ -16,10 +16,10 @@ use crate::options::RecordOptions;
 use crate::report::rounded;
 use crate::stop::Stop;
 
-/// A file is begun anew after so many bytes, as a log begins a segment.
+/// The file is recreated after this many bytes, as a log rolls a segment.
 const SEGMENT: u64 = 1 << 30;
 
-/// Appends the batches of `work` to a file, one with each call, and does nothing else.
+/// Appends the batches of `work` to a file, one per system call, and does nothing else.
 pub(super) async fn measure(
     options: &PathsOptions,
     work: Work,
@@ -37,16 +37,16 @@ pub(super) async fn measure(
     };
     let bytes = batch::encode(&records, batch::wall_ms());
     let path = scratch.join("floor");
-    // less than a row, as it writes faster than any
+    // run for less time than a row, because this writes faster than any path
     let span = (options.seconds / 2.0).clamp(0.01, 2.0);
     let measured = tokio::task::spawn_blocking(move || {
         let measured = append(&bytes, span, &path);
-        // it may not have been made
+        // the file may not have been created
         _ = std::fs::remove_file(&path);
         measured
     });
     let measured = measured.await.unwrap_or_else(|_| Err(io::ErrorKind::Other.into()));
-    let (count, took, cpu) = measured.map_err(BenchError::system("writing a file"))?;
+    let (count, took, cpu) = measured.map_err(BenchError::system("cannot write the file"))?;
     let messages = as_f64(count) * as_f64(u64::try_from(records.batch_records).unwrap_or(0));
     let rate = messages / took.max(1e-9);
     let line = json!({
@@ -63,7 +63,7 @@ pub(super) async fn measure(
     Ok(line)
 }
 
-/// Batches that were written, seconds, and seconds of the processor.
+/// Returns the number of batches written, the elapsed seconds and the CPU seconds.
 fn append(batch: &[u8], span: f64, path: &Path) -> io::Result<(u64, f64, f64)> {
     let (begun, cpu) = (now(), crate::floors::thread_cpu());
     let (mut count, mut at) = (0, 0);

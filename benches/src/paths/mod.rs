@@ -1,5 +1,5 @@
-//! One table of all ways into a log: the bench actors' own wire, other people's clients, the native
-//! client, and messages inside the process.
+//! Compares all produce paths in one table: the bench actors' wire client, third-party clients, the
+//! native client, and in-process messages.
 
 mod external;
 mod floor;
@@ -16,48 +16,48 @@ use crate::greet::Protocol;
 use crate::startup::Started;
 use crate::stop::Stop;
 
-/// Compare the ways into a log, side by side in one table.
+/// Compare the produce paths side by side in one table.
 ///
-/// Starts this program as a broker on loopback, lets each way append records of 100 bytes with
-/// acks=1: 150 a batch, one a batch with many under way, and one at a time; and does the same with
-/// a broker inside this process, by turns, with a thread of its own and on the arbiter of the bench
-/// actors ("here": one thread for both). What the bare file costs stands beside it.
-/// librdkafka's producer (as kcat uses it) and Kafka's Java producer work on the same broker if
-/// they are there.
+/// Starts this program as a broker on loopback and appends 100-byte records with acks=1 through
+/// each path: 150 per batch, one per batch with many in flight, and one at a time. Alternates with
+/// the same load on an embedded broker, both on its own thread and on the bench actors' arbiter
+/// ("here": one thread for both). The cost of a plain file is shown as a baseline. librdkafka's
+/// producer (through kcat) and Kafka's Java producer run against the same broker if they are
+/// available.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct PathsOptions {
-    /// Seconds that each row is measured
+    /// Seconds to measure each row
     #[arg(long, value_name = "S", default_value_t = 2.0)]
     pub seconds: f64,
-    /// Seconds of load before, that are not
+    /// Seconds of unmeasured warm-up load
     #[arg(long, value_name = "S", default_value_t = 0.3)]
     pub warmup: f64,
-    /// How often all rows are measured, by turns; the table has the medians
+    /// Number of rounds over all rows; the table shows the medians
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub rounds: u32,
-    /// Bench actors that append side by side; with one record at a time it is one
+    /// Number of concurrent bench actors; the one-record-at-a-time workload always uses one
     #[arg(long, value_name = "N", default_value_t = 4)]
     pub connections: usize,
-    /// Partitions of the topic
+    /// Number of partitions of the topic
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub partitions: u16,
-    /// Threads for the bench actors, where they do not share the broker's
+    /// Number of threads for the bench actors, unless they share the broker's thread
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub threads: usize,
-    /// Cores of the broker, in its own process or inside this one; 0: all
+    /// Number of cores for the broker, standalone or embedded; 0 uses all
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub cores: usize,
-    /// Folder for the data of the brokers [default: the system's temporary folder]
+    /// Directory for the brokers' data [default: the system's temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Port of the broker
+    /// Port for the broker
     #[arg(long, value_name = "PORT", default_value_t = 29292)]
     pub port: u16,
-    /// Folder with Kafka's jars, for its Java producer
+    /// Directory with Kafka's jars, for its Java producer
     #[arg(long, value_name = "DIR")]
     pub kafka_libs: Option<PathBuf>,
-    /// Records that kcat and the Java producer send
+    /// Number of records that kcat and the Java producer send
     #[arg(long, value_name = "N", default_value = "5e6", value_parser = crate::options::large)]
     pub external_records: u64,
     /// Print the results as lines of JSON
@@ -65,12 +65,12 @@ pub struct PathsOptions {
     pub json: bool,
 }
 
-/// The work that all ways do.
+/// A workload that runs on every path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
-    /// Records of 100 bytes, 150 a batch, five batches of each bench actor under way.
+    /// Records of 100 bytes, 150 per batch, with five batches in flight per bench actor.
     Batches,
-    /// One record of 100 bytes a batch, 32 of each bench actor under way.
+    /// One record of 100 bytes per batch, with 32 batches in flight per bench actor.
     Many,
     /// One record of 100 bytes at a time.
     Single,
@@ -87,7 +87,7 @@ impl Work {
         }
     }
 
-    /// Records of a batch, and batches of a bench actor under way.
+    /// Returns the records per batch and the in-flight batches per bench actor.
     fn shape(self) -> (usize, usize) {
         match self {
             Self::Batches => (150, 5),
@@ -96,27 +96,27 @@ impl Work {
         }
     }
 
-    /// Bench actors that do it.
+    /// Returns the number of bench actors for this workload.
     fn actors(self, options: &PathsOptions) -> usize {
         if self == Self::Single { 1 } else { options.connections }
     }
 }
 
-/// What came of it.
+/// The outcome of the path comparison.
 #[derive(Debug)]
 pub struct Paths {
-    /// A result for each row and kind of work.
+    /// The results, one per row and workload.
     pub lines: Vec<Value>,
-    /// The table.
+    /// The result table.
     pub table: String,
-    /// Whether no record was lost and no row failed; times never count.
+    /// Whether no record was lost and no row failed. Performance does not affect this.
     pub sound: bool,
 }
 
-/// Measures all ways; to be called inside a running actix system.
+/// Benchmarks all paths. Must be called inside a running actix system.
 ///
 /// # Errors
-/// The broker did not start, or a row has no result.
+/// The broker fails to start, or a row has no result.
 pub async fn paths(options: &PathsOptions, embedder: &dyn Embedder) -> Result<Paths, BenchError> {
     crate::raise_open_files();
     let stop = Stop::listen();
@@ -140,7 +140,7 @@ pub async fn paths(options: &PathsOptions, embedder: &dyn Embedder) -> Result<Pa
     Ok(Paths { table: table::of(&lines), lines, sound })
 }
 
-/// The rows of each kind of work, by turns.
+/// The paths to measure for each workload, in order.
 const PATHS: [&str; 7] = [
     "wire",
     "engine-sealed",
@@ -190,22 +190,22 @@ impl Turn<'_> {
     }
 }
 
-/// Lets the row before come to its end, which leaves pages for the disk to write, and lets this one
-/// find memory that the machine has: without it, luck decides which way pays for it.
+/// Waits for the previous row's dirty pages to be written back, and pre-faults memory for this row.
+/// Otherwise chance would decide which path pays these costs.
 async fn settle(work: Work) {
-    /// More than a row of the default length appends.
+    /// More than a row appends at the default duration.
     const MEGABYTES: u64 = 3_000;
-    /// A deleted topic's files go a second later, which must not fall into the next row.
+    /// A deleted topic's files are removed a second later, which must not overlap the next row.
     const DELETED: std::time::Duration = std::time::Duration::from_millis(2_500);
     tokio::time::sleep(DELETED).await;
     crate::compare::quiet(3.0).await;
     if work == Work::Batches {
-        // what cannot be touched is met by the row
+        // best effort: the benchmark pays for any remaining page faults
         _ = tokio::task::spawn_blocking(|| crate::memory::touch(MEGABYTES)).await;
     }
 }
 
-/// Runs one way on one kind of work.
+/// Runs one workload on one path.
 async fn measure(
     options: &PathsOptions,
     path: &str,

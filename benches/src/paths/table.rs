@@ -1,10 +1,10 @@
-//! The ways side by side.
+//! The result table of the path comparison.
 
 use serde_json::Value;
 
 use crate::report::{count, digits, time};
 
-/// A table in Markdown: a row for each way, with the medians of its rounds.
+/// Renders a Markdown table with one row per path, showing the medians of its rounds.
 pub(super) fn of(lines: &[Value]) -> String {
     let mut paths: Vec<&str> = Vec::new();
     for line in lines {
@@ -43,8 +43,8 @@ pub(super) fn of(lines: &[Value]) -> String {
     table
 }
 
-/// The same work through a socket and without one: batches that are made once, and records that an
-/// application hands over.
+/// Pairs of an in-process path and its socket equivalent, both for pre-encoded batches and for
+/// records submitted individually.
 const PAIRS: [(&str, &str); 5] = [
     ("engine-sealed", "wire"),
     ("engine-encoded", "wire"),
@@ -78,7 +78,7 @@ fn text<'a>(line: &'a Value, name: &str) -> &'a str {
     line.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The median of all rounds, the better middle one of an even number.
+/// Returns the median of all rounds; for an even count, the larger of the two middle values.
 fn median(lines: &[Value], path: &str, work: &str, name: &str) -> Option<f64> {
     let of_row = |line: &&Value| text(line, "path") == path && text(line, "work") == work;
     let value = |line: &Value| line.pointer(name).and_then(Value::as_f64);

@@ -1,4 +1,4 @@
-//! A producer: one connection, written with vectored writes from requests that are encoded once.
+//! The producer actor: one connection that sends pre-encoded requests with vectored writes.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -19,13 +19,13 @@ use crate::error::BenchError;
 use crate::fleet::{Begin, Connect, SharedRecorder};
 use crate::wire::{self, Frame};
 
-/// Pieces of memory given to the socket with one call.
+/// The maximum number of slices per vectored write.
 const VECTOR: usize = 64;
-/// Room for replies that are read at once.
+/// The size of the receive buffer for responses.
 const INBOX: usize = 64 * 1024;
 const WHAT: &str = "Produce";
 
-/// Sends its share of the requests.
+/// The bench actor that sends one connection's share of the requests.
 pub(crate) struct Producer {
     share: Arc<Share>,
     plan: Arc<Plan>,
@@ -34,7 +34,7 @@ pub(crate) struct Producer {
 }
 
 impl Producer {
-    /// A producer that has yet to connect.
+    /// Creates a producer that is not connected yet.
     pub(crate) fn new(plan: Arc<Plan>, share: Arc<Share>, recorder: SharedRecorder) -> Self {
         Self { share, plan, recorder, pipe: None }
     }
@@ -80,18 +80,18 @@ struct Leaving {
     due: u64,
 }
 
-/// The connection and what is under way on it.
+/// A connection and its in-flight requests.
 struct Pipe {
     stream: TcpStream,
     plan: Arc<Plan>,
     share: Arc<Share>,
     recorder: SharedRecorder,
     pacer: Option<Pacer>,
-    /// Requests that have not all left.
+    /// The requests that are not completely written yet.
     out: VecDeque<Leaving>,
-    /// Bytes of the first of them that have left.
+    /// The number of bytes of the first such request already written.
     written: usize,
-    /// When each request without a reply was due, and its correlation id.
+    /// The scheduled send time and correlation id of each request that awaits a response.
     unanswered: VecDeque<(u64, i32)>,
     inbox: Box<[u8]>,
     filled: usize,
@@ -127,7 +127,8 @@ impl Pipe {
         })
     }
 
-    /// Reads what came, sends what is due; ready when there is nothing left to do.
+    /// Reads responses and sends the requests that are due. Returns `Ready` when the run is
+    /// complete.
     fn turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<(), BenchError>> {
         loop {
             self.receive(cx)?;
@@ -148,7 +149,7 @@ impl Pipe {
         }
     }
 
-    /// When request `k` of this connection is due in an open loop.
+    /// Returns the scheduled send time of this connection's request `k` in an open loop.
     fn due(&self, k: u64) -> u64 {
         self.plan.due(self.share.index, k)
     }
@@ -158,7 +159,7 @@ impl Pipe {
         under_way < self.plan.in_flight
     }
 
-    /// Queues what is due and writes what the socket takes.
+    /// Queues the requests that are due, and writes as much as the socket accepts.
     fn send(&mut self, cx: &mut TaskContext<'_>) -> Result<(), BenchError> {
         loop {
             self.enqueue();
@@ -188,7 +189,7 @@ impl Pipe {
         }
     }
 
-    /// Whether everything that was queued has left.
+    /// Writes queued requests. Returns whether the queue is now empty.
     fn write(&mut self, cx: &mut TaskContext<'_>) -> Result<bool, BenchError> {
         while !self.out.is_empty() {
             let mut slices = [IoSlice::new(&[]); VECTOR];
@@ -203,7 +204,7 @@ impl Pipe {
         Ok(true)
     }
 
-    /// `length` more bytes have left.
+    /// Marks `length` more bytes as written.
     fn left(&mut self, length: usize) {
         self.written += length;
         while let Some(first) = self.out.front() {
@@ -213,7 +214,7 @@ impl Pipe {
             }
             self.written -= whole;
             if self.plan.acks == 0 {
-                // no reply will come: it is over when the socket has it
+                // with acks=0 there is no response, so a request completes once it is written
                 self.plan.over(&self.recorder, first.due, now(), 0);
             }
             self.out.pop_front();
@@ -236,7 +237,7 @@ impl Pipe {
         }
     }
 
-    /// Takes the whole replies off the front of the inbox.
+    /// Consumes the complete responses at the front of the receive buffer.
     fn replies(&mut self) -> Result<(), BenchError> {
         const MALFORMED: BenchError = BenchError::Malformed { api: WHAT };
         let now = now();
@@ -264,7 +265,7 @@ impl Pipe {
         Ok(())
     }
 
-    /// Adds up what is known only at the end.
+    /// Records the totals that are known only at the end of the run.
     fn close(&self) {
         self.share.sent.store(self.sent, Ordering::Release);
         let mut recorder = self.recorder.lock();
@@ -273,7 +274,7 @@ impl Pipe {
     }
 }
 
-/// Fills `slices` with the bytes that are to leave next.
+/// Fills `slices` with the bytes to write next, and returns the number of slices used.
 fn gather<'a>(
     out: &VecDeque<Leaving>,
     frames: &'a [Frame],

@@ -1,5 +1,5 @@
-//! A producer without a wire of its own: it hands batches to somebody else's, the native client or
-//! a broker in this process.
+//! A producer actor without its own connection, which passes batches to the native client or to an
+//! embedded broker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI16, Ordering};
@@ -18,30 +18,30 @@ use crate::fleet::{Begin, Connect, SharedRecorder};
 
 const WHAT: &str = "batch";
 
-/// Kafka's UNKNOWN_SERVER_ERROR, for what has no code.
+/// Kafka's UNKNOWN_SERVER_ERROR, used for errors without a code.
 const UNKNOWN: i16 = -1;
 
-/// Takes batches from a bench actor.
+/// The destination of a bench actor's batches.
 pub(crate) enum Door {
-    /// The native client, which puts records into batches itself.
+    /// The native client, which batches the records itself.
     Client(NativeClient),
-    /// A broker in this process.
+    /// An embedded broker.
     Engine(Box<dyn Appender>),
 }
 
-/// What a native client is to be.
+/// The configuration of a native client.
 pub(crate) struct NativeClient {
     pub(crate) bootstrap: String,
     pub(crate) acks: i16,
     pub(crate) record: NewRecord,
     pub(crate) values: Arc<[Bytes]>,
-    /// Bytes of a batch, and of a request.
+    /// The size of a batch, and so of a request, in bytes.
     pub(crate) batch_size: usize,
     pub(crate) linger_ms: u64,
     pub(crate) in_flight: usize,
 }
 
-/// A door that has been opened on the actor's thread.
+/// A sink that has been opened on the actor's thread.
 enum Open {
     Client(Producer, NewRecord, Arc<[Bytes]>),
     Engine(Box<dyn Appender>),
@@ -63,7 +63,7 @@ impl Door {
                 config.batching.linger_ms = client.linger_ms;
                 config.batching.max_in_flight = client.in_flight;
                 let producer = Producer::start(config).map_err(|error| {
-                    BenchError::options(format!("the native client does not start: {error}"))
+                    BenchError::options(format!("cannot start the native client: {error}"))
                 })?;
                 Ok(Open::Client(producer, client.record, client.values))
             }
@@ -72,7 +72,7 @@ impl Door {
 }
 
 impl Open {
-    /// Hands over one batch; resolves with an error code when all of it has its result.
+    /// Sends one batch. Resolves to an error code, or 0, once all its records have completed.
     fn send(&self) -> Later<i16> {
         match self {
             Self::Engine(appender) => appender.append(),
@@ -83,8 +83,8 @@ impl Open {
     }
 }
 
-/// Hands records over one by one, and waits for the last one's result: those before it are in the
-/// same batch, or in one that was sent before.
+/// Sends records one by one and waits for the result of the last. The others are in the same batch
+/// or an earlier one.
 async fn send_records(producer: Producer, record: NewRecord, values: Arc<[Bytes]>) -> i16 {
     let failed = Arc::new(AtomicI16::new(0));
     let Some((last, others)) = values.split_last() else { return 0 };
@@ -105,7 +105,7 @@ async fn send_records(producer: Producer, record: NewRecord, values: Arc<[Bytes]
     if delivery.await.is_ok() { failed.load(Ordering::Relaxed) } else { UNKNOWN }
 }
 
-/// Sends batches through a door.
+/// The bench actor that sends batches to a sink.
 pub(crate) struct Feeder {
     plan: Arc<Plan>,
     recorder: SharedRecorder,
@@ -114,7 +114,7 @@ pub(crate) struct Feeder {
 }
 
 impl Feeder {
-    /// A feeder whose door is still closed.
+    /// Creates a feeder whose sink is not open yet.
     pub(crate) fn new(plan: Arc<Plan>, door: Door, recorder: SharedRecorder) -> Self {
         Self { plan, recorder, door: Some(door), open: None }
     }
@@ -150,8 +150,7 @@ impl Handler<Begin> for Feeder {
     }
 }
 
-/// Keeps as many batches under way as the plan says until its window is over; returns how many
-/// those were.
+/// Keeps the planned number of batches in flight until the window ends. Returns the number sent.
 async fn feed(open: &Open, plan: &Plan, recorder: &SharedRecorder) -> u64 {
     let mut under_way = FuturesUnordered::new();
     let mut sent = 0;

@@ -1,4 +1,4 @@
-//! Producers: as much as the broker takes, or so much a second.
+//! Produce benchmark, at maximum throughput or at a fixed rate.
 
 mod actor;
 mod feeder;
@@ -27,11 +27,11 @@ pub(crate) use actor::Producer;
 pub use paths::Path;
 pub(crate) use plan::{Plan, Requests, Share, pairs, shares};
 
-/// Measure producing: throughput, latency and what a request costs the broker.
+/// Benchmark producing: throughput, latency and the broker's cost per request.
 ///
-/// The batch is encoded once, so that the client costs little. Latency is that of a request, from
-/// the moment a slot was free, or with --rate from the time it was due. At the end the broker's
-/// offsets are compared with what it has acknowledged.
+/// The batch is encoded once to keep the client cheap. Latency is per request, from when an
+/// in-flight slot was free or, with --rate, from the scheduled send time. At the end, the broker's
+/// offsets are checked against its acknowledgements.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct ProduceOptions {
@@ -47,10 +47,10 @@ pub struct ProduceOptions {
     #[command(flatten)]
     #[expect(missing_docs, reason = "clap would show it")]
     pub time: TimeOptions,
-    /// Connections, each a bench actor
+    /// Number of connections, one bench actor each
     #[arg(long, value_name = "N", default_value_t = 4)]
     pub connections: usize,
-    /// Requests of a connection that may be without a reply
+    /// Maximum in-flight requests per connection
     #[arg(
         long,
         visible_alias = "max-in-flight-requests-per-connection",
@@ -62,22 +62,23 @@ pub struct ProduceOptions {
     #[arg(long, value_name = "ACKS", default_value = "1", value_parser = crate::options::acks,
           allow_hyphen_values = true)]
     pub acks: i16,
-    /// Messages a second, sent at fixed times (open loop); 0: as many as go (closed loop)
+    /// Messages per second, sent on a fixed schedule (open loop); 0 sends as fast as possible
+    /// (closed loop)
     #[arg(long, visible_alias = "throughput", value_name = "N", default_value_t = 0.0)]
     pub rate: f64,
-    /// Partitions that a request writes to, one batch each
+    /// Partitions per request, with one batch each
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub parts_per_request: usize,
     /// Write one batch to each partition before the warm-up
     #[arg(long)]
     pub prime: bool,
-    /// How batches get to the broker
+    /// How batches reach the broker
     #[arg(long, value_enum, value_name = "PATH", default_value = "wire")]
     pub path: Path,
-    /// Cores of a broker inside this process; 0: all
+    /// Number of cores for an embedded broker; 0 uses all
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub cores: usize,
-    /// Folder for the data of a broker inside this process [default: the system's temporary folder]
+    /// Directory for an embedded broker's data [default: the system's temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
 }
@@ -95,33 +96,33 @@ impl ProduceOptions {
         }
         let of_the_wire = self.rate > 0.0 || self.parts_per_request > 1 || self.prime;
         if self.path != Path::Wire && of_the_wire {
-            let what = "--rate, --parts-per-request and --prime are for --path wire";
+            let what = "--rate, --parts-per-request and --prime require --path wire";
             return Err(BenchError::options(what));
         }
         if self.path.is_here() && (self.common.threads > 1 || self.cores > 1) {
-            let what = "--path engine-here: broker and bench actors share one thread, \
-                        --threads and --cores are not for it";
+            let what = "--threads and --cores do not apply to --path engine-here: the broker and \
+                 the bench actors share one thread";
             return Err(BenchError::options(what));
         }
         Ok(())
     }
 
-    /// What one request stands for in the live view.
+    /// Returns the messages and bytes per request, for the live view.
     fn unit(&self) -> Unit {
         let messages = as_f64(u64::try_from(self.records.batch_records).unwrap_or(0));
         Unit::Requests { messages, bytes: self.records.record_size as f64 }
     }
 }
 
-/// A topic for a run.
+/// The topic used by a run.
 pub(crate) struct RunTopic {
     pub(crate) topic: Topic,
     delete: bool,
 }
 
 impl RunTopic {
-    /// Does the work with the topic that the options name, or with one of its own, and deletes it
-    /// if it was made for the run, whatever came of the work.
+    /// Runs `work` on the topic named in the options, or on one with a generated name. A topic
+    /// created for the run is deleted afterwards, even if `work` fails.
     pub(crate) async fn during<T>(
         client: &mut Client,
         options: &TopicOptions,
@@ -143,7 +144,7 @@ impl RunTopic {
         Ok(Self { topic, delete: created && !options.keep })
     }
 
-    /// All partitions.
+    /// Returns all partition indexes.
     pub(crate) fn partitions(&self) -> Vec<i32> {
         (0..).take(self.topic.leaders.len()).collect()
     }
@@ -153,7 +154,7 @@ impl RunTopic {
     }
 }
 
-/// Runs producers.
+/// Runs the produce benchmark.
 pub(crate) async fn run(
     options: &ProduceOptions,
     stop: &Stop,
@@ -216,7 +217,7 @@ async fn measured(
     Ok(report)
 }
 
-/// Writes down how much went, how long it took and what was used for it.
+/// Adds throughput, latency and resource usage to the report.
 fn rates(
     options: &ProduceOptions,
     plan: &Plan,
@@ -244,7 +245,7 @@ fn rates(
     Ok(())
 }
 
-/// Lets producers carry out a plan.
+/// Runs producers according to a plan.
 pub(crate) async fn drive(
     plan: &Arc<Plan>,
     shares: Vec<Arc<Share>>,
@@ -262,12 +263,12 @@ pub(crate) async fn drive(
     run_fleet(fleet, producers, &plan.window, pid, stop, unit).await
 }
 
-/// What a broker has been sent and has promised, in messages.
+/// The numbers of messages sent to a broker and acknowledged by it.
 #[derive(Clone, Copy, Debug)]
 struct Promised {
     sent: i64,
     acked: i64,
-    /// Acknowledged without an error.
+    /// The messages acknowledged without an error.
     well: i64,
 }
 
@@ -283,7 +284,7 @@ impl Promised {
     }
 }
 
-/// Compares what the broker holds with what it has acknowledged.
+/// Checks the stored record count against the acknowledgements.
 async fn stored(
     client: &mut Client,
     topic: &RunTopic,
@@ -293,7 +294,7 @@ async fn stored(
 ) -> Result<(), BenchError> {
     let Promised { sent, well, .. } = promised;
     let mut stored = -1;
-    // what was sent without acknowledgements may still be on its way
+    // unacknowledged records may still be in flight
     for _ in 0..50 {
         let after = client.offsets(&topic.topic.name, &topic.partitions(), LATEST).await?;
         let now: i64 = after.iter().zip(before).map(|(after, before)| after - before).sum();
@@ -310,7 +311,7 @@ async fn stored(
     Ok(())
 }
 
-/// As [`one_each`], again while a broker does not know yet that it leads what has just been made.
+/// Runs [`one_each`], retrying while a broker does not yet know that it leads the new partitions.
 pub(crate) async fn prime(client: &mut Client, topic: &Topic) -> Result<(), BenchError> {
     let begun = now();
     loop {
@@ -323,7 +324,7 @@ pub(crate) async fn prime(client: &mut Client, topic: &Topic) -> Result<(), Benc
     }
 }
 
-/// Writes one small batch to each partition, up to 100 partitions in a request.
+/// Writes one small batch to each partition, up to 100 partitions per request.
 pub(crate) async fn one_each(client: &mut Client, topic: &Topic) -> Result<(), BenchError> {
     const RECORDS: RecordOptions = RecordOptions {
         record_size: 100,
@@ -338,15 +339,15 @@ pub(crate) async fn one_each(client: &mut Client, topic: &Topic) -> Result<(), B
             let reply = leader.exchange(Api::PRODUCE.name, &frame.pieces.concat()).await?;
             let (_, code) = wire::produce_reply(version, &reply)
                 .map_err(|_| BenchError::Malformed { api: Api::PRODUCE.name })?;
-            let what = || format!("the first batch to each partition of {}", topic.name);
+            let what = || format!("priming the partitions of {}", topic.name);
             BenchError::check(what, code)?;
         }
     }
     Ok(())
 }
 
-/// How long the leaders of a new topic may take to know that they are.
+/// Seconds to wait for the leaders of a new topic to become ready.
 const READY_WITHIN_S: f64 = 30.0;
 
-/// Records of the batches of [`one_each`].
+/// The number of records per batch in [`one_each`].
 pub(crate) const ONE_EACH: usize = 10;

@@ -1,4 +1,4 @@
-//! Producing by other ways than the bench actors' own wire.
+//! Produce paths other than the bench actors' own wire client.
 
 use std::sync::Arc;
 
@@ -18,23 +18,23 @@ use crate::run::run_fleet;
 use crate::stop::Stop;
 use crate::wire::{Client, LATEST};
 
-/// How batches get to the broker.
+/// How batches reach the broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Path {
-    /// The bench actors' own wire, with batches that are encoded once
+    /// The bench actors' own wire client, with pre-encoded batches
     #[default]
     Wire,
-    /// The native client, which is handed records one by one
+    /// The native client, given records one by one
     Client,
-    /// Messages to a broker inside this process; records are put into a batch each time
+    /// In-process messages to an embedded broker; records are encoded into a new batch each time
     Engine,
-    /// The same with a batch that is made once and appended again and again
+    /// Like engine, with one batch that is built once and appended repeatedly
     EngineSealed,
-    /// The same with a batch that was encoded elsewhere, and so is checked each time
+    /// Like engine, with an externally encoded batch that is validated on every append
     EngineEncoded,
-    /// As engine, with the broker on the arbiter of the bench actors: one thread for both
+    /// Like engine, with the broker on the bench actors' arbiter: one thread for both
     EngineHere,
-    /// As engine-sealed, with the broker on the arbiter of the bench actors
+    /// Like engine-sealed, with the broker on the bench actors' arbiter
     EngineHereSealed,
 }
 
@@ -57,7 +57,7 @@ impl Path {
     }
 }
 
-/// The values of the records of a batch as the wire path sends it.
+/// Returns the record values of the batch that the wire path sends.
 fn values(options: &ProduceOptions) -> Result<Arc<[Bytes]>, BenchError> {
     let records = crate::RecordOptions {
         compression_type: ottla_core::record::Compression::None,
@@ -85,7 +85,7 @@ fn plan(options: &ProduceOptions) -> Arc<Plan> {
     })
 }
 
-/// Lets bench actors send through doors.
+/// Runs bench actors that send to sinks.
 async fn drive(
     options: &ProduceOptions,
     plan: &Arc<Plan>,
@@ -110,7 +110,7 @@ async fn drive(
     Ok((report, Promised::of(&run.observed.all, records)))
 }
 
-/// Runs native clients.
+/// Runs the benchmark with native clients.
 pub(super) async fn client(
     options: &ProduceOptions,
     stop: &Stop,
@@ -120,7 +120,7 @@ pub(super) async fn client(
     let values = values(options)?;
     let partitions = topic.partitions();
     let before = client.offsets(&topic.topic.name, &partitions, LATEST).await?;
-    // as many records as a batch shall have, and not one more
+    // size the batch to hold exactly the requested number of records
     let size = batch::encode(&options.records, batch::wall_ms()).len();
     let plan = plan(options);
     let name = topic.topic.name.to_string();
@@ -140,7 +140,7 @@ pub(super) async fn client(
             record,
             values: Arc::clone(&values),
             batch_size: size,
-            // one record at a time waits for nobody
+            // single-record batches need no linger
             linger_ms: if options.records.batch_records == 1 { 0 } else { 5 },
             in_flight: options.in_flight,
         })
@@ -151,14 +151,14 @@ pub(super) async fn client(
     Ok(report)
 }
 
-/// Runs bench actors on a broker in this process.
+/// Runs the benchmark against an embedded broker.
 pub(super) async fn engine(
     options: &ProduceOptions,
     stop: &Stop,
     embedder: Option<&dyn Embedder>,
 ) -> Result<Report, BenchError> {
     let embedder = embedder
-        .ok_or_else(|| BenchError::options("--path engine: there is no broker in this process"))?;
+        .ok_or_else(|| BenchError::options("--path engine: no embedded broker is available"))?;
     let place = match options.path.is_here() {
         true => Place::CurrentArbiter,
         false => Place::Threads(options.cores),
@@ -171,7 +171,7 @@ pub(super) async fn engine(
 }
 
 fn inside(error: String) -> BenchError {
-    BenchError::options(format!("the broker in this process: {error}"))
+    BenchError::options(format!("embedded broker: {error}"))
 }
 
 async fn append(

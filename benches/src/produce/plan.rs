@@ -1,4 +1,4 @@
-//! What a fleet of producers is to send, and when.
+//! The requests that a fleet of producers sends, and their schedule.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -11,47 +11,48 @@ use crate::fleet::SharedRecorder;
 use crate::histogram::as_f64;
 use crate::wire::{self, Api, Client, Frame, Topic};
 
-/// What all connections have in common.
+/// The settings shared by all connections.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) version: i16,
     pub(crate) acks: i16,
-    /// Requests of a connection that may be without a reply.
+    /// The maximum number of in-flight requests per connection.
     pub(crate) in_flight: usize,
     pub(crate) connections: u64,
-    /// Nanoseconds between two requests of all connections together; 0: closed loop.
+    /// Nanoseconds between requests, across all connections; 0 means a closed loop.
     pub(crate) interval: f64,
     pub(crate) window: Arc<Window>,
 }
 
-/// What one connection sends.
+/// The workload of one connection.
 #[derive(Debug)]
 pub(crate) struct Share {
     pub(crate) address: String,
     pub(crate) index: u64,
     pub(crate) frames: Arc<[Frame]>,
     pub(crate) first_frame: usize,
-    /// The most requests.
+    /// The maximum number of requests to send.
     pub(crate) quota: u64,
-    /// Requests that were sent, once that is known; until then more than anyone could send.
+    /// The number of requests sent; `u64::MAX` until the producer has finished.
     pub(crate) sent: AtomicU64,
 }
 
 impl Plan {
-    /// When request `k` of connection `index` is due in an open loop.
+    /// Returns the scheduled send time of request `k` of connection `index` in an open loop.
     pub(crate) fn due(&self, index: u64, k: u64) -> u64 {
         let position = index + k * self.connections;
         self.window.begin() + (as_f64(position) * self.interval) as u64
     }
 
-    /// Requests of connection `index` that were due inside the window and not sent.
+    /// Returns how many requests of connection `index` were due inside the window but not sent.
     pub(crate) fn behind(&self, index: u64, sent: u64) -> u64 {
         let left = self.window.to().saturating_sub(self.due(index, sent));
         let step = self.interval * as_f64(self.connections);
         if step > 0.0 { (as_f64(left) / step) as u64 } else { 0 }
     }
 
-    /// A request that was due at `due` is over at `now`, with an error code or none.
+    /// Records that a request scheduled for `due` completed at `now` with error `code` (0 for
+    /// success).
     pub(crate) fn over(&self, recorder: &SharedRecorder, due: u64, now: u64, code: i16) {
         let mut recorder = recorder.lock();
         recorder.counts.answered += 1;
@@ -66,16 +67,16 @@ impl Plan {
     }
 }
 
-/// How the requests are made.
+/// The parameters for building requests.
 pub(crate) struct Requests<'a> {
     pub(crate) batch: &'a Bytes,
     pub(crate) acks: i16,
     pub(crate) per_request: usize,
-    /// The most requests of all connections together.
+    /// The maximum number of requests across all connections.
     pub(crate) quota: Option<u64>,
 }
 
-/// Divides the work among `connections`, each at a node that leads some of the partitions.
+/// Splits the work among `connections`, each to a broker that leads some of the partitions.
 pub(crate) async fn shares(
     client: &mut Client,
     topic: &Topic,
@@ -110,7 +111,7 @@ pub(crate) async fn shares(
             address: address.clone(),
             index,
             frames: Arc::clone(frames),
-            // they begin at different partitions
+            // start each connection at a different partition
             first_frame: position * frames.len() / connections % frames.len(),
             sent: AtomicU64::new(u64::MAX),
             quota: requests
@@ -121,14 +122,14 @@ pub(crate) async fn shares(
     Ok((0..connections).map(share).collect())
 }
 
-/// The partitions, and as many of the first ones again as fill the last request: all requests count
-/// as the same number of records.
+/// Pads the partition list with its first entries to fill the last request, so that all requests
+/// carry the same number of records.
 fn whole_requests(partitions: &[i32], per_request: usize) -> Vec<i32> {
     let filled = partitions.len().next_multiple_of(per_request.max(1));
     partitions.iter().copied().cycle().take(filled).collect()
 }
 
-/// A connection for each partition, at its leader.
+/// Creates one share per partition, addressed to its leader.
 pub(crate) async fn pairs(
     client: &mut Client,
     topic: &Topic,
@@ -181,7 +182,7 @@ mod tests {
 
     #[test]
     fn what_was_due_and_not_sent_is_behind() {
-        // 4 connections, together 1,000 requests in the second, 250 each
+        // 4 connections send 1,000 requests in one second, 250 each
         let plan = plan(1e6);
         assert_eq!(plan.behind(0, 250), 0);
         assert_eq!(plan.behind(0, 240), 10);

@@ -1,4 +1,4 @@
-//! A connection for control requests, one at a time.
+//! A connection for control requests, with one request in flight.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,19 +12,19 @@ use super::messages::{self, Api, Metadata, Topic, Versions};
 use crate::clock::{SECOND, now};
 use crate::error::BenchError;
 
-/// The longest a control request may take.
+/// The timeout of a control request.
 const LIMIT: Duration = Duration::from_secs(60);
-/// The longest a new topic may be without leaders.
+/// How long to wait for a new topic to have leaders.
 const LEADERS: u64 = 90 * SECOND;
-/// The largest reply that is believed.
+/// The maximum accepted response size.
 const LARGEST: usize = 256 * 1024 * 1024;
 
-/// Topic already there.
+/// The error code `TOPIC_ALREADY_EXISTS`.
 const EXISTS: i16 = 36;
-/// Codes that pass once a new topic has settled: no such partition or topic, no leader yet.
+/// Error codes that are transient for a new topic: unknown topic or partition, or no leader yet.
 const SETTLING: [i16; 4] = [3, 5, 6, 9];
 
-/// Opens a connection that sends small requests at once.
+/// Opens a connection with `TCP_NODELAY` set.
 pub(crate) async fn connect(address: &str) -> Result<TcpStream, BenchError> {
     let unreachable = |source| BenchError::Unreachable { address: address.to_owned(), source };
     let opened = tokio::time::timeout(LIMIT, TcpStream::connect(address)).await;
@@ -36,7 +36,7 @@ pub(crate) async fn connect(address: &str) -> Result<TcpStream, BenchError> {
     Ok(stream)
 }
 
-/// A connection whose broker has said which versions it speaks.
+/// A connection to a broker whose API versions are known.
 #[derive(Debug)]
 pub(crate) struct Client {
     stream: TcpStream,
@@ -46,7 +46,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Connects and asks for the versions.
+    /// Connects and sends ApiVersions.
     pub(crate) async fn connect(address: &str) -> Result<Self, BenchError> {
         let stream = connect(address).await?;
         let mut client = Self {
@@ -59,12 +59,12 @@ impl Client {
         Ok(client)
     }
 
-    /// The versions of the broker.
+    /// The broker's API versions.
     pub(crate) fn versions(&self) -> &Versions {
         &self.versions
     }
 
-    /// Sends a whole frame and returns the reply without its length.
+    /// Sends a complete frame and returns the response without its length prefix.
     pub(crate) async fn exchange(
         &mut self,
         api: &'static str,
@@ -81,11 +81,11 @@ impl Client {
         };
         match tokio::time::timeout(LIMIT, exchange).await {
             Ok(reply) => reply,
-            Err(_) => Err(BenchError::Late { what: format!("the reply to {api}") }),
+            Err(_) => Err(BenchError::Late { what: format!("the {api} response") }),
         }
     }
 
-    /// Sends a request; returns the fields of its reply.
+    /// Sends a request and returns the response body.
     async fn call(&mut self, api: Api, version: i16, body: &[u8]) -> Result<Vec<u8>, BenchError> {
         self.correlation += 1;
         let mut frame = Vec::with_capacity(body.len() + 64);
@@ -100,7 +100,7 @@ impl Client {
         Ok(reply)
     }
 
-    /// Asks for the versions again: the smallest of all requests.
+    /// Sends ApiVersions, the smallest request.
     pub(crate) async fn api_versions(&mut self) -> Result<Versions, BenchError> {
         let reply = self.call(Api::API_VERSIONS, 0, &[]).await?;
         let (code, versions) = messages::api_versions(&reply).map_err(no(Api::API_VERSIONS))?;
@@ -108,14 +108,14 @@ impl Client {
         Ok(versions)
     }
 
-    /// Asks for the nodes and for `topics`.
+    /// Fetches the metadata of the brokers and of `topics`.
     pub(crate) async fn metadata(&mut self, topics: &[&str]) -> Result<Metadata, BenchError> {
         let version = self.versions.pick(Api::METADATA)?;
         let reply = self.call(Api::METADATA, version, &messages::metadata_request(topics)).await?;
         messages::metadata(version, &reply).map_err(no(Api::METADATA))
     }
 
-    /// The topic as it is.
+    /// Fetches the current metadata of a topic.
     pub(crate) async fn topic(&mut self, name: &str) -> Result<Topic, BenchError> {
         let found = self.metadata(&[name]).await?.topics.into_iter().find(|t| t.name == name);
         let topic = found.ok_or(BenchError::Malformed { api: Api::METADATA.name })?;
@@ -123,8 +123,8 @@ impl Client {
         Ok(topic)
     }
 
-    /// Creates a topic unless it is there, and waits until each of its partitions has a leader.
-    /// Also says whether it was created.
+    /// Creates a topic unless it exists, and waits until every partition has a leader. Also returns
+    /// whether the topic was created.
     pub(crate) async fn ensure_topic(
         &mut self,
         name: &str,
@@ -146,8 +146,8 @@ impl Client {
                 Ok(topic) if topic.leaders.len() != wanted && code == EXISTS => {
                     let has = topic.leaders.len();
                     let what = format!(
-                        "topic {name} is there with {has} partitions: use --partitions {has} or \
-                         another --topic"
+                        "topic {name} already exists with {has} partitions: use --partitions \
+                         {has} or another --topic"
                     );
                     return Err(BenchError::Options { what });
                 }
@@ -173,8 +173,8 @@ impl Client {
         Ok(())
     }
 
-    /// An offset of each of `partitions`, in their order, from whoever leads it; waits for leaders
-    /// of a new topic.
+    /// Lists one offset for each of `partitions`, in order, from their leaders. Retries while a new
+    /// topic has no leaders.
     pub(crate) async fn offsets(
         &mut self,
         topic: &str,
@@ -214,7 +214,7 @@ impl Client {
         all.ok_or(BenchError::Malformed { api: Api::LIST_OFFSETS.name })
     }
 
-    /// An offset of each of `partitions`, which this broker leads.
+    /// Lists one offset for each of `partitions`, all of which this broker leads.
     async fn offsets_here(
         &mut self,
         topic: &str,
@@ -231,8 +231,8 @@ impl Client {
         Ok(found.into_iter().map(|(partition, (_, offset))| (partition, offset)).collect())
     }
 
-    /// The nodes of the cluster: for each its address and the partitions of `topic` that it
-    /// leads. The one broker of a single node is reached as this connection has reached it.
+    /// Returns the address of each leader of `topic` with the partitions that it leads. For a
+    /// single-broker cluster, this connection's address is used instead of the advertised one.
     pub(crate) async fn leaders(
         &mut self,
         topic: &Topic,

@@ -1,4 +1,5 @@
-//! Fetch requests, and replies read in place: what is not looked at is read over, not kept.
+//! Fetch requests and streaming response parsing. Bytes that are not needed are skipped, not
+//! stored.
 
 use bytes::BufMut;
 use ottla_core::record::{BatchHeader, crc32c};
@@ -10,7 +11,7 @@ use super::fields::{close_frame, put_header, put_length, put_string};
 use super::messages::Api;
 use crate::error::BenchError;
 
-/// Limits of a fetch, by Kafka's names.
+/// The limits of a fetch, named as in Kafka.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FetchLimits {
     pub(crate) max_wait_ms: i32,
@@ -19,10 +20,10 @@ pub(crate) struct FetchLimits {
     pub(crate) max_partition_bytes: i32,
 }
 
-/// A partition and the offset asked for.
+/// A partition and its fetch offset.
 pub(crate) type Asked = (i32, i64);
 
-/// Writes a whole fetch request into `out`.
+/// Writes a complete fetch request into `out`.
 pub(crate) fn fetch_request(
     out: &mut Vec<u8>,
     version: i16,
@@ -65,28 +66,28 @@ pub(crate) fn fetch_request(
     close_frame(out, 0);
 }
 
-/// One request is under way at a time.
+/// The correlation id, constant because only one request is in flight.
 const CORRELATION: i32 = 7;
 
-/// What a reply holds of one partition.
+/// An item of a fetch response for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fetched {
-    /// An error code.
+    /// A partition-level error code.
     Refused { partition: i32, code: i16 },
-    /// A whole batch.
+    /// A complete record batch.
     Batch { partition: i32, first: i64, last: i64, records: i32, bytes: usize },
 }
 
-/// A connection that fetches.
+/// A connection for fetch requests.
 #[derive(Debug)]
 pub(crate) struct FetchStream {
     read: OwnedReadHalf,
     pub(crate) write: OwnedWriteHalf,
     buffer: Box<[u8]>,
-    /// What has been read and not taken.
+    /// The range of the buffer that has been received but not consumed.
     begin: usize,
     end: usize,
-    /// Bytes of the present reply that are not taken.
+    /// The number of unconsumed bytes of the current response.
     left: usize,
     verify: bool,
 }
@@ -94,8 +95,8 @@ pub(crate) struct FetchStream {
 const MALFORMED: BenchError = BenchError::Malformed { api: Api::FETCH.name };
 
 impl FetchStream {
-    /// Reads through one buffer of `capacity` bytes; with `verify` the checksum of each batch is
-    /// computed.
+    /// Creates a stream with a buffer of `capacity` bytes. With `verify`, each batch's checksum is
+    /// verified.
     pub(crate) fn new(stream: TcpStream, capacity: usize, verify: bool) -> Self {
         let (read, write) = stream.into_split();
         let buffer = vec![0; capacity.max(1024)].into();
@@ -130,7 +131,7 @@ impl FetchStream {
         taken.copied().ok_or(MALFORMED)
     }
 
-    /// Reads over `length` bytes, handing them to `look` as they come.
+    /// Skips `length` bytes, passing them to `look` as they arrive.
     async fn skip(
         &mut self,
         mut length: usize,
@@ -165,8 +166,8 @@ impl FetchStream {
         Ok(usize::try_from(self.i32().await?).unwrap_or(0))
     }
 
-    /// Reads one reply and returns its size; `on` gets errors and whole batches, and may refuse
-    /// them.
+    /// Reads one response and returns its size. `on` receives partition errors and complete
+    /// batches, and may reject them.
     pub(crate) async fn reply(
         &mut self,
         version: i16,
@@ -201,7 +202,7 @@ impl FetchStream {
         on: &mut impl FnMut(Fetched) -> Result<(), BenchError>,
     ) -> Result<(), BenchError> {
         let (partition, code) = (self.i32().await?, self.i16().await?);
-        // high watermark, last stable offset, and from version 5 the start of the log
+        // high watermark, last stable offset and, from version 5, log start offset
         self.over(if version >= 5 { 24 } else { 16 }).await?;
         let aborted = self.length().await?;
         self.over(aborted.checked_mul(16).ok_or(MALFORMED)?).await?;
@@ -219,7 +220,7 @@ impl FetchStream {
             let bytes = header.size_in_bytes();
             let body = bytes.checked_sub(BatchHeader::SIZE).ok_or(MALFORMED)?;
             if body > left {
-                // the last batch may be cut short
+                // the last batch may be truncated
                 break;
             }
             self.body(&head, &header, body).await?;
@@ -246,7 +247,7 @@ impl FetchStream {
         if crc32c(&covered) == header.crc {
             return Ok(());
         }
-        let what = format!("a batch at offset {} has a wrong checksum", header.base_offset.0);
+        let what = format!("checksum mismatch in the batch at offset {}", header.base_offset.0);
         Err(BenchError::Stored { what })
     }
 }

@@ -1,12 +1,12 @@
-//! Fields of requests and replies, in the encoding without tagged fields.
+//! Request and response fields, in the encoding without tagged fields.
 
 use bytes::BufMut;
 use ottla_core::base::fields::{self, FieldError};
 
-/// Reads the fields of a reply.
+/// A reader for the fields of a response.
 pub(crate) type Fields<'a> = fields::Reader<'a, Short>;
 
-/// A reply ends before its fields do.
+/// The error for a truncated response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Short;
 
@@ -18,7 +18,7 @@ impl From<FieldError> for Short {
 
 /// Writes a string.
 pub(crate) fn put_string(out: &mut Vec<u8>, text: &str) {
-    // names of topics and settings are short
+    // topic and setting names always fit
     out.put_i16(i16::try_from(text.len()).unwrap_or(i16::MAX));
     out.put_slice(text.as_bytes());
 }
@@ -28,7 +28,7 @@ pub(crate) fn put_length(out: &mut Vec<u8>, length: usize) {
     out.put_i32(i32::try_from(length).unwrap_or(i32::MAX));
 }
 
-/// Writes the header of a request behind room for the length of its frame.
+/// Writes a request header after a placeholder for the frame length.
 pub(crate) fn put_header(out: &mut Vec<u8>, key: i16, version: i16, correlation: i32) {
     out.put_i32(0);
     out.put_i16(key);
@@ -37,8 +37,8 @@ pub(crate) fn put_header(out: &mut Vec<u8>, key: i16, version: i16, correlation:
     put_string(out, "ottla-bench");
 }
 
-/// Fills in the length of the frame that begins at `frame`, of which `elsewhere` bytes follow from
-/// another place.
+/// Fills in the length prefix of the frame that starts with `frame` and continues for `elsewhere`
+/// bytes in other buffers.
 pub(crate) fn close_frame(frame: &mut [u8], elsewhere: usize) {
     let length = i32::try_from(frame.len() + elsewhere - 4).unwrap_or(i32::MAX);
     if let Some(front) = frame.first_chunk_mut::<4>() {

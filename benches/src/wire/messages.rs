@@ -1,4 +1,4 @@
-//! Control requests and their replies.
+//! Control requests and their responses.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use bytes::BufMut;
 use super::fields::{Fields, Short, put_length, put_string};
 use crate::error::BenchError;
 
-/// An API that the bench actors use, with the versions they speak, best first.
+/// An API that the bench actors use, with the versions they support in order of preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Api {
     pub(crate) key: i16,
@@ -30,17 +30,17 @@ impl Api {
         Self { key: 20, name: "DeleteTopics", versions: &[1, 2, 3] };
 }
 
-/// The timestamp that asks ListOffsets for the end of a log.
+/// The ListOffsets timestamp that selects the latest offset.
 pub(crate) const LATEST: i64 = -1;
-/// The timestamp that asks ListOffsets for the start of a log.
+/// The ListOffsets timestamp that selects the earliest offset.
 pub(crate) const EARLIEST: i64 = -2;
 
-/// The versions a broker has.
+/// The API version ranges that a broker supports.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Versions(BTreeMap<i16, (i16, i16)>);
 
 impl Versions {
-    /// The best version of `api` that both sides speak.
+    /// Returns the preferred version of `api` that both sides support.
     pub(crate) fn pick(&self, api: Api) -> Result<i16, BenchError> {
         let theirs = self.0.get(&api.key).copied();
         let both = theirs.and_then(|(low, high)| {
@@ -57,7 +57,7 @@ impl Versions {
     }
 }
 
-/// Reads the reply to ApiVersions.
+/// Parses an ApiVersions response.
 pub(super) fn api_versions(reply: &[u8]) -> Result<(i16, Versions), Short> {
     let mut fields = Fields::classic(reply);
     let code = fields.i16()?;
@@ -85,7 +85,7 @@ pub(crate) struct Metadata {
     pub(crate) topics: Vec<Topic>,
 }
 
-/// Asks for `topics`, without creating them.
+/// Encodes a Metadata request for `topics`, without auto-creation.
 pub(super) fn metadata_request(topics: &[&str]) -> Vec<u8> {
     let mut out = Vec::new();
     put_length(&mut out, topics.len());
@@ -94,7 +94,7 @@ pub(super) fn metadata_request(topics: &[&str]) -> Vec<u8> {
     out
 }
 
-/// Reads the reply to Metadata.
+/// Parses a Metadata response.
 pub(super) fn metadata(version: i16, reply: &[u8]) -> Result<Metadata, Short> {
     let mut fields = Fields::classic(reply);
     let mut found = Metadata::default();
@@ -124,7 +124,7 @@ fn topic(version: i16, fields: &mut Fields<'_>) -> Result<Topic, Short> {
         if version >= 7 {
             fields.i32()?;
         }
-        // replicas, those in sync, and those offline
+        // skip the replicas, the ISR and the offline replicas
         for _ in 0..if version >= 5 { 3 } else { 2 } {
             for _ in 0..fields.count()? {
                 fields.i32()?;
@@ -134,7 +134,7 @@ fn topic(version: i16, fields: &mut Fields<'_>) -> Result<Topic, Short> {
     Ok(Topic { name, code, leaders: leaders.into_values().collect() })
 }
 
-/// Asks for one topic to be created.
+/// Encodes a CreateTopics request for one topic.
 pub(super) fn create_topic_request(
     name: &str,
     partitions: i32,
@@ -157,7 +157,7 @@ pub(super) fn create_topic_request(
     out
 }
 
-/// The error code in the reply to CreateTopics.
+/// Returns the error code of a CreateTopics response.
 pub(super) fn created(reply: &[u8]) -> Result<i16, Short> {
     let mut fields = Fields::classic(reply);
     fields.i32()?;
@@ -166,7 +166,7 @@ pub(super) fn created(reply: &[u8]) -> Result<i16, Short> {
     fields.i16()
 }
 
-/// Asks for one topic to be deleted.
+/// Encodes a DeleteTopics request for one topic.
 pub(super) fn delete_topic_request(name: &str) -> Vec<u8> {
     let mut out = Vec::new();
     put_length(&mut out, 1);
@@ -175,7 +175,7 @@ pub(super) fn delete_topic_request(name: &str) -> Vec<u8> {
     out
 }
 
-/// Asks for an offset of each of `partitions`.
+/// Encodes a ListOffsets request for `partitions`.
 pub(super) fn list_offsets_request(
     version: i16,
     topic: &str,
@@ -200,7 +200,7 @@ pub(super) fn list_offsets_request(
     out
 }
 
-/// The reply to ListOffsets: for each partition its error code and its offset.
+/// Parses a ListOffsets response into each partition's error code and offset.
 pub(super) fn offsets(version: i16, reply: &[u8]) -> Result<BTreeMap<i32, (i16, i64)>, Short> {
     let mut fields = Fields::classic(reply);
     let mut found = BTreeMap::new();
@@ -230,7 +230,7 @@ mod tests {
         let versions = Versions(BTreeMap::from([(0, (3, 13)), (1, (12, 17))]));
         assert_eq!(versions.pick(Api::PRODUCE).unwrap(), 7);
         let text = versions.pick(Api::FETCH).unwrap_err().to_string();
-        assert_eq!(text, "Fetch: the broker has versions 12 to 17, the bench actors 4 to 11");
+        assert_eq!(text, "Fetch: no common version: broker supports 12 to 17, benchmark 4 to 11");
         assert!(versions.pick(Api::METADATA).is_err());
     }
 

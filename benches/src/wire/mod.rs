@@ -1,8 +1,8 @@
-//! A light client: the few requests that bench actors send, encoded by hand.
+//! A minimal Kafka client with hand-written encoding of the few requests that bench actors send.
 //!
-//! A request that is sent a hundred thousand times a second is encoded once; replies are read where
-//! they lie. All are versions without tagged fields, which every Kafka since 2.1 speaks; the broker
-//! is asked for its versions first.
+//! Requests that are sent 100,000 times a second are encoded once, and responses are parsed in
+//! place. Only versions without tagged fields are used, which every Kafka since 2.1 supports. The
+//! version is negotiated with ApiVersions.
 
 mod client;
 mod fetch;

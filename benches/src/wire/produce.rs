@@ -1,20 +1,20 @@
-//! Produce requests, encoded once and never touched again.
+//! Produce requests, encoded once and never modified.
 
 use bytes::{BufMut, Bytes};
 
 use super::fields::{Fields, Short, close_frame, put_header, put_length, put_string};
 use super::messages::Api;
 
-/// A whole request as pieces of memory; the batches are shared by all requests.
+/// A complete request as a list of buffers. The batch buffers are shared by all requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Frame {
     pub(crate) pieces: Vec<Bytes>,
     pub(crate) length: usize,
-    /// Comes back with the reply.
+    /// The correlation id, echoed in the response.
     pub(crate) correlation: i32,
 }
 
-/// A request for each `per_request` of `partitions`, with `batch` for each of them.
+/// Encodes one request per `per_request` partitions, writing `batch` to each partition.
 pub(crate) fn frames(
     version: i16,
     topic: &str,
@@ -60,7 +60,8 @@ fn frame(
     Frame { pieces, length, correlation }
 }
 
-/// The correlation id of a reply (without its length) and the first error in it, 0 if none.
+/// Parses a Produce response (without its length prefix) into its correlation id and first error
+/// code, or 0.
 pub(crate) fn produce_reply(version: i16, reply: &[u8]) -> Result<(i32, i16), Short> {
     let mut fields = Fields::classic(reply);
     let correlation = fields.i32()?;
@@ -73,7 +74,7 @@ pub(crate) fn produce_reply(version: i16, reply: &[u8]) -> Result<(i32, i16), Sh
             if first == 0 {
                 first = code;
             }
-            // base offset, log append time, and from version 5 the start of the log
+            // base offset, log append time and, from version 5, log start offset
             fields.take(if version >= 5 { 24 } else { 16 })?;
             if version >= 8 {
                 for _ in 0..fields.count()? {
