@@ -1,6 +1,6 @@
-//! What an append from inside the process costs: one record at a time, and batches of 150 records
-//! of 100 bytes with 64 under way; by an engine with threads of its own, and by one on the arbiter
-//! of its caller. `cargo run --release --example append_speed`
+//! Benchmarks in-process appends: single records, and batches of 150 records of 100 bytes with 64
+//! in flight. Runs once with an engine on its own threads and once on the caller's arbiter.
+//! `cargo run --release --example append_speed`
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ottla::{Acks, Batch, Engine, EngineBuilder, EngineError, Partition};
 
 const SINGLES: usize = 20_000;
-/// Appends after a rest each, in which the cores of the machine may fall asleep.
+/// The number of appends that each follow a pause, during which the CPUs may go to sleep.
 const RESTED: usize = 1_000;
 const REST: Duration = Duration::from_millis(1);
 const BATCHES: usize = 20_000;
@@ -19,7 +19,7 @@ fn batch(records: usize) -> Batch {
     std::iter::repeat_n([b'x'; 100], records).collect()
 }
 
-/// How long each of many appends took, one after the other, with a rest before each or without.
+/// Measures the latencies of sequential appends, optionally with a pause before each.
 async fn singles(log: &Partition, rest: Option<Duration>) -> Result<Vec<Duration>, EngineError> {
     let count = if rest.is_some() { RESTED } else { SINGLES };
     let mut took = Vec::with_capacity(count);
@@ -35,7 +35,7 @@ async fn singles(log: &Partition, rest: Option<Duration>) -> Result<Vec<Duration
     Ok(took)
 }
 
-/// How long many batches took together, records put into batches included.
+/// Measures the total time for many batches, including building them.
 async fn batches(log: &Partition) -> Result<Duration, Box<dyn std::error::Error>> {
     let begun = Instant::now();
     let mut under_way = VecDeque::with_capacity(UNDER_WAY);
@@ -53,13 +53,13 @@ async fn batches(log: &Partition) -> Result<Duration, Box<dyn std::error::Error>
     Ok(begun.elapsed())
 }
 
-/// Measures one engine, and stops it.
+/// Benchmarks one engine and stops it.
 async fn measure(what: &str, builder: EngineBuilder) -> Result<(), Box<dyn std::error::Error>> {
     let engine = builder.without_listener().start().await?;
     let topic = engine.topic("log").acks(Acks::Leader);
     let log = topic.partition(0);
     println!("{what}:");
-    for (when, rest) in [("at once", None), ("after a rest", Some(REST))] {
+    for (when, rest) in [("back to back", None), ("after a pause", Some(REST))] {
         let took = singles(&log, rest).await?;
         let at = |share: usize| took.get(took.len() * share / 100).copied().unwrap_or_default();
         println!("  one record {when}: p50 {:.1?}, p99 {:.1?}", at(50), at(99));

@@ -1,5 +1,5 @@
-//! A consumer that acts once on what is delivered twice: the effect and the key that names it go
-//! into SQLite in one transaction, and a key that is there already has had its effect.
+//! An idempotent consumer: each effect and its key go into SQLite in one transaction, so a
+//! duplicate delivery finds its key and is skipped.
 //! `cargo run --example deduplicate`
 
 use std::path::{Path, PathBuf};
@@ -13,16 +13,16 @@ type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
 const PAYMENTS: i64 = 2_000;
 
-/// Books payments. SQLite blocks, so it has a thread of its own.
+/// Books payments. SQLite blocks, so this actor runs on its own thread.
 struct Cashier {
     database: Connection,
-    /// How many records it has dealt with.
+    /// The number of records processed.
     seen: watch::Sender<usize>,
 }
 
 fn open(path: &Path) -> rusqlite::Result<Connection> {
     let database = Connection::open(path)?;
-    // the example's machine does not lose power
+    // The example turns fsync off: it need not survive a power loss.
     database.execute_batch(
         "PRAGMA journal_mode = WAL; PRAGMA synchronous = OFF;
          CREATE TABLE IF NOT EXISTS payment (id TEXT PRIMARY KEY, cents INTEGER NOT NULL);
@@ -75,8 +75,7 @@ impl Handler<Delivery> for Cashier {
     }
 }
 
-/// Appends the payments; each third is sent twice, as by somebody who saw no answer and tried
-/// again.
+/// Appends the payments. Every third is sent twice, like a retry after a lost response.
 async fn pay(engine: &Engine) -> Outcome<usize> {
     let payments = engine.topic("payments");
     let mut sent = 0;
@@ -93,7 +92,7 @@ fn main() -> Outcome<()> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("till.db");
     System::new().block_on(async {
-        // time stands still: no offset is committed that nobody asked for
+        // With the clock held, no offsets are auto-committed.
         let engine = Engine::ephemeral().without_listener().held_clock().start().await?;
         let sent = pay(&engine).await?;
         let group = engine.group("cashiers");
@@ -101,14 +100,16 @@ fn main() -> Outcome<()> {
         let (cashier, mut seen) = Cashier::start(path.clone());
         let member = group.join(&["payments"], cashier.recipient()).await?;
         let again = *seen.wait_for(|seen| *seen > 0).await?;
-        // it goes without a word: what it has booked is committed to nobody
+        // The member drops out without committing the offsets of what it has booked.
         drop(member);
 
         let (cashier, mut seen) = Cashier::start(path.clone());
         let member = group.join(&["payments"], cashier.recipient()).await?;
         seen.wait_for(|seen| *seen >= sent).await?;
         member.leave().await?;
-        println!("{PAYMENTS} payments came as {sent} records, {again} of which came again");
+        println!(
+            "{PAYMENTS} payments arrived as {sent} records, {again} of which were redelivered"
+        );
 
         let database = open(&path)?;
         let count = "SELECT count(*), (SELECT cents FROM till) FROM payment";

@@ -1,4 +1,5 @@
-//! The engine inside another program: `cargo run --example embed -- listeners=PLAINTEXT://:9092`.
+//! Embeds the engine in another program: `cargo run --example embed --
+//! listeners=PLAINTEXT://:9092`.
 
 use ottla::{Engine, Settings};
 

@@ -1,6 +1,6 @@
-//! Log collection: what services write into their log files goes into a topic, line by line. The
-//! collector keeps no notes: where it was is written beside the last line that it sent, so another
-//! one goes on where the first was killed, and no line is sent twice.
+//! Log collection: ships services' log files to a topic, line by line. The collector keeps no state
+//! of its own. Each record carries its file position in a header, so a new collector resumes where
+//! a killed one stopped, and no line is sent twice.
 //! `cargo run --example log_collection`
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,12 +12,12 @@ use ottla::{Batch, Engine, NewTopic, Offset, Topic};
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
-/// The header that says how far into its file a line ends.
+/// The header that holds the file position at which a line ends.
 const END: &str = "end";
-/// Bytes that are read of a file at a time.
+/// The number of bytes read from a file at a time.
 const CHUNK: u64 = 64 * 1024;
 
-/// How far each file has been collected: what the last record with its name says.
+/// The position reached in each file, taken from the last record with that file's name.
 async fn positions(log: &Topic) -> Outcome<BTreeMap<String, u64>> {
     let mut positions = BTreeMap::new();
     for index in 0..log.partition_count()? {
@@ -40,8 +40,8 @@ async fn positions(log: &Topic) -> Outcome<BTreeMap<String, u64>> {
     Ok(positions)
 }
 
-/// The whole lines behind `from`, each with the place where it ends; a line that is still being
-/// written is left for the next time.
+/// Returns the complete lines after `from`, each with its end position. A partly written line is
+/// left for the next call.
 fn lines(file: &mut File, from: u64) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
     let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(from))?;
@@ -55,8 +55,8 @@ fn lines(file: &mut File, from: u64) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
     Ok(lines.collect())
 }
 
-/// Sends what is new in the files of a directory, one batch for each chunk of a file; returns how
-/// many lines that were. `die_after` batches the power goes.
+/// Sends the new lines of the files in a directory, one batch per chunk, and returns their number.
+/// Simulates a crash after `die_after` batches.
 async fn collect(directory: &Path, log: &Topic, die_after: usize) -> Outcome<usize> {
     let mut positions = positions(log).await?;
     let (mut sent, mut batches) = (0, 0);
@@ -79,7 +79,7 @@ async fn collect(directory: &Path, log: &Topic, die_after: usize) -> Outcome<usi
                 let headers = [(END, Some(end.as_bytes()))];
                 batch.push_at(now, Some(name.as_bytes()), Some(line), &headers);
             }
-            // all of a batch is in the log or nothing is: so is the position
+            // A batch is appended atomically, and the position with it.
             log.append(batch).await?;
             *position = *last;
             sent += found.len();
@@ -89,7 +89,7 @@ async fn collect(directory: &Path, log: &Topic, die_after: usize) -> Outcome<usi
     Ok(sent)
 }
 
-/// Services that write `count` lines each, the last of them not to its end.
+/// Simulates services that write `count` lines each and leave the last one unfinished.
 fn write(directory: &Path, services: &[&str], from: usize, count: usize) -> std::io::Result<()> {
     for service in services {
         let path = directory.join(format!("{service}.log"));
@@ -113,7 +113,7 @@ fn main() -> Outcome<()> {
         let first = collect(files.path(), &log, 7).await?;
         write(files.path(), &services, 20_000, 5_000)?;
         let second = collect(files.path(), &log, usize::MAX).await?;
-        println!("{first} lines before the power went, {second} after it");
+        println!("{first} lines before the crash, {second} after it");
         assert_eq!(collect(files.path(), &log, usize::MAX).await?, 0);
 
         let mut seen = BTreeSet::new();
@@ -128,7 +128,7 @@ fn main() -> Outcome<()> {
                 seen.extend(read.records.into_iter().map(|record| (record.key, record.value)));
             }
         }
-        // every whole line once: none is missing, none is there twice
+        // Every complete line appears exactly once.
         assert_eq!((records, seen.len()), (75_000, 75_000));
         assert_eq!(first + second, 75_000);
         engine.stop().await;

@@ -1,4 +1,5 @@
-//! A thousand brokers, one after the other, in one process: how long one takes, and what is left.
+//! Starts and stops a thousand brokers in sequence in one process, measuring start time and leaked
+//! resources.
 //! `cargo run --release --example many_engines -- 1000`
 
 use std::time::{Duration, Instant};
@@ -37,8 +38,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let (threads, files) = (count("/proc/self/task")?, count("/proc/self/fd")?);
         println!("{engines} engines in {took:.1?}, each ready after {median:.1?} (median)");
         println!("left: {threads} threads, {files} open files");
-        // the main thread, and those that wait for more blocking work
-        assert!(threads < 10 && files < 30, "something was not given back");
+        // Only the main thread and idle threads of the blocking pool should remain.
+        assert!(threads < 10 && files < 30, "threads or file descriptors leaked");
         Ok(())
     })
 }

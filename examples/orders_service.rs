@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use actix::prelude::*;
 use ottla::{Appended, Batch, Engine, EngineError, Topic};
 
-/// Somebody orders; answered when the order is in the log. There it survives a crash of the broker,
-/// and with `log.flush.interval.messages=1` a power cut too.
+/// An order, acknowledged once it is in the log. It then survives a broker crash and, with
+/// `log.flush.interval.messages=1`, a power loss too.
 #[derive(Message)]
 #[rtype(result = "Result<Appended, EngineError>")]
 struct Order {
@@ -15,7 +15,7 @@ struct Order {
     drink: &'static str,
 }
 
-/// Takes orders. What it needs of the engine is a handle on a topic.
+/// Takes orders. It needs only a topic handle from the engine.
 struct Waiter {
     orders: Topic,
 }
@@ -33,7 +33,7 @@ impl Handler<Order> for Waiter {
     }
 }
 
-/// A consumer of librdkafka's that ends after `count` records; none if it is not installed.
+/// Spawns kcat to consume `count` records. Returns `None` if it is not installed.
 fn kcat(address: &str, count: usize) -> std::io::Result<Option<std::process::Child>> {
     let mut command = Command::new("kcat");
     command.args(["-b", address, "-C", "-q", "-t", "orders", "-o", "beginning", "-f", "%k: %s\\n"]);
@@ -54,11 +54,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("the first order is record {} of its partition", appended.first_offset);
         let address = engine.listeners()[0].bound.to_string();
         let Some(reader) = kcat(&address, 3)? else {
-            println!("kcat is not installed (apt-get install kcat): nobody reads the orders");
+            println!("kcat is not installed (apt-get install kcat): skipping the consumer");
             engine.stop().await;
             return Ok(());
         };
-        // the reader sees these as they come
+        // The consumer receives these as they are appended.
         order(7, "flat white").await??;
         order(4, "cake").await??;
         let read = tokio::task::spawn_blocking(|| reader.wait_with_output()).await??;

@@ -1,5 +1,5 @@
-//! Absorbing bursts: a burst of log lines goes through a bounded buffer into a topic, a slow actor
-//! works it off at its own pace, and another takes over where the first was stopped.
+//! Absorbing bursts: a burst of log lines goes through a bounded buffer into a topic. A slow actor
+//! processes them at its own pace, and a second one resumes where the first was stopped.
 //! `cargo run --example peak_shaving`
 
 use std::time::{Duration, Instant};
@@ -9,10 +9,10 @@ use ottla::{Batch, Delivery, Engine, EngineError, StartAt, Topic};
 use tokio::sync::{mpsc, watch};
 
 const LINES: usize = 20_000;
-/// Lines that may wait in memory; who has more waits too.
+/// The maximum lines buffered in memory. Beyond that, the sender waits.
 const BUFFER: usize = 1_000;
 
-/// Takes what has come in the meantime, as one batch.
+/// Appends the lines that have accumulated, as one batch at a time.
 async fn collect(mut lines: mpsc::Receiver<String>, log: Topic) -> Result<usize, EngineError> {
     let mut waiting = Vec::new();
     let mut batches = 0;
@@ -39,7 +39,7 @@ impl Handler<Delivery> for Worker {
     fn handle(&mut self, delivery: Delivery, _: &mut Context<Self>) -> Self::Result {
         let worked = self.worked.clone();
         Box::pin(async move {
-            // the next batch stays in the log until this one is done with
+            // The next batch stays in the log until this one has been processed.
             tokio::time::sleep(Duration::from_millis(20)).await;
             worked.send_modify(|lines| *lines += delivery.records.len());
         })
@@ -65,7 +65,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let worker = Worker { worked: worked.clone() }.start();
         let first = log.subscribe(worker.recipient(), StartAt::Earliest).await?;
         seen.wait_for(|lines| *lines > 0).await?;
-        // the first worker goes home; what it had begun is its own affair
+        // Stop the first worker. A batch that it has not finished stays unacknowledged.
         let positions = first.unsubscribe();
         let done: i64 = positions.values().map(|offset| offset.0).sum();
         println!("the first worker acknowledged {done} lines");

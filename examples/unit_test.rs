@@ -1,4 +1,4 @@
-//! How code that uses a broker is tested: each test has a broker of its own for some milliseconds.
+//! How to test code that uses a broker: each test gets its own broker, for a few milliseconds.
 //! `cargo test --example unit_test`
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use ottla::{Batch, Engine, EngineError, Partition};
 #[cfg(test)]
 const DAY: std::time::Duration = std::time::Duration::from_secs(24 * 3_600);
 
-/// The code under test: what each table has to pay.
+/// The code under test: sums up each table's bill.
 async fn bills(orders: &Partition) -> Result<BTreeMap<String, u32>, EngineError> {
     let mut bills = BTreeMap::new();
     let mut next = orders.earliest().await?;
@@ -30,7 +30,7 @@ async fn bills(orders: &Partition) -> Result<BTreeMap<String, u32>, EngineError>
     }
 }
 
-/// Gives `test` an empty partition of a broker that nobody else has.
+/// Runs `test` with an empty partition on a private broker.
 fn with_orders(
     test: impl AsyncFnOnce(&Partition) -> Result<(), EngineError>,
 ) -> Result<(), Box<dyn std::error::Error>> {
@@ -62,7 +62,7 @@ fn tables_pay_what_they_had() {
 #[test]
 fn bills_of_last_week_are_forgotten() {
     let run = actix::System::new().block_on(async {
-        // time passes only where the test says so
+        // Time passes only when the test advances the clock.
         let engine = Engine::ephemeral().without_listener().held_clock().start().await?;
         let topic = NewTopic::new("orders").config("retention.ms", 7 * DAY.as_millis());
         engine.admin().create_topic(topic).await?;

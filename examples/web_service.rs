@@ -1,5 +1,5 @@
-//! A web service that keeps what it is told in a log: the handler of an actix-web application
-//! appends, and a stock Kafka client (kcat) reads over TCP.
+//! A web service that stores requests in a log: an actix-web handler appends, and a stock Kafka
+//! client (kcat) reads over TCP.
 //! `cargo run --example web_service`, and from another terminal
 //! `curl -d 'one espresso' http://127.0.0.1:8080/tables/4/orders`
 
@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use actix_web::{App, HttpResponse, HttpServer, web};
 use ottla::{Batch, Engine, EngineError, Topic};
 
-/// Takes an order. The answer is sent when the order is in the log and, as `main` sets it, on the
-/// disk: it survives a power cut.
+/// Takes an order. The response is sent once the order is in the log and, with the settings in
+/// `main`, flushed to disk, so it survives a power loss.
 async fn order(
     table: web::Path<u32>,
     drink: web::Bytes,
@@ -20,7 +20,7 @@ async fn order(
     Ok(HttpResponse::Created().body(appended.first_offset.0.to_string()))
 }
 
-/// What may go well later is 503, what never will is 400.
+/// Maps retriable errors to 503 and permanent ones to 400.
 fn status(error: EngineError) -> actix_web::Error {
     if error.is_retriable() || error == EngineError::Stopped {
         actix_web::error::ErrorServiceUnavailable(error)
@@ -29,7 +29,7 @@ fn status(error: EngineError) -> actix_web::Error {
     }
 }
 
-/// The service, and where it listens.
+/// Returns the HTTP server and its bound addresses.
 fn serve(
     orders: Topic,
     address: &str,
@@ -55,7 +55,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let handle = server.handle();
         let serving = actix_web::rt::spawn(server);
         tokio::signal::ctrl_c().await?;
-        // first who appends, then what is appended to
+        // Stop the HTTP server first, then the engine that it appends to.
         handle.stop(true).await;
         serving.await??;
         engine.stop().await;
@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    /// One request of somebody who knows no more of HTTP than this; returns the whole answer.
+    /// A minimal HTTP client: sends one request and returns the whole response.
     async fn post(address: SocketAddr, path: &str, body: &str) -> std::io::Result<String> {
         let mut stream = TcpStream::connect(address).await?;
         let length = body.len();
@@ -86,7 +86,7 @@ mod tests {
         Ok(answer)
     }
 
-    /// Reads `count` records with kcat; none if it is not installed.
+    /// Reads `count` records with kcat. Returns `None` if it is not installed.
     async fn kcat(address: SocketAddr, count: usize) -> std::io::Result<Option<String>> {
         let mut command = Command::new("kcat");
         command.args(["-C", "-q", "-t", "orders", "-o", "beginning", "-f", "%k: %s\\n", "-b"]);
@@ -108,7 +108,7 @@ mod tests {
             let handle = server.handle();
             let serving = actix_web::rt::spawn(server);
 
-            // kcat gives up on a topic that is not there yet
+            // kcat fails on a topic that does not exist yet.
             engine.admin().create_topic(ottla::NewTopic::new("orders")).await?;
             let reading = actix_web::rt::spawn(kcat(kafka, 3));
             let orders = [(4, "espresso"), (7, "flat white"), (4, "cake")];
@@ -123,9 +123,11 @@ mod tests {
                 Some(read) => {
                     assert_eq!(read, "table 4: espresso\ntable 7: flat white\ntable 4: cake\n");
                 }
-                None => println!("kcat is not installed (apt-get install kcat): nobody reads"),
+                None => {
+                    println!("kcat is not installed (apt-get install kcat): skipping the consumer")
+                }
             }
-            // an engine that is gone is said to be, and the service lives on
+            // With the engine stopped, the service keeps running and responds with 503.
             engine.stop().await;
             let answer = post(http, "/tables/4/orders", "tea").await?;
             assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");

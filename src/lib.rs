@@ -1,5 +1,5 @@
-//! How another program embeds the engine: as actors of its own actix system, with no process of
-//! their own and, if it likes, no socket.
+//! Embeds a Kafka-compatible broker in your program. It runs as actors in your actix system, with
+//! no separate process and, optionally, no socket.
 //!
 //! ```
 //! use ottla::{Batch, Engine, Offset};
@@ -19,13 +19,13 @@
 //! # }
 //! ```
 //!
-//! What an application appends here, any Kafka client reads over TCP, and the other way round: both
-//! go by the same messages to the same partitions, under the same limits.
-//! [`Engine::builder`] starts a broker that keeps its data, [`Engine::ephemeral`] one for a test.
+//! Any Kafka client can read over TCP what the application appends, and vice versa: both use the
+//! same internal messages, partitions and limits. [`Engine::builder`] starts a broker that persists
+//! its data; [`Engine::ephemeral`] starts one for a test.
 
 mod engine;
 
-/// The programs of the manual's page on embedding are tested with the others.
+/// Runs the code of the manual's embedding page as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/embed.md")]
 struct Manual;
@@ -59,7 +59,7 @@ pub use kafka_protocol::error::ResponseError as ErrorCode;
 /// });
 /// ```
 pub use ottla_actors::broker::StartError;
-/// The same for other brokers, over TCP: Ottla's or Kafka's.
+/// A producer and a consumer for remote brokers, Ottla or Kafka, over TCP.
 ///
 /// ```
 /// # use ottla::Engine;

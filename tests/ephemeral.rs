@@ -1,5 +1,5 @@
-//! What a stopped engine gives back. The only test of its process, so that nobody else's threads
-//! and files are counted.
+//! Tests that a stopped engine releases its resources. This is the only test in its process, so
+//! that no other threads and files are counted.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use ottla::{Batch, Engine, EngineBuilder, Offset};
 
 const ENGINES: usize = 1_000;
 
-/// What this process has open.
+/// The resources that this process holds.
 #[derive(Debug, PartialEq, Eq)]
 struct Holdings {
     threads: usize,
@@ -28,7 +28,7 @@ fn holdings() -> Holdings {
     }
 }
 
-/// Whether an engine has threads of its own.
+/// Whether any engine has its own threads running.
 fn has_cores() -> bool {
     let tasks = std::fs::read_dir("/proc/self/task").expect("procfs");
     let names = tasks.flatten().map(|task| std::fs::read_to_string(task.path().join("comm")));
@@ -54,7 +54,7 @@ async fn use_it(builder: EngineBuilder) {
     engine.stop().await;
 }
 
-/// Waits until no more is held than before.
+/// Waits until the process holds the same resources as `before`, or a timeout.
 async fn settled(before: &Holdings) -> Holdings {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
@@ -68,7 +68,7 @@ async fn settled(before: &Holdings) -> Holdings {
 
 #[test]
 fn a_thousand_engines_leave_nothing_behind() {
-    // the host's own threads for blocking work shall not outlive their work for long
+    // Let idle threads of the host's blocking pool exit quickly.
     let runtime = || {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let builder = builder.enable_all().thread_keep_alive(Duration::from_millis(1));
@@ -89,11 +89,11 @@ fn a_thousand_engines_leave_nothing_behind() {
         println!("{:?} for {} engines", begun.elapsed(), ENGINES - ENGINES / 4);
         assert_eq!(settled(&before).await, before);
         let grown = resident().saturating_sub(memory);
-        // an engine alone takes several times that
+        // A single engine takes several times the limit below.
         println!("{grown} KiB more");
         assert!(grown < 8 * 1024, "{grown} KiB more after {ENGINES} engines");
 
-        // on this very thread there is more to leave behind
+        // An engine on the caller's thread could also leak thread-local state.
         let here = || Engine::ephemeral().on_current_arbiter();
         for _ in 0..ENGINES / 10 {
             use_it(here()).await;
@@ -108,7 +108,7 @@ fn a_thousand_engines_leave_nothing_behind() {
         assert!(has_cores());
         apart.stop().await;
 
-        // one that is dropped stops by itself
+        // A dropped engine stops in the background.
         for builder in [Engine::ephemeral(), here()] {
             drop(builder.start().await.expect("started"));
             assert_eq!(settled(&before).await, before);

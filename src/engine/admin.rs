@@ -1,4 +1,4 @@
-//! Topics and settings, by the controller's own messages.
+//! Administers topics and settings through the controller's messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use ottla_core::partition::Refusal;
 use super::EngineError;
 use super::shared::Shared;
 
-/// Topics and settings of an engine. Every change is answered when it is in force: a topic that
-/// was created can be appended to.
+/// Administers an engine's topics and settings. Each change returns once it has taken effect: a
+/// created topic can be appended to at once.
 ///
 /// ```
 /// # use ottla::{Engine, ErrorCode, NewTopic};
@@ -69,20 +69,20 @@ pub struct NewTopic {
 }
 
 impl NewTopic {
-    /// A topic with as many partitions as `num.partitions` says.
+    /// Describes a topic with `num.partitions` partitions.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), partitions: -1, configs: Vec::new() }
     }
 
-    /// … with this many partitions.
+    /// Sets the number of partitions.
     #[must_use]
     pub fn partitions(mut self, count: i32) -> Self {
         self.partitions = count;
         self
     }
 
-    /// … with a setting of its own.
+    /// Adds a topic-level setting.
     #[must_use]
     pub fn config(mut self, key: impl Into<String>, value: impl ToString) -> Self {
         self.configs.push((key.into(), value.to_string()));
@@ -110,7 +110,8 @@ impl Admin {
     /// Creates a topic.
     ///
     /// # Errors
-    /// It exists, its name or a setting is not allowed, or the controller cannot be asked.
+    /// Fails if the topic exists, its name or a setting is invalid, or the controller is
+    /// unavailable.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<(), EngineError> {
         let config = |(key, value): &(String, String)| {
             CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
@@ -127,10 +128,11 @@ impl Admin {
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
 
-    /// Deletes a topic with all it holds.
+    /// Deletes a topic and all its data.
     ///
     /// # Errors
-    /// It does not exist, `delete.topic.enable` is false, or the controller cannot be asked.
+    /// Fails if the topic does not exist, `delete.topic.enable` is false, or the controller is
+    /// unavailable.
     pub async fn delete_topic(&self, name: &str) -> Result<(), EngineError> {
         let node = self.0.node()?;
         if !node.dynamic.load().delete_topic_enable {
@@ -145,10 +147,11 @@ impl Admin {
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
 
-    /// Adds partitions to a topic, up to `total`.
+    /// Increases a topic's partition count to `total`.
     ///
     /// # Errors
-    /// It does not exist or has as many already, or the controller cannot be asked.
+    /// Fails if the topic does not exist or already has that many partitions, or the controller is
+    /// unavailable.
     pub async fn add_partitions(&self, name: &str, total: i32) -> Result<(), EngineError> {
         let asked = CreatePartitionsTopic::default()
             .with_name(wire_name(name))
@@ -161,10 +164,10 @@ impl Admin {
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
 
-    /// Changes settings of a topic; one without a value returns to the broker's default.
+    /// Changes a topic's settings. A value of `None` reverts a setting to the broker's default.
     ///
     /// # Errors
-    /// The topic does not exist, a setting is not allowed, or the controller cannot be asked.
+    /// Fails if the topic does not exist, a setting is invalid, or the controller is unavailable.
     pub async fn alter_topic(
         &self,
         name: &str,
@@ -173,11 +176,12 @@ impl Admin {
         self.alter(ResourceType::Topic, name.to_owned(), settings).await
     }
 
-    /// Changes settings of the broker while it runs; one without a value returns to what it was
-    /// started with.
+    /// Changes the broker's settings at run time. A value of `None` reverts a setting to its value
+    /// at startup.
     ///
     /// # Errors
-    /// A setting is not allowed or cannot change at run time, or the controller cannot be asked.
+    /// Fails if a setting is invalid or cannot change at run time, or the controller is
+    /// unavailable.
     pub async fn alter_broker(
         &self,
         settings: impl IntoIterator<Item = (&str, Option<&str>)>,
@@ -207,10 +211,10 @@ impl Admin {
         Ok(())
     }
 
-    /// The settings in force for a topic, by Kafka's names.
+    /// Returns a topic's effective settings, under Kafka's names.
     ///
     /// # Errors
-    /// The topic does not exist, or the engine has been stopped.
+    /// Fails if the topic does not exist or the engine has been stopped.
     pub fn topic_config(&self, name: &str) -> Result<BTreeMap<String, String>, EngineError> {
         let node = self.0.node()?;
         let image = node.image.load();
@@ -221,18 +225,18 @@ impl Admin {
         Ok(topic_settings(&node.dynamic.load(), &own))
     }
 
-    /// The setting in force for the broker; none if there is no such setting or it has no value.
+    /// Returns the effective value of a broker setting, or `None` if it is unknown or has no value.
     ///
     /// # Errors
-    /// The engine has been stopped.
+    /// Fails if the engine has been stopped.
     pub fn broker_config(&self, key: &str) -> Result<Option<String>, EngineError> {
         Ok(self.0.node()?.dynamic.load().get(key).map(str::to_owned))
     }
 
-    /// The names of all topics, Kafka's own (`__consumer_offsets`) left out.
+    /// Returns the names of all topics except internal ones (`__consumer_offsets`).
     ///
     /// # Errors
-    /// The engine has been stopped.
+    /// Fails if the engine has been stopped.
     pub fn topics(&self) -> Result<Vec<String>, EngineError> {
         let image = self.0.node()?.image.load();
         let own = |name: &&str| !ottla_core::controller::is_internal_topic(name);

@@ -1,4 +1,4 @@
-//! Records into a partition: one `Append` message, as a produce request sends.
+//! Appends records to a partition with one `Append` message, as a produce request does.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use super::{Batch, EngineError, Partition, Topic};
 
-/// When an append is answered.
+/// When an append is acknowledged.
 ///
 /// ```
 /// # use ottla::{Acks, Batch, Engine, Offset};
@@ -22,7 +22,7 @@ use super::{Batch, EngineError, Partition, Topic};
 /// let log = engine.topic("log");
 /// let appended = log.clone().acks(Acks::Leader).append(Batch::value("ready")).await?;
 /// assert_eq!(appended.first_offset, Offset(0));
-/// // no answer, so no offset
+/// no acknowledgement, so no offset
 /// let sent = log.acks(Acks::None).append(Batch::value("steady")).await?;
 /// assert_eq!(sent.first_offset, Offset(-1));
 /// # engine.stop().await;
@@ -32,11 +32,12 @@ use super::{Batch, EngineError, Partition, Topic};
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Acks {
-    /// As soon as it is on its way: no offset comes back, and errors are not seen (acks=0).
+    /// As soon as the batch is sent (acks=0). No offset is returned, and later errors are not
+    /// reported.
     None,
-    /// When the leader has it in its log (acks=1).
+    /// Once the leader has written the batch to its log (acks=1).
     Leader,
-    /// When every replica in sync has it (acks=all).
+    /// Once all in-sync replicas have the batch (acks=all).
     #[default]
     All,
 }
@@ -51,7 +52,7 @@ impl Acks {
     }
 }
 
-/// Where a batch went.
+/// The partition and offsets of an appended batch.
 ///
 /// ```
 /// # use ottla::{Appended, Batch, Engine, Offset};
@@ -69,25 +70,26 @@ impl Acks {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// The partition.
+    /// The partition that the batch was appended to.
     pub partition: i32,
     /// Offset of the first record; -1 with [`Acks::None`].
     pub first_offset: Offset,
     /// Offset of the last record; -1 with [`Acks::None`].
     pub last_offset: Offset,
-    /// The broker's time, where records carry it (`message.timestamp.type=LogAppendTime`).
+    /// The broker's timestamp, if the topic has `message.timestamp.type=LogAppendTime`.
     pub log_append_time: Option<i64>,
 }
 
 impl Topic {
-    /// Appends a batch to the partition of the key that all its records have, the same that Kafka's
-    /// Java producer picks; batches without a key, or with several, go to the partitions in turn.
+    /// Appends a batch. If all its records have the same key, it goes to that key's partition, the
+    /// one that Kafka's Java producer would pick. Batches with no key or several keys are
+    /// distributed round-robin.
     ///
-    /// The future owns all it needs, so that an actor's handler can return it; what it has sent is
-    /// appended even if it is dropped.
+    /// The future borrows nothing, so an actor's handler can return it. Once it has sent the batch,
+    /// dropping it does not cancel the append.
     ///
     /// # Errors
-    /// As [`Partition::append`].
+    /// Fails like [`Partition::append`].
     pub fn append(
         &self,
         batch: Batch,
@@ -100,8 +102,8 @@ impl Topic {
 impl Partition {
     /// Appends a batch.
     ///
-    /// Futures append in the order in which they are first polled; none need wait for the one
-    /// before to be answered.
+    /// Batches are appended in the order in which their futures are first polled. There is no need
+    /// to wait for one before starting the next.
     ///
     /// ```
     /// # use ottla::{Batch, Engine};
@@ -119,7 +121,7 @@ impl Partition {
     /// ```
     ///
     /// # Errors
-    /// The records are not what Kafka takes, the partition does not exist or cannot take them now,
+    /// Fails if the records are invalid, the partition does not exist or cannot accept writes now,
     /// or the engine has been stopped.
     pub fn append(
         &self,
@@ -130,7 +132,7 @@ impl Partition {
     }
 }
 
-/// The answer to an append that is on its way, where it went, and its bytes.
+/// An in-flight append: its partition, its size in bytes, and the receiver for its reply.
 type Sent = (i32, usize, oneshot::Receiver<AppendReply>);
 
 async fn append(
@@ -162,8 +164,8 @@ async fn append(
     })
 }
 
-/// Puts a batch into its partition's mailbox when the permits for it are there; one after the
-/// other, so that who came first is not overtaken while permits are out.
+/// Acquires the permits for a batch and puts it into its partition's mailbox. Calls are serialized,
+/// so that a batch waiting for permits is not overtaken.
 async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sent, EngineError> {
     let key = batch.key().map(<[u8]>::to_vec);
     let records = batch.into_records(topic.shared().clock());
@@ -179,7 +181,7 @@ async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sen
     let bytes = records.size();
     let memory = topic.shared().admit(bytes).await?;
     let (sender, receiver) = oneshot::channel();
-    // the permits stay with the records, wherever the asker has gone
+    // The permits are held until the append completes, even if the caller is gone.
     let reply = ReplyPort::new(move |answer| {
         drop((slot, memory));
         drop(sender.send(answer));
@@ -192,7 +194,7 @@ async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sen
     Ok((index, bytes, receiver))
 }
 
-/// The numbers behind a refusal that has only a code on the wire.
+/// Builds a detailed message for an error that has only a code on the wire.
 fn explain(topic: &Topic, index: i32, bytes: usize, code: ResponseError) -> Option<String> {
     let name = topic.name();
     match code {
@@ -200,7 +202,7 @@ fn explain(topic: &Topic, index: i32, bytes: usize, code: ResponseError) -> Opti
             let spec = topic.shared().node().ok()?.partitions.spec(&topic.at(index))?;
             let most = spec.records.validation.max_message_bytes;
             (bytes > most)
-                .then(|| format!("{bytes} bytes are above max.message.bytes of {name}, {most}"))
+                .then(|| format!("{bytes} bytes exceed max.message.bytes of {name}, {most}"))
         }
         ResponseError::UnknownTopicOrPartition => {
             let count =
@@ -211,8 +213,8 @@ fn explain(topic: &Topic, index: i32, bytes: usize, code: ResponseError) -> Opti
     }
 }
 
-/// An answer that was lost with the engine says so: what may be tried again elsewhere has nowhere
-/// to be tried.
+/// Turns a retriable error into `Stopped` if the engine has stopped, because there is nowhere left
+/// to retry.
 pub(super) fn refusal(topic: &Topic, error: EngineError) -> EngineError {
     match topic.shared().node() {
         Err(stopped) if error.is_retriable() => stopped,

@@ -1,4 +1,4 @@
-//! Engines on the arbiter of their caller: who else gets a turn there, and who else may use them.
+//! Tests of engines on their caller's arbiter: fair scheduling, and use from other threads.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -20,15 +20,15 @@ fn here() -> EngineBuilder {
     Engine::ephemeral().without_listener().on_current_arbiter()
 }
 
-/// Runs `test` on an arbiter, for as long as it may take.
+/// Runs `test` on an arbiter, with a timeout.
 fn on_arbiter(test: impl Future<Output = ()>) {
     System::new().block_on(async {
         let within = tokio::time::timeout(LIMIT, test).await;
-        assert!(within.is_ok(), "the test took too long");
+        assert!(within.is_ok(), "the test timed out");
     });
 }
 
-/// Counts the turns that a task of the application's gets.
+/// Counts how often an application task is polled.
 fn count_turns() -> (Rc<Cell<u64>>, tokio::task::JoinHandle<()>) {
     let turns = Rc::new(Cell::new(0));
     let counted = Rc::clone(&turns);
@@ -41,7 +41,7 @@ fn count_turns() -> (Rc<Cell<u64>>, tokio::task::JoinHandle<()>) {
     (turns, task)
 }
 
-/// Runs `work` on another thread, and returns what it does.
+/// Runs `work` on another thread and returns its result.
 async fn elsewhere<T, F>(work: impl FnOnce() -> F + Send + 'static) -> T
 where
     T: Send + 'static,
@@ -91,8 +91,8 @@ fn the_application_gets_its_turns_while_another_thread_keeps_the_engine_busy() {
             }
         })
         .await;
-        // many more than one for each round
-        assert!(turns.get() - begun > 100, "{} turns", turns.get() - begun);
+        // Many more than one poll per round.
+        assert!(turns.get() - begun > 100, "{} polls", turns.get() - begun);
         task.abort();
         assert_eq!(topic.partition(0).latest().await, Ok(Offset(2_001)));
         engine.stop().await;
@@ -115,7 +115,7 @@ fn the_engine_gets_its_turns_while_the_application_never_sleeps() {
     });
 }
 
-/// Sends a record as a client does, and reads it.
+/// Produces a record with the TCP client and consumes it again.
 async fn there_and_back(address: SocketAddr) -> Option<Vec<u8>> {
     let producer = Producer::start(ProducerConfig::new(&address.to_string())).expect("started");
     let record = NewRecord { partition: Some(0), ..NewRecord::new("t", "over tcp") };
@@ -145,7 +145,7 @@ fn clients_use_it_over_tcp_from_other_threads_and_from_its_own() {
         let log = engine.topic("t").partition(0);
         assert_eq!(log.read(Offset(0)).await.expect("read").records.len(), 2);
         engine.stop().await;
-        assert!(tokio::net::TcpStream::connect(address).await.is_err(), "it listens no more");
+        assert!(tokio::net::TcpStream::connect(address).await.is_err(), "the listener is closed");
     });
 }
 
@@ -179,7 +179,7 @@ fn an_actor_that_panics_is_started_again_and_the_application_lives_on() {
         let (turns, task) = count_turns();
         for (moment, value) in [(Moment::Before, "b"), (Moment::After, "c")] {
             fault::panic_next("partition falls-0", moment);
-            // whether or not the one that met the fault was written
+            // The append that hits the fault may or may not be written.
             _ = topic.append(Batch::value("met")).await;
             while let Err(error) = topic.append(Batch::value(value)).await {
                 assert!(error.is_retriable(), "{error}");
@@ -206,7 +206,7 @@ fn it_is_stopped_by_a_drop_and_from_another_thread() {
         topic.append(Batch::value("v")).await.expect("appended");
         let node = Arc::clone(engine.shared.node().expect("it runs"));
         drop(engine);
-        // returns when nothing is left of it
+        // Returns once the engine has shut down completely.
         node.cores.stop().await;
         assert_eq!(topic.append(Batch::value("v")).await, Err(EngineError::Stopped));
 
@@ -229,7 +229,7 @@ fn what_it_keeps_is_there_at_the_next_start_in_order_or_not() {
         assert!(directory.path().join(".kafka_cleanshutdown").exists());
         let engine = start().await.expect("started");
         engine.topic("t").append(Batch::value("b")).await.expect("appended");
-        // its arbiter ends, before the drop can stop it in order
+        // The arbiter ends before the drop can shut the engine down cleanly.
     });
     assert!(!directory.path().join(".kafka_cleanshutdown").exists());
     on_arbiter(async {

@@ -1,11 +1,12 @@
-//! Records on their way in, and on their way out.
+//! Record batches to append, and records that were read.
 
 use bytes::Bytes;
 use ottla_actors::runtime::{Clock, now};
 use ottla_core::base::Offset;
 use ottla_core::record::{BatchBuilder, BuiltBatch, Compression, Header, Records};
 
-/// Records that are appended together: they get offsets in a row, and all are taken or none.
+/// Records that are appended together: they get consecutive offsets, and either all are written or
+/// none.
 ///
 /// ```
 /// use ottla::{Batch, Compression};
@@ -22,18 +23,18 @@ use ottla_core::record::{BatchBuilder, BuiltBatch, Compression, Header, Records}
 pub struct Batch {
     content: Content,
     keys: Keys,
-    /// Every record has the time at which it was added.
+    /// Whether all timestamps were taken from the clock rather than set by the caller.
     fresh: bool,
 }
 
-/// What the keys of a batch have in common.
+/// The key that the records of a batch share, if any.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Keys {
     /// There are no records yet.
     Unknown,
-    /// All records have this one.
+    /// All records have this key.
     One(Vec<u8>),
-    /// Nothing, or that there is none.
+    /// The keys differ, or a record has no key.
     Nothing,
 }
 
@@ -51,14 +52,14 @@ impl Default for Batch {
 }
 
 impl Batch {
-    /// A batch without records.
+    /// Creates an empty batch.
     #[must_use]
     pub fn new() -> Self {
         let content = Content::Records(BatchBuilder::new(), Compression::None);
         Self { content, keys: Keys::Unknown, fresh: true }
     }
 
-    /// One record without a key.
+    /// Creates a batch of one record without a key.
     #[must_use]
     pub fn value(value: impl AsRef<[u8]>) -> Self {
         let mut batch = Self::new();
@@ -66,7 +67,7 @@ impl Batch {
         batch
     }
 
-    /// One record with a key.
+    /// Creates a batch of one record with a key.
     #[must_use]
     pub fn keyed(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         let mut batch = Self::new();
@@ -74,15 +75,15 @@ impl Batch {
         batch
     }
 
-    /// Record batches of message format 2 as they are, several in a row if need be; nothing can
-    /// be added to them.
+    /// Wraps one or more already encoded record batches of message format 2. No records can be
+    /// added.
     #[must_use]
     pub fn encoded(bytes: Bytes) -> Self {
         Self { content: Content::Encoded(bytes), keys: Keys::Nothing, fresh: false }
     }
 
-    /// The same records, put into their final form once: its clones share them, and appending one
-    /// costs neither a copy nor a checksum. Nothing can be added to it.
+    /// Encodes the records once. Clones share the encoded bytes, and appending a clone costs
+    /// neither a copy nor a checksum. No more records can be added.
     ///
     /// ```
     /// # use ottla::{Batch, Engine, Offset};
@@ -108,7 +109,7 @@ impl Batch {
         Self { content, ..self }
     }
 
-    /// Packs the records with a codec; records that are encoded already stay as they are.
+    /// Sets the compression codec. Has no effect on records that are already encoded.
     #[must_use]
     pub fn compressed(mut self, codec: Compression) -> Self {
         if let Content::Records(_, compression) = &mut self.content {
@@ -117,8 +118,8 @@ impl Batch {
         self
     }
 
-    /// Adds a record with the time of now; where time is held, that of its append. A record without
-    /// a value is a tombstone.
+    /// Adds a record stamped with the current time or, if the engine's clock is held, with the time
+    /// of its append. A record without a value is a tombstone.
     pub fn push(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> &mut Self {
         self.add(now().wall_ms, key, value, &[]);
         self
@@ -150,7 +151,7 @@ impl Batch {
         }
     }
 
-    /// How many records are in; not known of records that came encoded.
+    /// The number of records, or `None` for a batch that came already encoded.
     #[must_use]
     pub fn len(&self) -> Option<usize> {
         match &self.content {
@@ -170,7 +171,7 @@ impl Batch {
         }
     }
 
-    /// The key that all records have, if they do.
+    /// The key that all records share, if any.
     pub(super) fn key(&self) -> Option<&[u8]> {
         match &self.keys {
             Keys::One(key) => Some(key),
@@ -178,8 +179,8 @@ impl Batch {
         }
     }
 
-    /// The batch for an engine that goes by `clock`: if that is not the system's, fresh records
-    /// take their times from it.
+    /// Encodes the batch for an engine that uses `clock`. If that is not the system clock,
+    /// automatic timestamps are taken from it.
     pub(super) fn into_records(self, clock: &Clock) -> Records {
         let moved = (self.fresh && clock.is_held()).then(|| clock.now().wall_ms);
         match self.content {
@@ -244,14 +245,13 @@ impl<V: AsRef<[u8]>> FromIterator<V> for Batch {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Where it lies in its partition.
+    /// The record's offset in its partition.
     pub offset: Offset,
-    /// When its producer made it, or the broker took it (`message.timestamp.type`): milliseconds
-    /// since 1970.
+    /// The create time or log append time (`message.timestamp.type`), in milliseconds since 1970.
     pub timestamp: i64,
-    /// The key, or none.
+    /// The key, if any.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone.
+    /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
     /// The headers in the producer's order.
     pub headers: Vec<Header>,

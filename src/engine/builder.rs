@@ -1,4 +1,4 @@
-//! From settings under Kafka's names to a running engine.
+//! Starts an engine from settings under Kafka's names.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::Engine;
 
-/// What an engine for tests is set to, under whatever the test sets itself.
+/// The defaults of an ephemeral engine, which the test's own settings override.
 const EPHEMERAL: [(&str, &str); 4] = [
     ("listeners", "PLAINTEXT://127.0.0.1:0"),
     ("ottla.cores", "1"),
@@ -46,7 +46,7 @@ pub struct EngineBuilder {
     time: Time,
 }
 
-/// What an engine's clock is to be; each start makes one of its own.
+/// The kind of clock for an engine. Each start creates its own.
 #[derive(Clone, Copy, Debug)]
 enum Time {
     System,
@@ -86,33 +86,33 @@ impl EngineBuilder {
         self
     }
 
-    /// Opens no socket: the engine is used from inside this process alone.
+    /// Opens no socket: the engine is usable only from within this process.
     pub fn without_listener(mut self) -> Self {
         self.listens = false;
         self
     }
 
-    /// Starts no threads for the engine: it lives on the arbiter of the thread that calls
-    /// [`start`](Self::start), and takes turns there with whatever else that arbiter runs.
+    /// Runs the engine on the arbiter of the thread that calls [`start`](Self::start) instead of on
+    /// its own threads. It shares that arbiter with the application's tasks.
     ///
-    /// This is for an application that appends from one thread and wants the shortest way. Between
-    /// two threads an append takes two wake-ups, which cost more than all the rest where the cores
-    /// of the machine sleep in between; here it takes none. For throughput it saves a core rather
-    /// than adding one: with threads of its own the engine writes while the application goes on.
+    /// Use this for the lowest latency when the application appends from one thread. An append
+    /// across threads takes two wake-ups, which dominate its cost if the CPUs sleep in between;
+    /// here it takes none. Throughput does not gain: with its own threads, the engine writes while
+    /// the application continues, using one more core.
     ///
-    /// All else is as it is with threads of its own. Other threads may use the engine, through the
-    /// same handles, and so may Kafka clients over TCP; several engines can live on one arbiter. An
-    /// actor that panics is started again, and the application's tasks do not notice.
+    /// Everything else works as with dedicated threads. Other threads may use the same handles,
+    /// Kafka clients may connect over TCP, and several engines can share one arbiter. An actor that
+    /// panics is restarted without affecting the application's tasks.
     ///
-    /// What it costs:
-    /// - What the engine does at a time, the application waits for, and the other way round: a
-    ///   handler that computes for 100 ms keeps Kafka clients waiting for as long. A turn of the
-    ///   engine writes to the page cache and reads indexes that are mapped into memory, which waits
-    ///   for the disk if the system has no memory left. Syncs, recovery, deletion and the reading
-    ///   of old records go to threads that the engine starts where it needs them.
-    /// - It has one core. `ottla.cores` is left out, or 1; any other value is refused.
-    /// - When the arbiter stops, the engine ends with it, as in a crash: call
-    ///   [`Engine::stop`] first. An engine with data of its own recovers at the next start.
+    /// The trade-offs:
+    /// - The engine and the application block each other: a handler that computes for 100 ms delays
+    ///   Kafka clients by as long. On the arbiter, the engine writes to the page cache and reads
+    ///   memory-mapped indexes, which can wait for the disk under memory pressure. Fsyncs,
+    ///   recovery, deletion and reads of old records run on worker threads that are started on
+    ///   demand.
+    /// - The engine has one core. `ottla.cores` must be unset or 1; higher values are rejected.
+    /// - If the arbiter stops, the engine ends with it as in a crash, so call [`Engine::stop`]
+    ///   first. An engine with persistent data recovers at the next start.
     ///
     /// ```
     /// # use ottla::{Batch, Engine, Offset};
@@ -137,18 +137,19 @@ impl EngineBuilder {
         self
     }
 
-    /// Time stands still for the engine unless the test lets it pass with
-    /// [`Clock::advance`](super::Clock::advance); without this, an ephemeral engine's clock goes by
-    /// itself as well. A client that waits for records over TCP waits until then, too.
+    /// Freezes the engine's clock, so that time passes only through
+    /// [`Clock::advance`](super::Clock::advance). Without this, an ephemeral engine's clock also
+    /// runs by itself. The wait of a fetch over TCP uses the same clock.
     pub fn held_clock(mut self) -> Self {
         self.time = Time::Still;
         self
     }
 
-    /// Starts the engine; to be called inside a running actix system. Returns when it serves.
+    /// Starts the engine, and returns once it is serving. Must be called inside a running actix
+    /// system.
     ///
     /// # Errors
-    /// What stopped the start, with what to do about it.
+    /// Returns why the start failed and what to do about it.
     pub async fn start(mut self) -> Result<Engine, StartError> {
         let directory = if self.ephemeral { Some(self.temporary_directory()?) } else { None };
         let pairs = self.pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
@@ -159,7 +160,7 @@ impl EngineBuilder {
             clock: self.time.clock(),
         };
         let disk: Arc<dyn Disk> = match directory {
-            // it is removed at the end: nothing in it needs to survive a loss of power
+            // The directory is removed on stop, so nothing in it needs to survive a power loss.
             Some(_) => Arc::new(ScratchDisk),
             None => Arc::new(RealDisk),
         };
@@ -168,12 +169,12 @@ impl EngineBuilder {
     }
 
     fn temporary_directory(&mut self) -> Result<TempDir, StartError> {
-        // with the process's number, whoever finds one later knows whether it is still in use
+        // The process id in the name shows whether a leftover directory is still in use.
         let prefix = format!("ottla-{}-", std::process::id());
         let directory = tempfile::Builder::new().prefix(&prefix).tempdir();
         let directory = directory.map_err(StartError::TemporaryDirectory)?;
         let path = directory.path().display().to_string();
-        // what the test says itself still wins
+        // Insert first, so that the test's own `log.dirs` still wins.
         self.pairs.insert(0, ("log.dirs".to_owned(), path));
         Ok(directory)
     }

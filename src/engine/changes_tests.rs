@@ -1,4 +1,4 @@
-//! The log's lines about changes that the program around the engine makes.
+//! Tests of the log lines for changes made by the embedding program.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
 use super::*;
 
-/// What was written to the log.
+/// Captured log output.
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<u8>>>);
 
@@ -39,7 +39,7 @@ fn each_change_by_the_program_itself_is_a_line() {
         admin.add_partitions("a", 2).await.expect("added");
         admin.alter_topic("a", [("retention.ms", Some("5"))]).await.expect("altered");
         let again = admin.create_topic(NewTopic::new("a")).await;
-        assert!(again.is_err(), "what is refused changes nothing");
+        assert!(again.is_err(), "a rejected request changes nothing");
         let part = engine.topic("a").partition(0);
         part.append(["1", "2"].into_iter().collect()).await.expect("appended");
         part.delete_records_before(Offset(1)).await.expect("deleted");

@@ -1,4 +1,4 @@
-//! The time of an engine, and how a test lets it pass.
+//! The engine's clock, which tests can advance.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,16 +6,17 @@ use std::time::Duration;
 use super::EngineError;
 use super::shared::Shared;
 
-/// Rounds through the cores behind an advance: what a timer sets off is answered from other actors.
+/// The round trips through all cores after an advance, because work that a timer triggers passes
+/// through other actors.
 const ROUNDS: usize = 3;
 
-/// The time that an engine goes by.
+/// The clock that an engine uses.
 ///
-/// An engine of [`Engine::ephemeral`](super::Engine::ephemeral), or one that was built with
-/// [`EngineBuilder::held_clock`](super::EngineBuilder::held_clock), has a clock of its own, whose
-/// time a test can let pass: retention, the rolling of segments, the timeouts of groups, the expiry
-/// of offsets and of producer ids, and requests that wait go by it. So do the timestamps of
-/// [`Batch::push`](super::Batch::push). Every other engine goes by the system's clocks.
+/// An engine from [`Engine::ephemeral`](super::Engine::ephemeral), or one built with
+/// [`EngineBuilder::held_clock`](super::EngineBuilder::held_clock), has its own clock, which a test
+/// can advance. It drives retention, segment rolling, group timeouts, the expiry of offsets and
+/// producer ids, waiting requests, and the timestamps of [`Batch::push`](super::Batch::push). All
+/// other engines use the system clocks.
 ///
 /// ```
 /// # use ottla::{Batch, Engine, NewTopic, Offset};
@@ -43,22 +44,21 @@ impl Clock {
         Self(shared)
     }
 
-    /// The time of the engine, in milliseconds since 1970.
+    /// The engine's current time, in milliseconds since 1970.
     #[must_use]
     pub fn now_ms(&self) -> i64 {
         self.0.clock().now().wall_ms
     }
 
-    /// Lets time pass, in whole milliseconds, and returns when what it made due has been done: what
-    /// the engine is asked next, it answers accordingly. Files that became superfluous may be
-    /// there a little longer.
+    /// Advances the clock, in whole milliseconds, and returns once the work that became due is
+    /// done, so later calls see its effects. Obsolete files may remain on disk a little longer.
     ///
-    /// The time passes in one leap. What is due several times in between is done once, and a member
-    /// of a group that had no occasion to send a heartbeat is out of it, as if the machine had
-    /// slept: advance by less than the session timeout, repeatedly, to keep it in.
+    /// Time jumps in one step, as if the machine had been suspended. Periodic work that was due
+    /// several times runs once, and a group member that had no chance to send a heartbeat is
+    /// removed. To keep members, advance repeatedly by less than the session timeout.
     ///
     /// # Errors
-    /// The engine goes by the system's clocks, or it has been stopped.
+    /// Fails if the engine uses the system clocks or has been stopped.
     pub async fn advance(&self, duration: Duration) -> Result<(), EngineError> {
         let node = self.0.node()?;
         let clock = node.cores.clock();
@@ -68,7 +68,7 @@ impl Clock {
         clock.advance(duration).await;
         for _ in 0..ROUNDS {
             for core in 0..node.cores.count() {
-                // a core that has stopped has nothing left to do
+                // A stopped core has nothing left to do.
                 _ = node.cores.call_on(core, || ()).await;
             }
         }

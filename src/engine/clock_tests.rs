@@ -1,4 +1,4 @@
-//! What happens when a test lets time pass.
+//! Tests of advancing the engine's clock.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,8 +22,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// Runs `test` with engines for which time stands still: one with a thread of its own, and one on
-/// the arbiter of the test.
+/// Runs `test` with two engines whose clocks are held: one on its own thread, one on the test's
+/// arbiter.
 fn with_held(test: impl AsyncFn(&Engine)) {
     System::new().block_on(async {
         let apart = Engine::ephemeral().without_listener().held_clock();
@@ -60,7 +60,7 @@ fn records_have_the_time_of_the_engine() {
         log.append(own).await.expect("appended");
         let read = log.read(Offset(0)).await.expect("read");
         let times: Vec<i64> = read.records.iter().map(|record| record.timestamp).collect();
-        // who says one time itself keeps all of the batch
+        // One explicit timestamp keeps all timestamps of its batch unchanged.
         assert_eq!(times[..4], [begun, begun, begun + 2 * 86_400_000, 7]);
     });
 }
@@ -88,7 +88,7 @@ fn a_reader_of_an_older_segment_does_not_wait_for_more() {
         for _ in 0..2 {
             log.append(Batch::value(vec![7; 700_000])).await.expect("appended");
         }
-        // there are not as many, and no time passes
+        // `min_bytes` cannot be reached, and no time passes.
         let options = ReadOptions { min_bytes: 5_000_000, ..ReadOptions::wait(HOUR) };
         let read = log.read_with(Offset(0), options).await.expect("read");
         assert_eq!(read.records.len(), 1);
@@ -119,7 +119,7 @@ fn segments_roll_and_their_files_go() {
         }
         pass(&engine, 8 * DAY).await;
         assert_eq!(log.earliest().await, Ok(Offset(6)));
-        // renamed first, removed after `file.delete.delay.ms`
+        // Files are renamed first, and deleted after `file.delete.delay.ms`.
         pass(&engine, 2 * MINUTE).await;
         let deadline = Instant::now() + Duration::from_secs(20);
         while segments(directory.path()) > 1 && Instant::now() < deadline {
@@ -130,7 +130,7 @@ fn segments_roll_and_their_files_go() {
     });
 }
 
-/// Makes somebody a member who never sends a heartbeat.
+/// Joins the group with a member that never sends a heartbeat.
 async fn join(group: &Group, session_ms: i32) {
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range"));
     let request = JoinGroupRequest::default()
@@ -142,7 +142,7 @@ async fn join(group: &Group, session_ms: i32) {
     group.ensure_coordinator().await.expect("a coordinator");
     let joined = loop {
         let answer = group.ask_once(Request::Join(request.clone())).await.expect("asked");
-        let Response::Join(joined) = answer else { panic!("the answer to a join") };
+        let Response::Join(joined) = answer else { panic!("expected a join response") };
         if joined.error_code != ResponseError::CoordinatorLoadInProgress.code()
             && joined.error_code != ResponseError::NotCoordinator.code()
         {
@@ -160,13 +160,13 @@ async fn join(group: &Group, session_ms: i32) {
         .with_protocol_name(joined.protocol_name)
         .with_assignments(vec![assignment]);
     let synced = group.ask_once(Request::Sync(request)).await.expect("asked");
-    let Response::Sync(synced) = synced else { panic!("the answer to a sync") };
+    let Response::Sync(synced) = synced else { panic!("expected a sync response") };
     assert_eq!(synced.error_code, 0);
 }
 
 async fn state(group: &Group, id: &str) -> String {
     let answer = group.ask_once(Request::Describe(id.into())).await.expect("asked");
-    let Response::Describe(described) = answer else { panic!("the answer to a describe") };
+    let Response::Describe(described) = answer else { panic!("expected a describe response") };
     described.group_state.to_string()
 }
 
@@ -210,7 +210,7 @@ fn producer_ids_expire() {
         pass(engine, DAY - HOUR).await;
         let refused = log.append(of_producer(engine, 5)).await.map_err(|error| error.code());
         assert_eq!(refused, Err(ResponseError::OutOfOrderSequenceNumber));
-        // as long again: of a producer that nobody knows, any sequence is taken
+        // Let the producer id expire: an unknown producer may start at any sequence number.
         pass(engine, DAY + HOUR).await;
         log.append(of_producer(engine, 5)).await.expect("appended");
     });
@@ -226,7 +226,7 @@ fn a_read_waits_by_the_clock_of_its_engine() {
         while !waiting.is_finished() {
             pass(engine, MINUTE).await;
             minutes += 1;
-            // its hour may begin some minutes later, but it is over some time
+            // The read's one-hour wait may start a few minutes late, but it must end.
             assert!(minutes < 10_000);
         }
         assert!(minutes >= 60, "{minutes} minutes");
@@ -250,7 +250,7 @@ fn each_engine_has_a_clock_of_its_own() {
         pass(&held, 8 * DAY).await;
         assert_eq!(logs[0].earliest().await, Ok(Offset(1)));
         assert_eq!(logs[1].earliest().await, Ok(Offset(0)));
-        // a flowing one goes on by itself
+        // A clock that is not held runs by itself.
         tokio::time::sleep(Duration::from_millis(20)).await;
         assert!((20..86_400_000).contains(&(flowing.clock().now_ms() - before)));
         pass(&flowing, 8 * DAY).await;

@@ -1,5 +1,4 @@
-//! Several engines in one process that form a cluster, for tests of what happens when one of them
-//! dies or is cut off.
+//! An in-process cluster of engines, for testing node failures and network partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{Engine, EngineError};
 
-/// How often it is looked whether all vote.
+/// The interval for checking whether all nodes have become voters.
 const LOOK: Duration = Duration::from_millis(10);
 
 /// Sets up an [`EphemeralCluster`].
@@ -52,11 +51,11 @@ impl ClusterBuilder {
         self
     }
 
-    /// Starts the nodes 1, 2, 3 and so on; to be called inside a running actix system. Returns when
-    /// all of them serve and vote.
+    /// Starts nodes 1, 2, 3 and so on, and returns once all are serving and are voters. Must be
+    /// called inside a running actix system.
     ///
     /// # Errors
-    /// What stopped the start of one.
+    /// Returns why a node failed to start.
     pub async fn start(self) -> Result<EphemeralCluster, StartError> {
         let prefix = format!("ottla-{}-", std::process::id());
         let directory = tempfile::Builder::new().prefix(&prefix).tempdir();
@@ -81,9 +80,9 @@ impl ClusterBuilder {
 
 /// Engines that form a cluster.
 ///
-/// Each is a whole broker with listeners on 127.0.0.1; what they say to each other goes through
-/// TCP, and can be held up between any two. An engine's own handles reach the partitions that it
-/// leads; [`client`](crate::client) finds the leader wherever it is, as every Kafka client does.
+/// Each is a complete broker with listeners on 127.0.0.1. Traffic between nodes uses TCP and can be
+/// blocked between any two. An engine's own handles reach only the partitions that it leads;
+/// [`client`](crate::client) finds the leader like any Kafka client.
 ///
 /// ```
 /// # use ottla::client::{NewRecord, Producer, ProducerConfig};
@@ -106,7 +105,7 @@ impl ClusterBuilder {
 pub struct EphemeralCluster {
     count: i32,
     pairs: Vec<(String, String)>,
-    /// The listeners of each node, once it has some: it comes back there.
+    /// Each node's listeners after its first start, which it reuses on restart.
     addresses: BTreeMap<i32, String>,
     engines: BTreeMap<i32, Engine>,
     net: Arc<Net>,
@@ -114,30 +113,30 @@ pub struct EphemeralCluster {
 }
 
 impl EphemeralCluster {
-    /// A node, while it runs.
+    /// Returns a node's engine if it is running.
     #[must_use]
     pub fn engine(&self, id: i32) -> Option<&Engine> {
         self.engines.get(&id)
     }
 
-    /// The addresses of the nodes that run, for clients.
+    /// The addresses of the running nodes, as bootstrap servers for clients.
     #[must_use]
     pub fn bootstrap(&self) -> String {
         let listeners = self.engines.values().flat_map(Engine::listeners);
         listeners.map(|one| one.bound.to_string()).collect::<Vec<_>>().join(",")
     }
 
-    /// Ends a node as the death of its process would.
+    /// Stops a node abruptly, as if its process were killed.
     pub async fn kill(&mut self, id: i32) {
         if let Some(engine) = self.engines.remove(&id) {
             engine.kill().await;
         }
     }
 
-    /// Starts a node that was killed, with the data that it had.
+    /// Restarts a killed node with its existing data.
     ///
     /// # Errors
-    /// What stopped the start.
+    /// Returns why the node failed to start.
     pub async fn start(&mut self, id: i32) -> Result<(), StartError> {
         if self.engines.contains_key(&id) || !(1..=self.count).contains(&id) {
             return Ok(());
@@ -145,7 +144,7 @@ impl EphemeralCluster {
         let any = "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
         let listeners = self.addresses.get(&id).cloned().unwrap_or_else(|| any.to_owned());
         let controllers: Vec<_> = self.net.state.lock().controllers.values().cloned().collect();
-        // the first one begins alone
+        // The first node bootstraps the cluster alone.
         let controllers =
             if controllers.is_empty() { "127.0.0.1:0".to_owned() } else { controllers.join(",") };
         let data = self.directory.path().join(id.to_string()).display().to_string();
@@ -176,12 +175,12 @@ impl EphemeralCluster {
         Ok(())
     }
 
-    /// From now on nothing gets through between two nodes. Clients still reach both.
+    /// Blocks all traffic between two nodes. Clients can still reach both.
     pub fn cut(&self, one: i32, other: i32) {
         self.net.state.lock().cuts.insert((one.min(other), one.max(other)));
     }
 
-    /// All nodes reach each other again; what was held up arrives.
+    /// Removes all network partitions. Blocked traffic is then delivered.
     pub fn heal(&self) {
         let waiting = {
             let mut state = self.net.state.lock();
@@ -191,10 +190,10 @@ impl EphemeralCluster {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Lets time pass for all nodes that run, as [`Clock::advance`](super::Clock::advance) does.
+    /// Advances the clocks of all running nodes, as [`Clock::advance`](super::Clock::advance) does.
     ///
     /// # Errors
-    /// A node has been stopped.
+    /// Fails if a node has been stopped.
     pub async fn advance(&self, duration: Duration) -> Result<(), EngineError> {
         let clocks: Vec<_> = self.engines.values().map(Engine::clock).collect();
         let advanced = join_all(clocks.iter().map(|clock| clock.advance(duration))).await;
@@ -214,7 +213,7 @@ impl EphemeralCluster {
     }
 }
 
-/// What is between the nodes.
+/// The network between the nodes, with its partitions.
 #[derive(Default)]
 struct Net {
     state: Mutex<State>,
@@ -222,16 +221,16 @@ struct Net {
 
 #[derive(Default)]
 struct State {
-    /// Who listens on a port.
+    /// The id of the node that listens on each port.
     ports: BTreeMap<u16, i32>,
     controllers: BTreeMap<i32, String>,
-    /// Between whom nothing gets through, the smaller id first.
+    /// The pairs of nodes that cannot reach each other, smaller id first.
     cuts: BTreeSet<(i32, i32)>,
     waiting: Vec<Waker>,
 }
 
 impl Net {
-    /// Ready unless something is between two nodes.
+    /// Ready unless the link from node `from` to the node at `port` is cut.
     fn poll_open(&self, from: i32, port: u16, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.state.lock();
         let to = state.ports.get(&port).copied().unwrap_or(from);
@@ -243,7 +242,7 @@ impl Net {
     }
 }
 
-/// How one node reaches the others.
+/// The transport by which one node reaches the others.
 struct Wire {
     from: i32,
     net: Arc<Net>,
@@ -264,7 +263,7 @@ impl Transport for Wire {
     }
 }
 
-/// A connection on which nothing moves while there is a cut.
+/// A connection that stalls while its link is cut.
 struct Stream {
     inner: Box<dyn ByteStream>,
     from: i32,

@@ -28,45 +28,45 @@ use ottla_core::record::RecordError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EngineError {
-    /// The engine has been stopped: the call comes too late, or its answer was lost with it.
+    /// The engine was stopped, either before the call or before it completed.
     Stopped,
-    /// More requests are under way than the engine has memory for.
+    /// The memory budget for in-flight requests is exhausted.
     Busy,
-    /// The batch is larger than any request may be (`socket.request.max.bytes`).
+    /// The batch exceeds the maximum request size (`socket.request.max.bytes`).
     TooLarge {
-        /// Bytes of the batch.
+        /// The size of the batch in bytes.
         bytes: usize,
-        /// Bytes allowed.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// The partition refused, or is not to be had.
+    /// The partition rejected the call or is unavailable.
     Partition(Refusal),
-    /// The records were not taken.
+    /// The records were rejected.
     Records {
-        /// Kafka's code.
+        /// The Kafka error code.
         code: ResponseError,
-        /// What is wrong, for the kinds of refusal that Kafka explains.
+        /// The error message, for errors that have one in Kafka.
         message: Option<String>,
-        /// The records at fault: index within the batch, and why.
+        /// The invalid records: each one's index in the batch, and the reason.
         records: Vec<(i32, Option<String>)>,
     },
-    /// The controller or a group's coordinator refused.
+    /// The controller or a group coordinator rejected the call.
     Refused {
-        /// Kafka's code.
+        /// The Kafka error code.
         code: ResponseError,
-        /// Why.
+        /// The error message, if any.
         message: Option<String>,
     },
-    /// The engine goes by the system's clocks, which nobody can advance.
+    /// The engine uses the system clocks, which cannot be advanced.
     ClockNotHeld,
-    /// What was read is not a record batch.
+    /// The data read is not a valid record batch.
     Unreadable(RecordError),
     /// The segment's file could not be read.
     Disk(io::ErrorKind),
 }
 
 impl EngineError {
-    /// Kafka's code.
+    /// Returns the Kafka error code.
     #[must_use]
     pub fn code(&self) -> ResponseError {
         match self {
@@ -81,14 +81,14 @@ impl EngineError {
         }
     }
 
-    /// Whether the same call may go well later, as Kafka's clients see it.
+    /// Whether the same call may succeed later, by the rules of Kafka's clients.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
-        // damage stays; Kafka's consumer reports it too, although the code says to try again
+        // Corruption is permanent. Kafka's consumer reports it too, although its code is retriable.
         !matches!(self, Self::Partition(Refusal::Damaged { .. })) && self.code().is_retriable()
     }
 
-    /// What an answer's code and text say.
+    /// Converts a response's error code and message to a result.
     pub(super) fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
         match ResponseError::try_from_code(code) {
             None => Ok(()),
@@ -96,7 +96,7 @@ impl EngineError {
         }
     }
 
-    /// The coordinator answered something else than was asked.
+    /// The error for a response that does not match the request.
     pub(super) fn unexpected() -> Self {
         Self::Refused { code: ResponseError::UnknownServerError, message: None }
     }
@@ -106,18 +106,18 @@ impl fmt::Display for EngineError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Stopped => f.write_str("the engine has been stopped"),
-            Self::Busy => f.write_str("the engine has no memory for another request"),
+            Self::Busy => f.write_str("the engine's memory budget for requests is exhausted"),
             Self::TooLarge { bytes, limit } => {
-                write!(f, "a batch of {bytes} bytes is above socket.request.max.bytes, {limit}")
+                write!(f, "a batch of {bytes} bytes exceeds socket.request.max.bytes, {limit}")
             }
             Self::Partition(refusal) => refusal.fmt(f),
             Self::Records { code, message: Some(text), .. }
             | Self::Refused { code, message: Some(text) } => write!(f, "{text} ({code})"),
-            Self::Records { code, .. } => write!(f, "the records were not taken: {code}"),
+            Self::Records { code, .. } => write!(f, "the records were rejected: {code}"),
             Self::Refused { code, .. } => code.fmt(f),
             Self::ClockNotHeld => f.write_str(
-                "the engine goes by the system's clock, which cannot be advanced; build it with a \
-                 held clock, or use an ephemeral one",
+                "the engine uses the system clock, which cannot be advanced; build it with a \
+                 held clock, or use an ephemeral engine",
             ),
             Self::Unreadable(error) => error.fmt(f),
             Self::Disk(kind) => write!(f, "the log could not be read: {kind}"),

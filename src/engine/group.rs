@@ -1,4 +1,5 @@
-//! A handle on a consumer group, and its committed offsets, by the messages of its coordinator.
+//! The consumer group handle and its committed offsets, implemented with messages to the
+//! coordinator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,16 +25,16 @@ use uuid::Uuid;
 use super::EngineError;
 use super::shared::Shared;
 
-/// The versions of the requests whose rules the coordinator goes by. Later ones of JoinGroup make
-/// a member come twice, for the sake of connections that break in between.
+/// The request versions whose rules the coordinator applies. Later JoinGroup versions make a member
+/// join twice, which only guards against broken connections.
 const VERSION: i16 = 8;
 const JOIN_VERSION: i16 = 3;
 
-/// How often a coordinator that is still loading is asked, and the pause in between.
+/// The number of attempts while a coordinator is loading, and the backoff between them.
 const TRIES: usize = 100;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A handle on a consumer group, whose members may come over TCP as well.
+/// A handle to a consumer group, which may also have members over TCP.
 ///
 /// ```
 /// # use ottla::{Batch, Engine, Offset};
@@ -56,7 +57,7 @@ pub struct Group {
     id: Arc<str>,
 }
 
-/// What a group has committed for a partition.
+/// A group's committed offset for a partition.
 ///
 /// ```
 /// # use ottla::{Batch, CommittedOffset, Engine, Offset};
@@ -79,16 +80,16 @@ pub struct Group {
 pub struct CommittedOffset {
     /// The next offset the group reads.
     pub offset: Offset,
-    /// What the member that committed it wrote beside it.
+    /// The metadata string committed with the offset.
     pub metadata: String,
 }
 
-/// Who a member is to its coordinator.
+/// A member's identity at its coordinator.
 #[derive(Clone, Debug)]
 pub(super) struct GroupMember {
-    /// Its id; empty for nobody in particular.
+    /// The member id; empty for a non-member.
     pub(super) id: StrBytes,
-    /// In which generation of the group; -1 if none.
+    /// The group generation; -1 if none.
     pub(super) generation: i32,
 }
 
@@ -103,11 +104,12 @@ impl Group {
         Self { shared, id: id.into() }
     }
 
-    /// Commits, for partitions of one topic, the offset the group shall read next. As with a Kafka
-    /// consumer that assigns itself its partitions, the group must have no members just then.
+    /// Commits the next offsets to read for partitions of one topic. As with a Kafka consumer that
+    /// uses manual assignment, the group must have no members at that time.
     ///
     /// # Errors
-    /// A partition does not exist, the group has members, or its coordinator cannot be asked.
+    /// Fails if a partition does not exist, the group has members, or its coordinator is
+    /// unavailable.
     pub async fn commit(
         &self,
         topic: &str,
@@ -160,11 +162,10 @@ impl Group {
         Ok(answer)
     }
 
-    /// What the group has committed for the partitions of a topic; those for which it has nothing
-    /// are left out.
+    /// Returns the group's committed offsets for a topic. Partitions without one are omitted.
     ///
     /// # Errors
-    /// The group's coordinator cannot be asked.
+    /// Fails if the group's coordinator is unavailable.
     pub async fn committed(
         &self,
         topic: &str,
@@ -197,7 +198,8 @@ impl Group {
         Ok(committed)
     }
 
-    /// Asks the coordinator, again while it loads its part of the offsets topic.
+    /// Sends a request to the coordinator, retrying while it loads its partition of the offsets
+    /// topic.
     pub(super) async fn ask(&self, request: &Request) -> Result<Response, EngineError> {
         self.ensure_coordinator().await?;
         for _ in 1..TRIES {
@@ -222,14 +224,14 @@ impl Group {
 
     pub(super) async fn ask_once(&self, request: Request) -> Result<Response, EngineError> {
         let (sender, receiver) = oneshot::channel();
-        // the asker may have gone away; what it asked for is done all the same
+        // The caller may be gone; the request took effect regardless.
         self.send(request, move |answer| drop(sender.send(answer)))?;
         receiver.await.map_err(|_| EngineError::Stopped)
     }
 
-    /// Tells the coordinator something, and does not wait for the answer.
+    /// Sends a request to the coordinator without waiting for the response.
     pub(super) fn tell(&self, request: Request) {
-        // an engine that has stopped has no coordinator to tell
+        // A stopped engine has no coordinator to notify.
         drop(self.send(request, drop));
     }
 
@@ -248,7 +250,7 @@ impl Group {
         &self.shared
     }
 
-    /// Its `group.id`.
+    /// The `group.id`.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.id
@@ -259,7 +261,7 @@ impl Group {
     }
 }
 
-/// Who asks, and by which version's rules.
+/// The caller identity and request version for an in-process request.
 pub(super) fn caller_of(request: &Request) -> Caller {
     let joins = matches!(request, Request::Join(_));
     Caller {

@@ -1,4 +1,4 @@
-//! What an administrator asks about groups: list, describe, delete.
+//! Group administration: list, describe and delete.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::group::caller_of;
 use super::{Admin, EngineError, Group};
 
-/// A group as it is listed.
+/// One entry in the list of groups.
 ///
 /// ```
 /// # use ottla::{Batch, Engine, GroupListing, Offset};
@@ -30,11 +30,12 @@ use super::{Admin, EngineError, Group};
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupListing {
-    /// Its id.
+    /// The group id.
     pub id: String,
-    /// Kafka's name of its state: `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Stable`.
+    /// The group state, as Kafka names it: `Empty`, `PreparingRebalance`, `CompletingRebalance`,
+    /// `Stable`.
     pub state: String,
-    /// What its members agree on: `consumer`; empty for one that has committed offsets alone.
+    /// The protocol type, such as `consumer`; empty for a group that has only committed offsets.
     pub protocol_type: String,
 }
 
@@ -59,13 +60,14 @@ pub struct GroupListing {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// Kafka's name of its state: `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Stable`.
+    /// The group state, as Kafka names it: `Empty`, `PreparingRebalance`, `CompletingRebalance`,
+    /// `Stable`.
     pub state: String,
-    /// What its members agree on: `consumer`.
+    /// The protocol type, such as `consumer`.
     pub protocol_type: String,
-    /// The assignor they chose; empty unless the group is stable.
+    /// The assignor that the members chose; empty unless the group is stable.
     pub protocol: String,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<GroupMemberDescription>,
 }
 
@@ -83,28 +85,28 @@ pub struct GroupDescription {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMemberDescription {
-    /// The id the coordinator gave it.
+    /// The member id, assigned by the coordinator.
     pub id: String,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it is; `in-process` for a member inside this process.
+    /// The member's host; `in-process` for a member inside this process.
     pub host: String,
-    /// The partitions it reads, by topic; empty unless the group is stable.
+    /// The assigned partitions by topic; empty unless the group is stable.
     pub assignment: BTreeMap<String, Vec<i32>>,
 }
 
 impl Admin {
-    /// Every group there is, in the order of their ids.
+    /// Lists all groups, sorted by id.
     ///
     /// # Errors
-    /// A coordinator is still reading its log after three seconds, or the engine has been stopped.
+    /// Fails if a coordinator is still loading after three seconds, or the engine has been stopped.
     pub async fn groups(&self) -> Result<Vec<GroupListing>, EngineError> {
         let request = Request::List { states: Vec::new(), types: Vec::new() };
         let caller = caller_of(&request);
         let (sender, receiver) = oneshot::channel();
-        // the asker may have gone away
+        // The caller may be gone.
         let done = move |listed| drop(sender.send(listed));
         self.shared().node()?.groups.list(caller, Vec::new(), Vec::new(), done);
         let listed = receiver.await.map_err(|_| EngineError::Stopped)?;
@@ -123,10 +125,10 @@ impl Admin {
 }
 
 impl Group {
-    /// Its state and its members, whether they are in this process or not.
+    /// Returns the group's state and members, both in-process and remote.
     ///
     /// # Errors
-    /// There is no such group, or its coordinator cannot be asked.
+    /// Fails if the group does not exist or its coordinator is unavailable.
     pub async fn describe(&self) -> Result<GroupDescription, EngineError> {
         let answer = self.ask(&Request::Describe(self.id().into())).await?;
         let Response::Describe(group) = answer else { return Err(EngineError::unexpected()) };
@@ -134,10 +136,10 @@ impl Group {
         Ok(GroupDescription::of(group))
     }
 
-    /// Deletes the group with all it has committed.
+    /// Deletes the group and its committed offsets.
     ///
     /// # Errors
-    /// There is no such group, it has members, or its coordinator cannot be asked.
+    /// Fails if the group does not exist or has members, or its coordinator is unavailable.
     pub async fn delete(&self) -> Result<(), EngineError> {
         let answer = self.ask(&Request::Delete(self.id().into())).await?;
         let Response::Delete(result) = answer else { return Err(EngineError::unexpected()) };
@@ -163,7 +165,7 @@ impl GroupDescription {
 impl GroupMemberDescription {
     fn of(member: DescribedGroupMember, consumer: bool) -> Self {
         let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        // what members of other kinds agree on is theirs alone
+        // Assignments of other protocol types are opaque.
         let bytes = member.member_assignment;
         let readable = consumer && !bytes.is_empty();
         let assigned = if readable { decode_assignment(&bytes).ok() } else { None };

@@ -1,4 +1,4 @@
-//! Where the logs lie, and how large they are.
+//! Log directories and the disk usage of their logs.
 
 use std::path::PathBuf;
 
@@ -25,11 +25,11 @@ use super::{Admin, EngineError};
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDir {
-    /// Its absolute path.
+    /// The directory's absolute path.
     pub path: PathBuf,
-    /// Whether it serves; one that failed does not until the engine starts again.
+    /// Whether the directory is online. A failed one stays offline until the engine restarts.
     pub online: bool,
-    /// The logs in it, by topic and partition; empty if it is offline.
+    /// The logs in the directory, by topic and partition; empty if it is offline.
     pub logs: Vec<LogSize>,
 }
 
@@ -51,22 +51,21 @@ pub struct LogDir {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSize {
-    /// Its topic; Kafka's own (`__consumer_offsets`) too.
+    /// The topic name, which may be an internal topic (`__consumer_offsets`).
     pub topic: String,
-    /// Its partition.
+    /// The partition index.
     pub partition: i32,
-    /// Bytes of its segments.
+    /// The total size of the log's segments in bytes.
     pub bytes: u64,
-    /// How far its end is ahead of the high watermark.
+    /// How far the log end offset is ahead of the high watermark.
     pub offset_lag: i64,
 }
 
 impl Admin {
-    /// The directories of `log.dirs`, each with the logs in it: what Kafka's DescribeLogDirs
-    /// answers.
+    /// Lists the directories of `log.dirs` with their logs, as Kafka's DescribeLogDirs does.
     ///
     /// # Errors
-    /// The engine has been stopped.
+    /// Fails if the engine has been stopped.
     pub async fn log_dirs(&self) -> Result<Vec<LogDir>, EngineError> {
         let node = self.shared().node()?;
         let listed = node.storage.list(&node.settings.log_dirs).await;
@@ -97,7 +96,7 @@ mod tests {
     fn log_dirs_are_listed_with_their_logs_and_one_that_failed_is_offline() {
         System::new().block_on(async {
             let data = tempfile::tempdir().expect("a directory");
-            // nothing can be made in a file
+            // A directory cannot be created below a regular file.
             let file = data.path().join("file");
             std::fs::write(&file, "").expect("written");
             let (good, bad) = (data.path().join("good"), file.join("bad"));

@@ -1,8 +1,8 @@
-//! A member of a consumer group inside the process: the classic protocol, spoken by messages to the
-//! coordinator, with records delivered to an actor.
+//! An in-process consumer group member. It speaks the classic protocol by messages to the
+//! coordinator, and delivers records to an actor.
 //!
-//! The rhythm is a Java consumer's with eager assignors: join, sync, read and heartbeat until the
-//! group rebalances, finish what is being delivered, commit, and join again.
+//! It follows the cycle of a Java consumer with an eager assignor: join, sync, read and heartbeat
+//! until the group rebalances, finish in-flight deliveries, commit, and rejoin.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,21 +30,21 @@ use super::{Delivery, EngineError, Group, Partition, ReadOptions, SubscriptionEn
 
 /// A consumer's `session.timeout.ms`.
 const SESSION_MS: i32 = 45_000;
-/// How long members may take to finish what they are at when the group rebalances.
+/// The rebalance timeout: how long members may take to finish their work and rejoin.
 const REBALANCE_MS: i32 = 60_000;
-/// How long this member takes for that, with time left to join.
+/// How long this member waits for in-flight deliveries, which leaves time to rejoin.
 const FINISH: Duration = Duration::from_secs(30);
-/// How often it says that it lives; offsets are committed at the same times.
+/// The heartbeat interval, which is also the offset commit interval.
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// The pause before a refused call is tried again.
+/// The backoff before a rejected call is retried.
 const PAUSE: Duration = Duration::from_millis(100);
-/// What it can divide partitions by, best liked first.
+/// The supported assignors, in order of preference.
 const ASSIGNORS: [Assignor; 3] = [Assignor::Range, Assignor::RoundRobin, Assignor::Sticky];
 
-/// A place in a consumer group; given up when this is dropped.
+/// A membership in a consumer group. Dropping it leaves the group.
 ///
-/// Offsets are committed about once a second, and when partitions are given away or the member
-/// leaves: records are delivered at least once.
+/// Offsets are committed about once a second, when partitions are revoked, and on `leave`. Records
+/// are delivered at least once.
 ///
 /// ```
 /// # use ottla::{Batch, Delivery, Engine, Membership, Offset};
@@ -69,7 +69,7 @@ const ASSIGNORS: [Assignor; 3] = [Assignor::Range, Assignor::RoundRobin, Assigno
 /// let member: Membership = billing.join(&["orders"], bill.recipient()).await?;
 /// assert_eq!(member.assignment()["orders"], [0]);
 /// assert_eq!(delivered.recv().await.expect("a delivery").records.len(), 1);
-/// // what it has dealt with is committed when it leaves
+/// leaving commits the offsets of the processed records
 /// member.leave().await?;
 /// assert_eq!(billing.committed("orders").await?[&0].offset, Offset(1));
 /// # engine.stop().await;
@@ -86,12 +86,11 @@ pub struct Membership {
 }
 
 impl Group {
-    /// Joins the group, beside members that come over TCP, and sends the records of the partitions
-    /// it is given to an actor: from the committed offset on, or else from the first record. Each
-    /// partition has at most one delivery under way. Answered when the first partitions are
-    /// assigned.
+    /// Joins the group, which may also have members over TCP, and sends the records of the assigned
+    /// partitions to an actor. Reading starts at the committed offset, or else at the earliest.
+    /// Each partition has at most one delivery in flight. Returns after the first assignment.
     ///
-    /// To be called on an actix arbiter, which then does the reading.
+    /// Must be called on an actix arbiter, which then does the reading.
     ///
     /// ```
     /// # use ottla::{Batch, Delivery, Engine, Offset};
@@ -121,7 +120,7 @@ impl Group {
     /// ```
     ///
     /// # Errors
-    /// The group does not take the member, or the engine has been stopped.
+    /// Fails if the group rejects the member or the engine has been stopped.
     pub async fn join(
         &self,
         topics: &[&str],
@@ -150,7 +149,7 @@ impl Group {
 }
 
 impl Membership {
-    /// The partitions it has now, by topic.
+    /// The currently assigned partitions, by topic.
     #[must_use]
     pub fn assignment(&self) -> BTreeMap<String, Vec<i32>> {
         let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
@@ -161,19 +160,19 @@ impl Membership {
         assignment
     }
 
-    /// Waits until the member has other partitions than when this was last called.
+    /// Waits until the member has received a new assignment since the last call.
     ///
     /// # Errors
-    /// The membership has ended.
+    /// Fails if the membership has ended.
     pub async fn reassigned(&mut self) -> Result<(), SubscriptionEnd> {
         let ended = SubscriptionEnd::Failed(EngineError::Stopped);
         self.assigned.changed().await.map_err(|_| ended)
     }
 
-    /// Finishes the deliveries under way, commits, and leaves the group.
+    /// Finishes in-flight deliveries, commits, and leaves the group.
     ///
     /// # Errors
-    /// Why the membership had ended before.
+    /// Returns the cause if the membership had already ended.
     pub async fn leave(mut self) -> Result<(), SubscriptionEnd> {
         self.leave.send_replace(true);
         (&mut self.task).await.unwrap_or(Err(SubscriptionEnd::Failed(EngineError::Stopped)))
@@ -182,21 +181,21 @@ impl Membership {
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        // the member's own drop tells the coordinator
+        // Dropping the task's `Member` notifies the coordinator.
         self.task.abort();
     }
 }
 
-/// Where the next delivery of each partition begins, and where that was when last committed.
+/// The offset at which each partition's next delivery starts.
 type Positions = Arc<Mutex<BTreeMap<TopicPartition, Offset>>>;
 
-/// How a stretch of reading ended.
+/// Why a period of consuming ended.
 enum Turn {
-    /// The group rebalances.
+    /// The group is rebalancing.
     Rejoin,
-    /// The coordinator does not know the member any more: nothing can be committed.
+    /// The coordinator no longer knows the member, so nothing can be committed.
     Fenced,
-    /// It was asked to leave.
+    /// The application asked to leave the group.
     Leave,
 }
 
@@ -215,7 +214,7 @@ impl Member {
         self.group.ensure_coordinator().await.map_err(SubscriptionEnd::Failed)?;
         loop {
             let Some(counts) = self.join().await.map_err(SubscriptionEnd::Failed)? else {
-                // the group has moved on meanwhile
+                // The join must be retried, for example because another rebalance has begun.
                 tokio::time::sleep(PAUSE).await;
                 continue;
             };
@@ -227,8 +226,8 @@ impl Member {
         }
     }
 
-    /// One round of JoinGroup and SyncGroup; none if it must be tried again. Returns how many
-    /// partitions the topics had, if this member leads the group.
+    /// Runs one round of JoinGroup and SyncGroup. Returns `None` if it must be retried, otherwise
+    /// the topics' partition counts, which are empty unless this member is the group leader.
     async fn join(&mut self) -> Result<Option<PartitionCounts>, EngineError> {
         let Response::Join(joined) = self.ask(Request::Join(self.join_request())).await? else {
             return Err(EngineError::unexpected());
@@ -282,7 +281,8 @@ impl Member {
             .with_protocols(ASSIGNORS.map(protocol).into())
     }
 
-    /// Whether an answer to JoinGroup or SyncGroup is a good one; an error if it never will be.
+    /// Whether a JoinGroup or SyncGroup response is a success; false means retry. Fails on a
+    /// permanent error.
     fn goes_on(&mut self, code: i16) -> Result<bool, EngineError> {
         match ResponseError::try_from_code(code) {
             None => Ok(true),
@@ -300,7 +300,7 @@ impl Member {
         }
     }
 
-    /// As the group's leader: who gets what.
+    /// Computes the assignment, as the group leader.
     fn divide(
         &self,
         joined: &JoinGroupResponse,
@@ -339,7 +339,7 @@ impl Member {
         Ok(topics.filter_map(count).collect())
     }
 
-    /// Delivers the records of the partitions it has, until something changes.
+    /// Delivers the records of the assigned partitions until the member must rejoin or leave.
     async fn work(&mut self, counts: &PartitionCounts) -> Result<Turn, SubscriptionEnd> {
         let positions: Positions = Arc::default();
         let (stop, stopping) = watch::channel(false);
@@ -361,7 +361,9 @@ impl Member {
         stop.send_replace(true);
         let finish = async { while tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(FINISH, finish).await.is_err() {
-            tracing::warn!("a subscriber takes too long: its partitions are given away");
+            tracing::warn!(
+                "subscriber is too slow to finish its deliveries: revoking its partitions"
+            );
         }
         if !matches!(turn, Ok(Turn::Fenced)) {
             self.commit(&positions, &mut committed).await;
@@ -369,7 +371,7 @@ impl Member {
         turn
     }
 
-    /// Heartbeats and commits; returns when the reading must stop.
+    /// Sends heartbeats and commits offsets. Returns when consuming must stop.
     async fn watch(
         &mut self,
         counts: &PartitionCounts,
@@ -384,7 +386,7 @@ impl Member {
                 _ = leaving.wait_for(|leave| *leave) => return Ok(Turn::Leave),
                 Some(ended) = tasks.join_next() => match ended {
                     Ok(SubscriptionEnd::Failed(error)) if error.is_retriable() => {
-                        // the topic is gone, or has fewer partitions: the group sorts it out
+                        // The topic was deleted or has fewer partitions; a rebalance resolves that.
                         return Ok(Turn::Rejoin);
                     }
                     Ok(end) => return Err(end),
@@ -403,7 +405,7 @@ impl Member {
 
     async fn beat(&self, counts: &PartitionCounts) -> Result<Option<Turn>, EngineError> {
         if self.counts(counts.keys().cloned())? != *counts {
-            // the leader sees that there is something to divide anew
+            // The group leader triggers a rebalance when partition counts change.
             return Ok(Some(Turn::Rejoin));
         }
         let request = HeartbeatRequest::default()
@@ -418,12 +420,12 @@ impl Member {
             Some(ResponseError::UnknownMemberId | ResponseError::IllegalGeneration) => {
                 Some(Turn::Fenced)
             }
-            // a coordinator that is being rebuilt is asked again with the next beat
+            // If the coordinator is restarting, the next heartbeat retries.
             _ => None,
         })
     }
 
-    /// From where each partition is read: the committed offset, or else the first.
+    /// The starting offset of each partition: the committed offset, or else the earliest.
     async fn begin(&self) -> Result<BTreeMap<TopicPartition, Offset>, EngineError> {
         let mut begin = BTreeMap::new();
         for topic in &self.topics {
@@ -440,7 +442,8 @@ impl Member {
         Ok(begin)
     }
 
-    /// Commits what was delivered since the last time. What cannot be committed is delivered again.
+    /// Commits the offsets delivered since the last commit. Records that cannot be committed are
+    /// redelivered.
     async fn commit(
         &self,
         positions: &Positions,
@@ -457,7 +460,7 @@ impl Member {
                 continue;
             }
             if let Err(error) = self.group.commit_as(&self.identity, topic, &changed).await {
-                tracing::debug!(%topic, %error, "offsets are not committed");
+                tracing::debug!(%topic, %error, "offset commit failed");
                 return;
             }
         }
@@ -486,8 +489,8 @@ impl Drop for Member {
     }
 }
 
-/// Reads one partition and delivers what it finds, until `stopping` says so; a delivery under way
-/// is finished first.
+/// Reads one partition and delivers its records until `stopping` is set. An in-flight delivery is
+/// finished first.
 async fn read_on(
     partition: Partition,
     key: TopicPartition,

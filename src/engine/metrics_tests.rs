@@ -1,4 +1,4 @@
-//! Metrics and health checks, as whoever scrapes them sees them.
+//! Tests of metrics and health checks, as a scraper sees them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use super::*;
 
-/// Sends `request` as it is; the status and the body of the answer.
+/// Sends `request` verbatim. Returns the status and body of the response.
 async fn send(address: SocketAddr, request: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).await.expect("connected");
     stream.write_all(request.as_bytes()).await.expect("sent");
@@ -31,7 +31,7 @@ async fn get(engine: &Engine, path: &str) -> (u16, String) {
     send(address, &format!("GET {path} HTTP/1.1\r\nHost: test\r\n\r\n")).await
 }
 
-/// The values of a page, by name and labels as they are written.
+/// The samples of a metrics page, keyed by name and labels as written.
 struct Page(BTreeMap<String, f64>);
 
 impl Page {
@@ -41,7 +41,7 @@ impl Page {
         Self::parse(&text)
     }
 
-    /// Reads the text format, and refuses what Prometheus would.
+    /// Parses the text format, and panics on anything that Prometheus would reject.
     fn parse(text: &str) -> Self {
         let (mut values, mut families) = (BTreeMap::new(), BTreeSet::new());
         let mut family = (String::new(), String::new());
@@ -110,7 +110,7 @@ fn the_numbers_are_those_of_the_topics_and_groups() {
         let page = Page::of(&engine).await;
         let records = "kafka_server_brokertopicmetrics_messagesin_total";
         assert_eq!(page.value(&format!("{records}{{topic=\"t\"}}")), 13.0);
-        // each offset that the group has committed is a record, too
+        // Each committed offset is a record too.
         assert_eq!(page.value(records), 15.0);
         assert_eq!(page.value("ottla_topic_records{topic=\"t\"}"), 13.0);
         assert!(page.value("ottla_topic_log_bytes{topic=\"t\"}") > 0.0);
@@ -131,7 +131,7 @@ fn the_numbers_are_those_of_the_topics_and_groups() {
         assert_eq!(page.value("ottla_actors{kind=\"partition\"}"), 3.0);
         assert_eq!(page.value("kafka_log_logmanager_offlinelogdirectorycount"), 0.0);
 
-        // nothing is said of a topic that has gone
+        // A deleted topic has no metrics.
         engine.admin().delete_topic("t").await.expect("deleted");
         let page = Page::of(&engine).await;
         assert!(!page.0.keys().any(|key| key.contains("topic=\"t\"") && !key.contains("group")));
@@ -148,7 +148,7 @@ fn requests_connections_and_what_is_read_are_counted() {
         let admin = Admin::start(ClientConfig::new(&address)).expect("started");
         let offsets = BTreeMap::from([(0, Offset(0))]);
         engine.group("other").commit("t", &offsets).await.expect("committed");
-        // a group that nobody has
+        // This group does not exist.
         let request = messages::DeleteGroupsRequest::default()
             .with_groups_names(vec![messages::GroupId("g".into())]);
         admin.ask(Route::Any, request).await.expect("answered");
@@ -186,7 +186,7 @@ fn health_checks_answer_with_one_line_and_the_server_has_limits() {
         assert_eq!(send(address, "POST /metrics HTTP/1.1\r\nHost: test\r\n\r\n").await.0, 405);
         let long = format!("GET /healthz HTTP/1.1\r\nLong: {}\r\n\r\n", "a".repeat(8 << 20));
         let mut stream = TcpStream::connect(address).await.expect("connected");
-        // it is refused before its end, so that the rest may not get through
+        // The request is rejected before its end, so the write may fail.
         _ = stream.write_all(long.as_bytes()).await;
         let mut answer = Vec::new();
         _ = stream.read_to_end(&mut answer).await;
@@ -208,7 +208,7 @@ fn a_broker_that_lost_its_cluster_lives_and_is_not_ready() {
         let engine = |id| cluster.engine(id).expect("runs");
         let topic = NewTopic::new("t").partitions(6);
         engine(1).admin().create_topic(topic).await.expect("created");
-        // who coordinates a group knows its lag in partitions that others lead, too
+        // A group's coordinator also reports its lag for partitions that other brokers lead.
         let producer = ProducerConfig::new(&cluster.bootstrap());
         let producer = Producer::start(producer).expect("started");
         for partition in 0..6 {
@@ -252,7 +252,7 @@ fn a_broker_that_lost_its_cluster_lives_and_is_not_ready() {
     });
 }
 
-/// The names of metrics in a text, as they stand in queries and in the manual.
+/// The metric names in a text, such as dashboard queries or the manual.
 fn names(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !(c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_'));
     let ours = |word: &&str| {
@@ -265,7 +265,7 @@ fn names(text: &str) -> BTreeSet<&str> {
 #[test]
 fn the_board_and_the_manual_name_what_is_there() {
     System::new().block_on(async {
-        // a partition with one replica has fewer in sync than it is to have, which is a trouble
+        // With one replica, the partition is below its minimum ISR, which is reported as a problem.
         let engine = watched().config("min.insync.replicas", 2).start().await.expect("started");
         let topic = engine.topic("t").acks(Acks::Leader);
         topic.append(Batch::value("a")).await.expect("appended");
@@ -298,7 +298,7 @@ fn the_board_and_the_manual_name_what_is_there() {
         let manual = include_str!("../../docs/monitoring.md");
         let rows: String = manual.lines().filter(|line| line.starts_with("| `")).collect();
         let mut told = names(&rows);
-        // no actor has failed
+        // This metric is absent because no actor has failed.
         assert!(told.remove("ottla_actor_failure_time_seconds"));
         assert_eq!(told, there);
         engine.stop().await;
@@ -308,8 +308,8 @@ fn the_board_and_the_manual_name_what_is_there() {
 #[test]
 fn a_broker_that_waits_for_its_cluster_is_not_ready() {
     System::new().block_on(async {
-        // the voters have to be known before any of them listens, so the ports are fixed: this
-        // address is no other process's
+        // The voters must be known before any listens, so the ports are fixed. The address is
+        // unique to this process.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let host = format!("127.77.{high}.{low}");
         let starting = Engine::ephemeral()
@@ -336,7 +336,7 @@ fn a_broker_that_waits_for_its_cluster_is_not_ready() {
         assert_eq!(ask("/healthz").await, (200, "alive\n".to_owned()));
         assert!(ask("/metrics").await.1.contains("\nottla_ready 0\n"));
         starting.abort();
-        // its directory goes with it
+        // Aborting the start also removes its directory.
         assert!(starting.await.is_err());
     });
 }

@@ -1,16 +1,16 @@
-//! A broker inside an actix application, and the typed ways to use it.
+//! A broker embedded in an actix application, and its typed API.
 //!
-//! | file | what it gives |
+//! | file | provides |
 //! |---|---|
-//! | `builder` | settings to a running [`Engine`] |
-//! | `topic`, `append`, `read` | handles on topics and partitions; records in and out |
+//! | `builder` | starts an [`Engine`] from settings |
+//! | `topic`, `append`, `read` | topic and partition handles; appends and reads |
 //! | `subscribe` | batches pushed to an actor, one at a time |
-//! | `group`, `member` | committed offsets; a place in a consumer group |
+//! | `group`, `member` | committed offsets; consumer group membership |
 //! | `admin`, `group_admin`, `log_dirs` | topics and settings; groups; log directories |
 //! | `cluster` | several engines that form a cluster, for tests |
-//! | `clock` | the time it goes by, and how a test lets it pass |
+//! | `clock` | the engine's clock, which tests can advance |
 //!
-//! Nothing here has state of Kafka's: every call is one message to the actor that has it.
+//! This module holds no broker state: every call is one message to the actor that owns the state.
 
 mod admin;
 mod append;
@@ -67,10 +67,10 @@ use shared::Shared;
 
 /// A running broker inside this process.
 ///
-/// It lives on arbiters of its own, so that the application's actors and the broker's do not wait
-/// for each other; with [`EngineBuilder::on_current_arbiter`] on the caller's, where an append
-/// wakes no other thread. [`Engine::stop`] gives back its threads, files and memory; an engine that
-/// is dropped stops by itself, as long as the actix system still runs.
+/// By default it runs on its own arbiters, so that the application's actors and the broker's do not
+/// block each other. With [`EngineBuilder::on_current_arbiter`] it runs on the caller's, where an
+/// append wakes no other thread. [`Engine::stop`] releases its threads, files and memory. A dropped
+/// engine stops in the background, provided that the actix system is still running.
 ///
 /// ```
 /// # use ottla::{Batch, Engine};
@@ -91,29 +91,29 @@ use shared::Shared;
 /// ```
 pub struct Engine {
     shared: Arc<Shared>,
-    /// None once it is being stopped.
+    /// `None` once shutdown has begun.
     running: Option<Running>,
 }
 
-/// What a stop takes down.
+/// The resources that a shutdown releases.
 struct Running {
     broker: Broker,
     directory: Option<TempDir>,
-    /// All of its data is in that directory.
+    /// Whether all data is in the temporary directory, and so can be discarded.
     discards: bool,
 }
 
 impl Engine {
-    /// A broker to be set up; without settings it listens on port 9092 and keeps its data in
-    /// `data/` below the current directory, as the binary does.
+    /// Returns a builder for a broker. By default it listens on port 9092 and stores its data in
+    /// `data/` under the current directory, as the binary does.
     pub fn builder() -> EngineBuilder {
         EngineBuilder::new()
     }
 
-    /// A broker for a test: in a temporary directory, which goes when it stops, on a free port of
-    /// 127.0.0.1 and on one core. Any number of them can run in one process, each with a
-    /// [`clock`](Self::clock) of its own that the test can advance. It waits for no disk: what it
-    /// keeps would survive its process, not a loss of power.
+    /// Returns a builder for a test broker: one core, a free port on 127.0.0.1, and a temporary
+    /// directory that is removed on stop. Any number can run in one process, each with its own
+    /// [`clock`](Self::clock) that the test can advance. It never fsyncs: its data would survive a
+    /// process crash but not a power loss.
     ///
     /// ```
     /// # fn main() -> Result<(), ottla::StartError> {
@@ -129,26 +129,26 @@ impl Engine {
         EngineBuilder::ephemeral()
     }
 
-    /// A cluster for a test: so many engines in this process, which can be killed, started again
-    /// and cut off from each other.
+    /// Returns a builder for a test cluster of `count` engines in this process. They can be killed,
+    /// restarted and partitioned from each other.
     ///
-    /// An engine of an application becomes a node of a real cluster by the same settings as every
-    /// other broker: `controller.quorum.voters`, or `controller.quorum.bootstrap.servers`.
+    /// To make an embedded engine a node of a real cluster, use the same settings as for any
+    /// broker: `controller.quorum.voters` or `controller.quorum.bootstrap.servers`.
     pub fn ephemeral_cluster(count: u8) -> ClusterBuilder {
         ClusterBuilder::new(count)
     }
 
-    /// Starts a broker from settings that are already put together; to be called inside a running
-    /// actix system. Returns when it serves.
+    /// Starts a broker from complete settings, and returns once it is serving. Must be called
+    /// inside a running actix system.
     ///
     /// # Errors
-    /// What stopped the start, with what to do about it.
+    /// Returns why the start failed and what to do about it.
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let broker = Broker::start(Arc::new(settings), Arc::new(RealDisk)).await?;
         Ok(Self::over(broker, None))
     }
 
-    /// How many nodes agree on the metadata.
+    /// The number of voters in the metadata quorum.
     fn voters(&self) -> i32 {
         let voters = self.running.as_ref().map_or(0, |running| running.broker.voters().len());
         i32::try_from(voters).unwrap_or(i32::MAX)
@@ -158,7 +158,7 @@ impl Engine {
         self.running.as_ref()?.broker.controller_address()
     }
 
-    /// Ends as the death of its process would.
+    /// Stops abruptly, as if the process were killed.
     async fn kill(mut self) {
         self.shared.stop();
         if let Some(running) = self.running.take() {
@@ -176,39 +176,39 @@ impl Engine {
         Self { shared, running: Some(Running { broker, directory, discards }) }
     }
 
-    /// A handle on a topic, whether or not it exists yet: with `auto.create.topics.enable` the
-    /// first append creates it. Handles and their clones are cheap and may outlive the engine,
-    /// which they then report as stopped.
+    /// Returns a handle to a topic, which need not exist yet: with `auto.create.topics.enable`, the
+    /// first append creates it. Handles are cheap to create and clone. They may outlive the engine,
+    /// and then report it as stopped.
     #[must_use]
     pub fn topic(&self, name: impl AsRef<str>) -> Topic {
         Topic::new(Arc::clone(&self.shared), name.as_ref())
     }
 
-    /// A handle on a consumer group: its committed offsets, and a place in it.
+    /// Returns a handle to a consumer group, for committing offsets and joining.
     #[must_use]
     pub fn group(&self, id: impl AsRef<str>) -> Group {
         Group::new(Arc::clone(&self.shared), id.as_ref())
     }
 
-    /// The time it goes by, which a test can let pass.
+    /// Returns the engine's clock, which a test can advance.
     #[must_use]
     pub fn clock(&self) -> Clock {
         Clock::new(Arc::clone(&self.shared))
     }
 
-    /// Topics and their settings.
+    /// Returns a handle for administering topics and settings.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(Arc::clone(&self.shared))
     }
 
-    /// The listeners, with the ports they were bound to; none if it was started without.
+    /// The listeners with their bound ports; empty if the engine was started without a listener.
     #[must_use]
     pub fn listeners(&self) -> &[Arc<Listener>] {
         self.running.as_ref().map_or(&[], |running| running.broker.listeners())
     }
 
-    /// Where metrics and health checks are served, if `ottla.metrics.listener` is set.
+    /// The address that serves metrics and health checks, if `ottla.metrics.listener` is set.
     ///
     /// ```
     /// # fn main() -> Result<(), ottla::StartError> {
@@ -232,23 +232,22 @@ impl Engine {
         self.running.as_ref().map_or(Duration::ZERO, |running| running.broker.ready_after())
     }
 
-    /// Returns when the broker cannot go on: every log directory has failed, or its metadata. All
-    /// that is left to do is [`Engine::stop`], and to start it again; [`Engine::why_lost`] says
-    /// what happened.
+    /// Resolves on a fatal error: all log directories have failed, or the metadata has. The only
+    /// remedy is [`Engine::stop`] and a new start. [`Engine::why_lost`] gives the cause.
     pub async fn lost(&self) {
         if let Some(running) = &self.running {
             running.broker.lost().await;
         }
     }
 
-    /// Why the broker cannot go on, if that is so.
+    /// The cause of the broker's fatal error, if there was one.
     #[must_use]
     pub fn why_lost(&self) -> Option<Arc<str>> {
         self.running.as_ref().and_then(|running| running.broker.node().guardian.lost().why())
     }
 
-    /// Stops in order: accepts no more, finishes requests in flight, closes the logs and marks
-    /// them clean. Appends that are not answered by then, and all calls from now on, end with
+    /// Shuts down cleanly: stops accepting, finishes in-flight requests, closes the logs and marks
+    /// them clean. Appends not completed by then, and all later calls, fail with
     /// [`EngineError::Stopped`].
     pub async fn stop(mut self) {
         self.shared.stop();
@@ -281,11 +280,11 @@ impl Drop for Engine {
         let Some(running) = self.running.take() else { return };
         if running.directory.is_none() {
             tracing::warn!(
-                "an engine is dropped without stop().await: if the program ends now, the next \
-                 start has to recover its logs"
+                "engine dropped without stop().await: if the program exits now, the next start \
+                 has to recover its logs"
             );
         }
-        // nothing may block here: the application's own arbiter sees to it
+        // Drop must not block, so the application's system arbiter runs the shutdown.
         if let Some(system) = actix::System::try_current() {
             system.arbiter().spawn(running.stop());
         }

@@ -1,4 +1,4 @@
-//! Records out of a partition: the messages of a fetch and of ListOffsets.
+//! Reads records and offsets from a partition, with the messages that Fetch and ListOffsets use.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use super::{EngineError, Partition, Record};
 /// A consumer's `max.partition.fetch.bytes`.
 const MAX_BYTES: u32 = 1 << 20;
 
-/// What one batch may unpack to: as much as the broker takes when it looks into one.
+/// The maximum decompressed size of a batch, the same as when the broker inspects one.
 const UNPACKED_LIMIT: usize = 256 << 20;
 
-/// How a read goes.
+/// Options for a read.
 ///
 /// ```
 /// # use ottla::{Batch, Engine, Offset, ReadOptions};
@@ -33,7 +33,7 @@ const UNPACKED_LIMIT: usize = 256 << 20;
 /// # let engine = Engine::ephemeral().without_listener().start().await?;
 /// let log = engine.topic("log").partition(0);
 /// log.append(["a", "b"].into_iter().collect()).await?;
-/// // waits up to five seconds for a kilobyte, of which there is not so much
+/// waits up to five seconds for a kilobyte, which is not there yet
 /// let options = ReadOptions { min_bytes: 1_000, ..ReadOptions::wait(Duration::from_secs(5)) };
 /// let waiting = actix::spawn(log.read_with(Offset(0), options));
 /// log.append(Batch::value([0_u8; 1_000])).await?;
@@ -45,13 +45,14 @@ const UNPACKED_LIMIT: usize = 256 << 20;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadOptions {
-    /// The most to read from the log, compressed batches as they lie there; the first batch comes
-    /// whole even if it is larger. `fetch.max.bytes` is the broker's own bound. Less may come of
-    /// what is not in memory, while others append.
+    /// The maximum bytes to read from the log, counting compressed batches at their stored size.
+    /// The first batch is returned whole even if it is larger. The broker's `fetch.max.bytes` also
+    /// applies. A read of data that is not in memory may return less while others append.
     pub max_bytes: u32,
-    /// How long to wait if there is too little.
+    /// How long to wait if fewer than `min_bytes` are available.
     pub wait: Duration,
-    /// How much there must be for the answer not to wait; records of an older segment do not wait.
+    /// The number of bytes that satisfies the read without waiting. Reads from an older segment
+    /// never wait.
     pub min_bytes: u32,
 }
 
@@ -70,7 +71,7 @@ impl ReadOptions {
     }
 }
 
-/// What was read of a partition.
+/// The result of reading a partition.
 ///
 /// ```
 /// # use ottla::{Engine, Offset, Read};
@@ -82,7 +83,7 @@ impl ReadOptions {
 /// let read: Read = log.read(Offset(1)).await?;
 /// assert_eq!(read.records[0].value.as_deref(), Some(&b"b"[..]));
 /// assert_eq!((read.next_offset, read.high_watermark), (Offset(2), Offset(2)));
-/// // at the end of the log there is nothing, and that is no error
+/// reading at the end of the log returns no records, not an error
 /// assert!(log.read(read.next_offset).await?.records.is_empty());
 /// # engine.stop().await;
 /// # Ok(())
@@ -91,17 +92,17 @@ impl ReadOptions {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Read {
-    /// The records, in the order of their offsets.
+    /// The records, in offset order.
     pub records: Vec<Record>,
-    /// Where to read on.
+    /// The offset for the next read.
     pub next_offset: Offset,
-    /// Everything below is committed; nothing above can be read yet.
+    /// The high watermark: all records below it are committed, and later ones cannot be read yet.
     pub high_watermark: Offset,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start: Offset,
 }
 
-/// A record found by its time.
+/// A record found by timestamp.
 ///
 /// ```
 /// # use ottla::{Batch, Engine, Offset, TimedOffset};
@@ -127,17 +128,17 @@ pub struct TimedOffset {
     pub timestamp: i64,
 }
 
-/// Kafka's timestamps with a meaning (`ListOffsetsRequest`).
+/// Kafka's special timestamps (`ListOffsetsRequest`).
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
 impl Partition {
-    /// Reads up to 1 MiB of records from `offset` on, without waiting: at the end of the log there
-    /// are none.
+    /// Reads up to 1 MiB of records starting at `offset`, without waiting. Returns no records at
+    /// the end of the log.
     ///
     /// # Errors
-    /// The offset is outside the log, the partition does not exist or cannot be read now, or the
-    /// engine has been stopped.
+    /// Fails if the offset is out of range, the partition does not exist or cannot be read now, or
+    /// the engine has been stopped.
     pub fn read(
         &self,
         offset: Offset,
@@ -145,7 +146,7 @@ impl Partition {
         self.read_with(offset, ReadOptions::default())
     }
 
-    /// Reads records from `offset` on.
+    /// Reads records starting at `offset`, with the given options.
     ///
     /// ```
     /// # use ottla::{Batch, Engine, Offset, ReadOptions};
@@ -168,7 +169,7 @@ impl Partition {
     /// ```
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// Fails like [`Self::read`].
     pub fn read_with(
         &self,
         offset: Offset,
@@ -185,33 +186,33 @@ impl Partition {
         }
     }
 
-    /// The first offset of the log.
+    /// Returns the log start offset.
     ///
     /// # Errors
-    /// The partition does not exist or cannot be read now, or the engine has been stopped.
+    /// Fails if the partition does not exist or cannot be read now, or the engine has been stopped.
     pub async fn earliest(&self) -> Result<Offset, EngineError> {
         self.list(EARLIEST).await.map(|found| found.map_or(Offset::ZERO, |found| found.offset))
     }
 
-    /// The offset that the next record to be read will have: everything below is committed.
+    /// Returns the high watermark: the offset after the last committed record.
     ///
     /// # Errors
-    /// As [`Self::earliest`].
+    /// Fails like [`Self::earliest`].
     pub async fn latest(&self) -> Result<Offset, EngineError> {
         self.list(LATEST).await.map(|found| found.map_or(Offset::ZERO, |found| found.offset))
     }
 
-    /// The first record that is not older than `timestamp`, in milliseconds since 1970.
+    /// Finds the first record at or after `timestamp`, in milliseconds since 1970.
     ///
     /// # Errors
-    /// As [`Self::earliest`].
+    /// Fails like [`Self::earliest`].
     pub async fn at_or_after(&self, timestamp: i64) -> Result<Option<TimedOffset>, EngineError> {
         let found = self.list(timestamp.max(0)).await?;
         Ok(found.map(|found| TimedOffset { offset: found.offset, timestamp: found.timestamp }))
     }
 
-    /// Deletes all records before an offset, [`latest`](Self::latest) for all there are; returns
-    /// the partition's new start.
+    /// Deletes all records before `offset`; pass [`latest`](Self::latest) to delete all. Returns
+    /// the new log start offset.
     ///
     /// ```
     /// # use ottla::{Batch, Engine, Offset};
@@ -229,8 +230,8 @@ impl Partition {
     /// ```
     ///
     /// # Errors
-    /// The offset is behind the end of the log, the topic is one of Kafka's own, or as
-    /// [`Self::earliest`].
+    /// Fails if the offset is beyond the end of the log or the topic is internal, and otherwise
+    /// like [`Self::earliest`].
     pub async fn delete_records_before(&self, offset: Offset) -> Result<Offset, EngineError> {
         let (reply, answer) = ReplyPort::oneshot();
         self.deliver(DeleteRecords { before: offset, reply })?;
@@ -263,7 +264,7 @@ impl Partition {
         let watcher = FetchWatcher { wait: Arc::clone(&wait), index: 0, deadline_ms };
         self.deliver(Watch { seen: outcome.limit, watcher })?;
         let watching = Watching(self, wait);
-        // woken, or the time is over: either way what there is now is read
+        // Whether woken or timed out, read what is available now.
         _ = clock.timeout(options.wait, woken).await;
         drop(watching);
         self.fetch_once(from, options).await
@@ -295,19 +296,20 @@ impl Partition {
     }
 }
 
-/// A watcher that a read has left in its partition; it goes with the read, however that ends.
+/// A guard that removes a read's watcher from its partition, however the read ends.
 struct Watching<'a>(&'a Partition, Arc<FetchWait>);
 
 impl Drop for Watching<'_> {
     fn drop(&mut self) {
         if self.1.close().ended_by.is_none() {
-            // an engine that has stopped has no watchers either
+            // A stopped engine has no watchers to remove.
             _ = self.0.deliver(Unwatch(Arc::clone(&self.1)));
         }
     }
 }
 
-/// The records at and behind `from`: a batch comes whole, even if the first of it is older.
+/// Decodes the records from offset `from` on. Batches are read whole, so earlier records are
+/// skipped.
 fn decode(from: Offset, outcome: ReadOutcome) -> Result<Read, EngineError> {
     let mut read = Read {
         records: Vec::new(),

@@ -1,4 +1,4 @@
-//! What all handles on one engine share.
+//! The state shared by all handles of one engine.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,11 +13,11 @@ use ottla_core::partition::Refusal;
 
 use super::EngineError;
 
-/// The broker, and whether it still runs.
+/// The broker, and whether it is still running.
 pub(super) struct Shared {
     node: Arc<Node>,
     stopped: AtomicBool,
-    /// When offsets were last set without a member of their group.
+    /// When offsets were last committed by a non-member of their group.
     pub(super) set_by_hand: SetByHand,
 }
 
@@ -30,12 +30,12 @@ impl Shared {
         self.stopped.store(true, Ordering::Release);
     }
 
-    /// The time the broker goes by.
+    /// The broker's clock.
     pub(super) fn clock(&self) -> &Clock {
         self.node.cores.clock()
     }
 
-    /// The broker, as long as it runs.
+    /// Returns the broker, or an error if it has been stopped.
     pub(super) fn node(&self) -> Result<&Arc<Node>, EngineError> {
         if self.stopped.load(Ordering::Acquire) {
             Err(EngineError::Stopped)
@@ -44,7 +44,8 @@ impl Shared {
         }
     }
 
-    /// Waits until there is memory for a request of `bytes`, under the limit that connections have.
+    /// Waits for a memory permit for a request of `bytes`, under the same limits as network
+    /// requests.
     pub(super) async fn admit(&self, bytes: usize) -> Result<MemoryPermit, EngineError> {
         let node = self.node()?;
         let limit = usize::try_from(node.settings.socket_request_max_bytes).unwrap_or(0);
@@ -54,7 +55,7 @@ impl Shared {
         Ok(node.credits.take(Purpose::Request, bytes).await)
     }
 
-    /// Hands a message to a partition; one that cannot be delivered is answered with a refusal.
+    /// Sends a message to a partition, or rejects it if it cannot be delivered.
     pub(super) fn deliver<M>(&self, partition: &TopicPartition, message: M)
     where
         M: Refusable + Message + Send + 'static,

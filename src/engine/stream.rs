@@ -1,4 +1,4 @@
-//! Records as a stream, for programs that pull them and have no actor to push them to.
+//! Records as a stream, for programs that pull them instead of having them pushed to an actor.
 
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use ottla_core::base::Offset;
@@ -7,13 +7,12 @@ use super::subscribe::{LONG_POLL, recover};
 use super::{EngineError, Partition, ReadOptions, Record};
 
 impl Partition {
-    /// The records from an offset on, and those that come later. Nothing is read ahead of what is
-    /// asked for but the rest of one read, and nothing is committed: whoever cannot deal with a
-    /// record now takes the next one later, and calls [`Group::commit`](super::Group::commit) when
-    /// it likes.
+    /// Streams the records starting at an offset, including future ones. It buffers only the rest
+    /// of one read and commits nothing: poll at your own pace, and call
+    /// [`Group::commit`](super::Group::commit) when you choose.
     ///
-    /// An offset that retention has overtaken moves to the first record. The stream ends behind an
-    /// error that does not pass: the topic is deleted, or the engine stopped.
+    /// If retention has deleted the offset, the stream skips to the earliest record. It ends after
+    /// a permanent error: the topic was deleted or the engine stopped.
     ///
     /// ```
     /// # use ottla::{Batch, Engine, Offset};

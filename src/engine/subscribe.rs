@@ -1,5 +1,5 @@
-//! Batches pushed to an actor: one task for each partition, which reads only when the actor has
-//! dealt with what it was sent before.
+//! Pushes batches to an actor. Each partition has one task, which reads again only after the actor
+//! has processed the previous batch.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,17 +13,18 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::{EngineError, Partition, Read, ReadOptions, Record, Topic};
 
-/// How long one long poll lasts.
+/// The maximum wait of one long poll.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(10);
 
-/// The pause before a refused read is tried again, a client's `retry.backoff.ms`.
+/// The backoff before a rejected read is retried, like a client's `retry.backoff.ms`.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How often new partitions are looked for.
+/// The interval for discovering new partitions.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Subscription → subscriber, awaited: records of one partition. The next of that partition come
-/// when the handler's result is there: for a `ResponseFuture`, when the future has resolved.
+/// The message that carries one partition's records to a subscriber. That partition's next delivery
+/// is sent once the handler's result is ready: for a `ResponseFuture`, once the future has
+/// resolved.
 ///
 /// ```
 /// # use ottla::{Batch, Delivery, Engine, StartAt};
@@ -60,19 +61,19 @@ const LOOK: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, Message, PartialEq, Eq)]
 #[rtype(result = "()")]
 pub struct Delivery {
-    /// The topic.
+    /// The topic name.
     pub topic: TopicName,
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
-    /// The records, in the order of their offsets; never none.
+    /// The records, in offset order; never empty.
     pub records: Vec<Record>,
-    /// Where a subscription resumes behind them.
+    /// The offset at which to resume after these records.
     pub next_offset: Offset,
-    /// Everything below is committed: what is left to read is the difference to `next_offset`.
+    /// The partition's high watermark. Its distance from `next_offset` is the remaining lag.
     pub high_watermark: Offset,
 }
 
-/// From where a subscription begins.
+/// Where a subscription starts.
 ///
 /// ```
 /// # use ottla::{Delivery, Engine, Offset, StartAt};
@@ -107,12 +108,12 @@ pub struct Delivery {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartAt {
-    /// The first record there is.
+    /// Start at the earliest available record.
     Earliest,
-    /// What is appended from now on.
+    /// Start with the next record appended.
     Latest,
-    /// These offsets, by partition; partitions that are not named begin at their first record. An
-    /// offset that retention has overtaken moves to the first record.
+    /// Start at these offsets, by partition. Partitions not listed, and offsets that retention has
+    /// deleted, start at the earliest record.
     Offsets(BTreeMap<i32, Offset>),
 }
 
@@ -149,7 +150,7 @@ pub enum StartAt {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubscriptionEnd {
-    /// The subscriber is gone.
+    /// The subscriber actor has stopped.
     SubscriberGone,
     /// The log cannot be read, or the engine has been stopped.
     Failed(EngineError),
@@ -166,13 +167,13 @@ impl fmt::Display for SubscriptionEnd {
 
 impl std::error::Error for SubscriptionEnd {}
 
-/// Where the next delivery of each partition begins.
+/// The offset at which each partition's next delivery starts.
 type Positions = Arc<Mutex<BTreeMap<i32, Offset>>>;
 
-/// A running subscription; it ends when this is dropped.
+/// A running subscription. Dropping it ends the subscription.
 ///
-/// Records are delivered at least once: those of a delivery whose handler has not answered when the
-/// subscription ends come again if it resumes at [`Subscription::positions`].
+/// Records are delivered at least once: a delivery whose handler has not finished when the
+/// subscription ends is repeated on resuming at [`Subscription::positions`].
 ///
 /// ```
 /// # use ottla::{Batch, Delivery, Engine, Offset, StartAt};
@@ -196,7 +197,7 @@ type Positions = Arc<Mutex<BTreeMap<i32, Offset>>>;
 /// let first = Bill(sender.clone()).start().recipient();
 /// let subscription = orders.subscribe(first, StartAt::Earliest).await?;
 /// delivered.recv().await.expect("a delivery");
-/// // it ends here, and another goes on from there
+/// end this subscription, and resume from its positions with another
 /// let positions = subscription.unsubscribe();
 /// let second = Bill(sender).start().recipient();
 /// let subscription = orders.subscribe(second, StartAt::Offsets(positions)).await?;
@@ -211,19 +212,19 @@ type Positions = Arc<Mutex<BTreeMap<i32, Offset>>>;
 pub struct Subscription {
     positions: Positions,
     task: JoinHandle<SubscriptionEnd>,
-    /// Once it is known.
+    /// Why the subscription ended, once that is known.
     end: Option<SubscriptionEnd>,
 }
 
 impl Topic {
-    /// Sends the records of every partition to an actor, also of partitions that are added later.
-    /// Each partition has at most one delivery under way, of at most 1 MiB as it lies in the log;
-    /// partitions do not wait for each other.
+    /// Sends the records of every partition to an actor, including partitions added later. Each
+    /// partition has at most one delivery in flight, of at most 1 MiB as stored in the log.
+    /// Partitions do not wait for each other.
     ///
-    /// To be called on an actix arbiter, which then does the reading.
+    /// Must be called on an actix arbiter, which then does the reading.
     ///
     /// # Errors
-    /// The topic does not exist and cannot be created, or the engine has been stopped.
+    /// Fails if the topic does not exist and cannot be created, or the engine has been stopped.
     pub async fn subscribe(
         &self,
         subscriber: Recipient<Delivery>,
@@ -254,22 +255,22 @@ impl Topic {
 }
 
 impl Subscription {
-    /// Where the next delivery of each partition begins: what to keep in order to resume.
+    /// The offset at which each partition's next delivery starts. Save these to resume later.
     #[must_use]
     pub fn positions(&self) -> BTreeMap<i32, Offset> {
         self.positions.lock().clone()
     }
 
-    /// Ends the subscription and says where to resume. A delivery that has not been handled by then
-    /// is not counted.
+    /// Ends the subscription and returns the offsets to resume from. A delivery not yet handled
+    /// counts as undelivered.
     #[must_use = "dropping the subscription ends it too"]
     pub fn unsubscribe(self) -> BTreeMap<i32, Offset> {
         self.task.abort();
         self.positions()
     }
 
-    /// Waits until the subscription ends by itself. Then [`positions`](Self::positions) says where
-    /// another subscriber resumes, for instance the same actor when it has been started again.
+    /// Waits until the subscription ends by itself. [`positions`](Self::positions) then gives the
+    /// offsets from which another subscriber, such as the restarted actor, can resume.
     pub async fn ended(&mut self) -> SubscriptionEnd {
         if let Some(end) = &self.end {
             return end.clone();
@@ -286,10 +287,10 @@ impl Drop for Subscription {
     }
 }
 
-/// What the tasks of one subscription share.
+/// The state shared by the tasks of one subscription.
 struct Pump {
     topic: Topic,
-    /// Shared: each clone of a recipient widens the subscriber's mailbox.
+    /// Shared rather than cloned, because each clone of a recipient raises the mailbox's capacity.
     subscriber: Arc<Recipient<Delivery>>,
     positions: Positions,
 }
@@ -311,7 +312,7 @@ impl Pump {
             }
             match tokio::time::timeout(LOOK, tasks.join_next()).await {
                 Ok(Some(Ok(end))) => return end,
-                // a task that panicked, or a topic that has no partitions any more
+                // A task panicked, or the topic no longer has partitions.
                 Ok(Some(Err(_)) | None) => {
                     return SubscriptionEnd::Failed(EngineError::unexpected());
                 }
@@ -338,7 +339,7 @@ impl Pump {
     }
 }
 
-/// Reads on from `from` and delivers what is found; returns where to go on.
+/// Reads from `from` and delivers the records. Returns the next offset.
 async fn next(
     partition: &Partition,
     subscriber: &Recipient<Delivery>,
@@ -353,7 +354,8 @@ async fn next(
     deliver(partition, subscriber, read).await
 }
 
-/// Sends what was read, and waits until the subscriber is done with it; returns where to go on.
+/// Delivers the records read and waits until the subscriber has processed them. Returns the next
+/// offset.
 pub(super) async fn deliver(
     partition: &Partition,
     subscriber: &Recipient<Delivery>,
@@ -376,7 +378,8 @@ pub(super) async fn deliver(
     }
 }
 
-/// What to do about a refused read: from where to try again, after a pause.
+/// Handles a failed read: backs off and returns the offset to retry from, or fails on a permanent
+/// error.
 pub(super) async fn recover(
     partition: &Partition,
     error: EngineError,
@@ -384,7 +387,7 @@ pub(super) async fn recover(
 ) -> Result<Offset, EngineError> {
     if error.code() == kafka_protocol::error::ResponseError::OffsetOutOfRange {
         let first = partition.earliest().await?;
-        // ahead of the log, it waits for the log to get there
+        // If the offset is beyond the end of the log, wait for the log to reach it.
         tokio::time::sleep(if first > from { Duration::ZERO } else { PAUSE }).await;
         return Ok(from.max(first));
     }

@@ -1,4 +1,4 @@
-//! The engine's calls against a real broker inside the test.
+//! Tests of the engine API against a real in-process broker.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::*;
 
-/// Runs `test` with engines that have no listener: one with a thread of its own, and one on the
-/// arbiter of the test.
+/// Runs `test` with two engines without listeners: one on its own thread, one on the test's
+/// arbiter.
 fn with_engine(test: impl AsyncFn(&Engine)) {
     System::new().block_on(async {
         let apart = Engine::ephemeral().without_listener();
@@ -52,7 +52,7 @@ fn records_come_back_as_they_went_in() {
         assert_eq!((second.timestamp, &second.value), (9, &None));
         assert_eq!((read.next_offset, read.high_watermark), (Offset(2), Offset(2)));
 
-        // from the middle of a batch
+        // Read from the middle of a batch.
         let read = partition.read(Offset(1)).await.expect("read");
         assert_eq!(read.records.len(), 1);
         let found = partition.at_or_after(8).await.expect("listed").expect("found");
@@ -99,7 +99,7 @@ fn a_key_has_its_partition() {
             assert_eq!(appended.partition, expected, "{key}");
             assert_eq!(topic.partition_for(key).map(|it| it.index()), Ok(expected));
         }
-        // several keys have no partition of their own
+        // A batch with mixed keys is assigned round-robin.
         let mut mixed = Batch::keyed("a", "first");
         mixed.push(Some(b"b"), Some(b"second"));
         let turns = [topic.append(mixed.clone()).await, topic.append(mixed).await];
@@ -112,7 +112,7 @@ fn a_key_has_its_partition() {
 fn appends_keep_the_order_in_which_they_began() {
     with_engine(async |engine| {
         let partition = engine.topic("t").partition(0);
-        // more than a handle may have in flight
+        // More appends than a handle may have in flight.
         let tasks: Vec<_> = (0..500)
             .map(|n: i64| actix::spawn(partition.append(Batch::value(n.to_string()))))
             .collect();
@@ -169,7 +169,7 @@ fn every_handle_says_that_its_engine_has_stopped() {
         let (clock, fresh) = (engine.clock(), engine.topic("fresh"));
         let (seen, _deliveries) = mpsc::unbounded_channel();
         let subscriber = Slow { seen }.start().recipient();
-        // asked for before, carried out behind
+        // This future is created before the stop but polled after it.
         let late = topic.append(Batch::value("late"));
         engine.stop().await;
 
@@ -234,7 +234,7 @@ fn a_setting_that_does_not_fit_is_named() {
     });
 }
 
-/// Hands on what it gets, and is done with it when it is told so.
+/// A subscriber that forwards each delivery and completes it only when signalled.
 struct Slow {
     seen: mpsc::UnboundedSender<(Delivery, oneshot::Sender<()>)>,
 }
@@ -248,7 +248,7 @@ impl Handler<Delivery> for Slow {
 
     fn handle(&mut self, delivery: Delivery, _: &mut Context<Self>) -> Self::Result {
         let (done, is_done) = oneshot::channel();
-        // the test may have seen enough
+        // The test may have stopped listening.
         drop(self.seen.send((delivery, done)));
         Box::pin(async move { drop(is_done.await) })
     }
@@ -268,14 +268,14 @@ fn a_subscriber_gets_the_next_batch_when_it_is_done_and_can_resume() {
         assert_eq!((first.partition, first.next_offset), (0, Offset(1)));
         topic.append(Batch::value("b")).await.expect("appended");
         topic.append(Batch::value("c")).await.expect("appended");
-        // nothing comes while the first is not done with
+        // Nothing is delivered until the first delivery is acknowledged.
         let early = tokio::time::timeout(Duration::from_millis(50), deliveries.recv()).await;
         assert!(early.is_err());
         done.send(()).expect("waited for");
         let (second, _kept) = deliveries.recv().await.expect("delivered");
         assert_eq!((second.records.len(), second.records[0].offset), (2, Offset(1)));
 
-        // the second was not acknowledged, so it comes again
+        // The second delivery was not acknowledged, so it is repeated.
         let positions = subscription.unsubscribe();
         assert_eq!(positions, BTreeMap::from([(0, Offset(1))]));
         let again = topic.subscribe(slow.recipient(), StartAt::Offsets(positions)).await;
@@ -285,7 +285,7 @@ fn a_subscriber_gets_the_next_batch_when_it_is_done_and_can_resume() {
     });
 }
 
-/// Panics at a value that says so, and hands on all others.
+/// A subscriber that panics on the value `panic` and forwards all others.
 struct Fragile(mpsc::UnboundedSender<Delivery>);
 
 impl Actor for Fragile {
@@ -297,8 +297,8 @@ impl Handler<Delivery> for Fragile {
 
     fn handle(&mut self, delivery: Delivery, _: &mut Context<Self>) {
         let fatal = |record: &Record| record.value.as_deref() == Some(b"panic");
-        assert!(!delivery.records.iter().any(fatal), "asked to");
-        // the test may have seen enough
+        assert!(!delivery.records.iter().any(fatal), "deliberate panic");
+        // The test may have stopped listening.
         drop(self.0.send(delivery));
     }
 }
@@ -316,12 +316,12 @@ fn a_subscriber_that_died_is_started_again_where_it_was() {
         topic.append(Batch::value("panic")).await.expect("appended");
         topic.append(Batch::value("c")).await.expect("appended");
         assert_eq!(subscription.ended().await, SubscriptionEnd::SubscriberGone);
-        // it can be asked again, and knows what was dealt with
+        // `ended` can be called again, and the positions reflect what was processed.
         assert_eq!(subscription.ended().await, SubscriptionEnd::SubscriberGone);
         let mut positions = subscription.positions();
         assert_eq!(positions, BTreeMap::from([(0, Offset(1))]));
 
-        // whoever starts it again decides what becomes of the record that it fell over
+        // The caller that restarts the subscriber decides whether to skip the poison record.
         positions.insert(0, Offset(2));
         let again = Fragile(sender).start().recipient();
         let again = topic.subscribe(again, StartAt::Offsets(positions)).await;
@@ -346,12 +346,12 @@ fn a_sealed_batch_is_appended_again_and_again() {
             assert_eq!(appended.first_offset, Offset(2 * turn));
             partitions.push(appended.partition);
         }
-        // it still has a key, and so a partition
+        // A sealed batch keeps its key, and so its partition.
         let own = topic.partition_for("k").expect("there is one");
         assert_eq!(partitions, [own.index(); 3]);
         let read = own.read(Offset(0)).await.expect("read");
         assert_eq!(values(&read), [b"v"; 3]);
-        // what Kafka would refuse is refused
+        // Sealed batches are still validated as in Kafka.
         let compacted = NewTopic::new("c").config("cleanup.policy", "compact");
         engine.admin().create_topic(compacted).await.expect("created");
         let keyless = Batch::value("v").sealed();
@@ -400,7 +400,7 @@ fn committed_offsets_are_the_groups() {
     });
 }
 
-/// Hands on what it gets.
+/// A subscriber that forwards each delivery.
 struct Quick(mpsc::UnboundedSender<Delivery>);
 
 impl Actor for Quick {
@@ -411,7 +411,7 @@ impl Handler<Delivery> for Quick {
     type Result = ();
 
     fn handle(&mut self, delivery: Delivery, _: &mut Context<Self>) {
-        // the test may have seen enough
+        // The test may have stopped listening.
         drop(self.0.send(delivery));
     }
 }
@@ -471,7 +471,7 @@ fn members_share_the_partitions_of_a_group_and_take_over_where_one_left() {
     });
 }
 
-/// A consumer of librdkafka's in group `g`, killed when it is let go; none if it is not installed.
+/// A kcat consumer in group `g`, killed on drop. `member` returns `None` if kcat is not installed.
 struct Kcat(std::process::Child);
 
 impl Kcat {
@@ -486,7 +486,7 @@ impl Kcat {
 
 impl Drop for Kcat {
     fn drop(&mut self) {
-        // it may have ended
+        // The process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }
@@ -532,7 +532,7 @@ fn an_ephemeral_engine_in_a_directory_of_the_tests_own_keeps_its_data() {
         let engine = start().await.expect("started");
         engine.topic("t").append(Batch::value("v")).await.expect("appended");
         engine.stop().await;
-        // it was closed in order
+        // The shutdown was clean.
         assert!(directory.path().join(".kafka_cleanshutdown").exists());
         let engine = start().await.expect("started again");
         let read = engine.topic("t").partition(0).read(Offset(0)).await.expect("read");
@@ -561,7 +561,7 @@ fn refusals_have_their_numbers() {
     with_engine(async |engine| {
         let topic = engine.topic("x");
         let large = topic.append(Batch::value(vec![0; 3_000_000])).await.expect_err("refused");
-        assert!(large.to_string().contains("above max.message.bytes of x, 1048588"), "{large}");
+        assert!(large.to_string().contains("exceed max.message.bytes of x, 1048588"), "{large}");
         let none = topic.partition(9).append(Batch::value("v")).await.expect_err("refused");
         assert!(none.to_string().starts_with("x has no partition 9, it has 1"), "{none}");
     });

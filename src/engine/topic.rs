@@ -1,4 +1,4 @@
-//! Handles on a topic and its partitions.
+//! Handles to a topic and its partitions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use tokio::sync::{Mutex, Semaphore};
 use super::shared::Shared;
 use super::{Acks, EngineError};
 
-/// Appends one handle may have in flight, as many as a connection may have requests.
+/// The maximum in-flight appends per handle, the same as the in-flight requests per connection.
 const MAX_IN_FLIGHT: usize = 128;
 
-/// How long acks=all waits if nothing else is said: the producers' `request.timeout.ms`.
+/// The default timeout for acks=all: the producers' `request.timeout.ms`.
 const TIMEOUT_MS: u32 = 30_000;
 
-/// A handle on a topic. Clones share its limit of 128 appends in flight, beyond which an append
-/// waits its turn, as the requests of one connection do.
+/// A handle to a topic. Clones share its limit of 128 in-flight appends; further appends queue, as
+/// the requests of one connection do.
 ///
 /// ```
 /// # use ottla::{Acks, Batch, Engine, NewTopic};
@@ -32,7 +32,7 @@ const TIMEOUT_MS: u32 = 30_000;
 /// engine.admin().create_topic(NewTopic::new("orders").partitions(3)).await?;
 /// let orders = engine.topic("orders").acks(Acks::Leader);
 /// let appended = orders.append(Batch::keyed("table 4", "one espresso")).await?;
-/// // a key has its partition, the same as with Kafka's Java producer
+/// a key maps to the same partition as with Kafka's Java producer
 /// assert_eq!(orders.partition_for("table 4")?.index(), appended.partition);
 /// # engine.stop().await;
 /// # Ok(())
@@ -50,12 +50,12 @@ struct Inner {
     shared: Arc<Shared>,
     name: TopicName,
     in_flight: Arc<Semaphore>,
-    /// Held from taking permits to sending.
+    /// Held from acquiring permits until sending, which keeps appends in order.
     gate: Mutex<()>,
     turn: AtomicUsize,
 }
 
-/// A handle on one partition of a topic.
+/// A handle to one partition of a topic.
 ///
 /// ```
 /// # use ottla::{Batch, Engine, Offset};
@@ -86,38 +86,38 @@ impl Topic {
         Self { inner, acks: Acks::default(), timeout_ms: TIMEOUT_MS }
     }
 
-    /// Its name.
+    /// The topic name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.inner.name
     }
 
-    /// The same topic, with appends answered when `acks` says so; [`Acks::All`] if nothing is said.
+    /// Sets when appends through this handle are acknowledged. The default is [`Acks::All`].
     #[must_use]
     pub fn acks(mut self, acks: Acks) -> Self {
         self.acks = acks;
         self
     }
 
-    /// The same topic, with appends of [`Acks::All`] waiting for replicas up to `timeout`, rounded
-    /// to milliseconds; 30 seconds if nothing is said.
+    /// Sets how long appends with [`Acks::All`] wait for replicas, in whole milliseconds. The
+    /// default is 30 seconds.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         self
     }
 
-    /// A handle on one partition, whether or not it exists.
+    /// Returns a handle to one partition, which need not exist.
     #[must_use]
     pub fn partition(&self, index: i32) -> Partition {
         Partition { topic: self.clone(), index }
     }
 
-    /// The partition of a key, the same that Kafka's Java producer picks; it changes when
-    /// partitions are added.
+    /// Returns the partition for a key, the same that Kafka's Java producer picks. It can change
+    /// when partitions are added.
     ///
     /// # Errors
-    /// There is no such topic, or the engine has been stopped.
+    /// Fails if the topic does not exist or the engine has been stopped.
     pub fn partition_for(&self, key: impl AsRef<[u8]>) -> Result<Partition, EngineError> {
         match self.partition_count()? {
             0 => Err(Refusal::UnknownPartition.into()),
@@ -125,10 +125,10 @@ impl Topic {
         }
     }
 
-    /// How many partitions it has; 0 if it does not exist.
+    /// Returns the number of partitions; 0 if the topic does not exist.
     ///
     /// # Errors
-    /// The engine has been stopped.
+    /// Fails if the engine has been stopped.
     pub fn partition_count(&self) -> Result<i32, EngineError> {
         let image = self.shared().node()?.image.load();
         let count = image.topic(self.name()).map_or(0, |topic| topic.partitions.len());
@@ -159,10 +159,10 @@ impl Topic {
         TopicPartition { topic: Arc::clone(&self.inner.name), partition }
     }
 
-    /// The partition whose turn it is.
+    /// Picks the next partition, round-robin.
     ///
     /// # Errors
-    /// There is no such topic.
+    /// Fails if the topic does not exist.
     pub(super) fn next_partition(&self) -> Result<i32, EngineError> {
         let count = usize::try_from(self.partition_count()?).unwrap_or(0);
         let turn = self.inner.turn.fetch_add(1, Ordering::Relaxed);
@@ -170,7 +170,7 @@ impl Topic {
         Ok(i32::try_from(index).unwrap_or(0))
     }
 
-    /// Creates the topic if it does not exist and `auto.create.topics.enable` lets it, as a
+    /// Creates the topic if it does not exist and `auto.create.topics.enable` allows it, as a
     /// producer's Metadata request does.
     pub(super) async fn ensure_exists(&self) -> Result<(), EngineError> {
         let node = self.shared().node()?;
@@ -201,13 +201,13 @@ impl fmt::Debug for Topic {
 }
 
 impl Partition {
-    /// Its topic.
+    /// The partition's topic.
     #[must_use]
     pub fn topic(&self) -> &Topic {
         &self.topic
     }
 
-    /// Its number.
+    /// The partition index.
     #[must_use]
     pub fn index(&self) -> i32 {
         self.index

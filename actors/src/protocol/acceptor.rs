@@ -22,37 +22,37 @@ use super::transport::Incoming;
 use super::{ConnectionInfo, Hosts, Listener, spare};
 use crate::runtime::{Cores, Epitaph, ExitReason, monotonic_ms, sleep, tell};
 
-/// The pause after the first failed accept of a streak; doubled up to [`LONGEST_PAUSE`].
+/// The backoff after the first of a series of failed accepts; doubles up to [`MAX_BACKOFF`].
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often it may be said that there are too many connections.
+/// The minimum interval between warnings that the connection limit is reached.
 const SAY_AGAIN_MS: u64 = 60_000;
 
-/// Connections of one wake-up that stay on this core as visitors. Where more wait, they come
-/// faster than one core may be able to serve them.
+/// The number of connections per wake-up that start on this core. If more are waiting, they may be
+/// arriving faster than one core can serve them.
 const FEW: usize = 8;
 
-/// How sockets are set up.
+/// Options for listening sockets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SocketOptions {
-    /// `socket.send.buffer.bytes`; none leaves it to the system.
+    /// `socket.send.buffer.bytes`; `None` uses the OS default.
     pub send_buffer: Option<usize>,
-    /// `socket.receive.buffer.bytes`; none leaves it to the system.
+    /// `socket.receive.buffer.bytes`; `None` uses the OS default.
     pub receive_buffer: Option<usize>,
     /// `socket.listen.backlog.size`.
     pub backlog: i32,
 }
 
-/// So many connections may wait to be accepted, whatever the setting says. When thousands of
-/// clients come back at once and there is no room for them, the system lets them believe that they
-/// are connected, and resets them when they speak.
+/// The minimum listen backlog, regardless of the setting. If thousands of clients reconnect at once
+/// and the backlog overflows, the kernel lets their connects succeed and resets them when they
+/// first send data.
 const LEAST_BACKLOG: i32 = 4096;
 
 /// Binds a listening socket.
 ///
 /// # Errors
-/// The address is in use or not of this machine.
+/// Fails if the address is in use or is not a local address.
 pub fn bind(address: SocketAddr, options: &SocketOptions) -> io::Result<std::net::TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
@@ -61,7 +61,7 @@ pub fn bind(address: SocketAddr, options: &SocketOptions) -> io::Result<std::net
         // [::] serves IPv4 clients too, as Java's sockets do
         socket.set_only_v6(false)?;
     }
-    // accepted sockets inherit all of this
+    // Accepted sockets inherit these options.
     socket.set_tcp_nodelay(true)?;
     socket.set_keepalive(true)?;
     if let Some(bytes) = options.receive_buffer {
@@ -75,29 +75,29 @@ pub fn bind(address: SocketAddr, options: &SocketOptions) -> io::Result<std::net
     Ok(socket.into())
 }
 
-/// What an acceptor works with; kept over its restarts.
+/// The resources of an acceptor, which survive its restarts.
 pub struct AcceptorParts {
     /// The bound socket.
     pub socket: std::net::TcpListener,
-    /// What is known of the listener.
+    /// The listener's description.
     pub listener: Arc<Listener>,
-    /// The limits it accepts under.
+    /// The connection limits to enforce.
     pub quotas: Arc<ConnectionQuotas>,
-    /// The hosts it hands sockets to.
+    /// The hosts that accepted sockets are handed to.
     pub hosts: Arc<Hosts>,
 }
 
-/// One listening socket.
+/// The actor that accepts connections on one listening socket.
 ///
-/// Lives on core 0; owned by the broker's guardian; blocks on nothing. After a panic it goes on
-/// with the same socket: clients wait in the backlog meanwhile.
+/// Runs on core 0 under the broker's supervisor and never blocks. After a panic it restarts with
+/// the same socket; clients wait in the backlog meanwhile.
 pub struct Acceptor {
     parts: Arc<AcceptorParts>,
     epitaph: Epitaph,
 }
 
 impl Acceptor {
-    /// An acceptor that starts accepting when it is started.
+    /// Creates an acceptor, which begins accepting when the actor starts.
     #[must_use]
     pub fn new(parts: Arc<AcceptorParts>, epitaph: Epitaph) -> Self {
         Self { parts, epitaph }
@@ -131,7 +131,7 @@ impl Handler<StopAccepting> for Acceptor {
 }
 
 async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
-    #[expect(deprecated, reason = "sound for a listener of std's, which keeps its descriptor")]
+    #[expect(deprecated, reason = "sound for a std listener, which keeps its file descriptor")]
     let socket = AsyncFd::with_interest(parts.socket.try_clone()?, Interest::READABLE)?;
     let listener = &*parts.listener.name;
     let mut pause = FIRST_PAUSE;
@@ -155,7 +155,7 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
                 pause = FIRST_PAUSE;
                 in_a_row += 1;
                 if spare::is_kept(stream.as_fd()) {
-                    // closed at once: its client learns of it, and tries again
+                    // Close at once, so that the client notices and retries.
                     spare::refused(listener, None);
                     continue;
                 }
@@ -169,7 +169,7 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
                 if Trouble::of(&error) == Trouble::Shortage {
                     spare::refused(listener, Some(&error));
                 } else if pause == FIRST_PAUSE {
-                    tracing::error!(listener, %error, "cannot accept connections, trying again");
+                    tracing::error!(listener, %error, "cannot accept connections, retrying");
                 }
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(LONGEST_PAUSE);
@@ -178,7 +178,7 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
     }
 }
 
-/// Says, once in a while, that no more connections are accepted.
+/// Logs a rate-limited warning that the connection limit is reached.
 fn say_full(parts: &AcceptorParts, said_ms: &mut Option<u64>) {
     let now = monotonic_ms();
     if said_ms.is_some_and(|said| now < said + SAY_AGAIN_MS) {
@@ -192,22 +192,23 @@ fn say_full(parts: &AcceptorParts, said_ms: &mut Option<u64>) {
         open,
         peer = peer.map(tracing::field::display),
         of_peer,
-        "max.connections is reached: new clients wait for a connection to close",
+        "max.connections reached: new clients wait until a connection closes",
     );
 }
 
-/// Accepts without making the connection known to the event loop here: it lives elsewhere.
+/// Accepts a connection without registering it with this core's event loop, because it may be
+/// served elsewhere.
 fn accept(socket: &std::net::TcpListener) -> io::Result<(std::net::TcpStream, SocketAddr)> {
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let (stream, peer) = rustix::net::acceptfrom_with(socket, flags)?;
     let peer = peer.and_then(|peer| SocketAddr::try_from(peer).ok());
-    // a peer that is gone already has no address
+    // A peer that has already disconnected has no address.
     let peer = peer.ok_or(io::ErrorKind::ConnectionAborted)?;
     Ok((stream.into(), peer))
 }
 
-/// Whether an accept failed because of the one connection it would have returned: it is gone, or
-/// its network has told of an error already, which Linux passes on here (`accept(2)`).
+/// Whether an accept error concerns only the pending connection: it was closed, or it has a pending
+/// network error, which Linux reports here (`accept(2)`).
 fn is_of_one_connection(error: &io::Error) -> bool {
     const OF_ONE: [Errno; 14] = [
         Errno::CONNABORTED,
@@ -223,7 +224,7 @@ fn is_of_one_connection(error: &io::Error) -> bool {
         Errno::OPNOTSUPP,
         Errno::NETUNREACH,
         Errno::TIMEDOUT,
-        // a firewall's rule
+        // Forbidden by a firewall rule.
         Errno::PERM,
     ];
     match error.raw_os_error() {
@@ -232,7 +233,7 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     }
 }
 
-/// Gives a connection its place; none if its peer has too many.
+/// Admits a connection under the quotas. Returns `None` if its IP address has too many connections.
 pub(super) fn admit(
     quotas: &Arc<ConnectionQuotas>,
     listener: &Arc<Listener>,
@@ -242,14 +243,14 @@ pub(super) fn admit(
         Ok(permit) => Some((Arc::new(ConnectionInfo::new(peer, Arc::clone(listener))), permit)),
         Err(limit) => {
             let listener = &*listener.name;
-            tracing::info!(%peer, listener, limit, "connection rejected: too many of its peer");
+            tracing::info!(%peer, listener, limit, "connection rejected: too many connections from this IP address");
             None
         }
     }
 }
 
-/// Hands a socket to the host of this core, which costs no other core a wake-up, or where there
-/// are `many` to that of the next core.
+/// Hands a socket to this core's host, which avoids waking another core. If `many` connections are
+/// arriving, picks the next core round-robin instead.
 fn hand_over(parts: &AcceptorParts, socket: std::net::TcpStream, peer: SocketAddr, many: bool) {
     let Some((info, permit)) = admit(&parts.quotas, &parts.listener, peer) else { return };
     let here = Cores::here().filter(|_| !many);
@@ -257,7 +258,7 @@ fn hand_over(parts: &AcceptorParts, socket: std::net::TcpStream, peer: SocketAdd
         Some(core) => (core, false),
         None => (parts.hosts.next_core(), true),
     };
-    // no host: its core is being rebuilt, and the client connects again
+    // A core has no host while it restarts; the client then reconnects.
     if let Some(host) = parts.hosts.get(core) {
         let incoming = Incoming::Tcp(socket);
         tell(&host.addr, Adopt { incoming, info, permit, moves: 0, settled, begun: None });

@@ -1,22 +1,22 @@
-//! Buffers that requests are received into, kept for each core and used again.
+//! A per-core pool of reusable receive buffers.
 //!
-//! A request's frame is a part of such a buffer until its last byte has been dealt with; the
-//! buffer then goes back to the core that received it, whichever core drops it. Its pages are
-//! warm: nothing is allocated, zeroed or faulted in for the next request.
+//! A request's frame is a slice of such a buffer until it is fully processed. The buffer then
+//! returns to the pool of the core that received it, whichever core drops it. Its pages stay warm:
+//! the next request needs no allocation, zeroing or page fault.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Bytes of the smallest buffer that is kept: what is read in one go.
+/// The size in bytes of the smallest pooled buffer, which is also the size of one read.
 pub(super) const SMALLEST: usize = 64 * 1024;
-/// Room beside a round number of bytes, for what stands around the records of a request.
+/// Extra capacity on top of a round size, for the request fields around the records.
 const SLACK: usize = 4 * 1024;
-/// Sizes of buffers, each twice the one before.
+/// The number of size classes, each twice as large as the previous one.
 const SIZES: usize = 6;
-/// The largest buffer that is kept: frames beyond it are rare, and get one of their own.
+/// The size of the largest pooled buffer. Larger frames are rare and get their own allocation.
 pub(super) const LARGEST: usize = (SMALLEST << (SIZES - 1)) + SLACK;
-/// Bytes that one core keeps at most while nothing uses them.
+/// The maximum bytes of idle buffers that one core keeps.
 const KEPT: usize = 32 * 1024 * 1024;
 
 thread_local! {
@@ -30,12 +30,12 @@ struct Pool(Mutex<Shelves>);
 #[derive(Debug, Default)]
 struct Shelves {
     free: [Vec<Vec<u8>>; SIZES],
-    /// The fewest of each size that lay here since the last [`tidy`].
+    /// The minimum number of free buffers per size class since the last [`trim`].
     least: [usize; SIZES],
     bytes: usize,
 }
 
-/// The size that holds `bytes`, if there is one.
+/// Returns the smallest size class that holds `bytes`, if any.
 fn size_for(bytes: usize) -> Option<usize> {
     (0..SIZES).find(|size| bytes <= (SMALLEST << size) + SLACK)
 }
@@ -59,11 +59,11 @@ impl Shelves {
         shelf.push(buffer);
     }
 
-    /// Takes out what nobody has needed since the last time.
+    /// Removes and returns the buffers that were not needed since the last call.
     fn tidy(&mut self) -> Vec<Vec<u8>> {
         let mut out = Vec::new();
         for (shelf, least) in self.free.iter_mut().zip(&mut self.least) {
-            // the front has lain here longest
+            // The buffers at the front have been idle longest.
             out.extend(shelf.drain(..(*least).min(shelf.len())));
             *least = shelf.len();
         }
@@ -72,7 +72,7 @@ impl Shelves {
     }
 }
 
-/// Bytes received; goes back to its core when dropped.
+/// A receive buffer, which returns to its core's pool when dropped.
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
     bytes: Vec<u8>,
@@ -80,7 +80,7 @@ pub(super) struct Buffer {
 }
 
 impl Buffer {
-    /// An empty buffer of this core with room for `bytes`.
+    /// Returns an empty buffer from this core's pool with capacity for `bytes`.
     pub(super) fn with_room(bytes: usize) -> Self {
         let Some(size) = size_for(bytes) else { return Self::exact(bytes) };
         let home = POOL.with(Arc::clone);
@@ -89,17 +89,17 @@ impl Buffer {
         Self { bytes, home: Some(home) }
     }
 
-    /// An empty buffer that is not kept.
+    /// Returns an empty buffer that is not pooled.
     pub(super) fn exact(bytes: usize) -> Self {
         Self { bytes: Vec::with_capacity(bytes), home: None }
     }
 
-    /// The bytes, to be appended to.
+    /// The contents, for appending.
     pub(super) fn bytes_mut(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
 
-    /// How many bytes fit.
+    /// The capacity in bytes.
     pub(super) fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
@@ -121,15 +121,15 @@ impl Drop for Buffer {
     }
 }
 
-/// Frees the buffers of this core that nobody has needed since the last call.
+/// Frees this core's buffers that were not needed since the last call.
 pub(super) fn tidy() {
     let unused = POOL.with(|pool| pool.0.lock().tidy());
     drop(unused);
 }
 
-/// Frees the buffers of this core that nobody uses.
+/// Frees all idle buffers of this core.
 pub(super) fn free_idle() {
-    // the thread may be ending
+    // The thread-local may already be destroyed if the thread is exiting.
     _ = POOL.try_with(|pool| drop(std::mem::take(&mut *pool.0.lock())));
 }
 

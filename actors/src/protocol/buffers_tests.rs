@@ -1,4 +1,4 @@
-//! Buffers that come back.
+//! Tests of the receive buffer pool.
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn what_nobody_needs_is_freed_at_the_second_look() {
     tidy();
     drop(Buffer::with_room(1));
     tidy();
-    assert_eq!(kept(), SMALLEST + SLACK, "one was needed in between");
+    assert_eq!(kept(), SMALLEST + SLACK, "one buffer was used between the trims");
     tidy();
     assert_eq!(kept(), 0);
 }
@@ -39,7 +39,7 @@ fn a_thread_that_is_left_keeps_no_buffer() {
     free_idle();
     assert_eq!(kept(), 0);
     drop(Buffer::with_room(1));
-    assert!(kept() > 0, "who comes next is served as ever");
+    assert!(kept() > 0, "the pool still works afterwards");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! One connection: an actor whose one spawned item moves bytes both ways.
+//! The connection actor, whose single spawned future reads requests and writes responses.
 
 use std::fmt;
 use std::io;
@@ -24,12 +24,12 @@ use crate::node::Node;
 use crate::requests::{Entry, Request, RequestError, Stage, dispatch, served_at};
 use crate::runtime::{Cores, LITTLE, MemoryPermit, RequestTicket, tell};
 
-/// Reply bytes in memory above which a connection reads no further request.
+/// The bytes of unsent responses in memory above which a connection stops reading requests.
 const UNSENT_BYTES: usize = 1024 * 1024;
-/// Rounds of reading and writing in one turn.
+/// The maximum read/write rounds per poll.
 const ROUNDS: usize = 8;
-/// Requests after which a connection is more than a visit: those that only look around are not
-/// worth waking another core for.
+/// The number of requests after which a connection is assigned a core. Short-lived connections are
+/// not worth waking another core for.
 const VISIT: u32 = 8;
 
 /// Why a connection closed.
@@ -37,26 +37,26 @@ const VISIT: u32 = 8;
 pub enum CloseReason {
     /// The peer closed it.
     PeerClosed,
-    /// The network failed.
+    /// A network error occurred.
     Failed(io::ErrorKind),
-    /// A length no frame may have.
+    /// A frame had an invalid length.
     Frame(FrameError),
-    /// A request that Kafka answers by closing.
+    /// A request failed in a way that Kafka handles by closing the connection.
     Request(RequestError),
-    /// The handler of a request died without answering it.
+    /// A request handler died without responding.
     Unanswered(ApiKey),
-    /// Others waited for memory that it held, and it did not get on.
+    /// The connection held memory that others were waiting for, and made too little progress.
     TooSlow,
     /// Nothing was read or written for `connections.max.idle.ms`.
     Idle,
     /// The broker is stopping.
     Stopping,
-    /// It lives on, on another core.
+    /// The connection continues on another core.
     Moved,
 }
 
 impl CloseReason {
-    /// Whether closing is part of ordinary life and not worth a line in the log.
+    /// Whether this reason is routine, and so is logged only at debug level.
     fn is_ordinary(&self) -> bool {
         matches!(
             self,
@@ -65,7 +65,7 @@ impl CloseReason {
                 | Self::Stopping
                 | Self::Failed(_)
                 | Self::Moved
-                // its host says so for all of them
+                // The host logs one warning for all of these.
                 | Self::TooSlow
         )
     }
@@ -75,11 +75,11 @@ impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PeerClosed => f.write_str("closed by peer"),
-            Self::Failed(kind) => write!(f, "network failed: {kind}"),
+            Self::Failed(kind) => write!(f, "network error: {kind}"),
             Self::Frame(error) => error.fmt(f),
             Self::Request(error) => error.fmt(f),
-            Self::Unanswered(key) => write!(f, "handler of {key:?} gave no answer"),
-            Self::TooSlow => f.write_str("too slow while others wait for memory"),
+            Self::Unanswered(key) => write!(f, "handler of {key:?} sent no response"),
+            Self::TooSlow => f.write_str("too slow while other connections wait for memory"),
             Self::Idle => f.write_str("idle"),
             Self::Stopping => f.write_str("broker is stopping"),
             Self::Moved => f.write_str("moved to another core"),
@@ -87,13 +87,13 @@ impl fmt::Display for CloseReason {
     }
 }
 
-/// One connection.
+/// The actor that serves one connection.
 ///
-/// Lives on the core that accepted it as long as it may be a short visit, then on the one whose
-/// turn it is, or where its answers come from; owned by that core's [`ConnectionHost`]; blocks on
-/// nothing; never restarted: the client reconnects.
+/// Starts on the core that accepted it. After a few requests it moves to a core chosen round-robin,
+/// and may move again to the core that produces its responses. Owned by that core's
+/// [`ConnectionHost`]. Never blocks and is never restarted: the client reconnects.
 pub(super) struct Connection {
-    /// What its listener serves.
+    /// The APIs served on this connection's listener.
     served: &'static [Entry],
     info: Arc<ConnectionInfo>,
     node: Arc<Node>,
@@ -103,29 +103,30 @@ pub(super) struct Connection {
     intake: Intake,
     outbox: Arc<Outbox>,
     writer: Writer,
-    /// Pays for replies that wait for the socket.
+    /// The memory permit for responses that wait for the socket.
     unsent: MemoryPermit,
-    /// Bytes were read or written in this turn.
+    /// Whether bytes were read or written in this poll.
     moved: bool,
-    /// A whole request was started or a whole reply has left in this turn.
+    /// Whether a request was started or a response was fully written in this poll.
     done: bool,
-    /// The peer sends no more. It may still read, so it gets all its answers.
+    /// Whether the peer has closed its sending side. It may still read, so all its responses are
+    /// sent.
     ended: bool,
-    /// A request whose answer the next one waits for.
+    /// The number of a request that must complete before the next one starts.
     barrier: Option<u64>,
     max_in_flight: usize,
     draining: bool,
     close: Option<CloseReason>,
-    /// None once it has moved.
+    /// The connection quota permit; `None` once the connection has moved.
     permit: Option<ConnectionPermit>,
     moves: u32,
-    /// Requests of one that has no core for good yet.
+    /// The number of requests so far, while the connection has no assigned core.
     visit: Option<u32>,
-    /// The core it leaves for once nothing is in flight.
+    /// The core to move to once nothing is in flight.
     leaving: Option<usize>,
 }
 
-/// What a host hands to a new connection.
+/// The parameters that a host passes to a new connection.
 pub(super) struct Parts {
     pub(super) info: Arc<ConnectionInfo>,
     pub(super) node: Arc<Node>,
@@ -169,7 +170,7 @@ impl Connection {
         }
     }
 
-    /// Moves bytes both ways until nothing more can move; an error closes the connection.
+    /// Reads and writes until no more progress is possible. An error closes the connection.
     fn poll_io(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         self.outbox.register(cx.waker());
         self.writer.begin_turn();
@@ -192,12 +193,13 @@ impl Connection {
                 return Ok(());
             }
         }
-        // others on this core get their turn first
+        // Yield to the other tasks on this core.
         self.end_turn(cx, true);
         Ok(())
     }
 
-    /// Lets those who answer write; with `more` to do, or new answers, asks for another turn.
+    /// Releases the socket to responding threads. Schedules another poll if there is `more` to do
+    /// or new responses have arrived.
     fn end_turn(&mut self, cx: &mut TaskContext<'_>, more: bool) {
         let awaits = self.draining || self.ended || self.intake.waits() || !self.may_start();
         let unsent = !self.writer.is_empty();
@@ -217,7 +219,8 @@ impl Connection {
         }
     }
 
-    /// The memory that is held until the peer has sent or read more, and how many bytes that are.
+    /// Returns the memory held until the peer sends or reads more, and the number of bytes that it
+    /// has yet to send or read.
     fn held_up(&self) -> (u64, u64) {
         if self.writer.is_empty() {
             return (self.intake.held(), self.intake.owed());
@@ -227,7 +230,7 @@ impl Connection {
         (self.intake.held() + unsent as u64, owed as u64)
     }
 
-    /// Hands the socket to another core, if nothing is under way here and that core is better.
+    /// Moves the socket to another core if nothing is in flight and that core is a better fit.
     fn move_if_better(&mut self) -> Result<(), CloseReason> {
         if self.draining || !self.writer.is_empty() || !self.intake.is_between_frames() {
             return Ok(());
@@ -237,7 +240,7 @@ impl Connection {
         self.move_to(core, self.moves + 1)
     }
 
-    /// Counts a request of a visitor; if it has come to stay, it is given a core.
+    /// Counts a request of a connection without an assigned core, and assigns one at the threshold.
     fn settle_if_due(&mut self) {
         let Some(requests) = &mut self.visit else { return };
         *requests += 1;
@@ -247,7 +250,7 @@ impl Connection {
         }
     }
 
-    /// Leaves for its core, once nothing is in flight here: until then no further request starts.
+    /// Moves to the assigned core once nothing is in flight. No new request starts until then.
     fn leave_if_due(&mut self) -> Result<(), CloseReason> {
         if self.draining || self.leaving.is_none() || self.in_flight() > 0 {
             return Ok(());
@@ -255,8 +258,8 @@ impl Connection {
         self.leaving.take().map_or(Ok(()), |core| self.move_to(core, self.moves))
     }
 
-    /// Hands the socket to another core, with what has been read and is not worked on; stays if
-    /// that core has no host, or the transport cannot move.
+    /// Hands the socket and any unprocessed input to another core. Does nothing if that core has no
+    /// host or the transport cannot move.
     fn move_to(&mut self, core: usize, moves: u32) -> Result<(), CloseReason> {
         let Some(host) = self.hosts.get(core) else { return Ok(()) };
         let Some(incoming) = self.transport.for_another_core() else { return Ok(()) };
@@ -270,7 +273,7 @@ impl Connection {
         Err(CloseReason::Moved)
     }
 
-    /// Writes what is answered. Whether nothing is left to write.
+    /// Writes the completed responses. Returns whether nothing is left to write.
     fn poll_replies(&mut self, cx: &mut TaskContext<'_>) -> Result<bool, CloseReason> {
         let may_move = self.outbox.take(&mut self.writer.queue).map_err(|lost| match lost {
             Lost::Refused(error) => CloseReason::Request(error),
@@ -297,7 +300,7 @@ impl Connection {
         }
     }
 
-    /// Starts the requests that have arrived. Whether there may be more to do at once.
+    /// Starts the requests that have arrived. Returns whether more work may be ready at once.
     fn poll_requests(&mut self, cx: &mut TaskContext<'_>) -> Result<bool, CloseReason> {
         if self.draining {
             self.transport.watch_peer(cx);
@@ -324,7 +327,7 @@ impl Connection {
         Ok(started)
     }
 
-    /// Starts every whole request that may start now.
+    /// Starts every complete request that is allowed to start.
     fn start_requests(&mut self) -> Result<bool, CloseReason> {
         let mut started = false;
         while self.may_start() {
@@ -355,14 +358,14 @@ impl Connection {
             reply,
         });
         if self.info.takes_hold() {
-            // of the request that has just begun
+            // The number of the request that was just started.
             self.barrier = self.outbox.next_number().checked_sub(1);
         }
         Ok(())
     }
 
-    /// Whether the next request may start: its turn has come, there is room in flight, and it is
-    /// to be worked on here.
+    /// Whether the next request may start: no barrier holds it back, the in-flight limits allow it,
+    /// and the connection is not about to move.
     fn may_start(&mut self) -> bool {
         if self.barrier.is_some_and(|number| self.outbox.is_answered(number)) {
             self.barrier = None;
@@ -373,7 +376,8 @@ impl Connection {
             && (self.writer.is_empty() || self.writer.unsent_bytes() < self.most_unsent())
     }
 
-    /// Where memory is short, a peer reads its answers before it gets more.
+    /// The limit on unsent bytes. Under memory pressure, a peer must read its responses before it
+    /// gets more.
     fn most_unsent(&self) -> usize {
         if self.node.credits.is_tight() { LITTLE } else { UNSENT_BYTES }
     }
@@ -424,13 +428,13 @@ impl Handler<Close> for Connection {
 impl Handler<Drain> for Connection {
     type Result = ();
 
-    /// The wake that brought this message polls the pump next.
+    /// The wake-up that delivered this message also polls `IoFuture` next.
     fn handle(&mut self, Drain: Drain, _: &mut Self::Context) {
         self.draining = true;
     }
 }
 
-/// The connection's one spawned item: polled at every wake, whoever caused it.
+/// The connection's single spawned future. Polled on every wake-up, whatever caused it.
 struct Pump;
 
 impl ActorFuture<Connection> for Pump {

@@ -1,9 +1,9 @@
-//! Cuts the byte stream of one connection into frames.
+//! Splits the byte stream of one connection into frames.
 //!
-//! An idle connection holds no buffer: it takes one of its core's for as long as a read lasts, and
-//! keeps it only while the beginning of a frame is in it. Long frames are handed on as parts of
-//! the buffer they were received into, which goes back to the core when the last of them is done
-//! with. A buffer grows as bytes arrive: the length a peer promises sets nothing aside.
+//! An idle connection holds no buffer: it borrows one from its core's pool for each read, and keeps
+//! it only while it contains a partial frame. Long frames are passed on as slices of the receive
+//! buffer, which returns to the pool when the last slice is dropped. A buffer grows as bytes
+//! arrive: the length that a peer declares reserves no memory.
 
 use std::fmt;
 use std::future::Future;
@@ -16,27 +16,27 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::buffers::{self, Buffer, LARGEST};
 
-/// Bytes read in one go.
+/// The size in bytes of one read.
 const SCRATCH: usize = buffers::SMALLEST;
-/// Frames at least this long are handed on without a copy; smaller ones would pin too much of the
-/// buffer they came in for as long as one of them lives.
+/// Frames at least this long are passed on without a copy. Smaller ones would pin too much of their
+/// receive buffer for as long as any of them lives.
 const SHARE_FROM: usize = SCRATCH / 8;
-/// The beginning of a frame up to this long waits in a buffer of its own length.
+/// A partial frame up to this long is kept in a buffer of its own length.
 const SMALL: usize = 4 * 1024;
-/// How many times what has arrived a buffer may hold.
+/// The maximum ratio of a buffer's size to the bytes received so far.
 const GROWTH: usize = 16;
 const LENGTH: usize = 4;
 
-/// Why no further frame can be cut.
+/// Why the next frame cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameError {
-    /// A length below zero.
+    /// The length is negative.
     NegativeLength(i32),
-    /// A length above `socket.request.max.bytes`.
+    /// The length exceeds `socket.request.max.bytes`.
     TooLong {
-        /// The length the peer promised.
+        /// The length that the peer declared.
         length: i32,
-        /// The limit.
+        /// The value of `socket.request.max.bytes`.
         limit: usize,
     },
 }
@@ -45,16 +45,16 @@ impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NegativeLength(length) => write!(f, "request length {length} is negative"),
-            // a length that is text: other protocols begin with their own first letters
+            // A length that reads as text is the first four bytes of another protocol.
             Self::TooLong { length, .. } if is_word(*length) => {
-                write!(f, "an HTTP request came to a port for Kafka clients")
+                write!(f, "received an HTTP request on a Kafka protocol port")
             }
             // 0x16 is a handshake, 0x03 the protocol's version
             Self::TooLong { length, .. } if length >> 16 == 0x1603 => {
-                write!(f, "a client speaks TLS, and this listener is PLAINTEXT")
+                write!(f, "received a TLS handshake on a PLAINTEXT listener")
             }
             Self::TooLong { length, limit } => {
-                write!(f, "request length {length} is above socket.request.max.bytes ({limit})")
+                write!(f, "request length {length} exceeds socket.request.max.bytes ({limit})")
             }
         }
     }
@@ -62,34 +62,35 @@ impl fmt::Display for FrameError {
 
 impl std::error::Error for FrameError {}
 
-/// Whether the bytes of a length are the beginning of a request such as `GET /`.
+/// Whether the bytes of a length are the start of an HTTP request such as `GET /`.
 fn is_word(length: i32) -> bool {
     const METHODS: [&[u8; 4]; 6] = [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"OPTI"];
     METHODS.contains(&&length.to_be_bytes())
 }
 
-/// Bytes of one connection that are not yet whole frames.
+/// The received bytes of one connection that have not been split into frames yet.
 ///
-/// At most one of `cut` and `filling` holds bytes.
+/// At most one of `shared` and `filling` holds bytes.
 #[derive(Debug)]
 pub(super) struct Frames {
-    /// What is left of a buffer that frames are being cut from.
+    /// The remainder of a buffer that frames are being split from.
     cut: Bytes,
-    /// What has been received, up to the beginning of a frame that is not here whole.
+    /// The buffer being read into, which may end in a partial frame.
     filling: Buffer,
     /// Where in `filling` the next frame starts.
     start: usize,
-    /// Bytes of the last long frame with its length: the next is likely to be as long.
+    /// The size of the last long frame, including its length prefix. The next is likely to be as
+    /// long.
     last_long: usize,
     limit: usize,
-    /// Memory is short: more is copied, so that less room is kept for what may come.
+    /// Whether memory is low. If so, more is copied so that less spare capacity is held.
     pub(super) tight: bool,
-    /// `filling` holds exactly the frame that has begun.
+    /// Whether `filling` is sized exactly for the partial frame.
     reserved: bool,
 }
 
 impl Frames {
-    /// A reader of frames up to `limit` bytes long.
+    /// Creates a reader of frames up to `limit` bytes long.
     pub(super) fn new(limit: usize) -> Self {
         Self {
             cut: Bytes::new(),
@@ -102,23 +103,23 @@ impl Frames {
         }
     }
 
-    /// A reader that goes on behind `bytes`, which another has received.
+    /// Creates a reader that continues after `bytes`, which another reader received.
     pub(super) fn resume(limit: usize, bytes: Bytes) -> Self {
         Self { cut: bytes, ..Self::new(limit) }
     }
 
-    /// Sets aside what the frame that has begun needs, and nothing beyond it.
+    /// Allocates exactly the capacity that the partial frame needs.
     pub(super) fn reserve(&mut self) {
         let Some(missing) = self.missing() else { return };
         let whole = self.rest().len() + missing;
-        // more is known of its length than before, perhaps
+        // The frame's length may have become known since the last call.
         if !self.reserved || self.filling.capacity() < whole {
             self.move_to(Buffer::exact(whole));
             self.reserved = true;
         }
     }
 
-    /// Takes out what is not yet whole frames, for another reader.
+    /// Takes the bytes not yet returned as frames, for another reader.
     pub(super) fn take_rest(&mut self) -> Bytes {
         self.reserved = false;
         if self.is_between_frames() {
@@ -133,8 +134,8 @@ impl Frames {
         rest
     }
 
-    /// Memory held for bytes that are not yet a frame. A long frame's buffer counts as far as it
-    /// has been filled: nothing else of it has been touched.
+    /// The memory held for bytes not yet returned as frames. A long frame's buffer counts only as
+    /// far as it is filled, because the rest is untouched.
     pub(super) fn held_bytes(&self) -> usize {
         match self.rest().len() {
             0 => 0,
@@ -148,8 +149,8 @@ impl Frames {
         self.rest().is_empty()
     }
 
-    /// How many bytes the frame that has begun lacks, as far as its length is known; none between
-    /// frames.
+    /// The number of bytes that the partial frame still needs, as far as its length is known.
+    /// `None` between frames.
     pub(super) fn missing(&self) -> Option<usize> {
         let rest = self.rest();
         if rest.is_empty() {
@@ -160,7 +161,7 @@ impl Frames {
         Some(end.saturating_sub(rest.len()).max(1))
     }
 
-    /// Whether a whole frame is here, or something that is none.
+    /// Whether a complete frame, or an invalid length, is buffered.
     pub(super) fn has_whole(&self) -> bool {
         !matches!(whole_frame(self.rest(), self.limit), Ok(None))
     }
@@ -173,7 +174,7 @@ impl Frames {
         }
     }
 
-    /// The next whole frame among the bytes held, without its length.
+    /// Returns the next complete buffered frame, without its length prefix.
     pub(super) fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some(size) = whole_frame(self.rest(), self.limit)? else { return Ok(None) };
         self.reserved = false;
@@ -199,8 +200,7 @@ impl Frames {
         Ok(Some(frame))
     }
 
-    /// Reads what has arrived, up to `most` bytes. Ready with their number; 0 is the end of the
-    /// stream.
+    /// Reads up to `max` available bytes. Returns the number read; 0 means end of stream.
     pub(super) fn poll_read(
         &mut self,
         most: usize,
@@ -219,7 +219,7 @@ impl Frames {
             let room = self.room(self.filling.as_ref(), self.filling.capacity());
             return poll_read_into(&mut self.filling, room.min(most), stream, cx);
         }
-        // nothing or little is held: the buffer stays with this connection only if bytes come
+        // Little or nothing is buffered: keep the pooled buffer only if the read returns bytes.
         let held = self.filling.as_ref();
         let long = if held.is_empty() { self.last_long.min(LARGEST) } else { 0 };
         let mut buffer = Buffer::with_room(long.max(SCRATCH));
@@ -232,8 +232,8 @@ impl Frames {
         read
     }
 
-    /// Gives back the buffer if no byte of it is needed, and finds the right one for the beginning
-    /// of a frame: its size follows what has arrived, not what was promised.
+    /// Releases the buffer if it is fully consumed, or moves a partial frame to a buffer of
+    /// suitable size. That size follows the bytes received, not the declared length.
     pub(super) fn settle(&mut self) {
         if self.reserved {
             return;
@@ -251,7 +251,7 @@ impl Frames {
         let frame = length(rest).map_or(LENGTH, |size| LENGTH + usize::try_from(size).unwrap_or(0));
         let is_alone = self.cut.is_empty() && self.start == 0;
         if held >= frame {
-            // requests that may not start yet
+            // These are complete requests that may not start yet.
             if held >= SCRATCH / 2 || is_alone && !self.has_room() {
                 return;
             }
@@ -271,7 +271,7 @@ impl Frames {
         }
     }
 
-    /// Whether `filling` is made for reading into, and not for keeping a few bytes.
+    /// Whether `filling` is a full-size read buffer rather than a small one for leftover bytes.
     fn has_room(&self) -> bool {
         self.filling.capacity() >= SCRATCH
     }
@@ -283,8 +283,8 @@ impl Frames {
         self.cut = Bytes::new();
     }
 
-    /// How many bytes to read behind `held`. A long frame ends with its buffer, so that the next
-    /// one starts in a buffer of its own and need not move.
+    /// The number of bytes to read after `held`. Reads stop at the end of a long frame, so that the
+    /// next frame starts in its own buffer and need not be copied.
     fn room(&self, held: &[u8], capacity: usize) -> usize {
         let free = capacity.saturating_sub(held.len());
         let Some(size) = length(held).and_then(|size| usize::try_from(size).ok()) else {
@@ -309,7 +309,7 @@ fn length(bytes: &[u8]) -> Option<i32> {
     bytes.first_chunk::<LENGTH>().map(|length| i32::from_be_bytes(*length))
 }
 
-/// The length of the frame at the front, if it is there whole.
+/// Returns the length of the first frame if it is complete.
 fn whole_frame(bytes: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
     let Some(length) = length(bytes) else { return Ok(None) };
     let Ok(size) = usize::try_from(length) else {

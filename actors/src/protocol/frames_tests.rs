@@ -1,4 +1,4 @@
-//! Frames cut from streams that arrive in pieces.
+//! Tests of framing on streams that arrive in chunks.
 
 use std::future::poll_fn;
 
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A stream that delivers `pieces`, one a read.
+/// A stream that delivers one chunk per read.
 struct Pieces(Vec<Vec<u8>>);
 
 impl AsyncRead for Pieces {
@@ -34,7 +34,7 @@ fn framed(body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Every frame; with `handed_on` another reader goes on behind each.
+/// Reads all frames. With `handed_on`, a new reader takes over after each frame.
 fn read_all(pieces: Vec<Vec<u8>>, limit: usize, handed_on: bool) -> Result<Vec<Bytes>, FrameError> {
     let mut stream = Pieces(pieces.into_iter().filter(|p| !p.is_empty()).collect());
     let mut frames = Frames::new(limit);
@@ -122,7 +122,7 @@ fn a_long_frame_is_received_where_it_stays() {
         frames.settle();
         assert!(frames.held_bytes() < 1_100_000);
     }
-    // the first teaches how long the others are: they fill one buffer of the core's, in turn
+    // The first frame sets the expected size, so the others reuse one pooled buffer.
     assert_eq!(places[1], places[2]);
 }
 
@@ -196,7 +196,7 @@ fn other_protocols_are_named() {
     let said = |first: [u8; 4]| {
         FrameError::TooLong { length: i32::from_be_bytes(first), limit: 100 }.to_string()
     };
-    assert_eq!(said(*b"GET "), "an HTTP request came to a port for Kafka clients");
-    assert_eq!(said([0x16, 3, 1, 2]), "a client speaks TLS, and this listener is PLAINTEXT");
+    assert_eq!(said(*b"GET "), "received an HTTP request on a Kafka protocol port");
+    assert_eq!(said([0x16, 3, 1, 2]), "received a TLS handshake on a PLAINTEXT listener");
     assert!(said([0x16, 4, 1, 2]).contains("socket.request.max.bytes (100)"));
 }

@@ -1,4 +1,5 @@
-//! The connections of one core: adopts sockets, closes idle ones, drains all at the end.
+//! Manages the connections of one core: adopts sockets, closes idle ones and drains all at
+//! shutdown.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,21 +18,22 @@ use super::{ConnectionId, Hosts};
 use crate::node::Node;
 use crate::runtime::{Epitaph, ReplyPort, monotonic_ms, run_interval, run_later, start_here, tell};
 
-/// How often connections are looked at, at least.
+/// The maximum interval between sweeps of the connections.
 const SWEEP_MS: u64 = 5_000;
-/// How long a connection that seems idle has for reading what may have come.
+/// The time that a seemingly idle connection gets to read pending input before it is closed.
 const READ_FIRST: Duration = Duration::from_millis(10);
 
-/// The bounds a connection lives under.
+/// The limits that apply to each connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionRules {
     /// `socket.request.max.bytes`.
     pub max_frame: usize,
-    /// Requests one connection may have in flight.
+    /// The maximum in-flight requests per connection.
     pub max_in_flight: usize,
-    /// `connections.max.idle.ms`; none closes no connection for being idle.
+    /// `connections.max.idle.ms`; `None` disables the idle timeout.
     pub max_idle_ms: Option<u64>,
-    /// Nobody set `socket.send.buffer.bytes`: a connection may fit its send buffer to its peer.
+    /// Whether a connection may tune its send buffer to its peer, because
+    /// `socket.send.buffer.bytes` is not set.
     pub fit_send_buffer: bool,
 }
 
@@ -41,10 +43,10 @@ struct OpenConnection {
     outbox: Arc<Outbox>,
 }
 
-/// The connections of one core.
+/// The actor that owns the connections of one core.
 ///
-/// Lives on that core; owned by the broker's guardian; blocks on nothing. When it panics its
-/// connections live on, unswept, and new ones go to the host that is started next.
+/// Runs on that core under the broker's supervisor and never blocks. If it panics, its connections
+/// continue but are no longer swept, and new ones go to the restarted host.
 pub struct ConnectionHost {
     node: Arc<Node>,
     core: usize,
@@ -52,7 +54,7 @@ pub struct ConnectionHost {
     rules: ConnectionRules,
     connections: HashMap<ConnectionId, OpenConnection>,
     sweep: Option<SpawnHandle>,
-    /// It is about to look again for those that hold up others.
+    /// Whether another check for slow connections that hold memory is scheduled.
     looks_again: bool,
     draining: bool,
     drained: Option<ReplyPort<()>>,
@@ -60,7 +62,7 @@ pub struct ConnectionHost {
 }
 
 impl ConnectionHost {
-    /// A host with no connections, on core `core`; `hosts` are those of all cores.
+    /// Creates a host without connections on core `core`. `hosts` holds the hosts of all cores.
     #[must_use]
     pub fn new(
         node: Arc<Node>,
@@ -110,7 +112,8 @@ impl ConnectionHost {
         Ok(())
     }
 
-    /// One timer for all connections of a core, and none when there are none.
+    /// Starts the sweep timer: one for all connections of a core, and none while there are no
+    /// connections.
     fn arm_sweep(&mut self, ctx: &mut Context<Self>) {
         if self.sweep.is_none() {
             let max_idle_ms = self.rules.max_idle_ms;
@@ -119,7 +122,7 @@ impl ConnectionHost {
                 if let Some(max_idle_ms) = max_idle_ms
                     && host.idle(max_idle_ms).next().is_some()
                 {
-                    // after a pause of the machine, what came meanwhile is read first
+                    // If the machine was paused, let connections first read what arrived meanwhile.
                     run_later(ctx, READ_FIRST, move |host, _| host.close_idle(max_idle_ms));
                 }
                 host.make_room(ctx);
@@ -127,7 +130,7 @@ impl ConnectionHost {
                 if host.connections.is_empty()
                     && let Some(sweep) = host.sweep.take()
                 {
-                    // the last buffers go as well
+                    // Trim again to free the remaining buffers too.
                     buffers::tidy();
                     ctx.cancel_future(sweep);
                 }
@@ -147,8 +150,8 @@ impl ConnectionHost {
         }
     }
 
-    /// Where others wait for memory, closes those that hold some and do not get on, and says so.
-    /// Looks again soon, until nobody waits.
+    /// While connections wait for memory, closes those that hold memory but are too slow, and logs
+    /// a warning. Repeats every second until none waits.
     fn make_room(&mut self, ctx: &mut Context<Self>) {
         if self.node.credits.waiting() == 0 {
             return;
@@ -180,8 +183,8 @@ impl ConnectionHost {
                 closed,
                 %peer,
                 held_by_peer = bytes,
-                "memory for requests and answers is used up: connections wait for it, and those \
-                 that hold much of it without getting on are closed",
+                "memory budget for requests and responses is exhausted: connections are \
+                 waiting, and slow connections that hold much of it are closed",
             );
         }
     }
@@ -208,7 +211,7 @@ impl Handler<Adopt> for ConnectionHost {
             return;
         }
         if let Err(error) = self.adopt(adopt, ctx) {
-            tracing::warn!(%peer, %error, "connection could not be served");
+            tracing::warn!(%peer, %error, "cannot serve connection");
         }
     }
 }

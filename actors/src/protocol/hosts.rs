@@ -1,4 +1,4 @@
-//! The hosts of all cores, and whose turn it is to take a connection.
+//! The connection hosts of all cores, and the round-robin assignment of connections to them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::ConnectionHost;
 use crate::runtime::{Registry, Route};
 
-/// The hosts of all cores.
+/// The connection hosts of all cores.
 #[derive(Default)]
 pub struct Hosts {
     by_core: Registry<usize, ConnectionHost>,
@@ -19,25 +19,25 @@ impl Hosts {
         self.by_core.publish(core, route);
     }
 
-    /// The host of a core; none before it is started.
+    /// Returns the host of a core, or `None` before it has started.
     #[must_use]
     pub fn get(&self, core: usize) -> Option<Arc<Route<ConnectionHost>>> {
         self.by_core.get(&core)
     }
 
-    /// Every host.
+    /// Returns all hosts.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Route<ConnectionHost>>> {
         self.by_core.all().into_iter().map(|(_, host)| host).collect()
     }
 
-    /// The core whose turn it is to have one more connection for good.
+    /// Picks the core for the next long-lived connection, round-robin.
     #[must_use]
     pub fn next_core(&self) -> usize {
         self.turn.fetch_add(1, Ordering::Relaxed) % self.by_core.len().max(1)
     }
 
-    /// How many connections have been given a core for good.
+    /// The number of connections that have been assigned a core.
     #[must_use]
     pub fn settled(&self) -> usize {
         self.turn.load(Ordering::Relaxed)

@@ -1,4 +1,4 @@
-//! What is known of one connection, shared by the requests that come over it.
+//! Per-connection state, shared by the requests of that connection.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use super::Listener;
 use crate::changes::SetByHand;
 use crate::runtime::serial;
 
-/// A connection's number; never used twice in one process.
+/// A connection id, never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
@@ -22,39 +22,39 @@ impl fmt::Display for ConnectionId {
 /// The client library behind a connection (KIP-511).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientSoftware {
-    /// Its name, for example `apache-kafka-java`.
+    /// The library name, for example `apache-kafka-java`.
     pub name: String,
-    /// Its version.
+    /// The library version.
     pub version: String,
 }
 
-/// What is known of one connection.
+/// The shared state of one connection.
 #[derive(Debug)]
 pub struct ConnectionInfo {
-    /// Its number.
+    /// The connection id.
     pub id: ConnectionId,
-    /// The other end.
+    /// The remote address.
     pub peer: SocketAddr,
-    /// The listener it came in by.
+    /// The listener that accepted the connection.
     pub listener: Arc<Listener>,
-    /// The client library, once it has said so in ApiVersions.
+    /// The client library, once the client has reported it in ApiVersions.
     pub software: OnceLock<ClientSoftware>,
-    /// The next request is to wait for the answer to the one that has just begun.
+    /// Whether the next request must wait for the response to the one just started.
     holds: AtomicBool,
-    /// The log has told of something that its client is refused for good.
+    /// Whether a permanent rejection of this client has been logged.
     warned: AtomicBool,
-    /// When offsets were last set by hand on it.
+    /// When offsets were last set manually on this connection.
     pub(crate) set_by_hand: SetByHand,
 }
 
 impl ConnectionInfo {
-    /// Whether the client says that it is librdkafka, or is built on it.
+    /// Whether the client identifies as librdkafka or as a library built on it.
     pub(crate) fn is_librdkafka(&self) -> bool {
         let software = self.software.get();
         software.is_some_and(|it| it.name.contains("rdkafka") || it.version.contains("rdkafka"))
     }
 
-    /// What is known of a connection that was just accepted.
+    /// Creates the state of a newly accepted connection.
     #[must_use]
     pub fn new(peer: SocketAddr, listener: Arc<Listener>) -> Self {
         let id = ConnectionId(serial());
@@ -69,18 +69,18 @@ impl ConnectionInfo {
         }
     }
 
-    /// Notes that its client is refused for good; true the first time.
+    /// Records that the client was rejected permanently. Returns true the first time.
     pub(crate) fn is_first_refusal(&self) -> bool {
         !self.warned.swap(true, Ordering::Relaxed)
     }
 
-    /// Said by a handler before it returns: its request has not found its place in the queues yet,
-    /// and the next one of the connection must not come before it.
+    /// Called by a handler before it returns if its request is not queued yet, so that the
+    /// connection's next request cannot overtake it.
     pub(crate) fn hold_next(&self) {
         self.holds.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a handler has said so since this was last asked, on the same thread.
+    /// Returns and clears the flag that a handler on the same thread set with `hold_next`.
     pub(super) fn takes_hold(&self) -> bool {
         self.holds.load(Ordering::Relaxed) && self.holds.swap(false, Ordering::Relaxed)
     }

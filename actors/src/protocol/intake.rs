@@ -1,4 +1,5 @@
-//! What a connection has received and not yet handed to a handler, and the memory that it takes.
+//! The input that a connection has received but not yet passed to a handler, and its memory
+//! accounting.
 
 use std::io;
 use std::sync::Arc;
@@ -12,27 +13,29 @@ use super::socket::ReadEnd;
 use super::transport::Transport;
 use crate::runtime::{Credits, LITTLE, MemoryPermit, Piece, Purpose};
 
-/// The frames of one connection, paid for.
+/// The incoming frames of one connection, charged to the memory budget.
 ///
-/// A little is always read, so that short requests are served however short memory is. For more, a
-/// frame that has begun must find room, or lie there whole, or wait for a piece that holds all of
-/// it. A peer that sends next to nothing does not even wait: others would wait for it.
+/// A small amount is always read, so that short requests are served under any memory pressure.
+/// Beyond that, a partial frame must fit the budget, or have arrived completely, or wait for a
+/// grant that covers all of it. A peer that has sent almost nothing does not join the queue, where
+/// it would block others.
 #[derive(Debug)]
 pub(super) struct Intake {
     frames: Frames,
     credits: Arc<Credits>,
-    /// Pays for the bytes in `frames` beyond the little that every connection may hold.
+    /// The permit for the bytes in `frames` beyond the small allowance of every connection.
     paid: MemoryPermit,
-    /// Memory for the rest of the frame that has begun.
+    /// The memory grant for the rest of the partial frame.
     piece: Option<Piece>,
-    /// The peer has sent more, which would be read if there were memory.
+    /// Whether the peer has sent more data that cannot be read for lack of memory.
     waits: bool,
-    /// The event loop may not know of all that has arrived.
+    /// Whether the event loop's readiness state may miss data that has arrived.
     forgotten: bool,
 }
 
 impl Intake {
-    /// An intake of frames up to `max_frame` bytes long, behind what another has received.
+    /// Creates an intake for frames up to `max_frame` bytes long, continuing after any input that
+    /// was already received.
     pub(super) fn new(max_frame: usize, credits: &Arc<Credits>, begun: Option<Begun>) -> Self {
         let (frames, paid) = match begun {
             Some(begun) => (Frames::resume(max_frame, begun.bytes), begun.memory),
@@ -48,27 +51,27 @@ impl Intake {
         }
     }
 
-    /// Takes out what is not yet whole frames, for another connection.
+    /// Takes the bytes not yet returned as frames, for another connection actor.
     pub(super) fn take_rest(&mut self) -> Begun {
         self.piece = None;
         let memory = std::mem::replace(&mut self.paid, self.credits.permit());
         Begun { bytes: self.frames.take_rest(), memory }
     }
 
-    /// The next whole frame, and what pays for it.
+    /// Returns the next complete frame and its memory permit.
     pub(super) fn next(&mut self) -> Result<Option<(Bytes, MemoryPermit)>, FrameError> {
         let Some(frame) = self.frames.next()? else { return Ok(None) };
         let mut memory = self.credits.permit();
         memory.hold(frame.len());
         if let Some(piece) = self.piece.take().filter(Piece::is_given) {
-            // until it is answered: who waits must not get ahead of what is worked on
+            // Hold the grant until the response, so that waiters do not outrun request processing.
             memory.attach(piece);
         }
         Ok(Some((frame, memory)))
     }
 
-    /// Reads what has arrived, as far as there is memory for it; 0 is the end of the stream.
-    /// `is_idle` says whether nothing else of the connection is under way.
+    /// Reads available bytes as far as the memory budget allows; 0 means end of stream. `is_idle`
+    /// tells whether the connection has nothing else in flight.
     pub(super) fn poll_read(
         &mut self,
         transport: &Transport,
@@ -90,7 +93,7 @@ impl Intake {
         }
     }
 
-    /// Waits for memory, or for more to come: a frame may also be there whole before, or never.
+    /// Waits for memory or for more input, because the frame may arrive completely first, or never.
     fn wait(&mut self, transport: &Transport, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let Some(missing) = self.frames.missing() else {
             transport.watch_peer(cx);
@@ -104,7 +107,7 @@ impl Intake {
         Poll::Pending
     }
 
-    /// How many bytes may be read; none while there is no memory for them.
+    /// The number of bytes that may be read, or `None` while there is no memory for them.
     fn room(
         &mut self,
         transport: &Transport,
@@ -116,7 +119,7 @@ impl Intake {
             return Some(usize::MAX);
         }
         let Some(missing) = self.frames.missing() else {
-            // who has something under way is woken when it is done
+            // A connection with requests in flight is woken when they complete.
             self.waits = !is_idle();
             return (!self.waits).then_some(LITTLE);
         };
@@ -125,7 +128,7 @@ impl Intake {
         }
         let arrived = transport.arrived(cx);
         if arrived >= missing && self.credits.used() < self.credits.limit() {
-            // it is held no longer than the work on it takes
+            // The frame has arrived completely, so it is held only while it is processed.
             return Some(missing);
         }
         if self.piece.is_none() && arrived < missing.min(LITTLE) {
@@ -137,30 +140,31 @@ impl Intake {
         (!self.waits).then_some(missing)
     }
 
-    /// Counts what is held at the end of a turn.
+    /// Resizes the buffer and updates the memory permit at the end of a poll.
     pub(super) fn settle(&mut self) {
         self.frames.settle();
         self.count();
     }
 
-    /// Counts what is held now. A crowd that holds a little each must not use up what is common.
+    /// Updates the memory permit. The small allowance is not charged, so that many connections that
+    /// each hold little cannot exhaust the shared budget.
     pub(super) fn count(&mut self) {
         self.paid.hold(self.frames.held_bytes().saturating_sub(LITTLE));
     }
 
-    /// Bytes held.
+    /// The number of bytes buffered.
     pub(super) fn held(&self) -> u64 {
         self.frames.held_bytes() as u64
     }
 
-    /// Bytes of a frame that the peer still has to send, if much is held until then and nothing
-    /// here keeps it from sending them.
+    /// The bytes of a frame that the peer has yet to send. Zero unless much memory is held for the
+    /// frame and the broker is not throttling the peer.
     pub(super) fn owed(&self) -> u64 {
         let is_owed = !self.waits && self.frames.held_bytes() > LITTLE;
         self.frames.missing().filter(|_| is_owed).unwrap_or(0) as u64
     }
 
-    /// Whether it waits for memory.
+    /// Whether the connection is waiting for memory.
     pub(super) fn waits(&self) -> bool {
         self.waits
     }
@@ -170,7 +174,7 @@ impl Intake {
         self.frames.is_between_frames()
     }
 
-    /// Whether a whole frame is here.
+    /// Whether a complete frame is buffered.
     pub(super) fn has_whole(&self) -> bool {
         self.frames.has_whole()
     }

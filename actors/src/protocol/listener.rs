@@ -1,4 +1,4 @@
-//! What is known of one listener: where it is bound and what it tells clients.
+//! A listener's bound and advertised addresses.
 
 use std::net::SocketAddr;
 
@@ -7,16 +7,16 @@ pub use ottla_config::SecurityProtocol;
 /// One bound listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, upper case, as in `listeners`.
+    /// The listener name in upper case, as in `listeners`.
     pub name: String,
-    /// How its bytes are protected.
+    /// The security protocol.
     pub protocol: SecurityProtocol,
-    /// The address it is bound to, with the port the system chose for port 0.
+    /// The bound address. If port 0 was configured, it has the port that the OS chose.
     pub bound: SocketAddr,
     /// The host clients are told to connect to (`advertised.listeners`).
     pub advertised_host: String,
     /// The port clients are told to connect to.
     pub advertised_port: u16,
-    /// The most connections it has at once (`listener.name.<name>.max.connections`).
+    /// The maximum concurrent connections (`listener.name.<name>.max.connections`).
     pub max_connections: usize,
 }

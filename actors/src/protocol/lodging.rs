@@ -1,40 +1,41 @@
-//! Which core a connection should live on.
+//! Core affinity: decides which core should serve a connection.
 //!
-//! A client that talks to one partition and waits for each answer pays for two wake-ups of a
-//! sleeping thread a request if its connection lives on another core than the partition. Such a
-//! connection moves there. One that keeps many requests in flight stays: for it a hop costs
-//! little, and two cores do more than one.
+//! A client that uses one partition and waits for each response costs two thread wake-ups per
+//! request if its connection is on a different core than the partition. Such a connection moves to
+//! the partition's core. A connection with many requests in flight stays: the hop costs it little,
+//! and two cores give more throughput than one.
 
 use std::time::Duration;
 
 use crate::runtime::monotonic_ms;
 
-/// Answers in a row from one other core after which a connection thinks of moving there.
+/// The number of consecutive responses from one other core after which a connection considers
+/// moving there.
 const STREAK: u32 = 16;
-/// Every move and every refusal doubles the streak that is needed, up to this many times.
+/// Each move, and each move declined, doubles the required streak, up to this many times.
 const MOST_DOUBLINGS: u32 = 8;
-/// The load of the other core is measured over at least this long.
+/// The minimum period over which the other core's load is measured.
 const SAMPLE_MS: u64 = 5;
 
-/// Where a connection lives, and where its answers come from.
+/// Tracks a connection's core and the core that its responses come from.
 #[derive(Debug, Default)]
 pub(super) struct Lodging {
     home: usize,
-    /// The core of the last answer, if it is another.
+    /// The core of the last response that came from another core.
     other: usize,
     streak: u32,
     doublings: u32,
-    /// A time, and how long `other` had been busy by then.
+    /// A timestamp, and the total busy time of `other` at that moment.
     sample: Option<(u64, Duration)>,
 }
 
 impl Lodging {
-    /// A connection on core `home` that has moved so many times.
+    /// Creates the tracker for a connection on core `home` that has moved `moves` times.
     pub(super) fn new(home: usize, moves: u32) -> Self {
         Self { home, doublings: moves, ..Self::default() }
     }
 
-    /// Notes an answer given on `core`; none is an answer that says nothing about it.
+    /// Records a response produced on `core`. `None` is a response that gives no hint.
     pub(super) fn note(&mut self, core: Option<usize>) {
         match core {
             Some(core) if core != self.home && core == self.other => self.streak += 1,
@@ -50,8 +51,8 @@ impl Lodging {
         self.streak >= STREAK << self.doublings.min(MOST_DOUBLINGS)
     }
 
-    /// The core to move to: the other one, if it is idle for more than half of the time. `busy`
-    /// says how long a core has been busy in all.
+    /// Returns the core to move to: the other core, if it is idle more than half of the time.
+    /// `busy` returns a core's total busy time.
     pub(super) fn decide(&mut self, busy: impl Fn(usize) -> Duration) -> Option<usize> {
         if !self.wants_to_move() {
             return None;
@@ -85,7 +86,7 @@ mod tests {
         (0..count).for_each(|_| lodging.note(Some(core)));
     }
 
-    /// Asks once to take a sample, and again when it is old enough.
+    /// Calls `decide` once to take a sample, and again when the sample is old enough.
     fn decide(lodging: &mut Lodging, core: usize, busy: Duration, count: u32) -> Option<usize> {
         answers(lodging, core, count);
         assert_eq!(lodging.decide(|_| IDLE), None);

@@ -1,4 +1,5 @@
-//! Clients that hold memory: half frames, drips, and honest crowds that want more than there is.
+//! Tests with clients that hold memory: partial frames, slow senders, and well-behaved clients that
+//! together exceed the budget.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use futures_util::future::join_all;
 
 use super::*;
 
-/// A megabyte for all.
+/// A total memory budget of 1 MiB.
 pub(super) const LITTLE_MEMORY: &[(&str, &str)] =
     &[("queued.max.request.bytes", "1048576"), ("socket.request.max.bytes", "1048576")];
 
@@ -97,7 +98,7 @@ fn a_frame_larger_than_all_memory_passes_and_one_that_drips_gives_way() {
         let mut drip = connect(address).await;
         drip.write_all(begun).await.unwrap();
         until(|| node.credits.used() + LITTLE as u64 >= 5_000_000).await;
-        // alone it may take its time
+        // While no other connection waits for memory, a slow sender is tolerated.
         time.advance(Duration::from_secs(60)).await;
         drip.write_all(&rest[..1]).await.unwrap();
         let waits = async {

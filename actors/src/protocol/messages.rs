@@ -1,4 +1,4 @@
-//! What listeners, hosts and connections say to each other.
+//! The messages between acceptors, hosts and connections.
 
 use std::sync::Arc;
 
@@ -11,44 +11,45 @@ use super::transport::Incoming;
 use super::{ConnectionId, ConnectionInfo};
 use crate::runtime::{MemoryPermit, ReplyPort};
 
-/// acceptor, server, connection that moves → host of a core, tell: serve this.
+/// Acceptor, server or moving connection → a core's host, one-way: serve this connection.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Adopt {
     pub(super) incoming: Incoming,
     pub(super) info: Arc<ConnectionInfo>,
     pub(super) permit: ConnectionPermit,
-    /// How often the connection has moved to where its answers come from.
+    /// The number of times the connection has moved to the core that produces its responses.
     pub(super) moves: u32,
-    /// This is its core for good; otherwise it visits the core that accepted it.
+    /// Whether this is the connection's assigned core, rather than just the core that accepted it.
     pub(super) settled: bool,
-    /// What has been read of it.
+    /// The input already read from the connection.
     pub(super) begun: Option<Begun>,
 }
 
-/// Bytes of requests that a connection brings along, paid for.
+/// Unprocessed request bytes that a moving connection takes along, with their memory permit.
 #[derive(Debug)]
 pub(super) struct Begun {
     pub(super) bytes: Bytes,
     pub(super) memory: MemoryPermit,
 }
 
-/// connection → host of its core, tell: forget me.
+/// Connection → its host, one-way: the connection has closed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Closed(pub(super) ConnectionId);
 
-/// host → connection, tell: close at once.
+/// Host → connection, one-way: close immediately.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Close(pub(super) CloseReason);
 
-/// broker → host, host → connection, tell: read no more, finish what is in flight, close.
+/// Broker → host, host → connection, one-way: stop reading, finish in-flight requests, then close.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Drain;
 
-/// broker → host, tell, answered when no connection is left: drain, and after `deadline_ms` close.
+/// Broker → host: drain all connections, and close the rest after `deadline_ms`. Replies when no
+/// connection is left.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct DrainAll {
@@ -56,7 +57,7 @@ pub(super) struct DrainAll {
     pub(super) done: ReplyPort<()>,
 }
 
-/// broker → acceptor, tell: accept no more.
+/// Broker → acceptor, one-way: stop accepting connections.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct StopAccepting;

@@ -1,8 +1,8 @@
-//! Bytes in, bytes out: listeners, connections, and the order of replies.
+//! The network layer: listeners, connections and response ordering.
 //!
-//! An [`Acceptor`] hands each socket to the [`ConnectionHost`] of its own core; there a connection
-//! actor cuts frames, starts their handlers, and writes the answers in request order. One that
-//! stays for more than a few requests goes to the core whose turn it is.
+//! An [`Acceptor`] hands each socket to the [`ConnectionHost`] of its own core. There a connection
+//! actor splits the stream into frames, starts their handlers and writes the responses in request
+//! order. A connection that lasts more than a few requests is assigned a core round-robin.
 
 mod acceptor;
 mod buffers;
@@ -37,7 +37,7 @@ pub use outbox::{ReplySlot, Segment};
 pub use quotas::{ConnectionPermit, ConnectionQuotas};
 pub use server::Server;
 
-/// Gives back what is kept for this thread, when nothing of a broker runs on it any more.
+/// Releases this thread's cached pipes and buffers. Call it once no broker task runs on the thread.
 pub fn leave_thread() {
     pipe::close_idle();
     buffers::free_idle();

@@ -1,4 +1,4 @@
-//! Replies on their way out: answered in any order and from any thread, written in request order.
+//! Outgoing responses: completed in any order and on any thread, written in request order.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -21,12 +21,12 @@ use crate::metrics::RequestCounts;
 use crate::requests::RequestError;
 use crate::runtime::{Cores, MemoryPermit, RequestTicket, monotonic_ms};
 
-/// A piece of a response.
+/// A part of a response.
 #[derive(Clone, Debug)]
 pub enum Segment {
     /// Bytes in memory.
     Bytes(Bytes),
-    /// A range of a log file; unless the reply is short, sent without passing through this process.
+    /// A range of a log file. Sent zero-copy unless the response is short.
     File(LogSlice),
 }
 
@@ -40,33 +40,33 @@ impl Segment {
         }
     }
 
-    /// Whether it puts none there.
+    /// Whether the segment is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// Why a request will never be answered.
+/// Why a request will never get a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Lost {
-    /// It does not parse.
+    /// The request cannot be parsed.
     Refused(RequestError),
-    /// Its handler died.
+    /// The request's handler died.
     Unanswered(ApiKey),
 }
 
-/// A finished answer, with the ticket that is freed when its last byte has left.
+/// A completed response, with the ticket that is released once its last byte is written.
 #[derive(Debug)]
 pub(super) struct Finished {
-    /// The response, its 4-byte length in front; empty if the request has none.
+    /// The response with its 4-byte length prefix; empty if the request has no response.
     pub(super) segments: Vec<Segment>,
-    /// What the request holds.
+    /// The resources that the request holds.
     pub(super) ticket: RequestTicket,
 }
 
 impl Finished {
-    /// Bytes that are held here until they have left.
+    /// The bytes held in memory until the response is written.
     pub(super) fn bytes_in_memory(&self) -> usize {
         bytes_in_memory(&self.segments)
     }
@@ -80,75 +80,77 @@ fn bytes_in_memory(segments: &[Segment]) -> usize {
     segments.iter().map(in_memory).sum()
 }
 
-/// Requests in a row without another in flight after which a client counts as one that waits.
+/// The number of consecutive requests with no other in flight after which a client counts as not
+/// pipelining.
 const PATIENCE: u8 = 16;
 
-/// How the pump leaves a connection at the end of its turn.
+/// The state of a connection at the end of a poll of its I/O future.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TurnEnd {
-    /// Bytes were read or written.
+    /// Whether bytes were read or written.
     pub(super) moved: bool,
-    /// Replies wait for the socket.
+    /// Whether responses are waiting for the socket.
     pub(super) unsent: bool,
-    /// No request may start before another answer.
+    /// Whether no request may start until another response completes.
     pub(super) awaits: bool,
-    /// A whole request was started, or a whole reply has left.
+    /// Whether a request was started or a response was fully written.
     pub(super) done: bool,
-    /// The peer sends no more.
+    /// Whether the peer has closed its sending side.
     pub(super) ended: bool,
-    /// It is not read on, as memory is short.
+    /// Whether reading is paused for lack of memory.
     pub(super) muted: bool,
-    /// The memory that is held until the peer has moved `owed` bytes; none owed if that is little.
+    /// The memory held until the peer has sent or read `owed` bytes. `owed` is 0 if little is held.
     pub(super) holds: u64,
     pub(super) owed: u64,
 }
 
-/// Who writes to the socket.
+/// The party that may write to the socket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Pen {
-    /// Nobody: an answer that is alone may be sent by the thread that gives it.
+    /// No owner: the only outstanding response may be sent by the thread that produces it.
     #[default]
     Free,
-    /// The pump, in its turn: before that ends it looks for answers again.
+    /// The I/O future is being polled, and checks for new responses before it returns.
     Turn,
-    /// The pump, when the socket takes more.
+    /// The I/O future is waiting for the socket to become writable.
     Pump,
 }
 
 #[derive(Default)]
 struct State {
-    /// Number of the request at the front of `answers`.
+    /// The number of the request at the front of `responses`.
     front: u64,
-    /// One place for each request in flight; none while it is worked on, or its answer is sent.
+    /// One slot per in-flight request; `None` while it is processed or its response is being sent.
     answers: VecDeque<Option<Finished>>,
-    /// A request whose handler died without answering.
+    /// The failure of a request that will never get a response.
     lost: Option<Lost>,
     pen: Pen,
-    /// How many more requests must find nothing in flight before answers go out one by one.
+    /// The number of further requests that must find nothing in flight before responses are sent
+    /// directly.
     crowded: u8,
-    /// An answer was put down since the pump last took them.
+    /// Whether a response was stored since the I/O future last collected them.
     news: bool,
-    /// The pump waits for an answer, whoever sends it.
+    /// Whether the I/O future must be woken by the next response, whichever thread sends it.
     awaited: bool,
-    /// When bytes last moved, in monotonic milliseconds.
+    /// When bytes were last read or written, in monotonic milliseconds.
     progress_ms: u64,
-    /// The peer sends no more.
+    /// Whether the peer has closed its sending side.
     ended: bool,
-    /// What the peer sends is not read, as memory is short.
+    /// Whether reading is paused for lack of memory.
     muted: bool,
-    /// Memory held until the peer gets on, and how it does.
+    /// The memory held until the peer makes progress, and its rate of progress.
     holds: u64,
     pace: Option<Pace>,
     lodging: Lodging,
-    /// None once the connection is closed.
+    /// `None` once the connection is closed.
     transport: Option<Arc<Transport>>,
 }
 
-/// The replies of one connection. As long as the connection's permits for requests in flight.
+/// The pending responses of one connection, bounded by its limit on in-flight requests.
 ///
-/// If the client waits for each answer, it is sent by the thread that gives it: that saves waking
-/// the pump, most of all when it lives on another core. Where many are in flight the answers wait
-/// for the pump, which writes them with one call.
+/// If the client waits for each response, the thread that produces it also sends it. That saves
+/// waking the I/O future, which matters most when it runs on another core. With many requests in
+/// flight, responses wait for the I/O future, which writes them in one system call.
 pub(super) struct Outbox {
     state: Mutex<State>,
     waker: AtomicWaker,
@@ -156,7 +158,7 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// The outbox of a connection that lives on core `home` and answers on `transport`.
+    /// Creates the outbox of a connection that responds on `transport`.
     pub(super) fn new(transport: Arc<Transport>, lodging: Lodging) -> Self {
         let state = State {
             transport: Some(transport),
@@ -167,12 +169,12 @@ impl Outbox {
         Self { state: Mutex::new(state), waker: AtomicWaker::new(), counts: None }
     }
 
-    /// Has its answers counted.
+    /// Records responses in `counts`.
     pub(super) fn counted_in(self, counts: Option<Arc<RequestCounts>>) -> Self {
         Self { counts, ..self }
     }
 
-    /// Opens the place of the next request.
+    /// Opens the response slot of the next request.
     pub(super) fn open(self: &Arc<Self>, api_key: ApiKey, ticket: RequestTicket) -> ReplySlot {
         let mut state = self.state.lock();
         let ahead = state.answers.len();
@@ -189,7 +191,7 @@ impl Outbox {
         state.front + state.answers.len() as u64
     }
 
-    /// Whether request `number` has been answered.
+    /// Whether request `number` has its response.
     pub(super) fn is_answered(&self, number: u64) -> bool {
         let state = self.state.lock();
         let Some(index) = number.checked_sub(state.front) else { return true };
@@ -197,11 +199,12 @@ impl Outbox {
         state.answers.get(index).is_some_and(Option::is_some)
     }
 
-    /// Moves the answers that are next in order to `out`, and takes the pen for this turn. Whether
-    /// the connection may want to move to another core.
+    /// Moves the responses that are next in order to `out`, and takes write ownership for this
+    /// poll. Returns whether the connection may want to move to another core.
     ///
     /// # Errors
-    /// The kind of a request that will never be answered: the connection must be closed.
+    /// Returns the failure of a request that will never get a response. The connection must then be
+    /// closed.
     pub(super) fn take(&self, out: &mut VecDeque<Finished>) -> Result<bool, Lost> {
         let mut state = self.state.lock();
         if let Some(lost) = &state.lost {
@@ -216,8 +219,8 @@ impl Outbox {
         Ok(state.lodging.wants_to_move())
     }
 
-    /// Ends the pump's turn. False if something was answered meanwhile: it needs another, behind
-    /// the others of its core, by when there may be more to write.
+    /// Ends a poll of the I/O future. Returns false if a response arrived meanwhile: another poll
+    /// is then needed, after the core's other tasks, when there may be more to write.
     pub(super) fn release(&self, end: &TurnEnd) -> bool {
         let mut state = self.state.lock();
         state.pen = if end.unsent { Pen::Pump } else { Pen::Free };
@@ -238,13 +241,13 @@ impl Outbox {
         state.lost.is_none() && !state.news
     }
 
-    /// Requests that are still worked on, or wait behind one that is.
+    /// The number of requests that are being processed or are queued behind one that is.
     pub(super) fn in_flight(&self) -> usize {
         self.state.lock().answers.len()
     }
 
-    /// Whether nothing has moved for `limit_ms`, and the peer is to blame: one that waits for an
-    /// answer or for its turn may stay as long as it is there.
+    /// Whether there was no I/O for `limit_ms` and the peer is the cause. A peer that waits for a
+    /// response or for memory is not idle as long as it stays connected.
     pub(super) fn is_idle(&self, now_ms: u64, limit_ms: u64) -> bool {
         let state = self.state.lock();
         if now_ms.saturating_sub(state.progress_ms) < limit_ms {
@@ -256,32 +259,33 @@ impl Outbox {
             || state.transport.as_ref().is_none_or(|transport| transport.has_hung_up())
     }
 
-    /// The memory that is held until the peer gets on, and whether it is too slow to wait for.
+    /// Returns the memory held until the peer makes progress, and whether the peer is too slow to
+    /// wait for.
     pub(super) fn held_up(&self, now_ms: u64) -> (u64, bool) {
         let state = self.state.lock();
         (state.holds, state.pace.is_some_and(|pace| pace.is_too_slow(now_ms)))
     }
 
-    /// The core this connection should be on, if that is not its own.
+    /// Returns the core that this connection should move to, if any.
     pub(super) fn better_core(&self, busy: impl Fn(usize) -> Duration) -> Option<usize> {
         let mut state = self.state.lock();
         if state.answers.is_empty() { state.lodging.decide(busy) } else { None }
     }
 
-    /// Wakes `waker` at the next answer.
+    /// Registers `waker` to be woken by the next response.
     pub(super) fn register(&self, waker: &Waker) {
         self.waker.register(waker);
     }
 
-    /// Drops what is here and what comes later.
+    /// Drops all pending responses and any that arrive later.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         let transport = state.transport.take();
         let answers = std::mem::take(&mut state.answers);
-        // tickets wake other connections when freed: not under this lock
+        // Releasing tickets wakes other connections, so do it outside the lock.
         drop(state);
         if let Some(transport) = transport.as_ref().filter(|_| !answers.is_empty()) {
-            // who waits for something to answer with learns that nobody is there
+            // Let handlers that are still waiting for data see that the client is gone.
             transport.shut_down();
         }
         drop((answers, transport));
@@ -290,7 +294,7 @@ impl Outbox {
     fn answer(&self, number: u64, core: Option<usize>, finished: Finished) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        // what is no socket is written by the pump alone, and stays on its core
+        // An in-process stream is written only by the I/O future, and stays on its core.
         let tcp = state.transport.as_ref().and_then(|transport| transport.tcp());
         let alone = state.answers.len() == 1 && state.crowded == 0 && tcp.is_some();
         state.lodging.note(core.filter(|_| alone));
@@ -314,10 +318,10 @@ impl Outbox {
         }
     }
 
-    /// Sends the one answer there is. Nobody else writes meanwhile: the pump takes answers in
-    /// order, and this one has not been put down.
+    /// Sends the only outstanding response directly. Nothing else writes meanwhile: the I/O future
+    /// takes responses in order, and this one has not been stored.
     fn send_now(&self, transport: &Transport, mut finished: Finished) {
-        // what cannot be sent is left to the pump, which meets the same error
+        // Anything left unsent goes to the I/O future, which then hits the same error.
         let sent = transport.tcp().is_some_and(|tcp| send_whole(tcp, &mut finished.segments));
         let mut state = self.state.lock();
         let mut wake = state.awaited || state.lodging.wants_to_move();
@@ -326,7 +330,7 @@ impl Outbox {
             state.progress_ms = monotonic_ms();
             wake |= matches!(state.answers.front(), Some(Some(_)));
             drop(state);
-            // memory is given back, which wakes other connections: not under the lock
+            // Releasing memory wakes other connections, so do it outside the lock.
             drop(finished);
         } else {
             if let Some(place) = state.answers.front_mut() {
@@ -353,19 +357,19 @@ impl fmt::Debug for Outbox {
     }
 }
 
-/// The place of one request's reply. Dropped unanswered, it closes the connection.
+/// The slot for one request's response. Dropping it without responding closes the connection.
 #[derive(Debug)]
 pub struct ReplySlot {
     number: u64,
     api_key: ApiKey,
-    /// Where the request is worked on, if that is not where it is answered.
+    /// The core that processes the request, if the response is sent from another.
     core: Option<usize>,
     open: Option<(Arc<Outbox>, RequestTicket)>,
 }
 
 impl ReplySlot {
-    /// Answers with a whole response, its 4-byte length in front. From any thread, in any order:
-    /// the connection writes in request order.
+    /// Sends a complete response, including its 4-byte length prefix. Callable from any thread and
+    /// in any order: the connection writes in request order.
     pub fn send(mut self, mut segments: Vec<Segment>) {
         if let Some((outbox, mut ticket)) = self.open.take() {
             if let Some(counts) = &outbox.counts {
@@ -373,7 +377,7 @@ impl ReplySlot {
             }
             copy_short(&mut segments);
             if let Some(memory) = ticket.answer_mut() {
-                // it was an estimate until now
+                // Replace the estimate with the actual size.
                 memory.hold(bytes_in_memory(&segments));
             }
             let core = self.core.or_else(Cores::here);
@@ -381,8 +385,8 @@ impl ReplySlot {
         }
     }
 
-    /// Resolves when the client has said that it sends no more, or is gone. It may still read what
-    /// it is answered.
+    /// Resolves when the client has closed its sending side or disconnected. It may still read
+    /// responses.
     pub(crate) async fn hung_up(&self) {
         let Some((outbox, _)) = &self.open else { return };
         let transport = outbox.state.lock().transport.clone();
@@ -391,13 +395,13 @@ impl ReplySlot {
         }
     }
 
-    /// Whether others may wait for the memory that its answer holds.
+    /// Whether other requests may have to wait for the memory that this response holds.
     pub(crate) fn is_rationed(&mut self) -> bool {
         let ticket = self.open.as_mut().map(|(_, ticket)| ticket);
         ticket.and_then(RequestTicket::answer_mut).is_some_and(|memory| memory.is_rationed())
     }
 
-    /// The answer is paid for by `memory`, until its last byte has left.
+    /// Charges the response to `memory` until its last byte is written.
     pub(crate) fn pay(&mut self, memory: MemoryPermit) {
         if let Some((_, ticket)) = &mut self.open {
             ticket.pay_answer(memory);
@@ -409,12 +413,12 @@ impl ReplySlot {
         self.send(Vec::new());
     }
 
-    /// Says that the request is worked on by `core`, though it is answered elsewhere.
+    /// Records that `core` processes the request, although the response is sent from elsewhere.
     pub fn served_by(&mut self, core: usize) {
         self.core = Some(core);
     }
 
-    /// Closes the connection because of what is wrong with the request.
+    /// Closes the connection because the request is invalid.
     pub fn refuse(&mut self, error: RequestError) {
         if let Some((outbox, _)) = self.open.take() {
             outbox.lose(Lost::Refused(error));

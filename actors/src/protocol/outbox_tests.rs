@@ -1,4 +1,5 @@
-//! Who sends an answer: the thread that gives it, or the pump.
+//! Tests of which side sends a response: the thread that produces it, or the connection's I/O
+//! future.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -113,11 +114,11 @@ fn a_lone_answer_is_sent_by_the_thread_that_gives_it() {
         fixture.receive(b"one").await;
         assert_eq!(fixture.outbox.in_flight(), 0);
         assert!(!fixture.woken());
-        // nothing to send is not worth a wake either
+        // An empty response needs no wake-up either.
         fixture.open().none();
         assert_eq!(fixture.outbox.in_flight(), 0);
         assert!(!fixture.woken());
-        // the pump may wait for the answer all the same
+        // The I/O future is still woken if it is waiting for the response.
         fixture.taken();
         assert!(fixture.outbox.release(&TurnEnd { awaits: true, ..QUIET }));
         fixture.open().send(bytes("two"));
@@ -161,7 +162,7 @@ fn what_is_no_socket_is_written_by_the_pump_alone() {
         assert_eq!(fixture.taken().len(), 1);
         assert!(fixture.outbox.release(&QUIET));
     }
-    // nor does it think of moving to where its answers come from
+    // The connection also never considers moving to the core that produces its responses.
     assert!(!fixture.outbox.take(&mut VecDeque::new()).unwrap());
 }
 

@@ -1,9 +1,9 @@
-//! Pipes that carry the pages of log files to sockets.
+//! Pipes for splicing pages of log files to sockets.
 //!
-//! `sendfile` looks 16 pages up and sends them, then the next 16: a peer that reads as fast as that
-//! falls asleep between any two, and each wake-up costs more than sending the pages. Through a pipe
-//! of its own a connection looks many pages up first and then sends them in one go. No byte is
-//! copied either way.
+//! `sendfile` looks up and sends 16 pages at a time. A peer that reads as fast as that sleeps
+//! between any two chunks, and each wake-up costs more than sending the pages. With its own pipe, a
+//! connection looks up many pages first and then sends them in one call. Both methods are
+//! zero-copy.
 
 use std::cell::RefCell;
 use std::io;
@@ -11,22 +11,22 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::pipe::{PipeFlags, SpliceFlags};
 
-/// Bytes a pipe holds, if its pages are full.
+/// The capacity of a pipe in bytes, if its pages are full.
 const CAPACITY: usize = 1024 * 1024;
-/// Pipes of one core, those lent out included. A connection that gets none uses `sendfile`.
+/// The maximum pipes per core, including those in use. A connection that gets none uses `sendfile`.
 const PER_CORE: usize = 16;
-/// Pipes that are kept while nobody needs them.
+/// The maximum idle pipes kept per core.
 const KEPT: usize = 4;
 
 struct Pool {
     idle: Vec<Ends>,
     lent: usize,
-    /// The most that may be lent: less than [`PER_CORE`] once the system has refused one.
+    /// The maximum pipes in use: lower than [`PER_CORE`] once the OS has failed to provide one.
     most: usize,
 }
 
 thread_local! {
-    /// The pipes of this core.
+    /// This core's pipe pool.
     static POOL: RefCell<Pool> =
         const { RefCell::new(Pool { idle: Vec::new(), lent: 0, most: PER_CORE }) };
 }
@@ -40,14 +40,14 @@ struct Ends {
 impl Ends {
     fn new() -> Option<Self> {
         let (read, write) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).ok()?;
-        // a small one is no better than what `sendfile` uses
+        // A small pipe is no better than the one that `sendfile` uses internally.
         let size = rustix::pipe::fcntl_setpipe_size(&write, CAPACITY).ok()?;
         (size >= CAPACITY).then_some(Self { read, write })
     }
 }
 
-/// A pipe on loan from its core. It goes back when it is dropped empty; one that still holds bytes
-/// is closed.
+/// A pipe borrowed from its core's pool. On drop, it returns to the pool if empty and is closed
+/// otherwise.
 #[derive(Debug)]
 pub(super) struct Pipe {
     ends: Option<Ends>,
@@ -55,7 +55,8 @@ pub(super) struct Pipe {
 }
 
 impl Pipe {
-    /// A pipe of this core; none if too many are out, or the system gives none.
+    /// Borrows a pipe from this core's pool. Returns `None` if too many are in use or the OS
+    /// provides none.
     pub(super) fn borrow() -> Option<Self> {
         POOL.with_borrow_mut(|pool| {
             if pool.lent >= pool.most {
@@ -70,12 +71,13 @@ impl Pipe {
         })
     }
 
-    /// Bytes in it.
+    /// The number of bytes in the pipe.
     pub(super) fn held(&self) -> usize {
         self.held
     }
 
-    /// Takes up to `count` bytes of `file` from `position` on. For an empty pipe.
+    /// Splices up to `count` bytes of `file`, starting at `position`, into the pipe, which must be
+    /// empty.
     pub(super) fn fill(
         &mut self,
         file: impl AsFd,
@@ -91,7 +93,7 @@ impl Pipe {
         Ok(taken)
     }
 
-    /// Sends what it holds; with `more`, other bytes follow at once.
+    /// Sends the pipe's contents. `more` signals that further bytes follow immediately.
     pub(super) fn drain(&mut self, socket: impl AsFd, more: bool) -> io::Result<usize> {
         let Some(ends) = &self.ends else { return Ok(0) };
         let mut flags = SpliceFlags::MOVE | SpliceFlags::NONBLOCK;
@@ -102,9 +104,9 @@ impl Pipe {
     }
 }
 
-/// Closes the pipes of this core that nobody uses.
+/// Closes this core's idle pipes.
 pub(super) fn close_idle() {
-    // the thread may be ending
+    // The thread-local may already be destroyed if the thread is exiting.
     _ = POOL.try_with(|pool| {
         let mut pool = pool.borrow_mut();
         pool.idle.clear();
@@ -115,7 +117,7 @@ pub(super) fn close_idle() {
 impl Drop for Pipe {
     fn drop(&mut self) {
         let Some(ends) = self.ends.take() else { return };
-        // the thread may be ending
+        // The thread-local may already be destroyed if the thread is exiting.
         _ = POOL.try_with(|pool| {
             let mut pool = pool.borrow_mut();
             pool.lent = pool.lent.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! Pipes come back when they are empty, and no core lends more than its share.
+//! Tests that empty pipes return to the pool and that each core's pool is bounded.
 
 use std::io::Write;
 use std::os::unix::net::UnixStream;
@@ -33,7 +33,7 @@ fn one_that_still_holds_bytes_is_not_lent_again() {
     let before = kept();
     drop(pipe);
     assert_eq!(kept(), if held == 0 { before + 1 } else { before });
-    // whatever is lent now is empty
+    // The next pipe borrowed is empty in either case.
     let mut next = Pipe::borrow().unwrap();
     assert_eq!(next.held(), 0);
     assert_eq!(next.fill(&file, 9_000, 5_000).unwrap(), 1_000);
@@ -46,7 +46,7 @@ fn a_thread_that_is_left_keeps_no_pipe() {
     assert!(kept() > 0);
     close_idle();
     assert_eq!(kept(), 0);
-    // one that was lent goes back as ever
+    // A pipe that was in use still returns to the pool.
     drop(lent);
     assert_eq!(kept(), 1);
 }

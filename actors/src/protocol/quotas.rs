@@ -1,4 +1,4 @@
-//! How many connections there may be, in all and from one address.
+//! Connection limits: in total, per listener and per IP address.
 
 use std::fmt;
 use std::hash::Hash;
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use super::Listener;
 use crate::node::Node;
 
-/// How often a full broker looks whether its limit was raised.
+/// How often a broker at its connection limit checks whether the limit was raised.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -22,12 +22,12 @@ struct Counts {
     total: usize,
     per_ip: HashMap<IpAddr, usize>,
     per_listener: HashMap<String, usize>,
-    /// The second that is being counted, and the connections accepted in it.
+    /// The current second, and the number of connections accepted in it.
     this_second: (u64, i32),
 }
 
-/// Counts open connections against the limits in force: `max.connections`, of the broker and of a
-/// listener, makes acceptors wait; beyond `max.connections.per.ip` connections are closed at once.
+/// Counts open connections against the effective limits. At `max.connections`, of the broker or of
+/// a listener, acceptors wait. Connections beyond `max.connections.per.ip` are closed at once.
 pub struct ConnectionQuotas {
     node: Arc<Node>,
     counts: Mutex<Counts>,
@@ -36,7 +36,7 @@ pub struct ConnectionQuotas {
 }
 
 impl ConnectionQuotas {
-    /// Quotas with nothing counted.
+    /// Creates the quotas with no connections counted.
     #[must_use]
     pub fn new(node: Arc<Node>) -> Arc<Self> {
         Arc::new(Self {
@@ -63,13 +63,13 @@ impl ConnectionQuotas {
             if self.has_room(listener) {
                 return;
             }
-            // running out of time is as good a reason to look again
+            // A timeout is also a reason to check again.
             drop(tokio::time::timeout(LOOK_AGAIN, room).await);
         }
     }
 
-    /// Counts an accept against `max.connection.creation.rate`; how long to wait before the next,
-    /// if the second's share is used up.
+    /// Counts an accept against `max.connection.creation.rate`. Returns the delay before the next
+    /// accept if this second's quota is used up.
     pub fn pace(&self, now_ms: u64) -> Option<Duration> {
         let rate = self.node.dynamic.load().max_connection_creation_rate.max(1);
         let mut counts = self.counts.lock();
@@ -81,13 +81,13 @@ impl ConnectionQuotas {
         (*accepted >= rate).then(|| Duration::from_millis(1_000 - now_ms % 1_000))
     }
 
-    /// Connections open now.
+    /// The number of open connections.
     #[must_use]
     pub fn open(&self) -> usize {
         self.counts.lock().total
     }
 
-    /// Connections open now at each listener, by name.
+    /// The number of open connections per listener, sorted by name.
     pub(super) fn by_listener(&self) -> Vec<(String, usize)> {
         let counts = self.counts.lock();
         let mut each: Vec<_> =
@@ -96,14 +96,14 @@ impl ConnectionQuotas {
         each
     }
 
-    /// The address that has the most connections, and how many.
+    /// The IP address with the most connections, and their number.
     #[must_use]
     pub fn greediest(&self) -> Option<(IpAddr, usize)> {
         let counts = self.counts.lock();
         counts.per_ip.iter().map(|(ip, count)| (*ip, *count)).max_by_key(|(_, count)| *count)
     }
 
-    /// How often a connection has moved to where its answers come from.
+    /// The number of times a connection has moved to the core that produces its responses.
     #[must_use]
     pub fn moves(&self) -> u64 {
         self.moves.load(Ordering::Relaxed)
@@ -112,7 +112,7 @@ impl ConnectionQuotas {
     /// Counts a connection from `ip`.
     ///
     /// # Errors
-    /// The limit of that address, if it is reached.
+    /// Returns the limit for that address if it is reached.
     pub fn admit(
         self: &Arc<Self>,
         ip: IpAddr,
@@ -139,7 +139,7 @@ impl ConnectionQuotas {
     }
 }
 
-/// One counted connection; uncounted on drop.
+/// One connection's share of the quotas, released on drop.
 pub struct ConnectionPermit {
     quotas: Arc<ConnectionQuotas>,
     ip: IpAddr,
@@ -147,7 +147,8 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Notes that the connection moves to where its answers come from; it stays counted.
+    /// Records a move to the core that produces the connection's responses. The connection stays
+    /// counted.
     pub(super) fn note_move(&self) {
         self.quotas.moves.fetch_add(1, Ordering::Relaxed);
     }

@@ -16,7 +16,7 @@ use crate::client::ByteStream;
 use crate::node::Node;
 use crate::runtime::{Child, LastResort, ReplyPort, Route, tell};
 
-/// Where the guardian publishes the acceptor of one listener.
+/// The slot in which the supervisor publishes a listener's acceptor.
 type AcceptorSlot = Arc<Mutex<Option<Arc<Addr<Acceptor>>>>>;
 
 /// The listeners and connections of a broker.
@@ -27,7 +27,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts to accept on `sockets`, each already bound.
+    /// Starts accepting on `sockets`, which must already be bound.
     #[must_use]
     pub fn start(
         node: &Arc<Node>,
@@ -63,37 +63,38 @@ impl Server {
         self.quotas.room(listener).await;
         let Some((info, permit)) = admit(&self.quotas, listener, peer) else { return };
         let incoming = Incoming::Stream(stream);
-        // it cannot move: this is its core for good
+        // A stream cannot move, so its core is assigned right away.
         let adopt = Adopt { incoming, info, permit, moves: 0, settled: true, begun: None };
         if let Some(host) = self.hosts.get(self.hosts.next_core()) {
             tell(&host.addr, adopt);
         }
     }
 
-    /// Connections open now.
+    /// The number of open connections.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.quotas.open()
     }
 
-    /// Connections open now at each listener, by name.
+    /// The number of open connections per listener, sorted by name.
     pub(crate) fn by_listener(&self) -> Vec<(String, usize)> {
         self.quotas.by_listener()
     }
 
-    /// Connections that have stayed for long enough to be given a core for good.
+    /// The number of connections that have lasted long enough to be assigned a core.
     #[must_use]
     pub fn settled(&self) -> usize {
         self.hosts.settled()
     }
 
-    /// How often a connection has moved to where its answers come from.
+    /// The number of times a connection has moved to the core that produces its responses.
     #[must_use]
     pub fn moves(&self) -> u64 {
         self.quotas.moves()
     }
 
-    /// Stops accepting, lets requests in flight finish for up to `deadline_ms`, closes all.
+    /// Stops accepting, gives in-flight requests up to `deadline_ms` to finish, then closes all
+    /// connections.
     pub async fn stop(&self, deadline_ms: u64) {
         for acceptor in &self.acceptors {
             if let Some(acceptor) = acceptor.lock().take() {

@@ -1,4 +1,4 @@
-//! A server on a real socket, spoken to by bytes.
+//! Tests that send raw bytes to a server on a real socket.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ fn rules() -> ConnectionRules {
     }
 }
 
-/// Runs `test` against a server with `options`.
+/// Runs `test` against a server with `rules`.
 fn with_server<F: Future<Output = ()>>(
     rules: ConnectionRules,
     test: impl FnOnce(SocketAddr, Arc<Node>, Arc<Server>) -> F,
@@ -65,7 +65,7 @@ fn with_clock<F: Future<Output = ()>>(
         let within = Duration::from_secs(20);
         let done = tokio::time::timeout(within, test(bound, Arc::clone(&node), server)).await;
         node.cores.stop().await;
-        assert!(done.is_ok(), "the test took too long");
+        assert!(done.is_ok(), "the test timed out");
     });
 }
 
@@ -145,7 +145,7 @@ fn pipelined_requests_are_answered_in_order() {
 fn a_client_that_keeps_sending_leaves_its_core_turns_for_others() {
     const REQUESTS: usize = 40_000;
     with_server(rules(), |address, node, _| async move {
-        // counts how often each core has looked at its sockets
+        // Count how often each core polls its sockets.
         let looks = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
         let (going, ended) = tokio::sync::watch::channel(());
         for (core, looks) in looks.iter().enumerate() {
@@ -170,14 +170,14 @@ fn a_client_that_keeps_sending_leaves_its_core_turns_for_others() {
         let before = count();
         let sending = tokio::spawn(async move {
             write.write_all(&burst).await.unwrap();
-            // dropped sooner it would end the connection
+            // Dropping the write half earlier would close the connection.
             write
         });
         read.read_exact(&mut answers).await.unwrap();
         let seen = std::iter::zip(count(), before).map(|(now, then)| now - then);
-        // a turn takes eight times what may be in flight
+        // One poll handles at most eight times the in-flight limit.
         let least = seen.min().unwrap();
-        assert!(least >= REQUESTS / (8 * 64) / 2, "{least} turns");
+        assert!(least >= REQUESTS / (8 * 64) / 2, "{least} polls");
         drop((sending.await.unwrap(), going));
     });
 }
@@ -185,7 +185,7 @@ fn a_client_that_keeps_sending_leaves_its_core_turns_for_others() {
 #[test]
 fn connections_that_stay_are_given_cores_in_turn_and_lose_nothing() {
     with_server(rules(), |address, node, server| async move {
-        // short visits take nobody's turn
+        // Short-lived connections do not advance the round-robin.
         for _ in 0..3 {
             let mut visitor = TcpStream::connect(address).await.unwrap();
             for id in 0..2 {
@@ -194,8 +194,8 @@ fn connections_that_stay_are_given_cores_in_turn_and_lose_nothing() {
             }
         }
         assert_eq!(server.settled(), 0);
-        // of four in a row two leave the core that accepted them, with whole requests and the
-        // beginning of one that they have sent
+        // Two of four consecutive connections move off the accepting core, taking along complete
+        // requests and a partial one.
         let burst: Vec<u8> = (0..100).flat_map(|id| api_versions(4, id, "test")).collect();
         let (most, rest) = burst.split_at(burst.len() - 10);
         let mut clients = Vec::new();
@@ -239,7 +239,7 @@ fn a_crowd_that_comes_at_once_is_served() {
 #[test]
 fn more_than_a_few_at_once_are_given_cores_as_they_come() {
     with_server(rules(), |address, node, server| async move {
-        // while the acceptor's core is held, connections wait in the backlog
+        // While the acceptor's core is blocked, connections wait in the backlog.
         let (release, held) = std::sync::mpsc::channel::<()>();
         let (holding, begun) = tokio::sync::oneshot::channel();
         node.cores.run_on(0, move || {
@@ -271,7 +271,7 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
         let keys: Vec<_> =
             body.api_keys.iter().map(|k| (k.api_key, k.min_version, k.max_version)).collect();
         assert_eq!(keys, [(18, 0, 4)]);
-        // the connection goes on
+        // The connection stays usable.
         client.write_all(&api_versions(3, 2, "test")).await.unwrap();
         assert_eq!(response(&mut client, 3).await.0, 2);
     });
@@ -301,7 +301,7 @@ fn bad_frames_and_requests_close_their_connection_only() {
             framed(&[0, 18]),
             framed(&[0, 18, 0, 3, 0, 0, 0, 1, 0x7f, 0xff, 1]),
             framed(&[0, 18, 0, 3, 0, 0, 0, 1, 0, 2, 0xff, 0xfe, 0, 2, b'a', 2, b'1', 0]),
-            // the length of a compact string that is absurd
+            // A compact string with an absurd length.
             framed(&[0, 18, 0, 3, 0, 0, 0, 1, 0xff, 0xff, 0, 0xff, 0xff, 0xff, 0xff, 0x0f]),
             unknown_api,
             unknown_version,
@@ -340,7 +340,7 @@ fn promised_bytes_set_nothing_aside() {
             client.write_all(&[0; 5_000]).await.unwrap();
             clients.push(client);
         }
-        // a little is free
+        // Each connection has a small uncharged allowance.
         until(|| node.credits.used() >= 200 * (5_004 - LITTLE as u64)).await;
         assert!(node.credits.used() < 200 * 65_536, "{}", node.credits.used());
         drop(clients);
@@ -353,7 +353,7 @@ fn a_peer_that_never_reads_is_not_read_any_further() {
     with_server(rules(), |address, node, server| async move {
         let client = TcpStream::connect(address).await.unwrap();
         let burst: Vec<u8> = (0..500).flat_map(|id| api_versions(4, id, "test")).collect();
-        // until both socket buffers are full the peer's writes go through
+        // The peer's writes succeed until both socket buffers are full.
         let mut written = 0;
         loop {
             let write = client.try_write(&burst);
@@ -457,7 +457,8 @@ fn new_connections_are_paced() {
             clients.push(TcpStream::connect(address).await.unwrap());
         }
         until(|| server.connections() == 11).await;
-        // eleven at five a second begin in the third second at the earliest
+        // At five per second, the eleventh connection is accepted in the third second at the
+        // earliest.
         assert!(monotonic_ms() - started >= 1_000);
     });
 }

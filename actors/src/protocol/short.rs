@@ -1,4 +1,4 @@
-//! Short replies leave as one piece of memory, whatever they are made of.
+//! Copies short responses into one contiguous buffer, whatever segments they consist of.
 
 use std::io;
 
@@ -6,16 +6,18 @@ use bytes::Bytes;
 
 use super::Segment;
 
-/// Replies up to this size are copied. A file range takes a call of its own to send, which costs
-/// more than to read so little; and one piece of memory can be sent by the thread that answers.
+/// Responses up to this size are copied. Sending a file range takes its own system call, which
+/// costs more than reading so few bytes. A single buffer can also be sent directly by the
+/// responding thread.
 const SHORT: usize = 8 * 1024;
-/// A reply with many ranges, as a follower of many partitions gets, may have so much for each.
+/// The copy allowance per file range, for responses with many ranges such as a follower's fetch of
+/// many partitions.
 const FOR_EACH_RANGE: usize = 2 * 1024;
-/// No longer one is copied: a client that does not read keeps it in memory.
+/// The largest response that is ever copied: a client that does not read keeps the copy in memory.
 const MOST: usize = 64 * 1024;
 
-/// Makes a short reply one piece of memory. Where a file cannot be read the reply stays as it is:
-/// who sends it meets the same error, and closes the connection.
+/// Copies a short response into one buffer. If a file cannot be read, the response is left as it
+/// is: the sender hits the same error and closes the connection.
 pub(super) fn copy_short(segments: &mut Vec<Segment>) {
     if matches!(segments.as_slice(), [] | [Segment::Bytes(_)]) {
         return;

@@ -1,4 +1,4 @@
-//! Which replies become one piece, and with which bytes.
+//! Tests of which responses are copied into one buffer, and of the resulting bytes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ fn bytes(text: &'static str) -> Segment {
     Segment::Bytes(Bytes::from_static(text.as_bytes()))
 }
 
-/// How many file ranges are left, and all bytes in memory.
+/// Returns the number of segments, the number of file ranges, and all bytes in memory.
 fn shape(segments: &[Segment]) -> (usize, usize, Vec<u8>) {
     let files = segments.iter().filter(|segment| matches!(segment, Segment::File(_))).count();
     let memory = segments.iter().filter_map(|segment| match segment {

@@ -1,4 +1,4 @@
-//! The reading side of a socket that others write to; turns of the core between sockets.
+//! Reading from a socket that other threads write to, and fair scheduling between a core's sockets.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 /// Reads from a shared socket.
 pub(super) struct ReadEnd<'a> {
     pub(super) stream: &'a TcpStream,
-    /// Bytes may lie there that the event loop has been told to forget, see [`await_more`].
+    /// Whether unread bytes may remain although readiness was cleared; see [`await_more`].
     pub(super) forgotten: &'a mut bool,
 }
 
@@ -42,8 +42,8 @@ impl AsyncRead for ReadEnd<'_> {
             match stream.try_read_buf(buf) {
                 Ok(read) => {
                     if 0 < read && read < room {
-                        // that was all there is: the next poll waits for the socket instead of
-                        // asking it once more. What comes later makes it ready again
+                        // A short read drained the socket. Clear readiness so that the next poll
+                        // waits instead of making another system call. New data sets it again.
                         let empty = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
                         _ = stream.try_io(Interest::READABLE, empty);
                     }
@@ -56,13 +56,13 @@ impl AsyncRead for ReadEnd<'_> {
     }
 }
 
-/// Bytes that have arrived and not been read.
+/// The number of bytes received but not yet read.
 pub(super) fn arrived(stream: &TcpStream) -> usize {
     rustix::io::ioctl_fionread(stream).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or(0)
 }
 
-/// Wakes the task when more arrives than lies there unread, or the peer ends the stream: the event
-/// loop forgets what lies there, so who reads next must look for itself.
+/// Wakes the task when new data arrives beyond what is unread, or the peer closes the stream. This
+/// clears readiness, so the next read must query the socket directly.
 pub(super) fn await_more(stream: &TcpStream, cx: &mut Context<'_>) {
     let forget = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
     _ = stream.try_io(Interest::READABLE, forget);
@@ -72,9 +72,9 @@ pub(super) fn await_more(stream: &TcpStream, cx: &mut Context<'_>) {
     }
 }
 
-/// Resolves when the peer has said that it sends no more, or is gone.
+/// Resolves when the peer has closed its sending side or disconnected.
 pub(super) async fn hung_up(stream: &TcpStream) {
-    // of what this waits for, only the end of the stream ever comes
+    // Of the events that this interest covers, only end of stream ever occurs.
     while let Ok(ready) = stream.ready(Interest::PRIORITY).await {
         if ready.is_read_closed() {
             return;
@@ -83,13 +83,13 @@ pub(super) async fn hung_up(stream: &TcpStream) {
     }
 }
 
-/// Whether the peer has said that it sends no more, or is gone.
+/// Whether the peer has closed its sending side or disconnected.
 pub(super) fn has_hung_up(stream: &TcpStream) -> bool {
     hung_up(stream).now_or_never().is_some()
 }
 
-/// Wakes the task when the other sockets of this core have been looked at. A plain wake would bring
-/// its turn before that, dozens of times.
+/// Wakes the task after this core's other sockets have been polled. A plain wake would run the task
+/// again dozens of times before that.
 pub(super) fn wake_behind_others(cx: &mut Context<'_>) {
     let mut turn = pin!(tokio::task::yield_now());
     if turn.as_mut().poll(cx).is_ready() {
@@ -126,7 +126,7 @@ mod tests {
             }));
             server.read_u8().await.unwrap();
             served.set(true);
-            assert!((100..110).contains(&turns.get()), "{} turns", turns.get());
+            assert!((100..110).contains(&turns.get()), "{} polls", turns.get());
             busy.await.unwrap();
         });
     }

@@ -1,4 +1,4 @@
-//! File descriptors that connections leave to the logs.
+//! Reserves file descriptors for the logs, so that connections cannot exhaust them.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -6,30 +6,30 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::process::{Resource, getrlimit};
 
-/// The least that is kept, where the process may have twice as many.
+/// The minimum reserve, provided that the process limit is at least twice as high.
 const LEAST: u64 = 64;
-/// The most that is kept.
+/// The maximum reserve.
 const MOST: u64 = 4_096;
 
-/// Connections that were refused, or could not be accepted, for want of descriptors.
+/// The number of connections rejected, or not accepted, for lack of file descriptors.
 static REFUSED: AtomicU64 = AtomicU64::new(0);
 
-/// How many of `limit` descriptors are kept for logs.
+/// The number of file descriptors out of `limit` that are reserved for logs.
 fn kept(limit: u64) -> u64 {
     (limit / 8).clamp(LEAST, MOST).min(limit / 2)
 }
 
-/// Whether a connection took one of the last descriptors, which are the logs'.
+/// Whether a connection got one of the highest file descriptors, which are reserved for logs.
 ///
-/// A new one always gets the lowest number that is free. So if no connection keeps one of the
-/// highest numbers, as many are free for others, however many connections come.
+/// A new descriptor always gets the lowest free number. So if no connection keeps one of the
+/// highest numbers, that many stay available for other uses, however many clients connect.
 pub(super) fn is_kept(socket: BorrowedFd<'_>) -> bool {
-    // the limit of a running process may be changed
+    // The limit can change while the process runs.
     let Some(limit) = getrlimit(Resource::Nofile).current else { return false };
     u64::try_from(socket.as_raw_fd()).is_ok_and(|number| number >= limit - kept(limit))
 }
 
-/// Says that a connection was refused: the first time, and ever more seldom.
+/// Logs a rejected connection: the first one, then at exponentially growing intervals.
 pub(super) fn refused(listener: &str, error: Option<&io::Error>) {
     let refused = REFUSED.fetch_add(1, Ordering::Relaxed) + 1;
     if refused.is_power_of_two() {
@@ -40,9 +40,9 @@ pub(super) fn refused(listener: &str, error: Option<&io::Error>) {
             refused,
             limit,
             error,
-            "connections are refused: the file descriptors that are left are kept for logs. Raise \
-             the limit on open files (LimitNOFILE, ulimit -n), or have clients close connections \
-             they do not use"
+            "rejecting connections: too many open files, the remaining file descriptors are \
+             reserved for logs. Raise the limit on open files (LimitNOFILE, ulimit -n), or have \
+             clients close unused connections"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! A byte stream that is no socket: simulated, in this process, or encrypted.
+//! A byte stream other than a plain socket: simulated, in-process or encrypted.
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -12,20 +12,21 @@ use tokio::sync::watch;
 use crate::client::ByteStream;
 use crate::runtime::LITTLE;
 
-/// A stream that the parts of a connection share.
+/// A stream shared by the components of a connection.
 ///
-/// Only the connection's own task reads and writes: the stream knows one waker for each. Others
-/// learn from here when it has ended. As nothing but reading tells that, the task reads a little
-/// ahead while it may not start another request; an end behind more than that is seen later.
+/// Only the connection's own task reads and writes, because the stream stores one waker per
+/// direction. Other tasks learn here when the stream has ended. Only a read can detect that, so the
+/// task reads ahead a little while it may not start another request. An end behind more data than
+/// that is detected later.
 pub(super) struct AnyStream {
     inner: Mutex<Inner>,
-    /// The peer sends no more, or is gone.
+    /// Whether the peer has closed its sending side or disconnected.
     ended: watch::Sender<bool>,
 }
 
 struct Inner {
     stream: Box<dyn ByteStream + Send>,
-    /// What was read ahead, [`LITTLE`] at most. It comes before what the stream gives next.
+    /// The read-ahead bytes, at most [`LITTLE`]. They precede the stream's next bytes.
     ahead: Vec<u8>,
 }
 
@@ -35,15 +36,15 @@ impl AnyStream {
         Self { inner, ended: watch::Sender::new(false) }
     }
 
-    /// Reads ahead what has arrived. Returns how many bytes lie here; the task is woken when there
-    /// are more, or the stream ends, unless they are [`LITTLE`].
+    /// Reads ahead and returns the number of bytes buffered. Unless that is already [`LITTLE`], the
+    /// task is woken when more arrive or the stream ends.
     pub(super) fn look_ahead(&self, cx: &mut Context<'_>) -> usize {
         let Inner { stream, ahead } = &mut *self.inner.lock();
         while ahead.len() < LITTLE && !self.has_ended() {
             let room = LITTLE - ahead.len();
             match pin!(stream.read_buf(&mut (&mut *ahead).limit(room))).poll(cx) {
                 Poll::Ready(Ok(1..)) => {}
-                // after an error nothing comes either, and who writes meets it as well
+                // No data follows an error either, and the writer hits the error too.
                 Poll::Ready(Ok(0) | Err(_)) => self.end(),
                 Poll::Pending => break,
             }
@@ -51,7 +52,7 @@ impl AnyStream {
         ahead.len()
     }
 
-    /// Writes what the stream takes of `slices`, of which at least one holds bytes.
+    /// Writes as much of `slices` as the stream accepts. At least one slice must be non-empty.
     pub(super) fn poll_write(
         &self,
         slices: &[IoSlice<'_>],
@@ -64,24 +65,24 @@ impl AnyStream {
         }
     }
 
-    /// Sends on what the stream itself holds back.
+    /// Flushes the stream's own buffer.
     pub(super) fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.inner.lock().stream).poll_flush(cx)
     }
 
-    /// Says that no more is read.
+    /// Marks the stream as ended: nothing more is read.
     pub(super) fn end(&self) {
         self.ended.send_replace(true);
     }
 
-    /// Whether the peer was seen to send no more.
+    /// Whether end of stream has been detected.
     pub(super) fn has_ended(&self) -> bool {
         *self.ended.borrow()
     }
 
-    /// Resolves when the peer was seen to send no more.
+    /// Resolves when end of stream has been detected.
     pub(super) async fn ended(&self) {
-        // it cannot fail: the sender lives as long as this
+        // This cannot fail: the sender lives as long as `self`.
         _ = self.ended.subscribe().wait_for(|ended| *ended).await;
     }
 }

@@ -1,4 +1,4 @@
-//! What a connection's bytes travel over, shared by its parts.
+//! The transport of a connection, shared by its components.
 
 use std::io;
 use std::net::Shutdown;
@@ -20,15 +20,15 @@ pub(super) enum Incoming {
 
 /// The server's end of a connection.
 ///
-/// Over plain TCP files are sent without a copy, any thread may write, and the connection may move
-/// to another core. Over any other stream it does without.
+/// Plain TCP supports zero-copy file transfer, writes from any thread, and moving the connection to
+/// another core. Other streams support none of these.
 pub(super) enum Transport {
     Tcp(TcpStream),
     Stream(AnyStream),
 }
 
 impl Transport {
-    /// To be called on the core that serves the connection.
+    /// Must be called on the core that serves the connection.
     pub(super) fn new(incoming: Incoming) -> io::Result<Self> {
         Ok(match incoming {
             Incoming::Tcp(socket) => Self::Tcp(TcpStream::from_std(socket)?),
@@ -44,13 +44,15 @@ impl Transport {
         }
     }
 
-    /// The same connection for another core; none if it has to stay. This end is to be dropped.
+    /// Duplicates the connection for another core, or returns `None` if it cannot move. The caller
+    /// must then drop this end.
     pub(super) fn for_another_core(&self) -> Option<Incoming> {
         let socket = self.tcp()?.as_fd().try_clone_to_owned().ok()?;
         Some(Incoming::Tcp(socket.into()))
     }
 
-    /// Bytes that have arrived and not been read; of a stream that is no socket a little at most.
+    /// The number of bytes received but not yet read. For a non-socket stream, at most the small
+    /// read-ahead.
     pub(super) fn arrived(&self, cx: &mut Context<'_>) -> usize {
         match self {
             Self::Tcp(socket) => socket::arrived(socket),
@@ -58,23 +60,23 @@ impl Transport {
         }
     }
 
-    /// Wakes the task when there is more than [`arrived`](Self::arrived) has just said, or the peer
-    /// ends the stream.
+    /// Wakes the task when there is more data than [`arrived`](Self::arrived) just reported, or the
+    /// peer closes the stream.
     pub(super) fn await_more(&self, cx: &mut Context<'_>) {
-        // any other stream wakes it already
+        // For other streams, the read-ahead has already registered the waker.
         if let Self::Tcp(socket) = self {
             socket::await_more(socket, cx);
         }
     }
 
-    /// Keeps an eye on the peer while nothing is read; of a socket the event loop does so.
+    /// Watches for a disconnect while nothing is read. For a socket, the event loop does that.
     pub(super) fn watch_peer(&self, cx: &mut Context<'_>) {
         if let Self::Stream(stream) = self {
             stream.look_ahead(cx);
         }
     }
 
-    /// Resolves when the peer has said that it sends no more, or is gone.
+    /// Resolves when the peer has closed its sending side or disconnected.
     pub(super) async fn hung_up(&self) {
         match self {
             Self::Tcp(socket) => socket::hung_up(socket).await,
@@ -82,7 +84,7 @@ impl Transport {
         }
     }
 
-    /// Whether the peer has said that it sends no more, or is gone.
+    /// Whether the peer has closed its sending side or disconnected.
     pub(super) fn has_hung_up(&self) -> bool {
         match self {
             Self::Tcp(socket) => socket::has_hung_up(socket),
@@ -90,7 +92,7 @@ impl Transport {
         }
     }
 
-    /// Ends the connection for everybody who still waits for its peer.
+    /// Shuts the connection down, which wakes every task that still watches the peer.
     pub(super) fn shut_down(&self) {
         match self {
             // If this fails, the connection has ended already.

@@ -1,4 +1,4 @@
-//! Connections over streams that are no sockets, of a listener that has none.
+//! Tests of connections over non-socket streams, on a listener without a socket.
 
 use futures_util::future::join_all;
 use tokio::io::DuplexStream;
@@ -8,7 +8,7 @@ use super::*;
 
 const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9);
 
-/// The client's end of a connection that holds `buffer` bytes on their way.
+/// Returns the client's end of a connection that buffers `buffer` bytes in transit.
 async fn connect(server: &Server, buffer: usize) -> DuplexStream {
     let (client, stream) = tokio::io::duplex(buffer);
     server.connect(&listener(PEER), Box::new(stream), PEER).await;
@@ -28,7 +28,7 @@ fn pipelined_requests_are_answered_in_order() {
             }
         };
         tokio::join!(reading, async { writer.write_all(&burst).await.unwrap() });
-        // it has come to stay, and stays where it is
+        // The connection was assigned a core and never moves.
         assert_eq!((server.settled(), server.moves()), (1, 0));
     });
 }

@@ -1,8 +1,8 @@
-//! Writes replies: runs of memory segments with one vectored send, file ranges with `sendfile`, or
-//! through a pipe where they are long.
+//! Writes responses: consecutive memory segments with one vectored send, and file ranges with
+//! `sendfile` or, if they are long, through a pipe.
 //!
-//! Nothing is copied here, unless the transport is no socket: a reply waits in the queue until it
-//! is taken, and its ticket is freed after its last byte. A peer that never reads therefore keeps
+//! Nothing is copied here unless the transport is not a socket. A response stays queued until it is
+//! written, and its ticket is released after its last byte. A peer that never reads therefore keeps
 //! its tickets, and its connection stops reading.
 
 use std::cell::Cell;
@@ -24,25 +24,25 @@ use super::pipe::Pipe;
 use super::stream::AnyStream;
 use super::transport::Transport;
 
-/// Segments sent with one call.
+/// The maximum segments per vectored send.
 const VECTOR: usize = 64;
-/// Bytes sent with one call, and a turn is over after as many: one reader must not keep a core for
-/// long. They take 0.1 ms if they are copied. What a pipe holds goes with one call all the same.
+/// The maximum bytes per system call and per poll, so that one reader cannot hog a core. Copying
+/// this much takes 0.1 ms. A pipe's contents are still sent in one call.
 const CALL_BYTES: usize = 512 * 1024;
-/// File ranges up to this size go without a pipe: one call sends them.
+/// File ranges up to this size are sent without a pipe, because one call suffices.
 const SMALL_FILE: usize = 64 * 1024;
-/// Bytes of a file that are held in memory at once where they cannot be sent from the file.
+/// The chunk size for file data that cannot be sent zero-copy.
 const COPIED: u32 = 64 * 1024;
-/// The send buffer towards a peer on this machine. Such a peer answers at once, so nothing is
-/// gained by a larger one; and what it has not read yet stays in the processor's cache.
+/// The send buffer size for a peer on the same machine. Such a peer acknowledges at once, so a
+/// larger buffer gains nothing, and unread data stays in the CPU cache.
 const LOCAL_BUFFER: usize = 256 * 1024;
-/// Calls made in one turn.
+/// The maximum system calls per poll.
 const CALLS: usize = 16;
 
-/// The largest reply that the thread which answers sends itself.
+/// The largest response that the responding thread sends directly.
 const SMALL: usize = 16 * 1024;
 
-/// Whether a reply is worth being sent by the thread that answers.
+/// Whether a response is small enough for the responding thread to send directly.
 pub(super) fn is_small(segments: &[Segment]) -> bool {
     match segments {
         [] => true,
@@ -51,54 +51,55 @@ pub(super) fn is_small(segments: &[Segment]) -> bool {
     }
 }
 
-/// Sends a small reply with one call. False if some of it has not left, which it then still holds.
+/// Sends a small response in one call. Returns false if some of it is unsent; `segments` then holds
+/// the rest.
 pub(super) fn send_whole(stream: &TcpStream, segments: &mut [Segment]) -> bool {
     segments.iter_mut().all(|segment| {
         let Segment::Bytes(bytes) = segment else { return false };
-        // an error is met again by the pump, which closes the connection
+        // The I/O future hits any error again and closes the connection.
         let sent = rustix::net::send(stream, bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
         bytes.advance(sent.unwrap_or(0));
         bytes.is_empty()
     })
 }
 
-/// What a turn of writing came to.
+/// The outcome of one poll of the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Written {
-    /// Every reply has left.
+    /// All responses were written.
     All,
-    /// The turn is over and the socket would still take bytes.
+    /// This poll's limit is reached, although the socket would accept more.
     Enough,
 }
 
-/// The replies that are next to be written, in order.
+/// The responses to be written next, in order.
 #[derive(Debug, Default)]
 pub(super) struct Writer {
-    /// Replies whose bytes have not all left.
+    /// The responses that are not completely written.
     pub(super) queue: VecDeque<Finished>,
-    /// The first segment of the first reply that has not left.
+    /// The index of the first unsent segment of the first response.
     segment: usize,
     sent: u64,
     /// Holds the next bytes of the file that is being sent.
     pipe: Option<Pipe>,
-    /// The next bytes of the file that is being sent, where they cannot be sent from the file.
+    /// The next chunk of the file being sent, if it cannot be sent zero-copy.
     copied: Bytes,
-    /// The stream may hold back some of what was written.
+    /// Whether the stream may still buffer some of the written data.
     unflushed: bool,
-    /// The socket's send buffer has not been fitted to its peer, and may be.
+    /// Whether the socket's send buffer may be tuned to its peer and has not been yet.
     fit_buffer: Cell<bool>,
-    /// The turn is over when so much has been sent since the connection opened.
+    /// The value of `sent` at which the current poll ends.
     turn_ends: u64,
 }
 
 impl Writer {
-    /// A writer with nothing to write; with `fit_buffer` it sets the socket's send buffer, once it
-    /// sends much.
+    /// Creates an empty writer. With `fit_buffer`, it tunes the socket's send buffer on the first
+    /// large write.
     pub(super) fn new(fit_buffer: bool) -> Self {
         Self { fit_buffer: Cell::new(fit_buffer), ..Self::default() }
     }
 
-    /// A turn begins.
+    /// Resets the byte limit at the start of a poll.
     pub(super) fn begin_turn(&mut self) {
         self.turn_ends = self.sent + CALL_BYTES as u64;
     }
@@ -113,7 +114,7 @@ impl Writer {
         self.copied.len() + self.queue.iter().map(Finished::bytes_in_memory).sum::<usize>()
     }
 
-    /// Those of replies that nothing else pays for.
+    /// The unsent bytes in memory that no other memory permit covers.
     pub(super) fn unpaid_bytes(&self) -> usize {
         let unpaid = self.queue.iter().filter(|reply| !reply.ticket.has_paid_answer());
         self.copied.len() + unpaid.map(Finished::bytes_in_memory).sum::<usize>()
@@ -124,7 +125,7 @@ impl Writer {
         self.queue.is_empty() && !self.unflushed
     }
 
-    /// Writes until the socket takes no more or the turn is over.
+    /// Writes until the socket would block or this poll's limit is reached.
     pub(super) fn poll_write(
         &mut self,
         transport: &Transport,
@@ -160,7 +161,8 @@ impl Writer {
         Poll::Ready(Ok(Written::All))
     }
 
-    /// Drops replies that have left; whether the next segment is a file, or none if there is none.
+    /// Drops completely written responses. Returns whether the next segment is a file range, or
+    /// `None` if there is no segment.
     fn front_is_file(&mut self) -> Option<bool> {
         loop {
             let reply = self.queue.front()?;
@@ -181,8 +183,8 @@ impl Writer {
         segments.skip(self.segment).filter(|segment| !segment.is_empty())
     }
 
-    /// Lays out the bytes that are next, up to a file range. Returns their slices and number, and
-    /// whether a file range follows them.
+    /// Gathers the next in-memory segments, up to a file range. Returns their slices, their total
+    /// length, and whether a file range follows.
     fn gather<'a, 'b>(
         &'a self,
         slots: &'b mut [IoSlice<'a>; VECTOR],
@@ -208,7 +210,7 @@ impl Writer {
         let mut slots = [IoSlice::new(&[]); VECTOR];
         let (slices, bytes, is_before_file) = self.gather(&mut slots);
         let mut flags = SendFlags::NOSIGNAL;
-        // the header of a fetch leaves in one packet with the records behind it
+        // Send a fetch response's header in the same packet as the records after it.
         flags.set(SendFlags::MORE, is_before_file);
         if bytes > SMALL_FILE {
             fit_buffer(&self.fit_buffer, stream);
@@ -225,7 +227,7 @@ impl Writer {
         let segment = self.queue.front().and_then(|reply| reply.segments.get(self.segment));
         let Some(Segment::File(slice)) = segment else { return Ok(0) };
         let Some(file) = slice.fd() else {
-            // not a file of the operating system's: a test disk
+            // A file on a simulated test disk has no file descriptor.
             copy_next(&mut self.copied, slice)?;
             let sent = rustix::net::send(stream, &self.copied, SendFlags::NOSIGNAL)?;
             self.copied.advance(sent);
@@ -252,7 +254,7 @@ impl Writer {
         Ok(sent)
     }
 
-    /// Writes to a stream that takes bytes from memory alone.
+    /// Writes to a stream that accepts only in-memory bytes.
     fn poll_copy(
         &mut self,
         stream: &AnyStream,
@@ -272,7 +274,7 @@ impl Writer {
         Poll::Ready(Ok(sent))
     }
 
-    /// Takes `sent` bytes off the front of what is unsent.
+    /// Advances past `sent` bytes of the unsent data.
     fn advance(&mut self, mut sent: usize) {
         self.sent += sent as u64;
         while sent > 0 {
@@ -298,19 +300,19 @@ impl Writer {
     }
 }
 
-/// Bounds the send buffer if the peer is on this machine, if that is still to be done.
+/// Limits the send buffer, once, if the peer is on the same machine.
 fn fit_buffer(to_do: &Cell<bool>, stream: &TcpStream) {
     if !to_do.take() {
         return;
     }
     let (Ok(own), Ok(peer)) = (stream.local_addr(), stream.peer_addr()) else { return };
     if own.ip() == peer.ip() {
-        // with the system's own size it works as well
+        // On failure, the OS default size works too.
         _ = SockRef::from(stream).set_send_buffer_size(LOCAL_BUFFER);
     }
 }
 
-/// Reads the beginning of `slice`, unless some of it is `copied` already.
+/// Reads the next chunk of `slice`, unless `copied` still holds bytes.
 fn copy_next(copied: &mut Bytes, slice: &LogSlice) -> io::Result<()> {
     if copied.is_empty() {
         let next = LogSlice { length: slice.length.min(COPIED), ..slice.clone() };
@@ -319,7 +321,7 @@ fn copy_next(copied: &mut Bytes, slice: &LogSlice) -> io::Result<()> {
     Ok(())
 }
 
-/// A file that ends before the range does was cut: what was promised cannot be sent.
+/// A file that ends before the range does was truncated, so the declared bytes cannot be sent.
 fn not_cut(bytes: usize) -> io::Result<usize> {
     if bytes == 0 { Err(io::Error::from(io::ErrorKind::UnexpectedEof)) } else { Ok(bytes) }
 }

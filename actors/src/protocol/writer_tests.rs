@@ -1,4 +1,4 @@
-//! Replies over a real socket and over another stream, from memory and from files.
+//! Tests of writing responses from memory and from files, to a real socket and to another stream.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ async fn pair() -> (Transport, TcpStream) {
     (Transport::Tcp(listener.accept().await.unwrap().0), client)
 }
 
-/// A stream that holds back what is written until it is flushed.
+/// A stream that buffers writes until it is flushed.
 fn stream_pair() -> (Transport, DuplexStream) {
     let (server, client) = tokio::io::duplex(100_000);
     let server = Incoming::Stream(Box::new(BufStream::new(server)));
@@ -84,7 +84,7 @@ async fn write_all(
 fn bytes_and_file_ranges_leave_in_order() {
     run(async {
         let dir = tempfile::tempdir().unwrap();
-        // larger than any socket buffer, so that every kind of partial write happens
+        // Larger than any socket buffer, so that every kind of partial write occurs.
         let content: Vec<u8> = (0..9_000_000_u32).map(|i| (i % 251) as u8).collect();
         let file = file(dir.path(), &content);
         let head = Bytes::from(vec![0xAA; 3_000_000]);
@@ -114,7 +114,7 @@ fn bytes_and_file_ranges_leave_in_order() {
         assert!(write_all(writer(&file), server, client).await == expected);
         let (server, client) = stream_pair();
         assert!(write_all(writer(&file), server, client).await == expected);
-        // a file that the operating system does not know
+        // A file without an OS file descriptor.
         let disk = CrashDisk::new();
         disk.create_dir_all(Path::new("/logs")).unwrap();
         let file = disk.open(Path::new("/logs/segment"), OpenMode::Create).unwrap();
@@ -155,7 +155,7 @@ fn many_small_replies_leave_together() {
     });
 }
 
-/// Sends a long file range and says how large the socket's send buffer is then.
+/// Sends a long file range and returns the socket's send buffer size afterwards.
 async fn buffer_after_a_file(mut writer: Writer) -> usize {
     let dir = tempfile::tempdir().unwrap();
     let file = file(dir.path(), &vec![1; 300_000]);
@@ -173,7 +173,7 @@ async fn buffer_after_a_file(mut writer: Writer) -> usize {
 #[test]
 fn the_buffer_of_a_local_peer_is_fitted_unless_somebody_set_it() {
     run(async {
-        // the system doubles what it is told
+        // The kernel doubles the requested size.
         assert_eq!(buffer_after_a_file(Writer::new(true)).await, 2 * LOCAL_BUFFER);
         assert_ne!(buffer_after_a_file(Writer::new(false)).await, 2 * LOCAL_BUFFER);
     });
@@ -257,8 +257,8 @@ fn a_turn_is_over_before_one_reader_has_kept_the_core_for_long() {
             loop {
                 let written = poll_fn(|cx| turn(&mut writer, &server, cx)).await.unwrap();
                 let sent = writer.sent() - before;
-                // what a pipe holds goes with one call
-                assert!(sent < (CALL_BYTES + (1 << 20)) as u64, "{sent} in one turn");
+                // A pipe's contents are sent in one call.
+                assert!(sent < (CALL_BYTES + (1 << 20)) as u64, "{sent} in one poll");
                 before = writer.sent();
                 if written == Written::All {
                     break;

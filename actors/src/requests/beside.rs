@@ -1,4 +1,5 @@
-//! Long work on a thread beside the core: the core serves on, and only the one who asked waits.
+//! Offloads long work to a worker thread, so that the core keeps serving and only the requesting
+//! client waits.
 
 use std::sync::Arc;
 
@@ -7,37 +8,38 @@ use tokio::sync::Semaphore;
 use super::Request;
 use crate::runtime::{NotDone, blocking};
 
-/// Steps that a core does by itself. A step is a name to be looked up, or a partition, a setting or
-/// a group to be described: about a microsecond.
+/// The maximum steps that a core runs inline. A step is looking up a name or describing a
+/// partition, setting or group: about a microsecond.
 const AT_ONCE: usize = 1_000;
 
 thread_local! {
-    /// One long answer of a core is made at a time: helpers must not take the processors from it.
+    /// Limits each core to one offloaded job at a time, so that workers do not starve the cores of
+    /// CPU.
     static TURN: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
-/// Does `work` on a helper thread, behind the other long work of this core.
+/// Runs `work` on a worker thread, queued behind this core's other offloaded work.
 ///
 /// # Errors
-/// It panicked, or there was no thread.
+/// Fails if `work` panicked or no thread was available.
 pub(super) async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, NotDone> {
     let turn = TURN.with(Arc::clone);
-    // the semaphore is never closed
+    // The semaphore is never closed.
     let _turn = turn.acquire().await;
     blocking(work).await
 }
 
 impl Request {
-    /// Goes on with `serve`: here if it takes few steps, else on a helper thread, behind the other
-    /// long work of this core.
+    /// Runs `serve` inline if it takes few steps, otherwise on a worker thread, queued behind this
+    /// core's other offloaded work.
     pub(super) fn beside(self, steps: usize, serve: impl FnOnce(Self) + Send + 'static) {
         if steps <= AT_ONCE {
             return serve(self);
         }
         actix_rt::spawn(async move {
-            // a request that a panic drops closes its connection, here as there
+            // A request dropped by a panic closes its connection, as it would inline.
             _ = aside(move || serve(self)).await;
         });
     }

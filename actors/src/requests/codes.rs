@@ -1,4 +1,4 @@
-//! Where the error codes stand in each answer, for those who count them.
+//! Locates the error codes in each response type, for metrics.
 
 use kafka_protocol::messages::{
     AddRaftVoterResponse, AlterConfigsResponse, AlterPartitionReassignmentsResponse,
@@ -14,13 +14,13 @@ use kafka_protocol::messages::{
     ProduceResponse, RemoveRaftVoterResponse, SyncGroupResponse, UnregisterBrokerResponse,
 };
 
-/// An answer whose error codes can be found.
+/// A response whose error codes can be enumerated.
 pub trait Codes {
-    /// Calls `note` with every error code in it; 0 stands for none.
+    /// Calls `note` with every error code in the response; 0 means no error.
     fn each_code(&self, note: &mut dyn FnMut(i16));
 }
 
-/// Goes down a path of lists to a code.
+/// Follows a path of nested lists down to an error code.
 macro_rules! walk {
     ($it:expr, $note:ident, $code:ident) => {
         $note($it.$code)

@@ -1,4 +1,4 @@
-//! A whole broker, spoken to in every version of the requests that carry data.
+//! Tests against a whole broker, in every version of the data-plane requests.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -126,7 +126,7 @@ fn produce(version: i16, topic: &Topic, index: i32, acks: i16, records: Bytes) -
     ProduceRequest::default().with_acks(acks).with_timeout_ms(5_000).with_topic_data(vec![data])
 }
 
-/// Asks for every partition listed, from its offset.
+/// Builds a fetch for each listed partition from its offset.
 fn fetch(version: i16, topic: &Topic, from: &[(i32, i64)]) -> FetchRequest {
     let partitions = from.iter().map(|(partition, offset)| {
         FetchPartition::default()
@@ -163,7 +163,7 @@ fn offsets(answer: &FetchResponse) -> Vec<i64> {
     offsets
 }
 
-/// What a test may look at behind the broker's back.
+/// The broker internals that a test may inspect.
 struct Inside {
     node: Arc<Node>,
     server: Arc<Server>,
@@ -198,7 +198,7 @@ fn with_inside<F: Future<Output = ()>>(
         let topic = Topic { name: "t", id: client.create("t", 3).await };
         let test = test(inside, client, topic);
         let done = tokio::time::timeout(Duration::from_secs(30), test).await;
-        assert!(done.is_ok(), "the test took too long");
+        assert!(done.is_ok(), "the test timed out");
         broker.stop().await;
     });
 }
@@ -220,20 +220,20 @@ fn fetches_and_idle_connections_go_by_the_clock_of_their_broker() {
         request.max_wait_ms = 300_000;
         client.send(ApiKey::Fetch, 12, &request).await;
         for passed in 0.. {
-            // the fetch may not have arrived yet: its time begins when it has
-            assert!(passed < 1_000, "the fetch was not answered");
+            // The fetch may not have arrived yet, and its wait only starts when it does.
+            assert!(passed < 1_000, "the fetch got no response");
             clock.advance(Duration::from_secs(30)).await;
             let soon = Duration::from_millis(10);
             if tokio::time::timeout(soon, client.0.peek(&mut [0])).await.is_ok() {
-                assert!(passed >= 9, "answered after {passed} half minutes");
+                assert!(passed >= 9, "responded after {passed} half minutes");
                 break;
             }
         }
         let answer: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
         assert!(offsets(&answer).is_empty());
-        // `connections.max.idle.ms`
+        // Exceed `connections.max.idle.ms`.
         for passed in 0.. {
-            // nor may the connection have noticed yet that it is idle
+            // Likewise, the connection may not have noticed yet that it is idle.
             assert!(passed < 1_000, "the connection was not closed");
             clock.advance(Duration::from_secs(601)).await;
             let soon = Duration::from_millis(10);
@@ -290,7 +290,7 @@ fn what_is_not_there_is_refused_as_kafka_does() {
 fn without_acks_nothing_is_answered_and_an_error_closes() {
     with_broker(|mut client, topic| async move {
         client.send(ApiKey::Produce, 9, &produce(9, &topic, 0, 0, batch(2))).await;
-        // the next answer on the connection is the next request's
+        // The next response on the connection belongs to the next request.
         assert_eq!(client.produce(9, &topic, 0).await, (0, 2));
         client.send(ApiKey::Produce, 9, &produce(9, &topic, 77, 0, batch(2))).await;
         assert_eq!(client.0.read(&mut [0; 1]).await.unwrap(), 0);
@@ -310,7 +310,7 @@ fn a_long_poll_ends_with_its_time_or_with_data() {
         assert_eq!(producer.produce(12, &topic, 1).await, (0, 0));
         let answer: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
         assert_eq!(offsets(&answer), [0]);
-        // one batch is not enough for this one
+        // One batch does not satisfy this fetch's `min_bytes`.
         let size = i32::try_from(batch(2).len()).unwrap();
         let waiting = fetch(12, &topic, &[(0, 0), (2, 0)]).with_max_wait_ms(20_000);
         client.send(ApiKey::Fetch, 12, &waiting.with_min_bytes(size + 1)).await;
@@ -331,7 +331,7 @@ fn a_long_poll_of_an_older_segment_has_nothing_to_wait_for() {
             let offset = answer.responses[0].partition_responses[0].base_offset;
             assert_eq!(usize::try_from(offset), Ok(base));
         }
-        // the rest of its segment is less than is asked for, and no append adds to it
+        // The rest of the older segment is below `min_bytes`, and no append can add to it.
         let waiting = fetch(12, &topic, &[(0, 0)]).with_max_wait_ms(60_000);
         let answer = client.fetch(12, &waiting.with_min_bytes(5_000_000)).await;
         assert_eq!(offsets(&answer), [0]);

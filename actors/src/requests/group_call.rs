@@ -1,4 +1,4 @@
-//! What the requests of group members and administrators share.
+//! Helpers shared by the group membership and group admin requests.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::Request;
 use super::codes::Codes;
 
-/// The caller behind a request; `fresh_id` is random if the request may make a member id.
+/// Describes the caller of a request. `fresh_id` is random if the request may create a member id.
 pub(super) fn caller(request: &Request, fresh_id: Uuid) -> Caller {
     Caller {
         client_id: Arc::from(request.header.client_id.as_deref().unwrap_or_default()),
@@ -31,7 +31,7 @@ fn java_host(peer: SocketAddr) -> String {
     }
 }
 
-/// Sends a call to the coordinator of `group_id`; `convert` makes its answer the response.
+/// Sends a call to the coordinator of `group_id`. `convert` turns its reply into the wire response.
 pub(super) fn forward<T: Encodable + Codes>(
     request: Request,
     group_id: &str,
@@ -45,8 +45,8 @@ pub(super) fn forward<T: Encodable + Codes>(
         let version = request.header.version;
         match convert(answer, version) {
             Some(response) => request.respond(&response),
-            // the dropped request closes the connection
-            None => tracing::error!("a coordinator answered another request"),
+            // Dropping the request closes the connection.
+            None => tracing::error!("group coordinator returned a response of the wrong type"),
         }
     });
 }

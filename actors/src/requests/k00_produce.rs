@@ -2,15 +2,15 @@
 //!
 //! | version | added |
 //! |---|---|
-//! | 5 | log start offset in the answer |
+//! | 5 | log start offset in the response |
 //! | 7 | zstd may be used |
-//! | 8 | errors of single records (KIP-467) |
+//! | 8 | per-record errors (KIP-467) |
 //! | 9 | flexible |
 //! | 10 | leader and endpoint on NOT_LEADER_OR_FOLLOWER (KIP-951) |
 //! | 13 | topics by id (KIP-516) |
 //!
-//! Stage one puts an append into the mailbox of every partition, in order; the answer leaves when
-//! the last of them has been answered.
+//! The handler queues an append in each partition's mailbox, in request order. The response is sent
+//! when the last append has completed.
 
 use std::sync::Arc;
 
@@ -40,16 +40,16 @@ use crate::partition::messages::{Append, AppendRefused, AppendReply};
 use crate::protocol::Segment;
 use crate::runtime::{Join, ReplyPort, now};
 
-/// From this version on zstd may be used (KIP-110).
+/// The first version that allows zstd (KIP-110).
 const ZSTD: i16 = 7;
-/// From this version on topics are named by id.
+/// The first version that identifies topics by id.
 const TOPIC_IDS: i16 = 13;
-/// From this version on an answer names the leader to go to.
+/// The first version whose response names the current leader.
 const LEADERS: i16 = 10;
-/// From this version on an answer names the records at fault.
+/// The first version whose response has per-record errors.
 const RECORD_ERRORS: i16 = 8;
 
-/// Appends; with acks=0 nothing is answered, and an error closes the connection.
+/// Appends the batches. With acks=0 there is no response, and an error closes the connection.
 pub(crate) fn handle(request: Request) {
     match decode_single(&request.body, request.header.version) {
         Some(single) => handle_single(request, single),
@@ -57,7 +57,7 @@ pub(crate) fn handle(request: Request) {
     }
 }
 
-/// One batch for one partition, as most requests are where latency counts.
+/// The fast path for one batch to one partition, the usual shape of latency-sensitive requests.
 fn handle_single(request: Request, single: SingleProduce) {
     let (node, session) = (Arc::clone(&request.node), Arc::clone(&request.session));
     let SingleProduce { acks, timeout_ms, topic, partition, records } = single;
@@ -101,15 +101,15 @@ fn handle_single(request: Request, single: SingleProduce) {
     targets::deliver(&node, &target, append);
 }
 
-/// More bytes than this are checked beside the core: a few milliseconds' work.
+/// Batches with more bytes to validate than this, a few milliseconds' work, are offloaded.
 const LONG: usize = 4 << 20;
 
 fn takes_long(append: &Append) -> bool {
     append.records.bytes_to_check() > LONG
 }
 
-/// Appends one after the other, and checks the long ones on a helper thread first. The next request
-/// of the connection waits meanwhile, so that all stay in order.
+/// Sends the appends in order, validating large ones on a worker thread first. The connection's
+/// next request waits meanwhile, which preserves ordering.
 fn append_checked(node: Arc<Node>, appends: Vec<(Result<Target, Refusal>, Append)>) {
     actix_rt::spawn(async move {
         for (target, mut append) in appends {
@@ -119,7 +119,7 @@ fn append_checked(node: Arc<Node>, appends: Vec<(Result<Target, Refusal>, Append
                 let records = std::mem::replace(records, Bytes::new().into());
                 let rules = spec.records.validation.clone();
                 let checked = aside(move || records.checked(&rules, now().wall_ms)).await;
-                // the port that is dropped with the append answers
+                // Dropping the append drops its reply port, which reports the error.
                 let Ok(checked) = checked else { continue };
                 append.records = checked;
             }
@@ -128,7 +128,7 @@ fn append_checked(node: Arc<Node>, appends: Vec<(Result<Target, Refusal>, Append
     });
 }
 
-/// A request for one partition as the general codec would have read it, without its records.
+/// Rebuilds a single-partition request as the general codec would decode it, without its records.
 fn named(topic: &ProducedTopic, partition: i32) -> TopicProduceData {
     let partition = PartitionProduceData::default().with_index(partition);
     let data = TopicProduceData::default().with_partition_data(vec![partition]);
@@ -184,8 +184,8 @@ fn handle_any(mut request: Request) {
     }
 }
 
-/// Whom the records come from: Kafka's admin client may write Kafka's own topics, and is known by
-/// its id (`AdminUtils`).
+/// The origin of the records. Kafka's admin client, recognized by its client id (`AdminUtils`), may
+/// write to internal topics.
 fn origin(request: &Request) -> AppendOrigin {
     match request.header.client_id.as_deref() {
         Some("__admin_client") => AppendOrigin::Admin,
@@ -193,7 +193,7 @@ fn origin(request: &Request) -> AppendOrigin {
     }
 }
 
-/// What the attributes of the first batch say; whether it is a batch is found out later.
+/// Whether the first batch's attributes say zstd. The batch itself is validated later.
 fn is_zstd(records: &[u8]) -> bool {
     records.get(22).is_some_and(|attributes| attributes & 0x07 == 4)
 }
@@ -212,7 +212,7 @@ fn resolve(
     }
 }
 
-/// Runs on the thread that answered last.
+/// Sends the response for all partitions. Runs on the thread that completed the last append.
 fn answer_all(
     request: Request,
     image: &MetadataImage,
@@ -223,11 +223,11 @@ fn answer_all(
     if acks == 0 {
         match answers.into_iter().find_map(Result::err) {
             None => request.reply.none(),
-            // there is no answer to carry the error: Kafka closes the connection, which makes the
-            // client look up its leaders
+            // No response can carry the error. Like Kafka, close the connection, which makes the
+            // client refresh its metadata.
             Some(refused) => {
                 let code = refused.code;
-                tracing::info!(%code, "closing the connection: an append with acks=0 failed");
+                tracing::info!(%code, "closing connection: produce with acks=0 failed");
             }
         }
         return;
@@ -246,7 +246,7 @@ fn answer_all(
                         let by_id = image.topic_by_id(topic.topic_id);
                         let name = by_id.map_or(topic.name.as_str(), |it| &it.name);
                         request.warn_once(format_args!(
-                            "its batch is above max.message.bytes of {name}"
+                            "batch too large: exceeds max.message.bytes of {name}"
                         ));
                     }
                     leaders.push(refused.leader);

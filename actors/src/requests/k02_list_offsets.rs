@@ -1,4 +1,4 @@
-//! ListOffsets (key 2), versions 1–10: offsets by time, and the ends of a log.
+//! ListOffsets (key 2), versions 1–10: offsets by timestamp, and the earliest and latest offsets.
 //!
 //! | version | added |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | 7 | the largest timestamp, -3 (KIP-734) |
 //! | 8 | the earliest local offset, -4 (KIP-405) |
 //! | 9 | the latest tiered offset, -5 (KIP-1005) |
-//! | 10 | time-out |
+//! | 10 | timeout |
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -23,13 +23,13 @@ use super::Request;
 use super::targets;
 use crate::partition::messages::{ListOffset, ListOffsetReply};
 
-/// Kafka's timestamps with a meaning, and the version that brought each.
+/// Kafka's special timestamps, each with the version that introduced it.
 const SPECIAL: [(i64, i16); 6] = [(-1, 1), (-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11)];
 
-/// From this version on an answer has the leader epoch.
+/// The first version whose response has the leader epoch.
 const LEADER_EPOCHS: i16 = 4;
 
-/// Answers when every partition has.
+/// Responds once every partition has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ListOffsetsRequest>() else { return };
     actix_rt::spawn(serve(request, body));
@@ -40,7 +40,7 @@ async fn serve(request: Request, body: ListOffsetsRequest) {
     let isolation = Isolation::from_wire(body.isolation_level);
     let image = request.node.image.load_full();
     let refused = refused(&body.topics, version);
-    // only what is not refused is looked up: a time may lie in a batch that unpacks to a lot
+    // Skip rejected partitions: a timestamp lookup may have to decompress a large batch.
     let asked = partitions(&body.topics).zip(&refused).filter(|(_, refused)| refused.is_none());
     let (ports, answers) = targets::gather(asked.clone().count());
     for (((topic, partition), _), reply) in asked.zip(ports) {
@@ -72,8 +72,8 @@ fn partitions(
     topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)))
 }
 
-/// What is refused before anything is looked up, in the order of the partitions: all mentions of a
-/// partition that is named more than once, and times that the version does not know.
+/// The errors known before any lookup, in partition order: every entry of a duplicated partition,
+/// and special timestamps that the version does not support.
 fn refused(topics: &[ListOffsetsTopic], version: i16) -> Vec<Option<ResponseError>> {
     let mut named: HashMap<(&str, i32), bool> = HashMap::default();
     for (topic, partition) in partitions(topics) {
@@ -116,7 +116,7 @@ fn partition_response(
             .with_timestamp(found.timestamp)
             .with_offset(found.offset.0)
             .with_leader_epoch(if version >= LEADER_EPOCHS { found.leader_epoch.0 } else { -1 }),
-        // no record is like that: no error, and nothing found
+        // No record matches: no error and no offset.
         Ok(None) => response.with_timestamp(-1).with_offset(-1).with_leader_epoch(-1),
         Err(refusal) => failed(index, refusal.code()),
     }

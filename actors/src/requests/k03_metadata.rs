@@ -1,4 +1,4 @@
-//! Metadata (key 3), versions 0–13: brokers, topics, and where partitions live.
+//! Metadata (key 3), versions 0–13: brokers, topics, and partition leaders and replicas.
 //!
 //! | version | added |
 //! |---|---|
@@ -7,10 +7,10 @@
 //! | 4 | the client may forbid automatic creation |
 //! | 5 | offline replicas |
 //! | 7 | leader epochs (KIP-320) |
-//! | 8 | authorised operations; 11 takes those of the cluster away again |
+//! | 8 | authorized operations; 11 removes those of the cluster |
 //! | 9 | flexible |
 //! | 10 | topic ids in the response, 12 in the request (KIP-516) |
-//! | 13 | an error for the whole response |
+//! | 13 | top-level error code |
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -35,7 +35,7 @@ use super::beside::aside;
 use super::told;
 use crate::node::Node;
 
-/// Answers from the image; creates topics first where that is asked for and allowed.
+/// Responds from the metadata image, after auto-creating topics if that is requested and allowed.
 pub(crate) fn handle(request: Request) {
     request.when_settled(describe);
 }
@@ -67,12 +67,12 @@ fn describe(mut request: Request) {
     });
 }
 
-/// More names than this are looked up beside the core.
+/// Requests with more topic names than this are looked up on a worker thread.
 const MANY: usize = 1_000;
-/// Bytes of a topic or partition in an answer, roughly.
+/// The approximate size in bytes of a topic or partition in a response.
 const STEP_BYTES: usize = 64;
 
-/// Creates topics, if there are any to create, and answers.
+/// Creates the missing topics, if any, and responds.
 async fn create(request: Request, body: MetadataRequest, missing: Vec<TopicName>) {
     if !missing.is_empty() {
         match request.node.controller.auto_create(missing).await {
@@ -80,14 +80,14 @@ async fn create(request: Request, body: MetadataRequest, missing: Vec<TopicName>
                 let created = created.iter().filter(|(_, outcome)| outcome.is_ok());
                 created.for_each(|(topic, _)| request.asker().created_by_asking(topic));
             }
-            // which topics were refused, and why, the controller has told the log
-            Err(error) => tracing::debug!(%error, "topics were not created automatically"),
+            // The controller has already logged which topics it rejected, and why.
+            Err(error) => tracing::debug!(%error, "automatic topic creation failed"),
         }
     }
     respond(request, body);
 }
 
-/// Answers when there is memory for as much as is asked for.
+/// Responds once the memory budget covers the estimated response size.
 fn respond(request: Request, body: MetadataRequest) {
     let bytes = estimate(&request, &body);
     request.when_room(bytes, move |request| {
@@ -98,7 +98,7 @@ fn respond(request: Request, body: MetadataRequest) {
     });
 }
 
-/// About what the answer takes on the wire.
+/// Estimates the wire size of the response.
 fn estimate(request: &Request, body: &MetadataRequest) -> usize {
     let image = request.node.image.load();
     let topic = |topic: &TopicImage| {
@@ -120,7 +120,8 @@ fn asks_for_all(body: &MetadataRequest, version: i16) -> bool {
     body.topics.as_ref().is_none_or(|topics| version == 0 && topics.is_empty())
 }
 
-/// Ids may be asked for from version 12 on; before, every topic has a name.
+/// Returns the error that fails the whole request, if any. Topic ids are allowed from version 12;
+/// before that, every topic needs a name.
 fn refused_whole(body: &MetadataRequest, version: i16) -> Option<ResponseError> {
     let topics = body.topics.as_deref().unwrap_or_default();
     if version < 12 && topics.iter().any(|t| t.name.is_none() || !t.topic_id.is_nil()) {
@@ -143,7 +144,7 @@ fn whole_error(body: &MetadataRequest, code: ResponseError) -> MetadataResponse 
         .with_topics(topics.collect())
 }
 
-/// Topics that do not exist and shall be created.
+/// The requested topics that do not exist and should be auto-created.
 fn missing(request: &Request, body: &MetadataRequest) -> Vec<TopicName> {
     if !body.allow_auto_topic_creation || !request.node.dynamic.load().auto_create_topics_enable {
         return Vec::new();
@@ -181,8 +182,8 @@ fn answer(request: &Request, body: &MetadataRequest) -> MetadataResponse {
         true => ALL_CLUSTER_OPERATIONS,
         false => OPERATIONS_OMITTED,
     };
-    // librdkafka forgets the new leader of a partition if the old one vanishes from the list in the
-    // same answer, and asks again only a second later.
+    // librdkafka ignores a partition's new leader if the old one disappears from the broker list in
+    // the same response, and only retries a second later.
     let seeks_leaders = body.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let with_just_gone = seeks_leaders && request.session.is_librdkafka();
     MetadataResponse::default()
@@ -230,7 +231,8 @@ impl View<'_> {
             .collect()
     }
 
-    /// Any broker that is alive will do: it passes controller requests on.
+    /// The controller id to report. Any unfenced broker will do, because it forwards controller
+    /// requests.
     fn controller(&self) -> BrokerId {
         let mut alive = self.image.brokers().filter(|broker| !broker.fenced);
         alive.next().map_or(BrokerId(-1), |broker| broker.id)
@@ -242,7 +244,7 @@ impl View<'_> {
         topics.into_iter().map(|topic| self.topic(topic)).collect()
     }
 
-    /// If any topic is asked for by id, only ids count.
+    /// Describes the requested topics. If any is requested by id, names are ignored.
     fn asked(&self, topics: &[MetadataRequestTopic]) -> Vec<MetadataResponseTopic> {
         let ids: Vec<Uuid> = topics.iter().map(|t| t.topic_id).filter(|id| !id.is_nil()).collect();
         if !ids.is_empty() {
@@ -296,12 +298,13 @@ impl View<'_> {
     ) -> MetadataResponsePartition {
         let mut view = self.image.partition_view(partition, self.listener);
         if self.node.partitions.is_offline(&topic.name, index) {
-            // no other broker knows, and there is no other leader: this one says so itself
+            // No other broker knows that the partition is offline and there is no other leader, so
+            // report it here.
             view.error = Some(ResponseError::KafkaStorageError);
             view.offline_replicas.push(self.node.broker_id);
         }
         let error = view.error.map_or(0, |error| match error {
-            // the code is younger than the request (KIP-302)
+            // Older request versions predate this error code (KIP-302).
             ResponseError::ListenerNotFound if self.version < 6 => {
                 ResponseError::LeaderNotAvailable.code()
             }

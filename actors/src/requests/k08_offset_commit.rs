@@ -1,9 +1,9 @@
-//! OffsetCommit (key 8), versions 2–9: answered when the offsets are in the log.
+//! OffsetCommit (key 8), versions 2–9: responds once the offsets are in the log.
 //!
 //! | version | added |
 //! |---|---|
 //! | 3 | throttle time |
-//! | 5 | no retention time any more |
+//! | 5 | retention time removed |
 //! | 6 | leader epochs (KIP-320) |
 //! | 7 | static members (KIP-345) |
 //! | 8 | flexible |
@@ -23,7 +23,7 @@ use super::{Request, group_call};
 use crate::changes::Asker;
 use crate::runtime::monotonic_ms;
 
-/// Refuses partitions that do not exist and hands the rest to the group's coordinator.
+/// Rejects unknown partitions and forwards the rest to the group coordinator.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<OffsetCommitRequest>() else { return };
     let unknown = split_unknown(&mut body, &request.node.image.load());
@@ -42,11 +42,11 @@ pub(crate) fn handle(mut request: Request) {
     });
 }
 
-/// Who sets offsets, of which group, and to what.
+/// The requester, group id and offsets of a manual offset commit.
 type ByHand = (Asker, String, Vec<(String, i32, i64)>);
 
-/// What the log is to say of offsets that no member of the group commits. An administrator sets
-/// them once; a consumer that does without the group's protocol does so all the time.
+/// Returns what to log about offsets committed by a non-member. Rate-limited: an administrator sets
+/// offsets once, but a consumer without group management commits this way all the time.
 fn by_hand(request: &Request, body: &OffsetCommitRequest) -> Option<ByHand> {
     let is_member = body.generation_id_or_member_epoch >= 0 || !body.member_id.is_empty();
     if is_member || !request.session.set_by_hand.is_news(monotonic_ms()) {
@@ -60,8 +60,8 @@ fn by_hand(request: &Request, body: &OffsetCommitRequest) -> Option<ByHand> {
     Some((request.asker(), body.group_id.to_string(), offsets.collect()))
 }
 
-/// Takes the partitions that do not exist out of a request; what is left may be empty. The topics
-/// that do exist get their ids, which are stored with the offsets.
+/// Removes unknown partitions from a request, which may become empty. Known topics get their ids,
+/// which are stored with the offsets.
 fn split_unknown(
     body: &mut OffsetCommitRequest,
     image: &MetadataImage,
@@ -90,7 +90,7 @@ fn split_unknown(
     unknown
 }
 
-/// One entry for each topic, refused partitions first, as Kafka puts them together.
+/// Merges into one entry per topic with rejected partitions first, as Kafka does.
 fn merge(
     mut answer: OffsetCommitResponse,
     unknown: Vec<OffsetCommitResponseTopic>,
@@ -99,7 +99,7 @@ fn merge(
     let names = answer.topics.iter().map(|topic| topic.name.clone());
     let mut places: HashMap<TopicName, usize> = HashMap::default();
     for (place, name) in names.enumerate() {
-        // of a topic that was named twice the first entry counts
+        // For a duplicated topic, use its first entry.
         places.entry(name).or_insert(place);
     }
     for topic in answered {

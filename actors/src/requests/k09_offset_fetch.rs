@@ -2,13 +2,13 @@
 //!
 //! | version | added |
 //! |---|---|
-//! | 2 | all topics; an error code of the whole |
+//! | 2 | all topics; top-level error code |
 //! | 3 | throttle time |
 //! | 5 | leader epochs (KIP-320) |
 //! | 6 | flexible |
 //! | 7 | require stable (KIP-447) |
 //! | 8 | several groups (KIP-709) |
-//! | 9 | member id and epoch (KIP-848), which mean nothing to classic groups |
+//! | 9 | member id and epoch (KIP-848), ignored for classic groups |
 
 use std::sync::Arc;
 
@@ -28,13 +28,13 @@ use uuid::Uuid;
 use super::{Request, group_call};
 use crate::runtime::Join;
 
-/// From this version on a request names several groups.
+/// The first version whose request has several groups.
 const BATCHED: i16 = 8;
 
-/// From this version on the whole response has an error code.
+/// The first version whose response has a top-level error code.
 const TOP_LEVEL_ERROR: i16 = 2;
 
-/// Asks the coordinator of every group.
+/// Queries the coordinator of each group.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<OffsetFetchRequest>() else { return };
     let stable = body.require_stable;
@@ -61,20 +61,20 @@ pub(crate) fn handle(mut request: Request) {
     }
 }
 
-/// Says which topics are meant: an offset of an older topic of the same name is none of theirs.
+/// Adds topic ids, so that offsets of a deleted topic with the same name are not returned.
 fn add_ids(groups: &mut [OffsetFetchRequestGroup], image: &MetadataImage) {
     for topic in groups.iter_mut().filter_map(|group| group.topics.as_mut()).flatten() {
         topic.topic_id = image.topic(&topic.name).map(|topic| topic.id).unwrap_or_default();
     }
 }
 
-/// One group's answer, and what was asked for.
+/// One group's response, and the topics that were requested.
 struct Fetched {
     answer: OffsetFetchResponseGroup,
     wanted: Option<Vec<OffsetFetchRequestTopics>>,
 }
 
-/// The one group of an older request.
+/// Converts an older, single-group request to the batched form.
 fn single(body: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     let topics = body.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| {
@@ -105,7 +105,7 @@ fn response(answers: Vec<Fetched>, version: i16) -> OffsetFetchResponse {
     OffsetFetchResponse::default().with_error_code(answer.error_code).with_topics(topics)
 }
 
-/// A topic in the form of older responses.
+/// Converts a topic to the form used by older responses.
 fn older(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partition = |partition: OffsetFetchResponsePartitions| {
         OffsetFetchResponsePartition::default()
@@ -120,7 +120,7 @@ fn older(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
         .with_partitions(topic.partitions.into_iter().map(partition).collect())
 }
 
-/// A topic of which every partition has the group's error.
+/// Builds a topic response in which every partition has the group's error.
 fn refused(topic: &OffsetFetchRequestTopics, code: i16) -> OffsetFetchResponseTopic {
     let partitions = topic.partition_indexes.iter().map(|index| {
         OffsetFetchResponsePartition::default()

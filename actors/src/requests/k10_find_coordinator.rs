@@ -7,10 +7,10 @@
 //! | 4 | several keys (KIP-699) |
 //! | 6 | share groups (KIP-932) |
 //!
-//! The first request creates `__consumer_offsets`, and is answered when it is there.
+//! The first request creates `__consumer_offsets` and gets its response once the topic exists.
 //!
-//! A coordinator that will be there soon is "not available", which clients take as a reason to ask
-//! again. What will not be there at all is refused for good, with the reason.
+//! A coordinator that will be ready soon is reported as "not available", which clients retry. One
+//! that will never exist gets a non-retriable error with the reason.
 
 use std::sync::Arc;
 
@@ -23,19 +23,19 @@ use ottla_core::group::{OFFSETS_TOPIC, partition_for};
 
 use super::{Request, no_transactions, told};
 
-/// From this version on a request has several keys.
+/// The first version whose request has several keys.
 const BATCHED: i16 = 4;
 
-/// From this version on a response has an error message.
+/// The first version whose response has an error message.
 const WITH_MESSAGE: i16 = 1;
 
-/// From this version on a key may be that of a share partition.
+/// The first version that allows share partition keys.
 const SHARE: i16 = 6;
 
-/// A refusal names no node.
+/// The node id in an error response.
 const NO_NODE: i32 = -1;
 
-/// Looks the coordinators up, after creating the offsets topic if need be.
+/// Looks up the coordinators, creating the offsets topic first if necessary.
 pub(crate) fn handle(request: Request) {
     request.when_settled(look_up);
 }
@@ -53,8 +53,8 @@ fn look_up(mut request: Request) {
             Err(error) => Some(Refusal::new(error.code(), error.to_string())),
         };
         let Some(refusal) = refusal else { return answer(request, &body) };
-        tracing::warn!(code = ?refusal.code, reason = %refusal, "offsets topic is not created");
-        // the brokers that are to have replicas may still come
+        tracing::warn!(code = ?refusal.code, reason = %refusal, "cannot create the offsets topic");
+        // The brokers needed for the replicas may still register.
         if refusal.code.is_retriable() || refusal.code == ResponseError::InvalidReplicationFactor {
             answer(request, &body);
         } else {
@@ -98,13 +98,13 @@ fn answer(request: Request, body: &FindCoordinatorRequest) {
     refuse(request, body, refusal);
 }
 
-/// The same refusal for every key.
+/// Responds with the same error for every key.
 fn refuse(request: Request, body: &FindCoordinatorRequest, refusal: Refusal) {
     let message = refusal.message.unwrap_or_default();
     respond(request, body, &message, |_| Err(refusal.code));
 }
 
-/// Answers for each key, with `message` where none was found.
+/// Responds for each key, with `message` for those without a coordinator.
 fn respond(
     request: Request,
     body: &FindCoordinatorRequest,
@@ -125,7 +125,7 @@ fn respond(
     request.respond(&response);
 }
 
-/// A broker and where to reach it.
+/// A coordinator's broker id and endpoint, or an error.
 type Found = Result<(i32, BrokerEndpoint), ResponseError>;
 
 fn find(image: &MetadataImage, listener: &str, key: &str) -> Found {
@@ -139,7 +139,7 @@ fn find(image: &MetadataImage, listener: &str, key: &str) -> Found {
     Ok((leader.0, endpoint.clone()))
 }
 
-/// `group:topicId:partition`, as Kafka's `SharePartitionKey` has it.
+/// Whether `key` has the form `group:topicId:partition` of Kafka's `SharePartitionKey`.
 fn is_share_key(key: &str) -> bool {
     let mut parts = key.rsplitn(3, ':');
     let partition = parts.next().is_some_and(|part| part.parse::<i32>().is_ok_and(|n| n >= 0));
@@ -160,13 +160,14 @@ fn coordinator(key: &StrBytes, found: Found) -> Coordinator {
     }
 }
 
-/// The form of one key; Kafka's message for success is the name of its code.
+/// Builds the single-key response of older versions. On success, Kafka's message is the name of the
+/// error code.
 fn single(found: Coordinator, version: i16, message: &str) -> FindCoordinatorResponse {
     let message = match ResponseError::try_from_code(found.error_code) {
         None => "NONE",
         Some(ResponseError::InvalidRequest) => INVALID_REQUEST,
         Some(ResponseError::CoordinatorNotAvailable) => {
-            "the group has no coordinator right now; try again"
+            "group coordinator not available; try again"
         }
         Some(_) => message,
     };
@@ -180,6 +181,6 @@ fn single(found: Coordinator, version: i16, message: &str) -> FindCoordinatorRes
         .with_port(found.port)
 }
 
-const NO_SHARE_GROUPS: &str = "this broker has no share groups";
+const NO_SHARE_GROUPS: &str = "this broker does not support share groups";
 
-const INVALID_REQUEST: &str = "there is no such kind of key";
+const INVALID_REQUEST: &str = "unknown coordinator key type";

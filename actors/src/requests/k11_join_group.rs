@@ -1,4 +1,4 @@
-//! JoinGroup (key 11), versions 0–9: answered when the rebalance has gathered the members.
+//! JoinGroup (key 11), versions 0–9: responds once the rebalance has gathered the members.
 //!
 //! | version | added |
 //! |---|---|
@@ -18,7 +18,7 @@ use ottla_core::group::{self, Response};
 use super::{Request, group_call};
 use crate::runtime::new_id;
 
-/// Hands the join to the group's coordinator.
+/// Forwards the request to the group coordinator.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<JoinGroupRequest>() else { return };
     let group_id = body.group_id.clone();

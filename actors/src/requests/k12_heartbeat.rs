@@ -1,4 +1,4 @@
-//! Heartbeat (key 12), versions 0–4: a member lives, and learns of rebalances.
+//! Heartbeat (key 12), versions 0–4: keeps a member's session alive and notifies it of rebalances.
 //!
 //! | version | added |
 //! |---|---|
@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{Request, group_call};
 
-/// Hands the heartbeat to the group's coordinator.
+/// Forwards the request to the group coordinator.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<HeartbeatRequest>() else { return };
     let group_id = body.group_id.clone();
@@ -23,7 +23,8 @@ pub(crate) fn handle(mut request: Request) {
 
 fn response(answer: Response, _: i16) -> Option<HeartbeatResponse> {
     let Response::Heartbeat(answer) = answer else { return None };
-    // while groups are loaded a member is taken at its word, as Kafka does: it need not rejoin
+    // As in Kafka, heartbeats succeed while the coordinator is loading, so that members need not
+    // rejoin.
     let loading = ResponseError::CoordinatorLoadInProgress.code();
     match answer.error_code == loading {
         true => Some(answer.with_error_code(0)),

@@ -1,4 +1,4 @@
-//! LeaveGroup (key 13), versions 0–5: members leave, or are sent away.
+//! LeaveGroup (key 13), versions 0–5: members leave the group or are removed from it.
 //!
 //! | version | added |
 //! |---|---|
@@ -14,10 +14,10 @@ use uuid::Uuid;
 
 use super::{Request, group_call};
 
-/// From this version on a request names several members.
+/// The first version whose request has several members.
 const BATCHED: i16 = 3;
 
-/// Hands the leave to the group's coordinator.
+/// Forwards the request to the group coordinator.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<LeaveGroupRequest>() else { return };
     if request.header.version < BATCHED {

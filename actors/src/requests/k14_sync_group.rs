@@ -1,4 +1,5 @@
-//! SyncGroup (key 14), versions 0–5: the leader gives the assignment, everybody gets theirs.
+//! SyncGroup (key 14), versions 0–5: the group leader submits the assignment, and each member
+//! receives its share.
 //!
 //! | version | added |
 //! |---|---|
@@ -13,7 +14,7 @@ use uuid::Uuid;
 
 use super::{Request, group_call};
 
-/// Hands the sync to the group's coordinator.
+/// Forwards the request to the group coordinator.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<SyncGroupRequest>() else { return };
     let group_id = body.group_id.clone();

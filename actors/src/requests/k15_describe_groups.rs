@@ -18,11 +18,11 @@ use uuid::Uuid;
 use super::{Request, group_call};
 use crate::runtime::Join;
 
-/// What may be done to a group, as bits of Kafka's `AclOperation` codes: read 3, delete 6,
-/// describe 8, describe configs 10, alter configs 11. Without an authorizer everybody may.
+/// The operations on a group, as bits of Kafka's `AclOperation` codes: read 3, delete 6, describe
+/// 8, describe configs 10, alter configs 11. Without an authorizer, all are allowed.
 const ALL_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
-/// Asks the coordinator of every group.
+/// Queries the coordinator of each group.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeGroupsRequest>() else { return };
     let caller = group_call::caller(&request, Uuid::nil());

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{Request, group_call};
 
-/// Asks every coordinator.
+/// Queries every coordinator on this broker.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ListGroupsRequest>() else { return };
     let caller = group_call::caller(&request, Uuid::nil());

@@ -1,4 +1,4 @@
-//! ApiVersions (key 18), versions 0–4: what this broker serves.
+//! ApiVersions (key 18), versions 0–4: the APIs and versions that this broker supports.
 //!
 //! | version | added |
 //! |---|---|
@@ -15,7 +15,7 @@ use super::table::{advertised, served_at};
 use super::{Request, Segment, encode};
 use crate::protocol::ClientSoftware;
 
-/// Answers with the table of what is served.
+/// Responds with the supported APIs and their versions.
 pub(crate) fn handle(mut request: Request) {
     if !Api::find(ApiKey::ApiVersions).is_some_and(|api| api.serves(request.header.version)) {
         return refuse_version(request);
@@ -30,7 +30,7 @@ pub(crate) fn handle(mut request: Request) {
             let code = ResponseError::InvalidRequest.code();
             return request.respond(&ApiVersionsResponse::default().with_error_code(code));
         }
-        // a second ApiVersions on the same connection changes nothing
+        // A second ApiVersions request on the same connection changes nothing.
         drop(request.session.software.set(software));
     }
     let served = served_at(&request.node, &request.listener);
@@ -38,7 +38,8 @@ pub(crate) fn handle(mut request: Request) {
     request.respond(&ApiVersionsResponse::default().with_api_keys(keys));
 }
 
-/// Answers in version 0 with the versions of ApiVersions itself.
+/// Rejects an unsupported version with a version 0 response that lists the versions of ApiVersions
+/// itself.
 fn refuse_version(request: Request) {
     let response = ApiVersionsResponse::default()
         .with_error_code(ResponseError::UnsupportedVersion.code())

@@ -3,7 +3,7 @@
 //! | version | added |
 //! |---|---|
 //! | 4 | -1 partitions and replicas mean the broker's defaults (KIP-464) |
-//! | 5 | flexible; the answer tells partitions, replicas and settings (KIP-525) |
+//! | 5 | flexible; the response has partitions, replicas and settings (KIP-525) |
 //! | 7 | topic ids (KIP-516) |
 
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::Request;
 use crate::controller::ControllerError;
 
-/// Asks the controller.
+/// Forwards the request to the controller.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<CreateTopicsRequest>() else { return };
     let names: Vec<_> = body.topics.iter().map(|topic| topic.name.clone()).collect();

@@ -2,7 +2,7 @@
 //!
 //! | version | added |
 //! |---|---|
-//! | 3 | a code of its own when deletion is disabled (KIP-322) |
+//! | 3 | a dedicated error code when deletion is disabled (KIP-322) |
 //! | 4 | flexible |
 //! | 5 | error messages |
 //! | 6 | deletion by id (KIP-516) |
@@ -15,7 +15,7 @@ use ottla_core::controller::deletion_disabled;
 use super::Request;
 use crate::controller::ControllerError;
 
-/// Asks the controller, unless `delete.topic.enable` is false.
+/// Forwards the request to the controller, unless `delete.topic.enable` is false.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DeleteTopicsRequest>() else { return };
     if !request.node.dynamic.load().delete_topic_enable {

@@ -1,4 +1,4 @@
-//! DeleteRecords (key 21), versions 0–2: moves the start of logs forward (KIP-107).
+//! DeleteRecords (key 21), versions 0–2: advances log start offsets (KIP-107).
 //!
 //! Version 2 is flexible.
 
@@ -12,14 +12,14 @@ use super::Request;
 use super::targets;
 use crate::partition::messages::{DeleteRecords, DeleteRecordsReply};
 
-/// Answers when every partition has.
+/// Responds once every partition has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DeleteRecordsRequest>() else { return };
     each_once(&mut body);
     actix_rt::spawn(serve(request, body));
 }
 
-/// Leaves one mention of each partition, with the last offset that is asked for, as Kafka does.
+/// Keeps one entry per partition, with the last offset requested, as Kafka does.
 fn each_once(body: &mut DeleteRecordsRequest) {
     let mut offsets = HashMap::default();
     for topic in &body.topics {

@@ -3,7 +3,7 @@
 //! | version | added |
 //! |---|---|
 //! | 2 | flexible |
-//! | 3 | the id and epoch the producer has (KIP-360) |
+//! | 3 | the producer's current id and epoch (KIP-360) |
 //! | 4 | PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH |
 //! | 5 | TRANSACTION_ABORTABLE |
 
@@ -13,7 +13,7 @@ use ottla_core::base::ProducerId;
 
 use super::{Request, no_transactions};
 
-/// Answers with a fresh id.
+/// Responds with a new producer id.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<InitProducerIdRequest>() else { return };
     actix_rt::spawn(serve(request, body));
@@ -24,7 +24,7 @@ async fn serve(request: Request, body: InitProducerIdRequest) {
         Ok(()) => {
             let ids = &request.node.producer_ids;
             ids.next(&request.node.controller).await.map_err(|error| match error.code() {
-                // Kafka's clients take this one as a reason to ask again
+                // Kafka's clients retry on this error.
                 code if code.is_retriable() => ResponseError::CoordinatorNotAvailable,
                 code => code,
             })
@@ -32,7 +32,7 @@ async fn serve(request: Request, body: InitProducerIdRequest) {
         Err(code) => Err(code),
     };
     request.respond(&match answer {
-        // without a transaction the epoch a producer has is of no account: it gets a new id
+        // Without transactions the producer's current epoch is irrelevant: it gets a new id.
         Ok(id) => response(id, 0, 0),
         Err(code) => response(ProducerId::NONE, -1, code.code()),
     });

@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch (key 23), versions 2–4: where a leader epoch ends (KIP-101, KIP-320).
+//! OffsetForLeaderEpoch (key 23), versions 2–4: the end offset of a leader epoch (KIP-101,
+//! KIP-320).
 //!
 //! | version | added |
 //! |---|---|
@@ -15,7 +16,7 @@ use super::Request;
 use super::targets;
 use crate::partition::messages::{EpochEnd, EpochEndReply};
 
-/// Answers when every partition has.
+/// Responds once every partition has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<OffsetForLeaderEpochRequest>() else { return };
     actix_rt::spawn(serve(request, body));
@@ -49,7 +50,7 @@ fn end(partition: i32, answer: EpochEndReply) -> EpochEndOffset {
     let end = EpochEndOffset::default().with_partition(partition);
     match answer {
         Ok(Some((epoch, offset))) => end.with_leader_epoch(epoch.0).with_end_offset(offset.0),
-        // nothing is known of the epoch
+        // The epoch is unknown.
         Ok(None) => end.with_leader_epoch(-1).with_end_offset(-1),
         Err(refusal) => {
             end.with_leader_epoch(-1).with_end_offset(-1).with_error_code(refusal.code().code())

@@ -1,4 +1,4 @@
-//! DescribeConfigs (key 32), versions 1–4: what is in force for a resource, and who said so.
+//! DescribeConfigs (key 32), versions 1–4: a resource's effective settings and their sources.
 //!
 //! | version | added |
 //! |---|---|
@@ -28,19 +28,19 @@ use crate::controller::config_entries::{
 };
 use crate::node::Node;
 
-/// What a resource has settings of, roughly.
+/// The approximate number of settings per resource.
 const SETTINGS: usize = 100;
-/// Bytes of a setting with its documentation, roughly.
+/// The approximate size in bytes of a setting with its documentation.
 const SETTING_BYTES: usize = 300;
 
-/// A resource, and the settings that are wanted of it; none for all.
+/// A requested resource and the setting names requested for it; `None` means all.
 struct Asked {
     kind: i8,
     name: StrBytes,
     keys: Option<HashSet<StrBytes>>,
 }
 
-/// Answers from the image and the settings in force.
+/// Responds from the metadata image and the effective settings.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DescribeConfigsRequest>() else { return };
     let asked = each_once(std::mem::take(&mut body.resources));
@@ -55,8 +55,8 @@ pub(crate) fn handle(mut request: Request) {
     });
 }
 
-/// The resources in the order in which they are first named. One that is named again is described
-/// once, with all that any mention asks for: a few bytes each would ask for all settings anew.
+/// Deduplicates resources in order of first appearance, merging their requested keys. Otherwise
+/// each few-byte duplicate would describe all settings again.
 fn each_once(resources: Vec<DescribeConfigsResource>) -> Vec<Asked> {
     let mut places: HashMap<(i8, StrBytes), usize> = HashMap::default();
     let mut all: Vec<Asked> = Vec::new();
@@ -107,7 +107,7 @@ fn invalid<T>(text: impl Into<String>) -> Result<T, Refusal> {
 fn entries(node: &Node, image: &MetadataImage, asked: &Asked) -> Result<Vec<Entry>, Refusal> {
     let name = asked.name.to_string();
     let Some(kind) = ResourceType::from_code(asked.kind) else {
-        return invalid(format!("nothing of type {} has settings", asked.kind));
+        return invalid(format!("unknown resource type {}", asked.kind));
     };
     let settings = node.dynamic.load();
     let own = |kind| -> Arc<BTreeMap<String, String>> {
@@ -128,15 +128,13 @@ fn entries(node: &Node, image: &MetadataImage, asked: &Asked) -> Result<Vec<Entr
             this_broker(node, &name)?;
             Ok(broker_entries(&settings))
         }
-        ResourceType::BrokerLogger if name.is_empty() => invalid("which broker? Its id is missing"),
+        ResourceType::BrokerLogger if name.is_empty() => invalid("missing broker id"),
         ResourceType::BrokerLogger => this_broker(node, &name).map(|()| logger_entries()),
-        ResourceType::ClientMetrics if name.is_empty() => {
-            invalid("which subscription? Its name is missing")
-        }
+        ResourceType::ClientMetrics if name.is_empty() => invalid("missing subscription name"),
         ResourceType::ClientMetrics => {
             Ok(resource_entries(&settings, Scope::ClientMetrics, &own(kind)))
         }
-        ResourceType::Group if name.is_empty() => invalid("which group? Its id is missing"),
+        ResourceType::Group if name.is_empty() => invalid("missing group id"),
         ResourceType::Group => Ok(resource_entries(&settings, Scope::Group, &own(kind))),
     }
 }
@@ -149,7 +147,7 @@ fn this_broker(node: &Node, name: &str) -> Result<(), Refusal> {
     }
 }
 
-/// The entries that were asked for, with as much detail as was asked for.
+/// Returns the requested entries at the requested level of detail.
 fn shown(
     entries: Vec<Entry>,
     asked: &Asked,

@@ -1,5 +1,5 @@
 //! AlterConfigs (key 33), versions 0–2: replaces all dynamic settings of resources. Deprecated
-//! since KIP-339, and still what older clients send; version 2 is flexible.
+//! since KIP-339, but older clients still send it. Version 2 is flexible.
 
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
@@ -9,7 +9,7 @@ use ottla_core::controller::{Refusal, ResourceAlteration, read_replace};
 use super::Request;
 use crate::changes::setting;
 
-/// Asks the controller.
+/// Forwards the request to the controller.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AlterConfigsRequest>() else { return };
     let resources = body.resources.iter().map(|resource| {

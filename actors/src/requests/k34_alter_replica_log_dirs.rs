@@ -1,4 +1,4 @@
-//! AlterReplicaLogDirs (key 34), versions 1–2: sends replicas of this broker to other log
+//! AlterReplicaLogDirs (key 34), versions 1–2: moves this broker's replicas to other log
 //! directories (KIP-113).
 //!
 //! | version | added |
@@ -17,10 +17,10 @@ use ottla_core::base::TopicPartition;
 use super::Request;
 use crate::replica::relocate;
 
-/// Answered when the copies have begun; DescribeLogDirs tells how far they are.
+/// Responds once copying has started. DescribeLogDirs reports the progress.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AlterReplicaLogDirsRequest>() else { return };
-    // of several directories for one replica the last one counts
+    // If a replica is listed for several directories, the last one wins.
     let mut wanted = BTreeMap::new();
     for dir in &body.dirs {
         for topic in &dir.topics {
@@ -41,7 +41,7 @@ pub(crate) fn handle(mut request: Request) {
             sent.push(format!("{partition} to {path}"));
         }
     }
-    request.asker().moved("replicas change their log directory", sent.into_iter());
+    request.asker().moved("log directory reassignment started", sent.into_iter());
     let results = topics.into_iter().map(|(name, partitions)| {
         AlterReplicaLogDirTopicResult::default()
             .with_topic_name(StrBytes::from_string(name).into())

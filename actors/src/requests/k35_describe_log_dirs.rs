@@ -3,7 +3,7 @@
 //! | version | added |
 //! |---|---|
 //! | 2 | flexible |
-//! | 3 | error code of the whole answer |
+//! | 3 | top-level error code |
 //! | 4 | total and usable bytes (KIP-827) |
 
 use std::collections::BTreeMap;
@@ -21,13 +21,13 @@ use super::Request;
 use crate::partition::FutureLog;
 use crate::storage::{DirListing, LogSize};
 
-/// Answers when every storage actor has.
+/// Responds once every storage actor has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeLogDirsRequest>() else { return };
     actix_rt::spawn(serve(request, body));
 }
 
-/// The partitions asked for; none for all.
+/// The requested partitions; `None` means all.
 type Wanted = Option<HashMap<String, HashSet<i32>>>;
 
 async fn serve(request: Request, body: DescribeLogDirsRequest) {
@@ -48,9 +48,9 @@ async fn serve(request: Request, body: DescribeLogDirsRequest) {
     });
 }
 
-/// Puts right what changes while one directory is asked after the other. A copy that has just taken
-/// the place of its log may be open in neither: it lies in the new one. One that is listed where it
-/// was to go is no copy any more.
+/// Corrects for moves that complete while the directories are listed one by one. A future replica
+/// that has just replaced its log may be open in neither directory: it is listed in the new one. A
+/// future replica already listed in its destination is no longer a future replica.
 fn settle(listed: &mut [DirListing], futures: Vec<FutureLog>) -> Vec<FutureLog> {
     let mut left = Vec::new();
     for future in futures {
@@ -114,7 +114,7 @@ fn partition(log: &LogSize) -> DescribeLogDirsPartition {
         .with_offset_lag(log.lag)
 }
 
-/// A replica that is on its way to the directory.
+/// Describes a future replica, which is being copied to the directory.
 fn copy(future: &FutureLog) -> DescribeLogDirsPartition {
     DescribeLogDirsPartition::default()
         .with_partition_index(future.partition.partition)
@@ -135,7 +135,7 @@ fn name_of(path: &Path) -> StrBytes {
     StrBytes::from_string(path.to_string_lossy().into_owned())
 }
 
-/// Bytes of the volume and bytes left for us; -1 if the system does not say.
+/// Returns the volume's total and usable bytes; -1 if the OS does not report them.
 fn space(path: &Path) -> (i64, i64) {
     let Ok(volume) = rustix::fs::statvfs(path) else { return (-1, -1) };
     let bytes =

@@ -7,7 +7,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::Request;
 use crate::controller::ControllerError;
 
-/// Asks the controller.
+/// Forwards the request to the controller.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<CreatePartitionsRequest>() else { return };
     let names: Vec<_> = body.topics.iter().map(|topic| topic.name.clone()).collect();

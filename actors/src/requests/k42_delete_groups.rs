@@ -1,4 +1,4 @@
-//! DeleteGroups (key 42), versions 0–2: empty groups go, with their offsets.
+//! DeleteGroups (key 42), versions 0–2: deletes empty groups and their offsets.
 //!
 //! | version | added |
 //! |---|---|
@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::{Request, group_call};
 use crate::runtime::Join;
 
-/// Asks the coordinator of every group; answered when all tombstones are in the log.
+/// Calls the coordinator of each group. Responds once all tombstones are in the log.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DeleteGroupsRequest>() else { return };
     let mut seen = HashSet::default();

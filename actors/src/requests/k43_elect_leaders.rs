@@ -1,8 +1,8 @@
-//! ElectLeaders (key 43), versions 0–2: the preferred leaders, or any that live.
+//! ElectLeaders (key 43), versions 0–2: preferred or unclean leader election.
 //!
 //! | version | added |
 //! |---|---|
-//! | 1 | unclean elections (KIP-460); an error code of the whole |
+//! | 1 | unclean elections (KIP-460); top-level error code |
 //! | 2 | flexible |
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::Request;
 use super::moves::{asked_within, message};
 use crate::controller::{Move, MoveKind};
 
-/// Decides for each partition, all of them if none is named.
+/// Runs an election for each listed partition, or for all partitions if the list is null.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ElectLeadersRequest>() else { return };
     let what = MoveKind::Elect(body.election_type == 1);

@@ -1,7 +1,7 @@
 //! IncrementalAlterConfigs (key 44), versions 0–1: sets, deletes, appends to and subtracts from
 //! single settings (KIP-339); version 1 is flexible.
 //!
-//! Log levels of this broker (KIP-412) are not metadata: they are changed here and now.
+//! This broker's log levels (KIP-412) are not metadata: they are changed locally and immediately.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
@@ -15,11 +15,11 @@ use super::Request;
 use crate::changes::setting;
 use crate::runtime::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels};
 
-/// Kafka's numbers of what is done with a setting.
+/// Kafka's codes for operations on a setting.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// Asks the controller for all but log levels.
+/// Forwards everything but log level changes to the controller.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<IncrementalAlterConfigsRequest>() else { return };
     let (loggers, others): (Vec<_>, Vec<_>) = body.resources.iter().partition(is_logger);
@@ -76,7 +76,7 @@ fn alteration(resource: &AlterConfigsResource) -> ResourceAlteration {
     }
 }
 
-/// Changes log levels of this broker: all that are asked for, or none.
+/// Changes this broker's log levels, either all of those requested or none.
 fn alter_logger(
     request: &Request,
     resource: &AlterConfigsResource,
@@ -109,7 +109,8 @@ fn alter_logger(
     Ok(())
 }
 
-/// The logger and the level that a change means; without a level it goes by the root logger's.
+/// Resolves a change to a logger and a level. Without a level, the logger inherits the root
+/// logger's.
 fn level_of(
     levels: Option<&'static dyn LogLevels>,
     name: &str,
@@ -118,12 +119,12 @@ fn level_of(
 ) -> Result<(&'static str, Option<&'static str>), Refusal> {
     let refuse = |code, text| Err(Refusal::new(code, text));
     if name == ROOT_LOGGER && operation == DELETE {
-        let text = "the root logger always has a level: set another".to_owned();
+        let text = "cannot delete the root logger's level: set another level instead".to_owned();
         return refuse(ResponseError::InvalidRequest, text);
     }
     let known = std::iter::once(ROOT_LOGGER).chain(LOGGERS).find(|logger| *logger == name);
     let Some(logger) = known.filter(|_| levels.is_some()) else {
-        return refuse(ResponseError::InvalidConfig, format!("there is no logger {name}"));
+        return refuse(ResponseError::InvalidConfig, format!("unknown logger {name}"));
     };
     match (operation, value.and_then(log_level)) {
         (DELETE, _) => Ok((logger, None)),
@@ -131,13 +132,13 @@ fn level_of(
         (SET, None) => {
             let value = value.unwrap_or_default();
             let text = format!(
-                "{value} is not a log level of {name}: expected ERROR, WARN, INFO, DEBUG, TRACE \
+                "invalid log level {value} for {name}: expected ERROR, WARN, INFO, DEBUG, TRACE \
                  or OFF"
             );
             refuse(ResponseError::InvalidConfig, text)
         }
         _ => {
-            let text = "a log level can be set and deleted, and nothing else".to_owned();
+            let text = "log levels support only the set and delete operations".to_owned();
             refuse(ResponseError::InvalidRequest, text)
         }
     }

@@ -1,8 +1,9 @@
-//! AlterPartitionReassignments (key 45), versions 0–1: moves partitions to other brokers (KIP-455).
+//! AlterPartitionReassignments (key 45), versions 0–1: reassigns partitions to other brokers
+//! (KIP-455).
 //!
 //! | version | added |
 //! |---|---|
-//! | 1 | whether the number of replicas may change |
+//! | 1 | whether the replication factor may change |
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use super::Request;
 use super::moves::{asked_within, message};
 use crate::controller::{Move, MoveKind};
 
-/// Answered when the moves have begun; they end by themselves.
+/// Responds once the reassignments have started. They complete in the background.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AlterPartitionReassignmentsRequest>() else { return };
     let keeps_count = request.header.version > 0 && !body.allow_replication_factor_change;
@@ -52,7 +53,7 @@ pub(crate) fn handle(mut request: Request) {
         });
         let begun = all.zip(&done).filter(|(_, result)| result.is_ok());
         let begun = begun.map(|((topic, index), _)| format!("{topic}-{index}"));
-        request.asker().moved("partitions are moved", begun);
+        request.asker().moved("partition reassignment started or cancelled", begun);
         let mut refusals = done.into_iter().map(Result::err);
         let mut one = |index| {
             let refusal = refusals.next().flatten();

@@ -1,4 +1,4 @@
-//! ListPartitionReassignments (key 46), version 0: partitions on their way to other brokers.
+//! ListPartitionReassignments (key 46), version 0: the reassignments in progress.
 
 use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
@@ -11,7 +11,7 @@ use ottla_core::base::{BrokerId, HashMap, HashSet};
 use super::Request;
 use super::moves::name;
 
-/// Answers from the image: of those that are named, or of all.
+/// Responds from the metadata image, for the listed partitions or for all.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ListPartitionReassignmentsRequest>() else { return };
     let wanted = body.topics.map(|topics| {

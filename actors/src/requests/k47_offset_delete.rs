@@ -1,4 +1,5 @@
-//! OffsetDelete (key 47), version 0: offsets of topics that nobody in the group reads (KIP-496).
+//! OffsetDelete (key 47), version 0: deletes offsets of topics that no group member subscribes to
+//! (KIP-496).
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_delete_response::{
@@ -12,7 +13,7 @@ use uuid::Uuid;
 
 use super::{Request, group_call};
 
-/// Refuses partitions that do not exist and hands the rest to the group's coordinator.
+/// Rejects unknown partitions and forwards the rest to the group coordinator.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<OffsetDeleteRequest>() else { return };
     let unknown = split_unknown(&mut body, &request.node.image.load());
@@ -53,7 +54,7 @@ fn split_unknown(
     unknown
 }
 
-/// An error of the whole group says it all.
+/// Merges the unknown partitions into the response, unless it has a group-level error.
 fn merge(
     mut answer: OffsetDeleteResponse,
     unknown: Vec<OffsetDeleteResponseTopic>,
@@ -65,7 +66,7 @@ fn merge(
     let names = answer.topics.iter().map(|topic| topic.name.clone());
     let mut places: HashMap<TopicName, usize> = HashMap::default();
     for (place, name) in names.enumerate() {
-        // of a topic that was named twice the first entry counts
+        // For a duplicated topic, use its first entry.
         places.entry(name).or_insert(place);
     }
     for topic in answered {

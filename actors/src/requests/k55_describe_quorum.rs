@@ -1,8 +1,9 @@
-//! DescribeQuorum (key 55), versions 0–2: who agrees on the metadata, and how far each is.
+//! DescribeQuorum (key 55), versions 0–2: the members of the metadata quorum and their replication
+//! progress.
 //!
 //! | version | added |
 //! |---|---|
-//! | 1 | when each was heard (KIP-836) |
+//! | 1 | last fetch and caught-up timestamps (KIP-836) |
 //! | 2 | directories and addresses of voters (KIP-853) |
 
 use kafka_protocol::error::ResponseError;
@@ -23,12 +24,12 @@ use crate::controller::consensus::Standing;
 use crate::node::Node;
 use crate::runtime::now;
 
-/// From this version on an answer says when each voter was heard.
+/// The first version whose response has each voter's timestamps.
 const TIMES: i16 = 1;
-/// From this version on it says where voters listen.
+/// The first version whose response has the voters' endpoints.
 const ADDRESSES: i16 = 2;
 
-/// A node that agrees with itself.
+/// The quorum status of a standalone node, which is its own only voter.
 fn alone(node: &Node) -> Standing {
     let (image, me) = (node.image.load(), node.broker_id.0);
     let committed = image.offset().0 + 1;
@@ -37,14 +38,14 @@ fn alone(node: &Node) -> Standing {
     Standing { leader: me, epoch, committed, voters, observers }
 }
 
-/// The log directory of a node, if it has one: the metadata lies in it.
+/// The id of a node's log directory if it has exactly one, which then holds the metadata log.
 fn directory_of(node: &Node, id: i32) -> Option<Uuid> {
     let image = node.image.load();
     let dirs = &image.broker(BrokerId(id))?.log_dirs;
     dirs.first().copied().filter(|_| dirs.len() == 1)
 }
 
-/// Asks the leader of the quorum how far the others are.
+/// Queries the quorum leader for the progress of voters and observers.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeQuorumRequest>() else { return };
     actix_rt::spawn(async move {

@@ -1,12 +1,12 @@
-//! Envelope (key 58), version 0: what one controller says to another.
+//! Envelope (key 58), version 0: carries messages between controllers.
 //!
-//! Served only at the controllers' own listener, and advertised nowhere.
+//! Served only on the controller listener, and never advertised.
 
 use kafka_protocol::messages::EnvelopeRequest;
 
 use super::Request;
 
-/// Hands it to this node's part in the metadata quorum.
+/// Passes the message to this node's member of the metadata quorum.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<EnvelopeRequest>() else { return };
     let Some(cluster) = request.node.controller.cluster() else { return };

@@ -3,7 +3,7 @@
 //! | version | added |
 //! |---|---|
 //! | 1 | endpoint type: brokers or controllers (KIP-919) |
-//! | 2 | fenced brokers, if asked for (KIP-1073) |
+//! | 2 | fenced brokers, if requested (KIP-1073) |
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -18,18 +18,18 @@ use super::{Request, told};
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// Answers from the image.
+/// Responds from the metadata image.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeClusterRequest>() else { return };
     let response = match body.endpoint_type {
         BROKERS => answer(&request, &body),
         CONTROLLERS => refused(
             ResponseError::MismatchedEndpointType,
-            "this is a broker: controllers are not reached here".to_owned(),
+            "this is a broker endpoint, not a controller endpoint".to_owned(),
         ),
         other => refused(
             ResponseError::UnsupportedEndpointType,
-            format!("there is no endpoint type {other}"),
+            format!("unknown endpoint type {other}"),
         ),
     };
     request.respond(&response);

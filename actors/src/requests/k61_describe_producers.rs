@@ -1,4 +1,4 @@
-//! DescribeProducers (key 61), version 0: the producers that partitions know (KIP-664).
+//! DescribeProducers (key 61), version 0: the active producers of partitions (KIP-664).
 
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
@@ -10,10 +10,10 @@ use super::Request;
 use super::targets;
 use crate::partition::messages::{DescribeProducers, DescribeProducersReply, ProducerInfo};
 
-/// Answers when every partition has.
+/// Responds once every partition has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DescribeProducersRequest>() else { return };
-    // each partition once: it may have many producers
+    // Deduplicate partitions, because each may have many producers.
     let mut seen = HashSet::default();
     for topic in &mut body.topics {
         let name = &topic.name;

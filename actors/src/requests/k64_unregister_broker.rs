@@ -1,4 +1,4 @@
-//! UnregisterBroker (key 64), version 0: forgets a broker that will not come back.
+//! UnregisterBroker (key 64), version 0: removes the registration of a decommissioned broker.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
@@ -11,7 +11,7 @@ use crate::controller::Wish;
 use crate::controller::consensus::Part;
 use crate::runtime::timeout;
 
-/// Forgets it as a broker, and as a node that has the metadata.
+/// Unregisters the broker and removes the node from the metadata quorum.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<UnregisterBrokerRequest>() else { return };
     let broker = BrokerId(body.broker_id.0);
@@ -30,7 +30,8 @@ pub(crate) fn handle(mut request: Request) {
         if done.is_ok()
             && let Some(cluster) = request.node.controller.cluster()
         {
-            // it may have had no part; a voter among few keeps it until it is removed as such
+            // Errors are ignored: the node may not be in the quorum, and the last voter cannot be
+            // removed.
             _ = cluster.give_part(broker, Part::Nothing).await;
         }
         let code = done.as_ref().err().map_or(0, |refusal| refusal.code.code());

@@ -1,8 +1,9 @@
-//! ConsumerGroupHeartbeat (key 68), versions 0–1: the group protocol of KIP-848, which is refused.
+//! ConsumerGroupHeartbeat (key 68), versions 0–1: the KIP-848 group protocol, which is always
+//! rejected.
 //!
-//! Other clients fail at once if a broker does not offer it. librdkafka waits in silence for ever,
-//! and the broker would never learn what it wants. So it alone is offered the request, and is
-//! answered as by a Kafka on which that protocol is switched off.
+//! Other clients fail at once if a broker does not advertise this API. librdkafka silently waits
+//! forever, and the broker would never learn why. So the API is advertised to librdkafka only,
+//! which gets the response of a Kafka broker with that protocol disabled.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ApiKey, ConsumerGroupHeartbeatResponse};
@@ -11,7 +12,7 @@ use ottla_core::wire::api::Api;
 
 use super::Request;
 
-/// What librdkafka is offered.
+/// The versions advertised to librdkafka.
 pub(super) static API: Api =
     Api { key: ApiKey::ConsumerGroupHeartbeat, name: "ConsumerGroupHeartbeat", min: 0, max: 1 };
 

@@ -1,4 +1,5 @@
-//! ListConfigResources (key 74), versions 0–1: what has, or may have, settings (KIP-1142).
+//! ListConfigResources (key 74), versions 0–1: the resources that have or can have settings
+//! (KIP-1142).
 //!
 //! | version | added |
 //! |---|---|
@@ -23,7 +24,7 @@ const ALL: [ResourceType; 5] = [
     ResourceType::Topic,
 ];
 
-/// Answers from the image.
+/// Responds from the metadata image.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ListConfigResourcesRequest>() else { return };
     let types: Option<BTreeSet<ResourceType>> = match request.header.version {

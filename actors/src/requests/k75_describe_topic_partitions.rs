@@ -1,7 +1,7 @@
-//! DescribeTopicPartitions (key 75), version 0: topics page by page (KIP-966).
+//! DescribeTopicPartitions (key 75), version 0: paginated topic metadata (KIP-966).
 //!
-//! Topics come in order of name; a page ends after so many partitions, and its cursor names the
-//! partition that the next begins with.
+//! Topics are sorted by name. A page ends at the partition limit, and its cursor names the first
+//! partition of the next page.
 
 use std::collections::{BTreeSet, BinaryHeap};
 
@@ -22,7 +22,7 @@ use ottla_core::controller::{
 
 use super::Request;
 
-/// Answers from the image.
+/// Responds from the metadata image.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeTopicPartitionsRequest>() else { return };
     let image = request.node.image.load_full();
@@ -44,21 +44,22 @@ pub(crate) fn handle(mut request: Request) {
     request.respond(&DescribeTopicPartitionsResponse::default().with_topics(topics.collect()));
 }
 
-/// The cursor names a partition, of a topic that is asked for.
+/// Whether the cursor, if any, names a partition of a requested topic.
 fn is_valid(body: &DescribeTopicPartitionsRequest) -> bool {
     let Some(cursor) = &body.cursor else { return true };
     let listed = body.topics.is_empty() || body.topics.iter().any(|t| t.name == cursor.topic_name);
     cursor.partition_index >= 0 && listed
 }
 
-/// The topics to look at, by name: those that are asked for, or as many of all as fill a page.
+/// The topic names to describe, sorted: the requested ones, or enough of all topics to fill a page.
 fn names(image: &MetadataImage, body: &DescribeTopicPartitionsRequest, room: usize) -> Vec<String> {
     let from = body.cursor.as_ref().map_or("", |cursor| &*cursor.topic_name);
     let listed: BTreeSet<&str> = body.topics.iter().map(|topic| &**topic.name).collect();
     if !listed.is_empty() {
         return listed.range(from..).map(|name| (*name).to_owned()).collect();
     }
-    // each has a partition, but for the one of the cursor; the next page begins at the last
+    // Every topic adds at least one partition, except perhaps the cursor's. One more is needed for
+    // the next cursor.
     let most = room.saturating_add(2);
     let mut first = BinaryHeap::new();
     for name in image.topics().map(|topic| &*topic.name).filter(|name| *name >= from) {
@@ -128,7 +129,8 @@ fn wire(ids: &[BrokerId]) -> Vec<WireBroker> {
     ids.iter().map(|id| WireBroker(id.0)).collect()
 }
 
-/// The topic from partition `first` on, and the partition at which the next page goes on.
+/// Describes a topic from partition `first` on. Also returns the partition at which the next page
+/// continues.
 fn describe(
     image: &MetadataImage,
     listener: &str,

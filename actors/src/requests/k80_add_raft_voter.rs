@@ -1,4 +1,4 @@
-//! AddRaftVoter (key 80), version 0: a node that follows the metadata votes from now on (KIP-853).
+//! AddRaftVoter (key 80), version 0: promotes an observer of the metadata log to a voter (KIP-853).
 
 use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_core::base::BrokerId;
@@ -8,7 +8,7 @@ use super::moves::message;
 use super::parts::{check_cluster, give_part};
 use crate::controller::consensus::Part;
 
-/// Lets it vote. Where it listens is known from itself.
+/// Promotes the node. Its endpoint is the one that the node itself reported.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AddRaftVoterRequest>() else { return };
     actix_rt::spawn(async move {

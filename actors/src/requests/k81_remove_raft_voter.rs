@@ -1,5 +1,5 @@
-//! RemoveRaftVoter (key 81), version 0: a node votes no more (KIP-853). If it runs, it goes on
-//! following the metadata.
+//! RemoveRaftVoter (key 81), version 0: removes a voter (KIP-853). If the node is running, it
+//! continues as an observer.
 
 use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_core::base::BrokerId;
@@ -9,7 +9,7 @@ use super::moves::{UNSAID_MS, message};
 use super::parts::{check_cluster, give_part};
 use crate::controller::consensus::Part;
 
-/// Takes the vote from it.
+/// Demotes the voter to an observer.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<RemoveRaftVoterRequest>() else { return };
     actix_rt::spawn(async move {

@@ -1,4 +1,5 @@
-//! What clients leave behind when they are woken, hang up, or say that they send no more: nothing.
+//! Tests that clients leak nothing when their long polls complete, or when they disconnect or
+//! half-close.
 
 use std::net::Shutdown;
 
@@ -15,12 +16,12 @@ fn long_poll(topic: &Topic, from: &[(i32, i64)], max_wait_ms: i32) -> FetchReque
     fetch(12, topic, from).with_max_wait_ms(max_wait_ms)
 }
 
-/// The long polls that are parked in a partition of the one topic.
+/// The number of long polls parked on a partition of the test topic.
 async fn watchers(inside: &Inside, partition: i32) -> usize {
     parked(&inside.node.partitions, &TopicPartition::new("t", partition)).await.1
 }
 
-/// A client whose connection is no socket.
+/// Connects a client over an in-process stream.
 async fn beside_sockets(inside: &Inside) -> Client<DuplexStream> {
     let (client, stream) = tokio::io::duplex(100_000);
     let listener = &inside.node.listeners.get().unwrap()[0];
@@ -86,7 +87,7 @@ fn who_hangs_up_while_it_waits_is_gone_at_once() {
 #[test]
 fn who_hangs_up_a_stream_that_is_no_socket_is_gone_at_once() {
     with_inside(&[], |inside, _, topic| async move {
-        // those behind the first wait for its answer
+        // The later requests wait for the response to the first.
         for requests in [1, 30] {
             let mut client = beside_sockets(&inside).await;
             for _ in 0..requests {
@@ -113,7 +114,7 @@ fn who_sends_no_more_gets_all_its_answers() {
             for _ in 0..200 {
                 client.send(ApiKey::Metadata, 4, &MetadataRequest::default()).await;
             }
-            // there is nothing to read, and nobody waits for it
+            // There is nothing to fetch, and a half-closed connection does not wait for it.
             client.send(ApiKey::Fetch, 12, &long_poll(&topic, &[(1, 0)], 600_000)).await;
             client.send(ApiKey::Produce, 9, &produce(9, &topic, 0, 1, batch(1))).await;
             SockRef::from(&client.0).shutdown(Shutdown::Write).unwrap();
@@ -134,7 +135,7 @@ fn who_sends_no_more_gets_all_its_answers() {
 
 #[test]
 fn answers_that_nobody_reads_leave_room_for_others() {
-    // half a megabyte for all, and topics whose metadata is a quarter of it
+    // A total budget of 512 KiB, and topics whose metadata takes a quarter of it.
     let half = "524288";
     let settings = [("queued.max.request.bytes", half), ("socket.request.max.bytes", half)];
     with_inside(&settings, |inside, mut client, topic| async move {
@@ -152,7 +153,7 @@ fn answers_that_nobody_reads_leave_room_for_others() {
         }
         until(async || inside.node.credits.waiting() > 0).await;
         assert!(inside.node.credits.used() < 2 << 20, "{}", inside.node.credits.used());
-        // who asks for little is served meanwhile, and who produces
+        // Requests with small responses, such as produce, are still served meanwhile.
         let mut other = inside.client().await;
         for turn in 0..20 {
             assert_eq!(other.produce(9, &topic, 0).await, (0, 2 * turn));

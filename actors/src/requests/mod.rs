@@ -1,7 +1,7 @@
-//! From a frame to its handler: one file for each API key, one table that dispatches.
+//! Request handling: one file per API key, and one dispatch table.
 //!
 //! Each `kNN_name.rs` exports `handle`, which runs on the connection's core. It sends messages and
-//! returns, or spawns a future; the answer goes through [`Request::reply`].
+//! returns, or spawns a future. The response goes through [`Request::reply`].
 
 mod beside;
 mod codes;
@@ -72,45 +72,45 @@ pub use ottla_core::wire::RequestHeader;
 pub use table::Stage;
 pub(crate) use table::{Entry, dispatch, served_at};
 
-/// Answers up to this size are not worth asking for memory.
+/// Responses up to this size are built without reserving memory.
 const SMALL_ANSWER: usize = 64 * 1024;
 
-/// How soon it is looked again whether the cluster has settled.
+/// The interval for checking whether a leader failover has completed.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// One request on its way through the broker.
+/// One in-flight request.
 pub struct Request {
-    /// Kind, version, correlation id, client id.
+    /// The API key, version, correlation id and client id.
     pub header: RequestHeader,
-    /// The bytes behind the header.
+    /// The bytes after the header.
     pub body: Bytes,
-    /// The other end of the connection.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// The listener it came in by: decides which addresses Metadata answers with.
+    /// The listener that received the request. It determines the addresses in a Metadata response.
     pub listener: Arc<Listener>,
-    /// The broker.
+    /// The broker's shared state.
     pub node: Arc<Node>,
-    /// The connection's number.
+    /// The connection id.
     pub connection: ConnectionId,
-    /// What is known of the connection.
+    /// The connection's shared state.
     pub session: Arc<ConnectionInfo>,
-    /// Where the answer goes; dropping it closes the connection.
+    /// The slot for the response. Dropping it closes the connection.
     pub reply: ReplySlot,
 }
 
 /// Handles one request; runs on the connection's core.
 pub type Handler = fn(Request);
 
-/// Why a request gets no answer but a closed connection, as Kafka does.
+/// Why a request closes the connection instead of getting a response, as in Kafka.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestError {
-    /// Its header does not parse, or names no API of Kafka's.
+    /// The header cannot be parsed or has an unknown API key.
     Header(WireError),
-    /// The API is Kafka's but not served here.
+    /// The API exists in Kafka but is not supported here.
     NotServed(ApiKey),
-    /// A version that is not served.
+    /// The API version is not supported.
     UnsupportedVersion(ApiKey, i16),
-    /// The body does not parse.
+    /// The body cannot be parsed.
     Body(ApiKey, WireError),
 }
 
@@ -118,9 +118,9 @@ impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Header(error) => error.fmt(f),
-            Self::NotServed(key) => write!(f, "api {key:?} is not served"),
+            Self::NotServed(key) => write!(f, "api {key:?} is not supported"),
             Self::UnsupportedVersion(key, version) => {
-                write!(f, "version {version} of api {key:?} is not served")
+                write!(f, "version {version} of api {key:?} is not supported")
             }
             Self::Body(key, error) => write!(f, "{key:?}: {error}"),
         }
@@ -130,11 +130,11 @@ impl fmt::Display for RequestError {
 impl std::error::Error for RequestError {}
 
 impl Request {
-    /// Decodes the body. A handler that gets an error returns: the dropped request closes the
-    /// connection, as Kafka does.
+    /// Decodes the body. On error the handler should return: the dropped request closes the
+    /// connection, as in Kafka.
     ///
     /// # Errors
-    /// The body does not parse.
+    /// Fails if the body cannot be parsed.
     pub fn decode<T: Decodable + HeaderVersion + 'static>(&mut self) -> Result<T, RequestError> {
         wire::decode(&mut self.body, self.header.version).map_err(|error| {
             let error = RequestError::Body(self.header.api_key, error);
@@ -143,17 +143,17 @@ impl Request {
         })
     }
 
-    /// Builds and sends an answer of about `bytes` bytes as soon as there is memory for it.
+    /// Builds and sends a response of about `bytes` bytes as soon as the memory budget allows.
     ///
-    /// For every answer that may be large, or that grows with what is asked for: estimate what it
-    /// will take on the wire (in doubt too much), and do the work that costs memory in `answer`. A
-    /// small one costs nothing and is built at once; a large one waits for its turn where clients
-    /// have asked for much and not read it yet. What it really takes is counted when it is sent,
-    /// until its last byte has left. To be called on a core.
+    /// Use this for every response that may be large or that grows with the request. Estimate its
+    /// wire size (too high if in doubt), and do the memory-intensive work in `build`. A small
+    /// response is built at once and reserves nothing. A large one queues while clients have much
+    /// unread response data. The actual size is charged from when it is sent until its last byte is
+    /// written. Must be called on a core.
     ///
     /// ```text
     /// let bytes = 64 + 400 * names.len();
-    /// request.when_room(bytes, move |request| request.respond(&describe(&request, &names)));
+    /// request.with_memory(bytes, move |request| request.respond(&describe(&request, &names)));
     /// ```
     pub fn when_room(mut self, bytes: usize, answer: impl FnOnce(Self) + 'static) {
         if bytes <= SMALL_ANSWER {
@@ -171,8 +171,8 @@ impl Request {
         });
     }
 
-    /// Goes on at once, or when it is known who leads what a broker led that has just died: a
-    /// client that asks at that moment is told so, instead of asking again a second later.
+    /// Continues at once or, if a broker has just died, when its partitions have new leaders. The
+    /// client then gets the new leaders instead of retrying a second later.
     pub(crate) fn when_settled(self, go_on: fn(Self)) {
         let is_settled = |node: &Node| {
             let cluster = node.controller.cluster();
@@ -189,7 +189,7 @@ impl Request {
         });
     }
 
-    /// Answers with an encoded response.
+    /// Encodes and sends the response.
     pub fn respond<T: Encodable + Codes>(self, response: &T) {
         let RequestHeader { api_key, version, correlation_id, .. } = self.header;
         if let Some(counts) = &self.node.requests {
@@ -197,13 +197,13 @@ impl Request {
         }
         match encode(api_key, version, correlation_id, response) {
             Ok(bytes) => self.reply.send(vec![Segment::Bytes(bytes)]),
-            // the dropped slot closes the connection
-            Err(error) => tracing::error!(?api_key, %error, "response cannot be sent"),
+            // Dropping the slot closes the connection.
+            Err(error) => tracing::error!(?api_key, %error, "cannot encode response"),
         }
     }
 }
 
-/// A whole response: length, header, body.
+/// Encodes a complete response: length, header and body.
 pub(crate) fn encode<T: Encodable>(
     api_key: ApiKey,
     version: i16,

@@ -1,4 +1,4 @@
-//! What the requests about single partitions' places share.
+//! Helpers shared by the leader election and reassignment requests.
 
 use std::time::Duration;
 
@@ -6,23 +6,23 @@ use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
 use ottla_core::controller::Refusal;
 
-/// How long a client may wait at most.
+/// The upper bound on a request's timeout.
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// How long a client waits whose request does not say.
+/// The timeout for requests that do not specify one.
 pub(super) const UNSAID_MS: i32 = 30_000;
 
-/// How long a client waits that says `timeout_ms`.
+/// Converts a request's `timeout_ms` to a bounded duration.
 pub(super) fn asked_within(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(LONGEST)
 }
 
-/// What is said of a refusal.
+/// The error message of a rejection, if any.
 pub(super) fn message(refusal: Option<Refusal>) -> Option<StrBytes> {
     refusal.and_then(|refusal| refusal.message).map(StrBytes::from_string)
 }
 
-/// A topic's name for an answer.
+/// Converts a topic name for a response.
 pub(super) fn name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))
 }

@@ -1,4 +1,4 @@
-//! Connections that move to the core of the partition they talk to.
+//! Tests of connections that move to the core of the partition that they use.
 
 use super::*;
 use crate::protocol::Server;
@@ -20,13 +20,16 @@ fn with_two_cores<F: Future<Output = ()>>(
         let topic = Topic { name: "t", id: client.create("t", 2).await };
         let server = Arc::clone(broker.server().unwrap());
         let test = test(client, topic, server);
-        assert!(tokio::time::timeout(Duration::from_secs(60), test).await.is_ok(), "too long");
+        assert!(
+            tokio::time::timeout(Duration::from_secs(60), test).await.is_ok(),
+            "the test timed out"
+        );
         broker.stop().await;
     });
 }
 
-/// Produces one request after the other, to each partition in turn for a while, until the
-/// connection has moved `moves` times. Which of the two is on another core does not matter.
+/// Produces one request at a time, alternating between the partitions in runs, until the connection
+/// has moved `moves` times. It does not matter which partition is on the other core.
 async fn move_about(client: &mut Client, topic: &Topic, server: &Server, moves: u64) {
     let mut next = [0, 0];
     for partition in [0_usize, 1].into_iter().cycle() {
@@ -37,7 +40,7 @@ async fn move_about(client: &mut Client, topic: &Topic, server: &Server, moves: 
             let index = i32::try_from(partition).unwrap();
             assert_eq!(client.produce(9, topic, index).await, (0, next[partition]));
             next[partition] += 2;
-            // a busy core takes nobody
+            // Keep the cores mostly idle: connections do not move to a busy core.
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
@@ -54,7 +57,7 @@ fn a_connection_moves_to_its_partition_and_loses_nothing() {
     with_two_cores(&[], |mut client, topic, server| async move {
         move_about(&mut client, &topic, &server, 2).await;
         assert_eq!(server.connections(), 1);
-        // a request that arrives in pieces, and one right behind another
+        // Send requests back to back, which may arrive in pieces.
         let request = produce(9, &topic, 0, 1, batch(2));
         for _ in 0..3 {
             client.send(ApiKey::Produce, 9, &request).await;

@@ -1,4 +1,4 @@
-//! What the requests about voters share: a node gets another part in the metadata quorum.
+//! Helpers shared by the voter requests, which change a node's role in the metadata quorum.
 
 use std::time::Duration;
 
@@ -13,39 +13,41 @@ use crate::controller::consensus::{NotChanged, Part, Standing};
 use crate::controller::is_heard;
 use crate::runtime::{sleep, timeout};
 
-/// How soon the quorum is asked again that changes just now.
+/// The retry backoff while the quorum is in the middle of a change.
 const TRY_AGAIN: Duration = Duration::from_millis(50);
 
-/// Why a node does not get another part, as clients are told.
+/// Converts the reason why a role change failed to a client error.
 fn refusal(why: NotChanged, (node, part): (BrokerId, Part)) -> Refusal {
     let (code, text) = match why {
         NotChanged::Later => return Refusal::bare(ResponseError::RequestTimedOut),
         NotChanged::Unknown => (
             ResponseError::InvalidRequest,
             format!(
-                "node {node} does not follow the metadata: start it with \
-                 controller.quorum.bootstrap.servers, and with a listener for controllers"
+                "node {node} is not an observer of the metadata quorum: start it with \
+                 controller.quorum.bootstrap.servers and a controller listener"
             ),
         ),
         NotChanged::Nothing if part == Part::Voter => {
-            (ResponseError::DuplicateVoter, format!("node {node} votes"))
+            (ResponseError::DuplicateVoter, format!("node {node} is already a voter"))
         }
-        NotChanged::Nothing => (ResponseError::VoterNotFound, format!("node {node} does not vote")),
+        NotChanged::Nothing => {
+            (ResponseError::VoterNotFound, format!("node {node} is not a voter"))
+        }
         NotChanged::Last => {
-            (ResponseError::InvalidRequest, format!("node {node} is the only one that votes"))
+            (ResponseError::InvalidRequest, format!("node {node} is the only voter"))
         }
     };
     Refusal::new(code, text)
 }
 
-/// Gives a node another part, as soon as that is possible.
+/// Changes a node's quorum role, retrying until that is possible or the timeout expires.
 pub(super) async fn give_part(
     request: &Request,
     (node, part): (BrokerId, Part),
     timeout_ms: i32,
 ) -> Result<(), Refusal> {
     let Some(cluster) = request.node.controller.cluster() else {
-        let text = "this node is alone: it has no listener for other controllers";
+        let text = "this node is standalone: it has no controller listener";
         return Err(Refusal::new(ResponseError::InvalidRequest, text));
     };
     if let Some(standing) = cluster.standing().await {
@@ -63,8 +65,8 @@ pub(super) async fn give_part(
     given.unwrap_or(Err(NotChanged::Later)).map_err(|why| refusal(why, (node, part)))
 }
 
-/// Refuses a change after which most voters would be down: nothing could be agreed on any more, not
-/// even to take it back.
+/// Rejects a change that would leave no live majority of voters: the quorum could then commit
+/// nothing, not even the reversal.
 fn check_majority(
     standing: &Standing,
     (node, part): (BrokerId, Part),
@@ -86,7 +88,7 @@ fn check_majority(
     Err(Refusal::new(ResponseError::InvalidRequest, text))
 }
 
-/// Refuses what is meant for another cluster.
+/// Rejects a request that carries another cluster's id.
 pub(super) fn check_cluster(request: &Request, id: Option<&StrBytes>) -> Result<(), Refusal> {
     let is_other = id.is_some_and(|id| **id != *request.node.cluster_id);
     let refusal = || Refusal::bare(ResponseError::InconsistentClusterId);

@@ -1,4 +1,4 @@
-//! The table of handlers and the one dispatcher.
+//! The handler table and the request dispatcher.
 
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
@@ -23,10 +23,10 @@ use crate::protocol::{ConnectionInfo, Listener};
 /// When the next request of the same connection may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// When this one is answered. Kafka does so for every request.
+    /// Once this request has its response. Kafka does this for every request.
     One,
-    /// As soon as the handler has returned: it has fixed its place in every queue it goes to, and
-    /// only the answer is outstanding.
+    /// As soon as the handler returns: the request is then in every queue that it needs, and only
+    /// the response is outstanding.
     Two,
 }
 
@@ -45,7 +45,7 @@ impl Entry {
     }
 }
 
-/// What is served, by API key. A key without a row is not advertised.
+/// The supported APIs, sorted by key. A key without a row is not advertised.
 static TABLE: &[Entry] = &[
     Entry(ApiKey::Produce, Stage::Two, k00_produce::handle),
     Entry(ApiKey::Fetch, Stage::One, k01_fetch::handle),
@@ -88,13 +88,13 @@ static TABLE: &[Entry] = &[
     Entry(ApiKey::RemoveRaftVoter, Stage::One, k81_remove_raft_voter::handle),
 ];
 
-/// What controllers serve each other, at a listener of their own.
+/// The APIs served on the controller listener.
 static CONTROLLERS: &[Entry] = &[
     Entry(ApiKey::ApiVersions, Stage::One, k18_api_versions::handle),
     Entry(ApiKey::Envelope, Stage::Two, k58_envelope::handle),
 ];
 
-/// What is served at a listener.
+/// Returns the APIs served on a listener.
 pub(crate) fn served_at(node: &Node, listener: &Listener) -> &'static [Entry] {
     match node.controller.cluster() {
         Some(cluster) if cluster.speaks_at(&listener.name) => CONTROLLERS,
@@ -102,7 +102,7 @@ pub(crate) fn served_at(node: &Node, listener: &Listener) -> &'static [Entry] {
     }
 }
 
-/// Every API among these that a client is offered, with its versions.
+/// The APIs in `served` that are advertised to this client, with their versions.
 pub(crate) fn advertised(
     served: &'static [Entry],
     client: &ConnectionInfo,
@@ -111,7 +111,7 @@ pub(crate) fn advertised(
     served.iter().filter_map(move |row| find(row.0))
 }
 
-/// The versions in which a request is answered, be it with a refusal.
+/// The versions of an API that get a response, even if it is always an error.
 fn answered(key: ApiKey) -> Option<&'static Api> {
     let refused = &k68_consumer_group_heartbeat::API;
     if key == refused.key { Some(refused) } else { Api::find(key) }
@@ -121,13 +121,13 @@ fn entry(served: &'static [Entry], key: ApiKey) -> Option<&'static Entry> {
     served.binary_search_by_key(&(key as i16), |row| row.0 as i16).ok().and_then(|i| served.get(i))
 }
 
-/// Reads the header of a frame and finds its row; what is left of `frame` is the body.
+/// Decodes a frame's header and finds its table row. The rest of `frame` is the body.
 ///
-/// ApiVersions alone passes with any version: its handler answers a version it does not know
-/// in version 0, so that client and broker can agree on one (KIP-511).
+/// Only ApiVersions passes with any version: its handler responds to an unknown version in version
+/// 0, so that client and broker can negotiate one (KIP-511).
 ///
 /// # Errors
-/// The connection must be closed.
+/// Fails on an invalid header or an unsupported API or version. The connection must then be closed.
 pub(crate) fn dispatch(
     served: &'static [Entry],
     frame: &mut Bytes,
@@ -135,7 +135,7 @@ pub(crate) fn dispatch(
     let header = wire::decode_header(frame).map_err(RequestError::Header)?;
     let (key, version) = (header.api_key, header.version);
     let row = entry(served, key).ok_or(RequestError::NotServed(key))?;
-    // what no client uses has one version
+    // Internal APIs, which no client uses, have only version 0.
     let serves = answered(key).map_or(version == 0, |api| api.serves(version));
     if !serves && key != ApiKey::ApiVersions {
         return Err(RequestError::UnsupportedVersion(key, version));

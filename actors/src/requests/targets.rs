@@ -1,4 +1,4 @@
-//! From the topics of a request to the partitions of this broker, and back to one answer.
+//! Routes a request to this broker's partitions and gathers their replies into one response.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use super::Request;
 use crate::node::Node;
 use crate::runtime::{Join, Reply, ReplyPort};
 
-/// A partition that the metadata knows.
+/// A partition that exists in the metadata.
 #[derive(Clone, Debug)]
 pub(super) struct Target {
     pub(super) partition: TopicPartition,
-    /// What to answer while this broker has no actor for it.
+    /// The error to return while this broker has no actor for the partition.
     pub(super) missing: Refusal,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn by_id(
     target(image.topic_by_id(topic), partition, Refusal::UnknownTopicId)
 }
 
-/// Finds a partition as a fetch names its topic.
+/// Finds a partition of a topic given by name or id, as in a fetch.
 pub(super) fn by_ref(
     image: &MetadataImage,
     topic: &TopicRef,
@@ -63,7 +63,7 @@ fn target(
     })
 }
 
-/// Sends a message to the partition a request means, or refuses it.
+/// Sends a message to the target partition, or rejects it if the lookup failed.
 pub(super) fn deliver<M>(node: &Node, target: &Result<Target, Refusal>, message: M)
 where
     M: crate::partition::Refusable + actix::Message + Send + 'static,
@@ -76,19 +76,19 @@ where
     }
 }
 
-/// Ports for `count` answers, and the future that resolves with all of them, in order.
+/// Returns `count` reply ports and a future that resolves to all their replies, in order.
 pub(super) fn gather<T: Reply>(
     count: usize,
 ) -> (impl Iterator<Item = ReplyPort<T>>, oneshot::Receiver<Vec<T>>) {
     let (sender, receiver) = oneshot::channel();
     let ports = Join::ports(count, move |answers| {
-        // the request may be gone: what it asked for was done all the same
+        // The request may have been dropped; its operations took effect regardless.
         drop(sender.send(answers));
     });
     (ports, receiver)
 }
 
-/// Where a leader listens, for clients of the request's listener (KIP-951).
+/// A leader's endpoint and rack, for clients of the request's listener (KIP-951).
 pub(super) fn leader_endpoint<'a>(
     image: &'a MetadataImage,
     request: &Request,
@@ -99,7 +99,7 @@ pub(super) fn leader_endpoint<'a>(
     Some((endpoint, broker.rack.as_deref()))
 }
 
-/// The leaders that an answer names, each once.
+/// The distinct leaders that a response names.
 pub(super) fn leaders(
     found: impl Iterator<Item = Option<(BrokerId, LeaderEpoch)>>,
 ) -> Vec<BrokerId> {

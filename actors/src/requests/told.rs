@@ -1,10 +1,10 @@
-//! Which host a client is told for this broker where `advertised.listeners` names none.
+//! Chooses the host to advertise for this broker when `advertised.listeners` names none.
 //!
-//! Whoever is on the same machine is told `localhost`, which leads back here whatever the machine
-//! is called, and whoever comes from elsewhere the machine's name. (`localhost` is two addresses,
-//! and some clients try one: both have to be listened on.) A container whose name is its id is
-//! known by that name to its neighbours alone: who is none came by a published port, from the
-//! machine that the container runs on, and is told `localhost` as well.
+//! Clients on the same machine get `localhost`, which works whatever the host name is; remote
+//! clients get the host name. (`localhost` is two addresses and some clients try only one, so the
+//! listener must cover both.) A container named after its id is resolvable by that name only on its
+//! own networks. Any other client came through a published port from the container's host machine,
+//! and also gets `localhost`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::OnceLock;
@@ -14,10 +14,10 @@ use ottla_core::controller::BrokerEndpoint;
 
 use crate::node::Node;
 
-/// The name that leads back to a machine on the machine itself.
+/// The loopback host name.
 const HERE: &str = "localhost";
 
-/// The host of a broker's `endpoint`, for the client at `peer`.
+/// The host to advertise for a broker's `endpoint` to the client at `peer`.
 pub(super) fn host<'a>(
     node: &Node,
     peer: SocketAddr,
@@ -39,27 +39,27 @@ pub(super) fn host<'a>(
     if is_here { HERE } else { &endpoint.host }
 }
 
-/// Whether this is a container, and the client comes from the machine that it runs on.
+/// Whether this is a container and the client connects from its host machine.
 fn comes_by_published_port(peer: IpAddr) -> bool {
     static NEIGHBOURS: OnceLock<Option<Neighbours>> = OnceLock::new();
     let neighbours = NEIGHBOURS.get_or_init(Neighbours::of_container).as_ref();
     !peer.is_loopback() && neighbours.is_some_and(|all| !all.has(peer))
 }
 
-/// The networks that a container is in.
+/// The networks that a container is attached to.
 #[derive(Debug, PartialEq, Eq)]
 struct Neighbours {
-    /// Address and mask of each.
+    /// The address and mask of each network.
     networks: Vec<(u32, u32)>,
-    /// The ways out of them: what comes from there is not from a neighbour.
+    /// The gateways of those networks. Traffic from a gateway comes from outside.
     gateways: Vec<u32>,
 }
 
 impl Neighbours {
-    /// None unless this is a container that is called by its id.
+    /// Returns `None` unless this is a container whose host name is its id.
     fn of_container() -> Option<Self> {
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        // without routes nobody is a neighbour
+        // Without routes, no peer counts as being on the container's networks.
         let routes = || std::fs::read_to_string("/proc/net/route").unwrap_or_default();
         is_id(&name).then(|| Self::read(&routes()))
     }
@@ -71,7 +71,7 @@ impl Neighbours {
             let fields: Vec<&str> = line.split_whitespace().collect();
             let address = |at: usize| {
                 let raw = u32::from_str_radix(fields.get(at)?, 16).ok()?;
-                // the kernel prints the bytes of the address as a number of this machine
+                // The kernel prints the address bytes as a native-endian number.
                 Some(u32::from(Ipv4Addr::from(raw.to_ne_bytes())))
             };
             match (address(1), address(2), address(7)) {
@@ -91,7 +91,7 @@ impl Neighbours {
     }
 }
 
-/// Whether a machine's name is what container runtimes make of an id: its first twelve digits.
+/// Whether a host name looks like a container id, which runtimes shorten to twelve hex digits.
 fn is_id(name: &str) -> bool {
     name.len() == 12 && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
@@ -100,7 +100,7 @@ fn is_id(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Of a container at 172.18.0.2, as `cat /proc/net/route` prints it on x86-64.
+    /// The routes of a container at 172.18.0.2, as `cat /proc/net/route` prints them on x86-64.
     const ROUTES: &str = "\
 Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT
 eth0\t00000000\t010012AC\t0003\t0\t0\t0\t00000000\t0\t0\t0
@@ -113,7 +113,7 @@ eth0\t000012AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
         let all = Neighbours::read(ROUTES);
         let has = |address: &str| all.has(address.parse().unwrap());
         assert!(has("172.18.0.3"));
-        // by a published port
+        // These peers come through a published port.
         assert!(!has("172.18.0.1") && !has("192.168.1.7") && !has("fe80::1"));
         assert!(!Neighbours::read("").has(Ipv4Addr::new(172, 18, 0, 3).into()));
     }

@@ -1,4 +1,4 @@
-//! From what was found to the answer.
+//! Builds the response to a consumer fetch from the read results.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
@@ -17,7 +17,7 @@ use super::{Limits, RATIONED_WAIT_MS, Request, refuse};
 use crate::node::Node;
 use crate::partition::messages::ReadReply;
 
-/// From this version on an answer names the leader to go to.
+/// The first version whose response names the current leader.
 const LEADERS: i16 = 16;
 
 /// Serves one fetch.
@@ -37,7 +37,7 @@ pub(super) async fn serve(
     let elsewhere: Vec<Option<BrokerId>> =
         context.partitions.iter().map(|asked| closest.as_ref()?.replica(asked)).collect();
     if elsewhere.iter().any(Option::is_some) {
-        // the consumer is not to wait for what it gets elsewhere
+        // Do not make the consumer wait for data that it should fetch from another replica.
         limits.max_wait_ms = 0;
     }
     let Some(mut reading) = Reading::begin(&node, &image, &context.partitions, limits).await else {
@@ -76,7 +76,7 @@ pub(super) async fn serve(
     conclude(request, &image, &context, answers);
 }
 
-/// Counts what a partition answers, if somebody is to see it.
+/// Records a partition's response in the metrics, if they are enabled.
 pub(super) fn count(
     node: &Node,
     target: &Result<Target, Refusal>,
@@ -90,7 +90,7 @@ pub(super) fn count(
     }
 }
 
-/// Leaves out what the client's session already knows, and sends the rest.
+/// Omits what the client's fetch session already knows, and sends the rest.
 fn conclude(
     request: Request,
     image: &MetadataImage,

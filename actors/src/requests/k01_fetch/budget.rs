@@ -1,12 +1,13 @@
-//! Which of the ranges that were found fit into the answer (KIP-74).
+//! Decides which of the ranges read fit into the response (KIP-74).
 
 use ottla_core::record::BatchHeader;
 use ottla_core::storage::LogSlice;
 
-/// The bytes an answer may still have.
+/// The bytes still available in a fetch response.
 pub(super) struct Budget {
     left: u32,
-    /// Nothing is in the answer yet: the first batch comes whole, however large.
+    /// Whether the response is still empty. The first batch is always returned whole, however
+    /// large.
     empty: bool,
 }
 
@@ -15,8 +16,8 @@ impl Budget {
         Self { left: max_bytes, empty: true }
     }
 
-    /// As much of a range as fits: whole, cut, or none. A cut may go through the last batch, as
-    /// Kafka's does; one through the first batch would be of no use.
+    /// Returns as much of a range as fits: all, a prefix or nothing. As in Kafka, the last batch
+    /// may be truncated; a truncated first batch would be useless.
     pub(super) fn take(&mut self, mut slice: LogSlice, partition_max: i32) -> Option<LogSlice> {
         let partition_max = u32::try_from(partition_max).unwrap_or(0);
         let limit = self.left.min(partition_max);
@@ -35,7 +36,7 @@ impl Budget {
     }
 }
 
-/// The size of the first batch; none if it cannot be read, which the client will find out.
+/// The size of the first batch, or `None` if it cannot be read, which the client will find out.
 fn first_batch(slice: &LogSlice) -> Option<u32> {
     let mut header = [0; BatchHeader::SIZE];
     let read = slice.file.read_at(&mut header, slice.position).ok()?;

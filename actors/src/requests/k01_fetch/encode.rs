@@ -1,4 +1,4 @@
-//! A fetch response as segments: what is written here, and ranges of log files in between.
+//! Encodes a fetch response as segments: encoded fields interleaved with ranges of log files.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_core::base::fields::put_varint;
@@ -8,7 +8,7 @@ use ottla_core::storage::LogSlice;
 
 use super::super::Segment;
 
-/// A whole response.
+/// A complete fetch response.
 #[derive(Debug, Default)]
 pub(super) struct FetchAnswer {
     pub(super) error: i16,
@@ -28,14 +28,14 @@ pub(super) struct PartitionAnswer {
     pub(super) log_start: Offset,
     pub(super) diverging: Option<(LeaderEpoch, Offset)>,
     pub(super) leader: Option<(BrokerId, LeaderEpoch)>,
-    /// A replica that is closer to the consumer.
+    /// The preferred read replica, which is closer to the consumer.
     pub(super) preferred: Option<BrokerId>,
-    /// The list of aborted transactions is empty, rather than null.
+    /// Whether the list of aborted transactions is empty rather than null.
     pub(super) aborted: bool,
     pub(super) records: Option<LogSlice>,
 }
 
-/// A broker that an answer sends its client to.
+/// The endpoint of a broker that the response redirects the client to.
 #[derive(Debug)]
 pub(super) struct NodeAnswer {
     pub(super) id: BrokerId,
@@ -53,7 +53,7 @@ struct Out {
 }
 
 impl FetchAnswer {
-    /// The response, its length in front.
+    /// Encodes the response, including its length prefix.
     pub(super) fn encode(&self, version: i16, correlation_id: i32) -> Vec<Segment> {
         let room = 64 + 64 * self.partitions.len();
         let bytes = BytesMut::with_capacity(room);
@@ -70,7 +70,7 @@ impl FetchAnswer {
         out.finish()
     }
 
-    /// Partitions of one topic that follow each other share an entry.
+    /// Encodes the topics. Consecutive partitions of one topic share an entry.
     fn topics(&self, out: &mut Out) {
         let runs = self.partitions.chunk_by(|one, next| one.topic == next.topic);
         out.array(runs.clone().count());

@@ -1,4 +1,4 @@
-//! The segments decode as the message library's response, in every version.
+//! Tests that the message library can decode the segments, in every version.
 
 use std::sync::Arc;
 

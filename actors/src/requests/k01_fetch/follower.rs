@@ -1,7 +1,7 @@
-//! Fetches of brokers that follow this one.
+//! Serves fetches from followers.
 //!
-//! Only partitions with news are read: those that the follower names, and those whose watchers say
-//! so. What was found to be at rest keeps its watcher from one request to the next.
+//! Only changed partitions are read: those that the follower lists, and those whose watchers fired.
+//! An idle partition keeps its watcher from one request to the next.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use crate::partition::{FollowerWatch, FollowerWatcher, OpenSession};
 use crate::replica::Limit;
 use crate::runtime::{monotonic_ms, sleep, timeout};
 
-/// A partition at rest is read again at the latest after so long.
+/// The maximum time before an idle partition is read again.
 const REST_MS: u64 = 60 * 60 * 1_000;
 
-/// Serves one fetch of the broker `replica`.
+/// Serves one fetch from the follower `replica`.
 pub(super) async fn serve(
     request: Request,
     asked: SessionRequest,
@@ -33,7 +33,8 @@ pub(super) async fn serve(
     replica: BrokerId,
 ) {
     let node = Arc::clone(&request.node);
-    // What a process has that was replaced, the replica does not have (KIP-903).
+    // Reject a stale broker epoch: data fetched by a replaced process does not count for the
+    // replica (KIP-903).
     let registered = node.image.load().broker(replica).map(|broker| broker.epoch);
     if limits.broker_epoch.zip(registered).is_some_and(|(said, registered)| said < registered) {
         return refuse(request, ResponseError::StaleBrokerEpoch);
@@ -48,7 +49,7 @@ pub(super) async fn serve(
     let version = request.header.version;
     let mut budget = Budget::new(limits.max_bytes);
     let mut partitions = Vec::new();
-    // consumers who read at the follower wait for what is committed, and its leader knows it first
+    // Consumers that fetch from the follower wait for the high watermark, so propagate it promptly.
     let tells_soon = may_differ(&node);
     let mut pause_ms = 1;
     loop {
@@ -59,7 +60,7 @@ pub(super) async fn serve(
             open.session.on_news(number, watcher);
         }
         let read = read(&node, &mut open, limits, version, (replica, &mut budget)).await;
-        // the broker is stopping
+        // The broker is stopping.
         let Some(found) = read else { return };
         partitions.extend(found);
         if tells_soon {
@@ -93,12 +94,12 @@ pub(super) async fn serve(
     partitions.extend(settle(&node, &mut open));
     let answer = FetchAnswer { session_id: open.id, partitions, ..FetchAnswer::default() };
     let segments = answer.encode(version, request.header.correlation_id);
-    // the next request may be here before this returns
+    // Return the session first: the next request may arrive before `send` returns.
     sessions.give_back(open);
     request.reply.send(segments);
 }
 
-/// What the follower does not know yet of what is committed.
+/// Returns the high watermark updates that the follower has not seen yet.
 fn settle(node: &Node, open: &mut OpenSession) -> Vec<PartitionAnswer> {
     let image = node.image.load_full();
     let committed = |asked: &FetchRequestPartition| {
@@ -117,7 +118,8 @@ fn settle(node: &Node, open: &mut OpenSession) -> Vec<PartitionAnswer> {
     answers.collect()
 }
 
-/// Reads what is due: what the follower is told. Partitions without news get a watcher.
+/// Reads the partitions that are due and returns their responses. Unchanged partitions get a
+/// watcher.
 async fn read(
     node: &Node,
     open: &mut OpenSession,
@@ -131,7 +133,7 @@ async fn read(
     }
     let image = node.image.load_full();
     let limit = node.fetch_sessions.throttle.limit(&image, node.broker_id);
-    // producers wait for those in sync
+    // Never throttle ISR members: producers wait for them.
     let is_held = |limit: &Limit<'_>, asked: &FetchRequestPartition| {
         targets::by_ref(&image, &asked.topic, asked.partition).is_ok_and(|target| {
             let known = image.partition(&target.partition.topic, target.partition.partition);
@@ -151,7 +153,7 @@ async fn read(
         if !watchers.is_empty() {
             actix::spawn(async move {
                 sleep(pause).await;
-                // they tell now
+                // Dropping the watchers fires them.
                 drop(watchers);
             });
         }

@@ -11,9 +11,9 @@
 //! | 15, 17, 18 | fields for replicas |
 //! | 16 | leader and endpoints on NOT_LEADER_OR_FOLLOWER (KIP-951) |
 //!
-//! All partitions are read at once; each answers with a range of a file. If that is not enough, a
-//! watcher is left in each, and only those that have news are read again. Brokers that follow this
-//! one are served apart (`follower.rs`).
+//! All partitions are read concurrently, and each returns a file range. If that is not enough data,
+//! a watcher is registered on each, and only those that change are read again. Follower fetches are
+//! served separately (`follower.rs`).
 
 mod answer;
 mod budget;
@@ -32,38 +32,38 @@ use ottla_core::partition::{
 use super::Request;
 use encode::FetchAnswer;
 
-/// From this version on topics are named by id.
+/// The first version that identifies topics by id.
 const TOPIC_IDS: i16 = 13;
 
-/// From this version on consumers can be sent to other replicas than the leader, and read there.
+/// The first version in which consumers can be redirected to a follower and fetch from it.
 const COPIES: i16 = 11;
 
-/// The longest that any client is kept waiting: one that asks for more is answered by then, with
-/// nothing, and asks again.
+/// The maximum wait of any fetch. A longer one gets an empty response by then, and the client
+/// fetches again.
 const LONGEST_WAIT_MS: u64 = 10 * 60 * 1_000;
 
-/// What it takes to read a partition, to watch it, and to answer for it, its records left out.
+/// The memory needed to read, watch and respond for one partition, excluding its records.
 const PARTITION_BYTES: usize = 512;
-/// The longest wait of a fetch that others may wait for: it holds memory for many partitions at a
-/// time when there is little.
+/// The maximum wait of a fetch that may block others, because it holds memory for many partitions
+/// while memory is low.
 const RATIONED_WAIT_MS: u64 = 500;
 
-/// What a request asks for beside its partitions.
+/// The parameters of a fetch other than its partitions.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
     max_wait_ms: u64,
     min_bytes: u64,
     max_bytes: u32,
     isolation: Isolation,
-    /// The broker that asks, if it is one: a follower reads up to the end of the log.
+    /// The fetching broker, if this is a follower fetch. A follower reads up to the log end offset.
     replica: Option<BrokerId>,
-    /// The epoch of that broker's registration, if it has one.
+    /// That follower's broker epoch, if it sent one.
     broker_epoch: Option<i64>,
-    /// Whether the consumer may be served by a broker that does not lead.
+    /// Whether the consumer may fetch from a follower.
     reads_copies: bool,
 }
 
-/// Reads, perhaps later.
+/// Starts the fetch, once the memory budget allows.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<FetchRequest>() else { return };
     let version = request.header.version;
@@ -99,7 +99,7 @@ fn refuse(request: Request, error: ResponseError) {
 fn limits(request: &Request, body: &FetchRequest) -> Limits {
     let positive = |value: i32| u64::try_from(value).unwrap_or(0);
     let most = request.node.settings.fetch_max_bytes.min(body.max_bytes).max(0);
-    // a connection on which nothing moves for longer is one that nobody needs
+    // Cap the wait at the idle timeout: a connection that is silent for longer counts as unused.
     let idle_ms = u64::try_from(request.node.settings.connections_max_idle_ms);
     let longest_ms = idle_ms.unwrap_or(LONGEST_WAIT_MS).min(LONGEST_WAIT_MS);
     let replica = body.replica_id.0.max(body.replica_state.replica_id.0);

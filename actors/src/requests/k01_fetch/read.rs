@@ -1,4 +1,4 @@
-//! Reading the partitions of a fetch, and waiting until there is enough.
+//! Reads the partitions of a fetch, and waits until there is enough data.
 
 use std::future::Future;
 use std::pin::pin;
@@ -16,11 +16,11 @@ use crate::partition::messages::{Read, ReadCopy, ReadReply, Unwatch, Watch};
 use crate::partition::{FetchWait, FetchWatcher, FollowerRead};
 use crate::runtime::{monotonic_ms, timeout};
 
-/// How often one fetch may wait. It waits again if it was woken and there is still too little: an
-/// append between its read and its watch wakes it whatever it brought.
+/// The maximum number of waits per fetch. A fetch waits again if it is woken with too little data:
+/// an append between its read and its watch wakes it regardless of size.
 const ROUNDS: usize = 16;
 
-/// The partitions of one fetch and what has been found in them.
+/// The partitions of one fetch and their read results.
 pub(super) struct Reading<'a> {
     node: &'a Node,
     asked: &'a [FetchRequestPartition],
@@ -44,12 +44,12 @@ impl<'a> Reading<'a> {
         Some(reading)
     }
 
-    /// The partitions, in the order in which they were asked for.
+    /// The partitions, in request order.
     pub(super) fn targets(&self) -> &[Result<Target, Refusal>] {
         &self.targets
     }
 
-    /// The core that its partitions live on, if that is one.
+    /// The core of the partitions, if they are all on the same one.
     pub(super) fn core(&self) -> Option<usize> {
         let mut known = self.targets.iter().flatten();
         let core = |target: &Target| self.node.cores.core_of(&target.partition);
@@ -57,8 +57,8 @@ impl<'a> Reading<'a> {
         known.all(|target| core(target) == first).then_some(first)
     }
 
-    /// Waits until there is as much as the request wants, its time is over or its client has
-    /// `hung_up`, and reads anew what has changed.
+    /// Waits until `min_bytes` are available, the wait times out or the client has `hung_up`, and
+    /// rereads the partitions that changed.
     pub(super) async fn wait(&mut self, hung_up: impl Future<Output = ()>) -> Option<()> {
         let mut hung_up = pin!(hung_up);
         let deadline_ms = monotonic_ms().saturating_add(self.limits.max_wait_ms);
@@ -90,7 +90,7 @@ impl<'a> Reading<'a> {
             let watcher = FetchWatcher { wait, index, deadline_ms };
             targets::deliver(self.node, target, Watch { seen, watcher });
         }
-        // however it ends, what has news is read
+        // Changed partitions are reread however the wait ends.
         let end = async {
             tokio::select! {
                 biased;
@@ -112,8 +112,8 @@ impl<'a> Reading<'a> {
         Some(end)
     }
 
-    /// Takes out the watchers that nobody will wake any more, all but that of the partition which
-    /// ended the wait. At the deadline the partitions do so by themselves.
+    /// Removes the remaining watchers, except that of the partition that ended the wait. On a
+    /// timeout, the partitions remove them themselves.
     fn unwatch(&self, wait: &Arc<FetchWait>, ended_by: Option<u32>) {
         for (index, (target, found)) in (0u32..).zip(self.targets.iter().zip(&self.found)) {
             if found.is_ok() && ended_by != Some(index) {
@@ -122,7 +122,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// How many bytes are missing; none if the answer must not wait.
+    /// The bytes still needed for `min_bytes`, or `None` if the response must not wait.
     fn missing(&self) -> Option<u64> {
         if self.limits.max_wait_ms == 0 || self.asked.is_empty() {
             return None;
@@ -138,7 +138,7 @@ impl<'a> Reading<'a> {
         self.limits.min_bytes.checked_sub(bytes).filter(|missing| *missing > 0)
     }
 
-    /// Reads the partitions with these indexes; none if the broker is stopping.
+    /// Reads the partitions at these indexes. Returns `None` if the broker is stopping.
     async fn read(&self, indexes: &[u32]) -> Option<Vec<ReadReply>> {
         if indexes.is_empty() {
             return Some(Vec::new());
@@ -180,9 +180,9 @@ impl<'a> Reading<'a> {
 /// How a wait ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    /// There is enough, or a partition is not what it was.
+    /// There is enough data, or a partition's state changed.
     Woken,
-    /// The client sends nothing more, and may be gone.
+    /// The client has closed its sending side and may have disconnected.
     HungUp,
     TimedOut,
 }
@@ -196,6 +196,6 @@ fn resolve(
     let partition = &target.partition;
     let found = image.partition(&partition.topic, partition.partition);
     let may_read = |id| found.is_some_and(|partition| partition.replicas.contains(&id));
-    // a broker that holds no replica has nothing to fetch
+    // A broker that is not a replica of the partition may not fetch it.
     if replica.is_none_or(may_read) { Ok(target) } else { Err(target.missing) }
 }
