@@ -243,7 +243,7 @@ pub(super) fn admit(
         Ok(permit) => Some((Arc::new(ConnectionInfo::new(peer, Arc::clone(listener))), permit)),
         Err(limit) => {
             let listener = &*listener.name;
-            tracing::info!(%peer, listener, limit, "connection rejected: too many connections from this IP address");
+            tracing::info!(%peer, listener, limit, "connection rejected: per-IP limit reached");
             None
         }
     }
