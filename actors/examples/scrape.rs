@@ -1,5 +1,5 @@
-//! What a page of metrics costs on a broker with many partitions, each with a record that a group
-//! has not read: its size, and the time from the request to the last byte.
+//! Measures the cost of a metrics scrape on a broker with many partitions, each with one record
+//! that a group has not consumed: the page size, and the time from the request to the last byte.
 //!
 //! ```text
 //! cargo run --release -p ottla-actors --example scrape -- TOPICS PARTITIONS
@@ -28,7 +28,7 @@ use tokio::time::Instant;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// Pages that are asked for; the median counts.
+/// The number of scrapes; the median is reported.
 const PAGES: usize = 21;
 
 fn main() -> Outcome {
@@ -88,7 +88,7 @@ async fn measure(topics: i32, partitions: i32) -> Outcome {
     Ok(())
 }
 
-/// A group for each topic, which has read nothing.
+/// Commits offset 0 for one group per topic, so that each group has consumed nothing.
 async fn commit(admin: &Admin, topic: i32, partitions: i32) -> Outcome {
     let offsets = (0..partitions).map(|index| {
         OffsetCommitRequestPartition::default()
@@ -108,17 +108,17 @@ async fn commit(admin: &Admin, topic: i32, partitions: i32) -> Outcome {
     let answer: messages::OffsetCommitResponse = admin.ask(route, request).await?;
     let mut each = answer.topics.iter().flat_map(|topic| &topic.partitions);
     match each.find(|partition| partition.error_code != 0) {
-        Some(refused) => Err(format!("a commit was refused: {refused:?}").into()),
+        Some(refused) => Err(format!("offset commit rejected: {refused:?}").into()),
         None => Ok(()),
     }
 }
 
-/// Asks for a page, and returns how long it is.
+/// Scrapes the metrics page and returns its length in bytes.
 async fn scrape(address: SocketAddr) -> Outcome<usize> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n").await?;
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).await?;
-    let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").ok_or("no head")?;
+    let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").ok_or("no HTTP header")?;
     Ok(answer.len() - end - 4)
 }

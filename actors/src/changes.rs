@@ -1,5 +1,5 @@
-//! What clients and the program around the engine change, told to the log: one line for each
-//! change, with who asked for it.
+//! The audit log of changes made by clients and by the embedding application: one line per change,
+//! with the requester.
 
 use std::fmt::{self, Display};
 use std::net::SocketAddr;
@@ -15,18 +15,17 @@ use ottla_core::controller::ResourceType;
 use crate::named::Named;
 use crate::requests::Request;
 
-/// The `client.id` and the address of the program that has the engine inside, also as a member of
-/// groups.
+/// The `client.id` and address of the embedding application, also used when it is a group member.
 pub const EMBEDDED: (&str, &str) = ("engine", "in-process");
 
-/// Who asked for a change.
+/// The client that requested a change.
 #[derive(Clone, Debug)]
 pub struct Asker {
     client: String,
     address: Address,
 }
 
-/// Where somebody asks from.
+/// The origin of a request.
 #[derive(Clone, Copy, Debug)]
 enum Address {
     Socket(SocketAddr),
@@ -43,44 +42,45 @@ impl Display for Address {
 }
 
 impl Request {
-    /// Who sent this.
+    /// Returns the client that sent this request.
     pub(crate) fn asker(&self) -> Asker {
         let client = self.header.client_id.as_deref().unwrap_or_default().to_owned();
         let address = SocketAddr::new(self.peer.ip().to_canonical(), self.peer.port());
         Asker { client, address: Address::Socket(address) }
     }
 
-    /// Logs why its client is refused for good, once for each connection: many clients do not tell
-    /// their programs, and some ask again and again.
+    /// Logs a non-retriable rejection once per connection: many clients hide the error from their
+    /// application, and some retry forever.
     pub(crate) fn warn_once(&self, why: fmt::Arguments<'_>) {
         if self.session.is_first_refusal() {
             let Asker { client, address } = self.asker();
-            tracing::warn!(client, %address, "a client is refused: {why}");
+            tracing::warn!(client, %address, "client request rejected: {why}");
         }
     }
 }
 
-/// When offsets were last set by somebody who is no member of their group: in monotonic
-/// milliseconds from 1, 0 for never. Some do so all the time, and are worth a line now and then.
+/// Rate-limits the log line for offset commits by non-members of a group, which some clients make
+/// constantly. Holds the time of the last such commit in monotonic milliseconds plus 1; 0 means
+/// never.
 #[derive(Debug, Default)]
 pub struct SetByHand(AtomicU64);
 
 impl SetByHand {
-    /// It happens now; true if it did not in the last minute.
+    /// Records a commit at `now_ms`. Returns true if there was none in the last minute.
     pub fn is_news(&self, now_ms: u64) -> bool {
         let before_ms = self.0.swap(now_ms + 1, Ordering::Relaxed);
         before_ms == 0 || now_ms.saturating_sub(before_ms) > 60_000
     }
 }
 
-/// The first of these, and how many others there are; none of none.
+/// Lists the first items and counts the rest. Returns `None` if there are no items.
 fn named<T: Display>(all: impl IntoIterator<Item = T>) -> Option<String> {
     let mut named = Named::default();
     all.into_iter().for_each(|one| named.add(|| one.to_string()));
     named.text()
 }
 
-/// A partition, and what it was set to.
+/// A topic, a partition index and an offset, formatted for the log.
 struct At<'a>(&'a str, i32, i64);
 
 impl Display for At<'_> {
@@ -90,13 +90,13 @@ impl Display for At<'_> {
 }
 
 impl Asker {
-    /// The program that has the engine inside.
+    /// Returns the requester that stands for the embedding application.
     #[must_use]
     pub fn embedded() -> Self {
         Self { client: EMBEDDED.0.to_owned(), address: Address::InProcess }
     }
 
-    /// Topics were created.
+    /// Logs the topics that were created.
     pub fn created(&self, response: &CreateTopicsResponse) {
         let Self { client, address } = self;
         for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
@@ -108,20 +108,20 @@ impl Asker {
             if policy.any(|it| it.value.as_deref() == Some("compact")) {
                 tracing::warn!(
                     topic = %name,
-                    "compaction is not supported yet: all records of this topic are kept. With \
-                     cleanup.policy=compact,delete old ones go"
+                    "log compaction is not supported yet: all records of this topic are kept. \
+                     Set cleanup.policy=compact,delete to delete old records"
                 );
             }
         }
     }
 
-    /// A topic was created because somebody asked for it.
+    /// Logs a topic that was created automatically because a client requested it.
     pub fn created_by_asking(&self, topic: &str) {
         let Self { client, address } = self;
-        tracing::info!(%topic, client, %address, "topic created, as a client asked for it");
+        tracing::info!(%topic, client, %address, "topic created automatically on a client request");
     }
 
-    /// Topics were deleted.
+    /// Logs the topics that were deleted.
     pub fn deleted(&self, response: &DeleteTopicsResponse) {
         let Self { client, address } = self;
         for topic in response.responses.iter().filter(|topic| topic.error_code == 0) {
@@ -130,7 +130,7 @@ impl Asker {
         }
     }
 
-    /// Topics got more partitions.
+    /// Logs the topics whose partition count was increased.
     pub fn added_partitions(
         &self,
         asked: &CreatePartitionsRequest,
@@ -145,7 +145,7 @@ impl Asker {
         }
     }
 
-    /// Settings of a resource, by its type and name, were changed; see [`setting`].
+    /// Logs changed settings of the resource with this type and name; see [`setting`].
     pub fn altered(&self, (kind, name): (i8, &str), settings: impl Iterator<Item = String>) {
         let settings = named(settings).unwrap_or_else(|| "none".to_owned());
         let Self { client, address } = self;
@@ -161,7 +161,7 @@ impl Asker {
         tracing::info!(of, settings, client, %address, "settings changed");
     }
 
-    /// Records were deleted: where partitions begin now.
+    /// Logs a record deletion with the new log start offset of each partition.
     pub fn deleted_records<'a>(&self, begins: impl Iterator<Item = (&'a str, i32, i64)>) {
         let Self { client, address } = self;
         let begins = begins.map(|(topic, partition, offset)| At(topic, partition, offset));
@@ -170,7 +170,7 @@ impl Asker {
         }
     }
 
-    /// Offsets of a group were set from outside; `to` says what was asked for.
+    /// Logs offsets committed by a non-member of the group; `to` holds the requested offsets.
     pub fn set_offsets(
         &self,
         group: &str,
@@ -186,11 +186,11 @@ impl Asker {
         let done = to.iter().filter(|(topic, index, _)| is_done(topic, *index));
         if let Some(offsets) = named(done.map(|(topic, index, offset)| At(topic, *index, *offset)))
         {
-            tracing::info!(%group, offsets, client, %address, "offsets of a group set");
+            tracing::info!(%group, offsets, client, %address, "group offsets set");
         }
     }
 
-    /// A group has forgotten offsets.
+    /// Logs the deletion of a group's committed offsets.
     pub fn deleted_offsets(&self, group: &str, response: &OffsetDeleteResponse) {
         let Self { client, address } = self;
         let parts = response.topics.iter().flat_map(|topic| {
@@ -198,17 +198,17 @@ impl Asker {
             parts.map(|it| format!("{}-{}", topic.name.as_str(), it.partition_index))
         });
         if let Some(of) = named(parts) {
-            tracing::info!(%group, of, client, %address, "offsets of a group deleted");
+            tracing::info!(%group, of, client, %address, "group offsets deleted");
         }
     }
 
-    /// A group was deleted.
+    /// Logs the deletion of a group.
     pub fn deleted_group(&self, group: &str) {
         let Self { client, address } = self;
         tracing::info!(%group, client, %address, "group deleted with its offsets");
     }
 
-    /// Something was done with partitions.
+    /// Logs the message `what` with the affected partitions, if there are any.
     pub fn moved(&self, what: &'static str, partitions: impl Iterator<Item = String>) {
         let Self { client, address } = self;
         if let Some(partitions) = named(partitions) {
@@ -217,8 +217,8 @@ impl Asker {
     }
 }
 
-/// A setting as a change of one asks for it; secrets are left out. The operation is Kafka's number:
-/// 0 sets, 1 takes back, 2 adds to a list, 3 takes out of it.
+/// Formats one setting change for the log, with secrets hidden. `operation` is Kafka's code: 0 is
+/// SET, 1 DELETE, 2 APPEND, 3 SUBTRACT.
 #[must_use]
 pub fn setting(kind: i8, key: &str, operation: i8, value: Option<&str>) -> String {
     let is_secret = match ResourceType::from_code(kind) {

@@ -1,8 +1,8 @@
-//! Who is alive: each actor is a thin shell that carries out what core decided.
+//! The broker's actors. Each is a thin shell that applies the decisions of a state machine in core.
 //!
-//! [`runtime`] is the only room that touches arbiters and supervision; [`protocol`] moves bytes in
-//! and out; [`requests`] has one file per API key. Every other room is one kind of actor:
-//! `mod.rs` (the actor), `messages.rs`, `handlers.rs`, `outputs.rs`.
+//! [`runtime`] is the only module that touches arbiters and supervision; [`protocol`] does network
+//! I/O; [`requests`] has one file per API key. Every other module holds one kind of actor: `mod.rs`
+//! (the actor), `messages.rs`, `handlers.rs`, `outputs.rs`.
 
 pub mod broker;
 pub mod changes;

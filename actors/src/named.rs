@@ -1,9 +1,9 @@
-//! Long lists in one line of the log: the first of them are named, and the others are counted.
+//! Long lists in a single log line: the first items are listed and the rest are counted.
 
-/// The most that one line names of a kind.
+/// The maximum number of items listed per list.
 const MOST: usize = 20;
 
-/// What a line is about.
+/// A list for a log line, capped at a fixed number of items.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Named {
     first: Vec<String>,
@@ -11,7 +11,7 @@ pub(crate) struct Named {
 }
 
 impl Named {
-    /// One more; `text` is only made if there is room for it.
+    /// Adds an item; `text` is called only if the item will be listed.
     pub(crate) fn add(&mut self, text: impl FnOnce() -> String) {
         match self.first.len() {
             0..MOST => self.first.push(text()),
@@ -19,7 +19,7 @@ impl Named {
         }
     }
 
-    /// None if there are none.
+    /// Formats the list. Returns `None` if it is empty.
     pub(crate) fn text(&self) -> Option<String> {
         let first = self.first.join(", ");
         match (self.first.is_empty(), self.others) {

@@ -1,4 +1,4 @@
-//! What every part of one broker may reach: settings, the metadata image, and the ways to its
+//! The state shared by all parts of one broker: settings, the metadata image, and handles to its
 //! actors.
 
 use std::collections::BTreeSet;
@@ -20,30 +20,31 @@ use crate::protocol::Listener;
 use crate::runtime::{Cores, Credits, Guardian};
 use crate::storage::Storage;
 
-/// One broker, as its requests and actors see it.
+/// One broker, as seen by its request handlers and actors.
 pub struct Node {
-    /// Its id in the cluster.
+    /// The broker id.
     pub broker_id: BrokerId,
-    /// The cluster's id, from `meta.properties`.
+    /// The cluster id, from `meta.properties`.
     pub cluster_id: Arc<str>,
-    /// The settings it was started with.
+    /// The static settings the broker was started with.
     pub settings: Arc<Settings>,
-    /// The settings in force: those it was started with, and what was changed since.
+    /// The effective settings: the static ones plus all dynamic changes.
     pub dynamic: ArcSwap<Settings>,
-    /// The cluster's metadata: immutable, swapped whole.
+    /// The cluster metadata: immutable, replaced atomically.
     pub image: ArcSwap<MetadataImage>,
     /// The arbiters.
     pub cores: Arc<Cores>,
-    /// Starts and restarts actors.
+    /// The supervisor, which starts and restarts actors.
     pub guardian: Guardian,
     /// The file system.
     pub disk: Arc<dyn Disk>,
-    /// The directory in which the metadata log lies.
+    /// The directory that holds the metadata log.
     pub metadata_dir: PathBuf,
-    /// Log directories that are gone for good: their partitions are placed anew.
+    /// Log directories that are permanently lost: their partitions are assigned to a directory
+    /// again.
     pub gone: BTreeSet<Uuid>,
-    /// Whether it has begun without metadata, with all its log directories: others that the cluster
-    /// knows of it are gone, too.
+    /// Whether the node started without metadata and with all configured log directories. If so,
+    /// any other directory that the cluster has on record for it is lost too.
     pub begun_anew: bool,
     /// The log directories and their actors.
     pub storage: Arc<Storage>,
@@ -53,14 +54,14 @@ pub struct Node {
     pub fetch_sessions: FetchSessionCache,
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
-    /// The coordinators of groups.
+    /// The group coordinators.
     pub groups: GroupsHandle,
-    /// The way to the controller.
+    /// The handle to the controller.
     pub controller: ControllerHandle,
-    /// The memory requests may hold.
+    /// The memory budget for requests and responses.
     pub credits: Arc<Credits>,
-    /// What became of requests, if somebody is to see it.
+    /// Request metrics; `None` unless metrics are enabled.
     pub requests: Option<Arc<RequestCounts>>,
-    /// The bound listeners, once they are.
+    /// The listeners, set once they are bound.
     pub listeners: OnceLock<Vec<Arc<Listener>>>,
 }

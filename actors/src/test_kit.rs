@@ -13,7 +13,7 @@ use crate::partition::{FetchSessionCache, Partitions, ProducerIds};
 use crate::runtime::{Clock, Cores, Credits, Guardian, RestartPolicy};
 use crate::storage::{Storage, StorageOptions};
 
-/// A node with `cores` cores that go by `clock`; to be called inside an actix system.
+/// Creates a node with `cores` cores that use `clock`. Must be called inside an actix system.
 pub(crate) fn node_by(clock: Clock, cores: usize, settings: Settings) -> Arc<Node> {
     let cores = Arc::new(Cores::start_by(clock, cores, false).unwrap());
     let memory = u64::try_from(settings.request_memory_bytes()).unwrap();

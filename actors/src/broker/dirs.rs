@@ -1,4 +1,5 @@
-//! The log directories: looked at first, then opened, each under its lock, before anything else.
+//! Log directories at startup: they are scanned, then locked and opened, before anything else
+//! starts.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,37 +21,39 @@ use crate::controller::{Drafts, Introduction};
 use crate::runtime::{Clock, blocking, new_id};
 use crate::storage::room_rules;
 
-/// Producer ids that may have been given out and stand in no file that was read.
+/// A safety margin for producer ids that may have been allocated but appear in no file that was
+/// read.
 const PRODUCER_IDS: i64 = 1_000_000;
 
 /// Open log directories and the cluster they belong to.
 pub(super) struct Opened {
     pub(super) cluster_id: Arc<str>,
-    /// Whether that id is a draft of voters who have yet to begin.
+    /// Whether the cluster id is provisional, because the voters have not bootstrapped the cluster
+    /// yet.
     pub(super) is_provisional: bool,
     pub(super) dirs: Vec<LogDir>,
     /// The directory of the metadata log.
     pub(super) metadata_dir: PathBuf,
-    /// Log directories that are gone for good.
+    /// Log directories that are permanently lost.
     pub(super) gone: BTreeSet<Uuid>,
-    /// Whether there was no metadata, and all that the settings name could be opened.
+    /// Whether there was no metadata and all configured log directories could be opened.
     pub(super) begun_anew: bool,
-    /// What the metadata has lost and gets again.
+    /// State that is missing from the metadata and must be imported into it again.
     pub(super) taken_in: Option<TakenIn>,
-    /// What the metadata log said when it was closed.
+    /// The metadata image as of the last shutdown.
     pub(super) remembered: Arc<MetadataImage>,
 }
 
-/// What was found out before the log directories are opened.
+/// The results of discovery, before the log directories are opened.
 #[derive(Default)]
 pub(super) struct Found {
-    /// What lies in them, if that was looked at and says where this node belongs.
+    /// The scan of the log directories, if one was made and it identifies this node's cluster.
     pub(super) seen: Option<Seen>,
-    /// The cluster that was there before this node, or that another voter is about to begin.
+    /// The cluster that already exists, or that another voter is about to bootstrap.
     pub(super) met: Option<Introduction>,
 }
 
-/// What the settings say about a start.
+/// Extracts the settings that the startup checks of the log directories need.
 #[must_use]
 pub fn asked(settings: &Settings) -> Asked {
     let named = settings.layer("metadata.log.dir") != Layer::Default;
@@ -70,8 +73,9 @@ pub fn asked(settings: &Settings) -> Asked {
     }
 }
 
-/// What lies in the log directories, if it says where this node belongs. One that ended before it
-/// had learned anything of its cluster has a metadata log, too, and must ask again.
+/// Scans the log directories and returns the result if it identifies this node's cluster. A node
+/// that stopped before it replicated any metadata also has a metadata log, but must run discovery
+/// again.
 ///
 /// # Errors
 /// The directories cannot be read.
@@ -87,12 +91,12 @@ pub(super) async fn find_metadata(
     Ok(says.then_some(seen))
 }
 
-/// Opens every log directory; one that cannot be used is left out with an error in the log, as long
-/// as another can.
+/// Opens every log directory. An unusable one is skipped and logged as an error, as long as another
+/// is usable.
 ///
 /// # Errors
-/// A directory is locked, the directories and the metadata do not belong together, or none can be
-/// opened. Nothing was changed then.
+/// A directory is locked, the directories do not match the metadata, or none can be opened. Nothing
+/// was changed in that case.
 pub(super) async fn open_all(
     settings: Arc<Settings>,
     disk: Arc<dyn Disk>,
@@ -120,7 +124,7 @@ fn open_blocking(
     let has_begun = met.as_ref().is_some_and(|it| it.has_begun);
     let wanted = settings.ottla_cluster_id.clone().or(met.map(|it| it.cluster));
     if is_open && wanted.is_some() && wanted != known {
-        // All at once, so that a crash leaves no directories of two clusters.
+        // Clear the owner of all directories first, so that a crash cannot leave two cluster ids.
         for dir in seen.dirs.iter().filter(|dir| dir.meta.is_some()) {
             LogDir::disown(&**disk, &dir.path).map_err(StartError::LogDir)?;
         }
@@ -145,11 +149,11 @@ fn open_blocking(
             Err(error @ (StorageError::Locked { .. } | StorageError::WrongOwner { .. })) => {
                 return Err(StartError::LogDir(error));
             }
-            // without its metadata a broker knows nothing
+            // A broker cannot run without its metadata directory.
             Err(error) if *path == plan.metadata_dir => return Err(StartError::LogDir(error)),
-            // It tells the cluster once which logs it has lost, and they may lie here.
+            // A joining node reports its lost logs only once, and they may be in this directory.
             Err(error) if joins => {
-                tracing::error!("a node that joins a cluster needs all of its log directories");
+                tracing::error!("all log directories must be usable for a node to join a cluster");
                 return Err(StartError::LogDir(error));
             }
             Err(error) => {
@@ -189,7 +193,7 @@ fn open_blocking(
     })
 }
 
-/// Says how large the disk is, if the error is that it is full.
+/// Adds the disk size to a disk-full error.
 fn with_space(disk: &dyn Disk, dir: &Path, error: StorageError) -> StorageError {
     let space = dir.ancestors().find_map(|there| disk.space(there));
     match space.filter(|_| error.trouble() == Some(Trouble::Full)) {
@@ -198,7 +202,7 @@ fn with_space(disk: &dyn Disk, dir: &Path, error: StorageError) -> StorageError 
     }
 }
 
-/// Whether a node has no records and no metadata, and has never voted.
+/// Whether the node has no records and no metadata, and has never voted.
 fn has_only_waited(seen: &Seen) -> bool {
     let is_blank = |metadata: &MetadataSeen| {
         metadata.fault.is_none() && !metadata.is_empty && metadata.image.offset() < Offset::ZERO
@@ -207,7 +211,7 @@ fn has_only_waited(seen: &Seen) -> bool {
         && seen.dirs.iter().all(|dir| dir.partitions.is_empty() && dir.unusable.is_none())
 }
 
-/// What the controller is to write down again, if anything.
+/// Returns the state that the controller must import into the metadata again, if any.
 fn taken_in(disk: &dyn Disk, broker: BrokerId, seen: &Seen, plan: &Plan) -> Option<TakenIn> {
     let lost = seen.metadata.as_ref().filter(|_| plan.renew_metadata);
     if lost.is_none() && plan.take_in.is_empty() {
@@ -225,8 +229,8 @@ fn taken_in(disk: &dyn Disk, broker: BrokerId, seen: &Seen, plan: &Plan) -> Opti
     Some(taken)
 }
 
-/// Renames what is to be renamed, and notes where the directories lie. Each step stands for itself:
-/// after a crash in between the next start decides about the rest.
+/// Applies the startup plan: renames logs and records the directory locations. Each step is
+/// independent: after a crash the next startup decides about the rest.
 fn carry_out(
     disk: &dyn Disk,
     seen: &Seen,
@@ -240,8 +244,8 @@ fn carry_out(
         let to = home.join(format!("{}.{unique}-stray", names::METADATA_LOG_DIR));
         rename(disk, &from, &to)?;
         let fault = seen.metadata.as_ref().and_then(|metadata| metadata.fault.as_ref());
-        let why = fault.map_or("it had no entry yet".to_owned(), ToString::to_string);
-        tracing::warn!(to = %to.display(), why, "the metadata log was set aside and is begun anew");
+        let why = fault.map_or("it was empty".to_owned(), ToString::to_string);
+        tracing::warn!(to = %to.display(), why, "metadata log quarantined; starting a new one");
     }
     let aside = || plan.set_aside.iter().chain(&plan.give_up);
     for log in aside() {
@@ -255,15 +259,15 @@ fn carry_out(
         }
     };
     let aside = aside().map(|log| &log.partition).collect();
-    say(aside, "no topic claims them, their logs were renamed to -stray");
+    say(aside, "logs belong to no topic and were renamed to -stray");
     let taken = plan.take_in.iter().map(|log| &log.partition).collect();
-    say(taken, "the metadata lacked them, they belong to topics again");
-    say(plan.anew.iter().collect(), "their logs are gone, they begin anew, empty");
+    say(taken, "logs were missing from the metadata and were imported into their topics");
+    say(plan.anew.iter().collect(), "logs are missing and were recreated empty");
     let notes = notes(disk, seen, dirs);
     for dir in dirs {
-        // without them a refusal can say less, which is no reason not to start
+        // The notes only improve later error messages, so a failure does not stop the startup.
         if let Err(error) = write_notes(&*dir.env().disk, dir.path(), &notes) {
-            tracing::warn!(%error, "where the log directories lie could not be noted");
+            tracing::warn!(%error, "cannot record the locations of the log directories");
         }
     }
     Ok(())
@@ -278,9 +282,9 @@ fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), StorageError> {
     renamed.map_err(|source| StorageError::Io { action: "rename", path, source })
 }
 
-/// Where the directories lie now, and where others lay that are not among them.
+/// Returns the current location of each directory, plus the last known location of absent ones.
 fn notes(disk: &dyn Disk, seen: &Seen, dirs: &[LogDir]) -> Vec<Note> {
-    /// So many directories that are gone are remembered.
+    /// The maximum number of absent directories that are remembered.
     const OLD: usize = 64;
     let now = dirs.iter().map(|dir| Note {
         id: dir.meta().directory_id,
@@ -294,8 +298,8 @@ fn notes(disk: &dyn Disk, seen: &Seen, dirs: &[LogDir]) -> Vec<Note> {
     notes
 }
 
-/// Kafka's `Uuid.randomUuid`: none whose text begins with a dash, which a command line would take
-/// for an option.
+/// Like Kafka's `Uuid.randomUuid`: skips ids whose text begins with a dash, which a command line
+/// would parse as an option.
 fn fresh_id() -> Uuid {
     loop {
         let id = new_id();

@@ -1,4 +1,4 @@
-//! What a node takes for knowledge of its cluster.
+//! Tests for when a node's log directories identify its cluster.
 
 use ottla_core::storage::RealDisk;
 
@@ -15,7 +15,7 @@ fn a_node_that_ended_before_it_learned_anything_asks_again() {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let metadata = dir.path().join("__cluster_metadata-0");
         std::fs::create_dir_all(&metadata).unwrap();
-        // the leader was heard, and none of what it sent had come
+        // The node heard from the leader but received none of its entries.
         let vote = r#"{"leaderId":2,"leaderEpoch":1,"votedId":2,"data_version":1}"#;
         std::fs::write(metadata.join("quorum-state"), vote).unwrap();
         assert!(find_metadata(&settings, &disk).await.unwrap().is_none());

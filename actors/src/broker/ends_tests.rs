@@ -1,5 +1,5 @@
-//! Every actor that the guardian of a broker starts, ended in every way, once and again and again:
-//! the broker goes on, or says that it cannot, and no call waits for ever.
+//! Kills every supervised actor in every way, once and repeatedly: the broker must keep running or
+//! report a fatal error, and no call may hang.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -27,14 +27,14 @@ use crate::runtime::{ActorName, ReplyPort, new_id, now};
 
 const WAYS: [Way; 3] = [Way::Panic(Moment::Before), Way::Panic(Moment::After), Way::Vanish];
 
-/// Longer than any honest answer here takes, on a busy machine too.
+/// Longer than any response takes here, even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The actors of a broker, by how their names begin, and what is left when one cannot be kept.
+/// The broker's actors by name prefix, and what still works when one fails permanently.
 const ACTORS: [(&str, Left); 8] = [
     ("controller", Left::Nothing),
     ("replica manager", Left::Nothing),
-    // the only log directory
+    // This is the only log directory.
     ("storage", Left::Nothing),
     ("partition t-0", Left::AllBut("t")),
     ("partition __consumer_offsets-0", Left::All),
@@ -43,14 +43,14 @@ const ACTORS: [(&str, Left); 8] = [
     ("acceptor", Left::All),
 ];
 
-/// What still works after an actor ended too often.
+/// What still works after an actor exceeded its restart limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Left {
-    /// The broker says that it is lost.
+    /// Nothing: the broker reports a fatal error.
     Nothing,
-    /// Everything but this topic, whose clients are told so.
+    /// Everything but this topic, whose clients get an error.
     AllBut(&'static str),
-    /// Everything that is looked at here.
+    /// Everything that this test checks.
     All,
 }
 
@@ -70,7 +70,7 @@ async fn start(dir: &TempDir) -> Broker {
 
 async fn in_time<T>(what: &str, call: impl Future<Output = T>) -> T {
     let answered = tokio::time::timeout(PATIENCE, call).await;
-    answered.unwrap_or_else(|_| panic!("{what} was never answered"))
+    answered.unwrap_or_else(|_| panic!("{what} got no response"))
 }
 
 async fn create(node: &Node, name: &str) -> Result<(), ResponseError> {
@@ -95,7 +95,7 @@ async fn append(node: &Node, topic: &str) -> Result<(), ResponseError> {
     in_time("an append", answer).await.map(|_| ()).map_err(|refused| refused.code)
 }
 
-/// ApiVersions 0 over a new connection.
+/// Sends ApiVersions v0 over a new connection.
 async fn greet(broker: &Broker) -> std::io::Result<()> {
     let hello = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
     let mut stream = TcpStream::connect(broker.listeners()[0].bound).await?;
@@ -103,8 +103,8 @@ async fn greet(broker: &Broker) -> std::io::Result<()> {
     in_time("ApiVersions", stream.read_exact(&mut [0; 8])).await.map(|_| ())
 }
 
-/// Asks for everything once, so that every actor has its turn; true if all of it worked, except
-/// for what has to be refused.
+/// Sends one request of each kind, so that every actor is polled. Returns true if all succeeded,
+/// except those that must be rejected.
 async fn works(broker: &Broker, but: Option<&str>) -> bool {
     let node = broker.node();
     let name = format!("n{}", new_id().simple());
@@ -121,7 +121,7 @@ async fn works(broker: &Broker, but: Option<&str>) -> bool {
         in_time("ListGroups", answer).await
     };
     let greeted = greet(broker).await;
-    // clients of groups are looked at where groups are tested
+    // Group clients are covered by the group tests.
     _ = (to_groups, listed);
     appended == expected && created.is_ok() && to_new.is_ok() && greeted.is_ok()
 }
@@ -134,12 +134,12 @@ async fn until_works(broker: &Broker, but: Option<&str>, after: &str) {
     }
 }
 
-/// Ends an actor and waits until it has happened.
+/// Injects a fault into an actor and waits until it has triggered.
 async fn end(broker: &Broker, name: &ActorName, way: Way) {
     fault::end_this(name, way);
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while fault::is_armed(name) {
-        assert!(tokio::time::Instant::now() < deadline, "{name} never has its turn");
+        assert!(tokio::time::Instant::now() < deadline, "{name} is never polled");
         works(broker, None).await;
     }
 }
@@ -154,7 +154,7 @@ async fn every_actor_has_its_stated_reaction() {
         name.starts_with("partition ") || ACTORS.iter().any(|(actor, _)| name.starts_with(actor))
     };
     for name in &children {
-        assert!(stated(name), "say in ACTORS what becomes of the broker without {name}");
+        assert!(stated(name), "add to ACTORS what happens to the broker without {name}");
     }
     for (actor, _) in ACTORS {
         let name = children.iter().find(|name| name.starts_with(actor)).expect(actor);
@@ -171,7 +171,7 @@ async fn every_actor_has_its_stated_reaction() {
 async fn an_actor_that_cannot_be_kept_leaves_no_call_waiting() {
     let ways = [Way::Panic(Moment::Before), Way::Vanish];
     let cases = ACTORS.into_iter().flat_map(|case| ways.map(|way| (case, way)));
-    // at once, as some of them are pauses
+    // Run the cases concurrently, because some spend time in backoff.
     let cases = cases.map(|((actor, left), way)| end_for_good(actor, left, way));
     futures_util::future::join_all(cases).await;
 }
@@ -182,7 +182,7 @@ async fn end_for_good(actor: &str, left: Left, way: Way) {
     let node = Arc::clone(broker.node());
     let children = node.guardian.children();
     let name = children.iter().find(|name| name.starts_with(actor)).expect(actor);
-    // more than the guardian allows within a minute
+    // Exceed the supervisor's limit of restarts per minute.
     for _ in 0..6 {
         if node.guardian.lost().why().is_none() {
             end(&broker, name, way).await;
@@ -190,7 +190,7 @@ async fn end_for_good(actor: &str, left: Left, way: Way) {
     }
     match left {
         Left::Nothing => {
-            let why = in_time("the loss", broker.lost()).await;
+            let why = in_time("the wait for the fatal error", broker.lost()).await;
             assert!(!why.is_empty());
             let refused = create(&node, "late").await;
             assert!(refused.is_err_and(|code| !code.is_retriable()), "{name}: {refused:?}");

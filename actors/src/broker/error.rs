@@ -1,4 +1,4 @@
-//! Why a broker does not start.
+//! Broker startup errors.
 
 use std::fmt;
 use std::io;
@@ -10,38 +10,40 @@ use ottla_core::storage::start::StartRefusal;
 
 use crate::controller::ControllerError;
 
-/// Why a broker does not start, and what to do about it.
+/// Why a broker failed to start, with advice.
 #[derive(Debug)]
 pub enum StartError {
-    /// A setting that an embedding program gave cannot be used.
+    /// A setting is invalid.
     Setting(SettingError),
-    /// No temporary directory could be made.
+    /// The temporary directory could not be created.
     TemporaryDirectory(io::Error),
-    /// The threads of the cores could not be made.
+    /// The core threads could not be started.
     Cores(io::Error),
-    /// A broker on the arbiter of its caller has one core, not as many as `ottla.cores` says.
+    /// `ottla.cores` is above 1, but a broker on its caller's arbiter has only one core.
     OneCore {
-        /// What it says.
+        /// The value of `ottla.cores`.
         asked: i32,
     },
     /// A log directory cannot be used.
     LogDir(StorageError),
     /// The controller did not start.
     Controller(ControllerError),
-    /// A part of the start died.
+    /// A startup task ended unexpectedly.
     Interrupted,
-    /// A listener's host has no address.
+    /// A listener's host cannot be resolved.
     UnknownHost {
-        /// The listener, as in `listeners`, or another key with its address: `key=host:port`.
+        /// The listener as written in `listeners`, or `key=host:port` if it comes from another
+        /// setting.
         listener: String,
-        /// What the resolver says.
+        /// The resolver's error.
         source: io::Error,
     },
     /// A listener could not be bound.
     Listen {
-        /// The listener, as in `listeners`, or another key with its address: `key=host:port`.
+        /// The listener as written in `listeners`, or `key=host:port` if it comes from another
+        /// setting.
         listener: String,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
 }
@@ -51,23 +53,23 @@ impl fmt::Display for StartError {
         match self {
             Self::Setting(source) => source.fmt(f),
             Self::TemporaryDirectory(source) => {
-                write!(f, "cannot make a temporary directory: {source}")
+                write!(f, "cannot create a temporary directory: {source}")
             }
-            Self::Cores(source) => write!(f, "cannot start the threads of the cores: {source}"),
+            Self::Cores(source) => write!(f, "cannot start the core threads: {source}"),
             Self::OneCore { asked } => {
                 write!(
                     f,
-                    "ottla.cores is {asked}, but on its caller's arbiter an engine has one \
-                           core; leave the setting out, or let the engine have threads of its own"
+                    "ottla.cores is {asked}, but an engine on its caller's arbiter has one \
+                     core; remove the setting, or run the engine on its own threads"
                 )
             }
             Self::LogDir(source) => source.fmt(f),
             Self::Controller(source) => {
                 write!(f, "cannot start the controller: {source}")
             }
-            Self::Interrupted => f.write_str("a part of the start died; its log line says why"),
+            Self::Interrupted => f.write_str("a startup task failed; see the log for the cause"),
             Self::UnknownHost { listener, source } => {
-                write!(f, "cannot listen on {listener}: its host has no address ({source})")
+                write!(f, "cannot listen on {listener}: cannot resolve its host ({source})")
             }
             Self::Listen { listener, source } => {
                 write!(f, "cannot listen on {listener}: {}", advice(listener, source))
@@ -77,8 +79,8 @@ impl fmt::Display for StartError {
 }
 
 impl StartError {
-    /// The key whose value caused it, if a setting did; `settings` are those of the start. Where a
-    /// value followed from another one, it is the key that somebody gave.
+    /// Returns the key of the setting that caused the error, if any; `settings` are those of the
+    /// startup. For a derived value, returns the key that the user actually set.
     #[must_use]
     pub fn key(&self, settings: &Settings) -> Option<String> {
         let key = match self {
@@ -92,7 +94,7 @@ impl StartError {
         };
         let of_port = matches!(self, Self::Listen { source, .. } if is_about_port(source));
         let mut key = key.to_owned();
-        // host and port were keys of their own once, in this order
+        // A listener may be derived from separate host and port keys, listed in that order.
         let follows_from = |key: &str| {
             let causes = settings.values().causes(key);
             if of_port { causes.last() } else { causes.first() }
@@ -104,7 +106,7 @@ impl StartError {
     }
 }
 
-/// The key that a listener of [`StartError::Listen`] stands under.
+/// Returns the setting key that a listener of [`StartError::Listen`] comes from.
 fn listens_by(listener: &str) -> &str {
     listener.split_once('=').map_or("listeners", |(key, _)| key)
 }
@@ -113,7 +115,7 @@ fn is_about_port(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::PermissionDenied)
 }
 
-/// The key that leads to a directory which cannot be used, or that says whose it is.
+/// Returns the setting key that names the unusable directory or its owner.
 fn key_of_storage(error: &StorageError, settings: &Settings) -> Option<&'static str> {
     match error {
         StorageError::Io { path, .. }
@@ -150,18 +152,18 @@ fn key_of_dir(path: &Path, settings: &Settings) -> &'static str {
     }
 }
 
-/// The key that says which node this one is.
+/// Returns the key that sets this node's id.
 pub(super) fn key_of_id(settings: &Settings) -> &'static str {
     let is_given = |key| settings.values().given(key).is_some();
     if !is_given("node.id") && is_given("broker.id") { "broker.id" } else { "node.id" }
 }
 
-/// What to do where nobody can listen.
+/// Returns advice for a failed bind.
 fn advice(listener: &str, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
             let another = match (listens_by(listener), listener.split_once("://")) {
-                // one of several, which a new value would have to name all
+                // One of several listeners: an override would have to repeat all of them.
                 ("listeners", Some((name, _))) if name != "PLAINTEXT" => {
                     format!("another port for {name} in listeners")
                 }
@@ -170,15 +172,15 @@ fn advice(listener: &str, error: &io::Error) -> String {
                 }
                 (key, _) => format!("another with --override {key}=:PORT"),
             };
-            format!("the port is in use; stop the process that has it, or choose {another}")
+            format!("the port is in use; stop the process that uses it, or choose {another}")
         }
         io::ErrorKind::AddrNotAvailable => {
-            "the address is not one of this machine's; to listen on every interface leave the host \
-             empty"
+            "the address is not local to this machine; leave the host empty to listen on every \
+             interface"
                 .to_owned()
         }
         io::ErrorKind::PermissionDenied => {
-            "not permitted; ports below 1024 need a privilege, choose a higher one".to_owned()
+            "permission denied; ports below 1024 need privileges, choose a higher one".to_owned()
         }
         _ => error.to_string(),
     }

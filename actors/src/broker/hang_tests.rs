@@ -1,4 +1,4 @@
-//! A broker of three whose disk hangs while its process lives.
+//! Tests a cluster of three in which one broker's disk hangs while its process keeps running.
 
 use std::path::Path;
 
@@ -11,11 +11,11 @@ use crate::client::{Admin, ClientConfig, NewRecord, Producer, ProducerConfig};
 use crate::runtime::{sleep, timeout};
 use crate::storage::slow_disk::{Gate, SlowDisk};
 
-/// The topic with which the disk can be slow.
+/// The topic whose writes the test disk can block.
 const TOPIC: &str = "heavy";
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Writes wait as long as this lives; a test that fails leaves no thread behind.
+/// Unblocks writes on drop, so that a failing test leaves no thread behind.
 struct Hang(Arc<Gate>);
 
 impl Drop for Hang {
@@ -44,7 +44,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    assert!(timeout(LIMIT, wait).await.is_some(), "waited in vain until {what}");
+    assert!(timeout(LIMIT, wait).await.is_some(), "timed out waiting until {what}");
 }
 
 #[test]
@@ -55,15 +55,15 @@ fn a_leader_whose_disk_hangs_gives_way_and_is_back_when_it_thaws() {
         let first = join(1, dir.path(), Arc::new(ScratchDisk), None).await;
         let second = join(2, dir.path(), Arc::new(slow.clone()), Some(&first)).await;
         let third = join(3, dir.path(), Arc::new(ScratchDisk), Some(&first)).await;
-        until("all vote", || first.voters().len() == 3).await;
+        until("all nodes are voters", || first.voters().len() == 3).await;
         let address = first.listeners()[0].bound.to_string();
         let admin = Admin::start(ClientConfig::new(&address)).unwrap();
         let topic = NewTopic { assignments: vec![vec![2, 1, 3]; 2], ..NewTopic::new(TOPIC, -1) };
         assert_eq!(admin.create_topics(&[topic], false).await.unwrap()[0].1, Ok(()));
-        // On the control core a hang would silence the broker without any watchdog.
+        // Avoid the control core: a hang there would stop the heartbeats even without a watchdog.
         let mut both = (0..2).map(|index| TopicPartition::new(TOPIC, index));
         let core = |at: &TopicPartition| second.node.partitions.route(at).map(|route| route.core);
-        until("both are there", || both.clone().all(|at| core(&at).is_some())).await;
+        until("both partitions are started", || both.clone().all(|at| core(&at).is_some())).await;
         let at = both.find(|at| core(at) == Some(1)).expect("one on each core");
         let state = || {
             let image = first.node.image.load();
@@ -75,17 +75,17 @@ fn a_leader_whose_disk_hangs_gives_way_and_is_back_when_it_thaws() {
         let send = async || {
             let record = NewRecord { partition: Some(at.partition), ..NewRecord::new(TOPIC, "v") };
             let written = timeout(LIMIT, producer.send(record).await.unwrap()).await;
-            written.expect("an answer").expect("it is written").offset
+            written.expect("a response").expect("the record is written").offset
         };
         assert_eq!(send().await, Offset(0));
 
         let hang = Hang(Arc::clone(&slow.writes));
         hang.0.set(true);
         assert_eq!(send().await, Offset(1));
-        until("another one leads", || matches!(state(), (1 | 3, 2))).await;
+        until("another broker leads", || matches!(state(), (1 | 3, 2))).await;
 
         drop(hang);
-        until("it is in sync again", || state().1 == 3).await;
+        until("the broker is back in the ISR", || state().1 == 3).await;
         assert_eq!(send().await, Offset(2));
         assert_eq!(admin.offset(&at, OffsetSpec::Latest).await.unwrap().unwrap().0, Offset(3));
         for broker in [third, second, first] {

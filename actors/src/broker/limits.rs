@@ -1,9 +1,9 @@
-//! What the operating system allows this process.
+//! Operating system limits of this process.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit on open files as far as this process may, as Java does: every segment and
-/// every connection needs one. Returns how many it may have open.
+/// Raises the file descriptor limit to the hard limit, as Java does: every segment and connection
+/// needs one. Returns the resulting limit.
 pub(super) fn raise_file_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let count = |limit: Option<u64>| {
@@ -17,7 +17,7 @@ pub(super) fn raise_file_limit() -> usize {
         Ok(()) => count(limit.maximum),
         Err(error) => {
             let allowed = limit.current;
-            tracing::warn!(%error, allowed, "could not raise the limit on open files");
+            tracing::warn!(%error, allowed, "cannot raise the limit on open files");
             count(allowed)
         }
     }

@@ -1,4 +1,4 @@
-//! Listeners from settings to bound sockets.
+//! Binds the configured listeners to sockets.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
@@ -10,26 +10,26 @@ use ottla_config::{Layer, Listener as Configured, QuorumSettings, SettingError, 
 use super::StartError;
 use crate::protocol::{ConnectionRules, Listener, SocketOptions, bind};
 
-/// Requests one connection may have in flight before it is read no further.
+/// The maximum number of in-flight requests per connection; beyond it, reading pauses.
 const MAX_IN_FLIGHT: usize = 128;
-/// Says where metrics are served.
+/// The setting that holds the metrics address.
 const METRICS: &str = "ottla.metrics.listener";
-/// How long the resolver may think about this machine's own name.
+/// The timeout for resolving this machine's host name.
 const RESOLVE: Duration = Duration::from_millis(500);
 
-/// The sockets of the listeners, and what is known of each, in the same order.
+/// The listener sockets and their descriptions, in the same order.
 pub(super) type Bound = (Vec<TcpListener>, Vec<Arc<Listener>>);
 
-/// Binds every listener of the settings that clients use.
+/// Binds every configured client listener.
 ///
 /// # Errors
 /// The first listener that cannot be bound.
 pub(super) async fn bind_all(settings: &Settings) -> Result<Bound, StartError> {
     let (mut sockets, mut listeners) = open(&settings.listeners, settings).await?;
-    // who has the port may be another broker: nobody was promised this one
+    // Spare ports are optional: another broker may already be using them.
     if let Ok((spare, known)) = open(&settings.spare_listeners, settings).await {
         for listener in &known {
-            tracing::info!("port {} is open as well", listener.bound.port());
+            tracing::info!("also listening on port {}", listener.bound.port());
         }
         sockets.extend(spare);
         listeners.extend(known);
@@ -37,10 +37,10 @@ pub(super) async fn bind_all(settings: &Settings) -> Result<Bound, StartError> {
     Ok((sockets, listeners))
 }
 
-/// Binds where metrics are served, if they are.
+/// Binds the metrics listener, if one is configured.
 ///
 /// # Errors
-/// It cannot be bound.
+/// The listener cannot be bound.
 pub(super) async fn bind_metrics(settings: &Settings) -> Result<Option<TcpListener>, StartError> {
     let Some(configured) = &settings.metrics_listener else { return Ok(None) };
     let options = SocketOptions { send_buffer: None, receive_buffer: None, backlog: 0 };
@@ -60,7 +60,8 @@ pub(super) async fn bind_metrics(settings: &Settings) -> Result<Option<TcpListen
     })
 }
 
-/// Metrics are served before anything else: they may have the port that a listener lacks.
+/// Turns a port-in-use error into a settings conflict if the metrics listener, which is bound
+/// first, has the same port.
 fn unless_metrics(error: StartError, listener: &Configured, settings: &Settings) -> StartError {
     let metrics = settings.metrics_listener.as_ref();
     let has_it = metrics.is_some_and(|it| it.port != 0 && it.port == listener.port);
@@ -71,7 +72,7 @@ fn unless_metrics(error: StartError, listener: &Configured, settings: &Settings)
             StartError::Setting(SettingError::Conflict {
                 key: METRICS.to_owned(),
                 value: settings.get(METRICS).unwrap_or_default().to_owned(),
-                reason: format!("listener {} has this port: choose another one", listener.name),
+                reason: format!("listener {} uses this port: choose another one", listener.name),
             })
         }
         _ => error,
@@ -91,24 +92,24 @@ async fn open(all: &[Configured], settings: &Settings) -> Result<Bound, StartErr
     Ok((sockets, listeners))
 }
 
-/// Binds the listener through which controllers speak, if this node is one that others may reach.
+/// Binds the controller listener, if this node has one.
 ///
 /// # Errors
-/// It cannot be bound, and this node is one of several.
+/// The listener cannot be bound and the quorum has more than one node.
 pub(super) async fn bind_controllers(settings: &Settings) -> Result<Option<Bound>, StartError> {
     let Some(quorum) = &settings.quorum else { return Ok(None) };
     let Some(listener) = &quorum.listener else { return Ok(None) };
     match open(std::slice::from_ref(listener), settings).await {
         Ok(bound) => Ok(Some(reachable(bound, quorum))),
         Err(error) if quorum.voters.len().max(quorum.bootstrap.len()) < 2 => {
-            tracing::warn!(%error, "no other node can join this one");
+            tracing::warn!(%error, "cannot bind the controller listener: no other node can join this one");
             Ok(None)
         }
         Err(error) => Err(error),
     }
 }
 
-/// Says where others reach the controllers' listener.
+/// Sets the advertised address of the controller listener.
 pub(super) fn reachable((sockets, listeners): Bound, quorum: &QuorumSettings) -> Bound {
     let tell = |listener: Arc<Listener>| {
         let mut told = Listener::clone(&listener);
@@ -127,20 +128,20 @@ pub(super) fn reachable((sockets, listeners): Bound, quorum: &QuorumSettings) ->
     (sockets, listeners.into_iter().map(tell).collect())
 }
 
-/// What is known of listeners that have no sockets: connections reach them by other ways.
+/// Describes listeners that have no sockets, for a simulated network.
 pub(super) async fn without_sockets(all: &[Configured], settings: &Settings) -> Bound {
     let mut listeners = Vec::new();
     for configured in all {
         let host = configured.host.parse().unwrap_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
         let address = SocketAddr::new(host, configured.port);
-        // A simulation looks up no name: that takes real time, on another thread.
+        // A simulation resolves no names: that would take real time on another thread.
         let name = async { configured.host.clone() };
         listeners.push(Arc::new(describe(configured, address, settings, name).await));
     }
     (Vec::new(), listeners)
 }
 
-/// The bounds a connection lives under.
+/// Returns the limits that apply to each connection.
 pub(super) fn rules(settings: &Settings) -> ConnectionRules {
     ConnectionRules {
         max_frame: usize::try_from(settings.socket_request_max_bytes).unwrap_or(0),
@@ -150,8 +151,8 @@ pub(super) fn rules(settings: &Settings) -> ConnectionRules {
     }
 }
 
-/// Buffers nobody set are left to the system, which fits them to each connection; Kafka's default
-/// of 100 KiB would hold back distant consumers.
+/// Buffer sizes that are not set are left to the kernel's auto-tuning; Kafka's default of 100 KiB
+/// would throttle distant consumers.
 fn socket_options(settings: &Settings) -> SocketOptions {
     let buffer = |key: &str, bytes: i32| match settings.layer(key) {
         Layer::Default => None,
@@ -172,7 +173,7 @@ async fn bind_one(
     if configured.host.is_empty() {
         let every = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
         return match bind(every, options) {
-            // no IPv6 on this machine
+            // This machine has no IPv6.
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
                 bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)), options)
             }
@@ -193,7 +194,7 @@ fn failed(configured: &Configured, source: io::Error) -> StartError {
     StartError::Listen { listener: configured.to_string(), source }
 }
 
-/// `name` is what clients are told where no host is advertised.
+/// Describes a bound listener; `name` is the host to advertise if none is configured.
 async fn describe(
     configured: &Configured,
     bound: SocketAddr,
@@ -213,7 +214,8 @@ async fn describe(
     }
 }
 
-/// This machine's name, if it leads back here; clients on this machine can always use `localhost`.
+/// Returns this machine's host name if it resolves, otherwise `localhost`, which local clients can
+/// always use.
 async fn own_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let lookup = tokio::net::lookup_host((name.as_str(), 0));

@@ -1,4 +1,4 @@
-//! One broker, put together: what is started in which order, and stopped in the reverse one.
+//! Assembles one broker: starts its parts in order and stops them in reverse order.
 
 mod dirs;
 mod error;
@@ -29,63 +29,64 @@ use crate::storage::{Storage, StorageOptions};
 pub use dirs::asked;
 pub use error::StartError;
 
-/// How long requests in flight may take to finish when the broker stops.
+/// How long in-flight requests may take to finish at shutdown.
 const DRAIN_MS: u64 = 1_500;
 
-/// How a broker takes part in the process it is started in.
+/// Options for how a broker runs inside its host process.
 #[derive(Clone, Debug, Default)]
 pub struct Manner {
-    /// It opens no socket for clients: only this process uses it, by messages to its actors.
+    /// Whether to open no client listener: only this process uses the broker, through actor
+    /// messages.
     pub inside: bool,
-    /// It starts no threads for its cores: it has one, which takes turns with what else the
-    /// arbiter of its caller runs.
+    /// Whether to run a single core on the caller's arbiter, shared with its other tasks, instead
+    /// of starting threads for the cores.
     pub on_current_arbiter: bool,
-    /// The time it goes by.
+    /// The broker's clock.
     pub clock: Clock,
 }
 
-/// A network without sockets, as a simulated machine has it.
+/// A network without sockets, used by the simulation.
 pub trait Wires: Transport {
-    /// From now on connections to `listener` are handed to `server`.
+    /// Routes all further connections to `listener` to `server`.
     fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>);
 }
 
-/// The way to the other nodes, for a broker that others may join, or that joins them.
+/// The connectivity to other nodes, for a broker that joins a cluster or can be joined.
 struct Others {
     found: dirs::Found,
-    /// The controllers' listener.
+    /// The controller listener.
     controllers: Option<listen::Bound>,
     transport: Arc<dyn Transport>,
-    /// Instead of sockets.
+    /// The simulated network, used instead of sockets.
     wires: Option<Arc<dyn Wires>>,
 }
 
 /// A running broker.
 pub struct Broker {
     node: Arc<Node>,
-    /// None for a broker that is used from inside its process alone.
+    /// The client server; `None` if the broker is only used in-process.
     server: Option<Arc<Server>>,
-    /// What serves the other controllers, if there are any.
+    /// The server for the controller listener, if there is one.
     controllers: Option<Arc<Server>>,
     metrics: Option<Metrics>,
     ready_after: Duration,
 }
 
 impl Broker {
-    /// Starts a broker; to be called inside a running actix system. Returns when clients are
-    /// served.
+    /// Starts a broker and returns once it serves clients. Must be called inside a running actix
+    /// system.
     ///
     /// # Errors
-    /// What stopped the start, with what to do about it.
+    /// The cause of the failed startup, with advice.
     pub async fn start(settings: Arc<Settings>, disk: Arc<dyn Disk>) -> Result<Self, StartError> {
         Self::start_as(settings, disk, Manner::default()).await
     }
 
-    /// Starts a broker in another manner than a process of its own does; to be called inside a
+    /// Starts a broker with other options than a standalone process uses. Must be called inside a
     /// running actix system.
     ///
     /// # Errors
-    /// What stopped the start, with what to do about it.
+    /// The cause of the failed startup, with advice.
     pub async fn start_as(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
@@ -94,11 +95,11 @@ impl Broker {
         Self::start_among(settings, disk, manner, Arc::new(Tcp)).await
     }
 
-    /// As [`start_as`](Self::start_as), for a broker that reaches the others of its cluster by
-    /// `transport`.
+    /// Like [`start_with_options`](Self::start_with_options), but reaches the other nodes of the
+    /// cluster through `transport`.
     ///
     /// # Errors
-    /// What stopped the start, with what to do about it.
+    /// The cause of the failed startup, with advice.
     pub async fn start_among(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
@@ -113,13 +114,14 @@ impl Broker {
         }
     }
 
-    /// None if it waited to begin a cluster with others, and one of them came with a cluster or an
-    /// id for it: then it has to start again, and join that.
+    /// Makes one startup attempt. Returns `None` if, while waiting to bootstrap a cluster, the node
+    /// met a voter that already has a cluster or a cluster id: it must then start again and join
+    /// that.
     async fn start_once(
         (settings, disk, transport): (Arc<Settings>, Arc<dyn Disk>, Arc<dyn Transport>),
         manner: Manner,
     ) -> Result<Option<Self>, StartError> {
-        // a port that is taken is said before anything else is touched
+        // Bind first, so that a port in use is reported before anything else is touched.
         let metrics = match listen::bind_metrics(&settings).await? {
             Some(socket) => {
                 let clock = manner.clock.clone();
@@ -132,20 +134,21 @@ impl Broker {
             return Self::start_with(settings, disk, manner, (bound, metrics), None).await;
         }
         if let Some(metrics) = metrics.as_ref().filter(|_| settings.quorum.is_some()) {
-            metrics.enter(Phase::Starting("it looks for its cluster"));
+            metrics.enter(Phase::Starting("discovering the cluster"));
         }
-        // those who look for a cluster are not reached yet, so that none waits for another
+        // The controller listener stays closed during discovery, so that two discovering nodes
+        // never wait for each other.
         let found = find_cluster(&settings, &disk, &transport).await?;
         let controllers = listen::bind_controllers(&settings).await?;
         let others = Others { found, controllers, transport, wires: None };
         Self::start_with(settings, disk, manner, (bound, metrics), Some(others)).await
     }
 
-    /// Starts a broker whose connections go over `wires`, on the arbiter of its caller. For a
-    /// simulation, whose time is `clock`.
+    /// Starts a broker for a simulation: it runs on the caller's arbiter, uses `clock`, and
+    /// connects through the simulated network `wires`.
     ///
     /// # Errors
-    /// What stopped the start, with what to do about it.
+    /// The cause of the failed startup, with advice.
     pub async fn start_without_sockets(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
@@ -194,11 +197,12 @@ impl Broker {
         }
         let mut listeners =
             bound.as_ref().map_or_else(Vec::new, |(_, listeners)| listeners.clone());
-        // one that is open at two ports is told of once
+        // A listener that is bound to two ports is advertised once.
         listeners.dedup_by(|spare, first| spare.name == first.name);
-        // set once, right here
+        // This is the only place that sets the listeners, so it cannot fail.
         drop(node.listeners.set(listeners));
-        // the others may need this one before it knows what it is to serve
+        // Open the controller listener first: other nodes may need this one before it has the
+        // metadata.
         let (mut controllers, mut wires) = (None, None);
         if let Some(others) = others {
             wires = others.wires;
@@ -212,8 +216,8 @@ impl Broker {
         }
         if let Some(metrics) = &metrics {
             metrics.enter(Phase::Starting(match node.controller.cluster() {
-                Some(_) => "it waits for a majority of the controllers, or opens its logs",
-                None => "it opens its logs",
+                Some(_) => "waiting for a majority of the controller quorum, or loading logs",
+                None => "loading logs",
             }));
         }
         if let Some(reason) = controller::twin(&node).await {
@@ -230,7 +234,7 @@ impl Broker {
             biased;
             started = controller::start(&node, taken_in) => started,
             () = finds_older => {
-                tracing::info!("this node joins the cluster of another voter");
+                tracing::info!("joining the cluster of another voter");
                 let ready_after = Duration::ZERO;
                 Self { node, server: None, controllers, metrics, ready_after }.kill().await;
                 return Ok(None);
@@ -261,17 +265,17 @@ impl Broker {
         &self.node
     }
 
-    /// Its listeners and connections, if it has any.
+    /// The server for client listeners and connections, if there is one.
     #[must_use]
     pub fn server(&self) -> Option<&Arc<Server>> {
         self.server.as_ref()
     }
 
-    /// Sends a replica of this broker to the log directory with this absolute path, while clients
-    /// go on. What Kafka calls AlterReplicaLogDirs.
+    /// Moves a replica to the log directory with this absolute path while it keeps serving clients
+    /// (Kafka's AlterReplicaLogDirs).
     ///
     /// # Errors
-    /// It does not go there: Kafka's code for why.
+    /// The Kafka error code for why the replica cannot be moved.
     pub fn send_replica(
         &self,
         partition: &TopicPartition,
@@ -286,56 +290,56 @@ impl Broker {
         self.node.listeners.get().map_or(&[], Vec::as_slice)
     }
 
-    /// Who agrees on the metadata, as far as this broker knows.
+    /// The voters of the metadata quorum, as far as this broker knows.
     #[must_use]
     pub fn voters(&self) -> Vec<BrokerId> {
         let alone = || vec![self.node.broker_id];
         self.node.controller.cluster().map_or_else(alone, |cluster| cluster.voters())
     }
 
-    /// Where other controllers reach this one, if they do.
+    /// The advertised address of the controller listener, if there is one.
     #[must_use]
     pub fn controller_address(&self) -> Option<(String, u16)> {
         let listener = self.node.controller.cluster()?.listener()?;
         Some((listener.advertised_host.clone(), listener.advertised_port))
     }
 
-    /// Where metrics and health checks are served, if they are.
+    /// The address of the metrics and health endpoints, if they are enabled.
     #[must_use]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         self.metrics.as_ref().map(Metrics::address)
     }
 
-    /// How long the start took.
+    /// How long startup took.
     #[must_use]
     pub fn ready_after(&self) -> Duration {
         self.ready_after
     }
 
-    /// Returns when the broker cannot go on, and why: every log directory has failed, or the one
-    /// with the metadata, or an actor that it is nothing without cannot be kept running. Kafka ends
-    /// its process then, and whoever started this broker should stop it.
+    /// Waits for a fatal error and returns its reason: all log directories or the metadata
+    /// directory failed, or an essential actor failed permanently. Kafka exits in that case; the
+    /// caller should stop the broker.
     pub async fn lost(&self) -> Arc<str> {
         self.node.guardian.lost().reported().await
     }
 
-    /// Stops the broker: accepts no more, lets requests in flight finish, closes the logs and marks
-    /// them clean.
+    /// Shuts the broker down cleanly: stops accepting, drains in-flight requests, closes the logs
+    /// and marks them clean.
     pub async fn stop(self) {
         self.stop_serving().await;
         if !self.node.storage.close(-1).await {
-            tracing::error!("not every log directory was closed cleanly");
+            tracing::error!("not all log directories were closed cleanly");
         }
         self.end().await;
     }
 
-    /// Ends the broker as the death of its process would: nothing is finished, closed or written.
+    /// Stops the broker as a process crash would: nothing is drained, closed or flushed.
     pub async fn kill(self) {
         self.end().await;
     }
 
-    /// [`Self::stop`] of a broker whose directories are about to be removed: what only the next
-    /// start would read is not written.
+    /// Like [`Self::stop`], for a broker whose directories are about to be removed: skips writing
+    /// what only the next startup would read.
     pub async fn discard(self) {
         self.stop_serving().await;
         self.end().await;
@@ -359,7 +363,7 @@ impl Broker {
             server.stop(DRAIN_MS).await;
         }
         self.node.guardian.close();
-        // an error means that it has ended already
+        // An error means that the controller has already stopped.
         _ = self.node.controller.shutdown().await;
         if let Some(controllers) = &self.controllers {
             controllers.stop(0).await;
@@ -367,7 +371,8 @@ impl Broker {
     }
 }
 
-/// What a node knows of its cluster, or which one it is to join if it knows of none.
+/// Reads the node's cluster from its log directories or, if they name none, discovers the cluster
+/// to join.
 async fn find_cluster(
     settings: &Arc<Settings>,
     disk: &Arc<dyn Disk>,
@@ -382,7 +387,7 @@ async fn find_cluster(
     Ok(dirs::Found { seen, met })
 }
 
-/// The error of a start whose controller failed, with the cause where that is known.
+/// Builds the startup error for a failed controller, with the root cause if it is known.
 fn without_controller(node: &Node, error: controller::ControllerError) -> StartError {
     let Some(why) = node.controller.failure() else {
         return StartError::Controller(error);
@@ -397,7 +402,7 @@ fn has_twin(node: &Node, reason: &str) -> StartError {
     StartError::Setting(SettingError::Conflict { key, value, reason: reason.to_owned() })
 }
 
-/// Serves whoever connects to these listeners.
+/// Starts a server on these listeners.
 fn serve(
     node: &Arc<Node>,
     (sockets, listeners): listen::Bound,
@@ -411,13 +416,13 @@ fn serve(
     server
 }
 
-/// Stops the cores; whatever actors are left end with them.
+/// Stops the cores, which also stops all remaining actors.
 async fn stop_cores(node: &Node) {
     node.guardian.close();
     node.cores.stop().await;
 }
 
-/// Where the cores are to be.
+/// Where the cores run.
 #[derive(Clone, Copy)]
 enum Places {
     Threads(usize),
@@ -457,7 +462,8 @@ fn make_node(
         Arc::new(RequestCounts::new(cores.count()))
     });
     let mut options = StorageOptions::from_settings(&settings);
-    // the other half is for connections, indexes and syncs, see `listen::rules`
+    // Half of the file descriptors are left for connections, indexes and fsyncs; see
+    // `listen::rules`.
     options.open_files = files / 2;
     let broker_id = BrokerId(settings.node_id);
     let slots = settings.max_incremental_fetch_session_cache_slots;

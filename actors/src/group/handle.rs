@@ -1,4 +1,4 @@
-//! The way to the coordinator of a group, and which coordinators this broker has.
+//! Routes calls to the coordinator of a group and tracks this broker's coordinators.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,20 +22,20 @@ use crate::runtime::{
     Child, Guardian, Join, LastResort, Refused, Registry, ReplyPort, offer, tell,
 };
 
-/// Groups as they are listed, or why they cannot be.
+/// The result of listing groups.
 pub type Listed = Result<Vec<ListedGroup>, ResponseError>;
 
 /// The coordinators of this broker, by partition of `__consumer_offsets`.
 #[derive(Clone, Default)]
 pub struct GroupsHandle {
     pub(super) routes: Arc<Registry<i32, GroupCoordinatorActor>>,
-    /// What the members of all their groups hold.
+    /// The memory used by the members of all groups.
     held: MemberMemory,
 }
 
 impl GroupsHandle {
-    /// This broker leads a partition of `__consumer_offsets`, and its log is being opened: starts
-    /// the coordinator of its groups, unless it runs already.
+    /// Starts the coordinator for a partition of `__consumer_offsets` that this broker leads and
+    /// whose log is being opened. Does nothing if it is already running.
     pub fn lead(
         &self,
         guardian: &Guardian,
@@ -75,9 +75,9 @@ impl GroupsHandle {
         guardian.start(child.publish(move |route| routes.publish(index, route)));
     }
 
-    /// The metadata has changed, and this broker's partitions are as it says: starts and stops
-    /// coordinators with the partitions of the offsets topic, and tells them of deleted topics.
-    /// Without a delta everything may have changed.
+    /// Applies a new metadata image, after this broker's partitions have been updated: starts and
+    /// stops coordinators to match leadership of the offsets topic, and notifies them of deleted
+    /// topics. Without a delta, everything may have changed.
     pub fn on_image(&self, node: &Node, image: &MetadataImage, delta: Option<&ImageDelta>) {
         let deleted = delta.map_or(&[][..], |delta| &delta.deleted_topics);
         let ours = |topic: &TopicName| **topic == *OFFSETS_TOPIC;
@@ -101,14 +101,14 @@ impl GroupsHandle {
         }
     }
 
-    /// Another broker leads the partition now, or it was deleted.
+    /// Stops the coordinator of a partition that has a new leader or was deleted.
     pub fn resign(&self, index: i32) {
         if let Some(route) = self.routes.remove(&index) {
             tell(&route.addr, Resign);
         }
     }
 
-    /// Topics were deleted: offsets committed for them go, in every coordinator.
+    /// Tells every coordinator to delete the committed offsets of these deleted topics.
     pub fn topics_deleted(&self, topics: Vec<TopicName>) {
         let message = TopicsDeleted(topics.into());
         for (_, route) in self.routes.all() {
@@ -116,24 +116,25 @@ impl GroupsHandle {
         }
     }
 
-    /// How many coordinators there are.
+    /// Returns the number of coordinators.
     #[must_use]
     pub fn len(&self) -> usize {
         self.routes.len()
     }
 
-    /// Whether there are none.
+    /// Whether this broker has no coordinators.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.routes.is_empty()
     }
 
-    /// Every partition that has its coordinator here.
+    /// Returns the offsets topic partitions that are coordinated here.
     pub(crate) fn indexes(&self) -> Vec<i32> {
         self.routes.all().into_iter().map(|(index, _)| index).collect()
     }
 
-    /// Sends a call to the coordinator of `group`; `done` gets its answer, or a refusal.
+    /// Sends a call to the coordinator of `group`; `done` receives the response, which may be an
+    /// error.
     pub fn call(
         &self,
         node: &Node,
@@ -142,7 +143,7 @@ impl GroupsHandle {
         request: Request,
         done: impl FnOnce(Response) + Send + 'static,
     ) {
-        // A broker that may have been taken for dead does not know what others have stored since.
+        // A broker whose lease has expired may have been fenced and may lack newer commits.
         if node.controller.cluster().is_some_and(|cluster| !cluster.is_in_touch()) {
             return done(request.refusal(ResponseError::NotCoordinator));
         }
@@ -152,9 +153,9 @@ impl GroupsHandle {
         self.call_index(index, caller, request, done);
     }
 
-    /// Lists the groups of every coordinator, those in one of `states` and of one of `types` if
-    /// any are named. One coordinator that is loading makes the list unreliable, which refuses it;
-    /// one that has moved away does not.
+    /// Lists the groups of every coordinator, filtered by `states` and `types` if those are not
+    /// empty. Fails if a coordinator is still loading, since the list would be incomplete; a
+    /// coordinator that has moved away is skipped.
     pub fn list(
         &self,
         caller: Caller,
@@ -182,14 +183,14 @@ impl GroupsHandle {
         }
     }
 
-    /// Every group that is coordinated here, asked for a few at a time.
+    /// Returns every group that is coordinated here, fetched in pages.
     pub(crate) async fn survey(&self) -> Vec<GroupView> {
         let mut found = Vec::new();
         for (_, route) in self.routes.all() {
             let mut after = None;
             loop {
                 let (reply, answer) = ReplyPort::oneshot();
-                // one that is being rebuilt, or has much to do, is left out
+                // Skip a coordinator that is restarting or whose mailbox is full.
                 if offer(&route.addr, Survey { after, reply }).is_err() {
                     break;
                 }
@@ -219,7 +220,7 @@ impl GroupsHandle {
         match offer(&route.addr, Ask { caller, request, reply }) {
             Ok(()) => {}
             Err(Refused::Full(ask)) => refuse(ask, ResponseError::CoordinatorNotAvailable),
-            // it is being rebuilt from its log
+            // The coordinator is restarting and will reload its log.
             Err(Refused::Gone(ask)) => refuse(ask, ResponseError::CoordinatorLoadInProgress),
         }
     }

@@ -1,4 +1,4 @@
-//! One handler for each message: translate, let the machine decide, carry out.
+//! One handler per message: translate it, call the state machine, apply its outputs.
 
 use actix::{ActorContext, Context, Handler};
 use ottla_core::group::{AppendFailure, Call, Outputs, Waiter};
@@ -53,7 +53,7 @@ impl Handler<TopicsDeleted> for GroupCoordinatorActor {
     }
 }
 
-/// So many groups and offsets are looked at in one go.
+/// The maximum number of groups and offsets visited per page.
 const GLANCE: usize = 1_000;
 
 impl Handler<Survey> for GroupCoordinatorActor {
@@ -69,7 +69,7 @@ impl Handler<Resign> for GroupCoordinatorActor {
 
     fn handle(&mut self, _: Resign, ctx: &mut Context<Self>) {
         self.epitaph.because(ExitReason::LeadershipLost);
-        // who waits is answered when the ports are dropped
+        // Pending calls get an error response when their reply ports are dropped.
         ctx.stop();
     }
 }

@@ -1,4 +1,4 @@
-//! A coordinator reads its log to the end before it serves.
+//! Loading: a coordinator replays its log to the end before it serves requests.
 
 use std::time::Duration;
 
@@ -11,24 +11,25 @@ use super::messages::Loaded;
 use super::{GroupCoordinatorActor, LogBatch};
 use crate::runtime::{ReplyPort, now, tell};
 
-/// How soon a failed read is tried again: its partition is starting or being rebuilt.
+/// The backoff after a failed read; the partition is probably starting or restarting.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// For so many reads a partition may be unknown without a fault: its log is still being made.
+/// The number of reads for which an unknown partition is not logged, since its log may still be
+/// being created.
 const QUIET_READS: u32 = 50;
 
-/// Of so many records and batches that are left out it is said why; the others are counted.
+/// The number of skipped records and batches that are logged individually; the rest are counted.
 const NAMED: u64 = 100;
 
-/// How far the log has been read.
+/// The progress of loading.
 #[derive(Debug, Default)]
 pub(super) struct Loading {
-    /// Where the log began when loading did; none before that.
+    /// The log start offset when loading began; `None` before the first read.
     start: Option<Offset>,
-    /// How many records and batches were left out.
+    /// The number of skipped records and batches.
     skipped: u64,
     failed_reads: u32,
-    /// It was said that the log cannot be read.
+    /// Whether the read failure has been logged.
     complained: bool,
 }
 
@@ -44,7 +45,7 @@ impl GroupCoordinatorActor {
         self.log.read(from, reply);
     }
 
-    /// A part was read: take it in, and read on or start to serve.
+    /// Replays one chunk of the log, then reads the next or starts serving.
     pub(super) fn on_part(&mut self, ctx: &mut Context<Self>, from: Offset, part: &LogBatch) {
         let start = *self.loading.start.get_or_insert(part.start);
         let from = from.max(start);
@@ -53,9 +54,13 @@ impl GroupCoordinatorActor {
             self.machine.on_loaded(now(), start.0..from.max(part.end).0, &mut out);
             let (partition, offset, skipped) = (self.partition, part.end, self.loading.skipped);
             if skipped > NAMED {
-                tracing::warn!(partition, skipped, "records of the offsets topic were left out");
+                tracing::warn!(
+                    partition,
+                    skipped,
+                    "skipped unreadable records in the offsets topic"
+                );
             }
-            tracing::debug!(partition, %offset, "groups are loaded");
+            tracing::debug!(partition, %offset, "finished loading groups");
             return self.run(ctx, out);
         }
         let loaded = self.machine.load(from, &part.bytes);
@@ -74,18 +79,19 @@ impl GroupCoordinatorActor {
         self.loading.skipped += 1;
         if self.loading.skipped <= NAMED {
             let partition = self.partition;
-            tracing::warn!(partition, %offset, %why, "record of the offsets topic is left out");
+            tracing::warn!(partition, %offset, %why, "skipping unreadable record in the offsets topic");
         }
     }
 
-    /// A read failed: again in a while, as long as this broker leads the partition.
+    /// Handles a failed read: retries after a backoff for as long as this broker leads the
+    /// partition.
     pub(super) fn on_unreadable(
         &mut self,
         ctx: &mut Context<Self>,
         from: Offset,
         error: ResponseError,
     ) {
-        // a partition that is being opened answers so
+        // A partition that is still opening returns NOT_LEADER_OR_FOLLOWER.
         if error != ResponseError::NotLeaderOrFollower {
             self.machine.on_log_read(false);
             self.loading.failed_reads = self.loading.failed_reads.saturating_add(1);
@@ -93,7 +99,7 @@ impl GroupCoordinatorActor {
                 && self.loading.failed_reads <= QUIET_READS;
             if !is_early && !std::mem::replace(&mut self.loading.complained, true) {
                 let partition = self.partition;
-                tracing::error!(partition, %from, %error, "groups cannot be loaded, trying again");
+                tracing::error!(partition, %from, %error, "cannot load groups, retrying");
             }
         }
         ctx.run_later(RETRY, move |actor, ctx| actor.read_on(ctx, from));

@@ -1,4 +1,4 @@
-//! The log a coordinator writes and reads, behind a seam: a partition, or memory in tests.
+//! The interface to a coordinator's log: a partition, or memory in tests.
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
@@ -6,27 +6,27 @@ use ottla_core::base::Offset;
 
 use crate::runtime::{Reply, ReplyPort};
 
-/// Where records went.
+/// The result of a successful append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchStored {
     /// The first record's offset.
     pub base: Offset,
 }
 
-/// A part of the log.
+/// A chunk read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogBatch {
-    /// Batches, the last one maybe cut short; empty at the end of the log.
+    /// Record batches, of which the last may be incomplete; empty at the end of the log.
     pub bytes: Bytes,
-    /// The log's first offset.
+    /// The log start offset.
     pub start: Offset,
-    /// The log's end.
+    /// The log end offset.
     pub end: Offset,
 }
 
-/// What a coordinator asks of its partition.
+/// The operations that a coordinator needs from its partition.
 pub trait OffsetsLog: Send + Sync + 'static {
-    /// Appends one batch; answered when all in-sync replicas have it.
+    /// Appends one batch; replies once the whole ISR has it.
     fn append(
         &self,
         batch: Bytes,
@@ -34,10 +34,10 @@ pub trait OffsetsLog: Send + Sync + 'static {
         reply: ReplyPort<Result<BatchStored, ResponseError>>,
     );
 
-    /// Reads on from an offset; from the start of the log if that is higher or `from` is negative.
+    /// Reads from `from`, or from the log start offset if that is higher or `from` is negative.
     fn read(&self, from: Offset, reply: ReplyPort<Result<LogBatch, ResponseError>>);
 
-    /// Moves the log's start up.
+    /// Advances the log start offset.
     fn trim(&self, before: Offset);
 }
 

@@ -1,4 +1,4 @@
-//! What a coordinator is told.
+//! The messages that a group coordinator handles.
 
 use std::sync::Arc;
 
@@ -10,54 +10,54 @@ use ottla_core::group::{Caller, GroupId, GroupView, Request, Response};
 use super::log::{BatchStored, LogBatch};
 use crate::runtime::ReplyPort;
 
-/// Where the answer to a call goes; none if the coordinator died before it answered.
+/// The reply port of a call; receives `None` if the coordinator died before responding.
 pub type AnswerPort = ReplyPort<Option<Response>>;
 
-/// Request handler → coordinator, offer; answered when the machine says so: at once, when a barrier
-/// opens, or when records are in the log.
+/// Request handler → coordinator, offer: a group request. The state machine responds immediately,
+/// when a rebalance phase completes, or once the records are in the log.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Ask {
-    /// Who calls.
+    /// The calling client.
     pub caller: Caller,
-    /// What for.
+    /// The group request.
     pub request: Request,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: AnswerPort,
 }
 
-/// Coordinator → itself, tell: a part of the log was read, or could not be.
+/// Coordinator → itself, tell: a read of the log has completed or failed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Loaded {
-    /// From where it was to be read.
+    /// The offset that the read started at.
     pub from: Offset,
-    /// What was read.
+    /// The chunk that was read, or the error.
     pub result: Result<LogBatch, ResponseError>,
 }
 
-/// Coordinator → itself, tell: the append under way is over.
+/// Coordinator → itself, tell: the in-flight append has completed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Appended {
-    /// How many records it had.
+    /// The number of records in the append.
     pub records: i64,
-    /// Where they went, or why they did not.
+    /// The base offset of the records, or the error.
     pub result: Result<BatchStored, ResponseError>,
 }
 
-/// Groups → coordinator, tell: topics were deleted, their offsets go.
+/// Groups → coordinator, tell: delete the committed offsets of these deleted topics.
 #[derive(Clone, Message)]
 #[rtype(result = "()")]
 pub struct TopicsDeleted(pub Arc<[TopicName]>);
 
-/// Groups → coordinator, tell: another broker leads the partition, or it was deleted.
+/// Groups → coordinator, tell: stop, because the partition has a new leader or was deleted.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Resign;
 
-/// Metrics → coordinator, offer; answered at once with some groups behind `after`, in the order of
-/// their names: none if there are no more.
+/// Metrics → coordinator, offer: replies immediately with the next page of groups after `after`,
+/// ordered by name. An empty page marks the end.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Survey {

@@ -1,11 +1,11 @@
 //! Consumer groups: one coordinator actor for each partition of `__consumer_offsets`.
 //!
-//! The partition is the unit because its log is: everything a coordinator decides becomes a record
-//! there, one log gives one order, and loading that log gives all of its groups at once. A group by
-//! itself has no log to be rebuilt from, and thousands of groups would be thousands of actors.
+//! The unit is the partition because the log is: every decision of a coordinator becomes a record
+//! there, one log gives one order, and loading it restores all of its groups at once. A single
+//! group has no log to recover from, and thousands of groups would be thousands of actors.
 //!
-//! [`GroupsHandle`] finds the coordinator of a group; [`GroupCoordinatorActor`] carries out what
-//! `ottla_core::group` decides.
+//! [`GroupsHandle`] finds the coordinator of a group; [`GroupCoordinatorActor`] applies the
+//! decisions of `ottla_core::group`.
 
 mod handle;
 mod handlers;
@@ -32,23 +32,23 @@ pub use log::{BatchStored, LogBatch, OffsetsLog};
 use messages::AnswerPort;
 use ottla_core::base::HashMap;
 
-/// The name [`BatchStored`] had.
-#[deprecated(note = "its name is BatchStored now; partitions have a message of this name")]
+/// A deprecated alias of [`BatchStored`].
+#[deprecated(note = "use BatchStored; partitions have a message of this name")]
 pub type LogAppended = BatchStored;
 
 /// The coordinator of one partition of `__consumer_offsets`.
 ///
-/// Lives on the core of that partition; owned by [`GroupsHandle`] through the guardian; mailbox
-/// 1,024 messages, behind which calls are refused. Never blocks, but for reads of at most 4 MiB
-/// while it loads. Rebuilt after a panic by loading its log again; clients that waited are told to
-/// find their coordinator again.
+/// Runs on the core of that partition, owned by [`GroupsHandle`] through the supervisor. The
+/// mailbox holds 1,024 messages; further calls are rejected. Blocks only for reads of at most 4 MiB
+/// while loading. After a panic it restarts and reloads its log; waiting clients are told to
+/// rediscover their coordinator.
 pub struct GroupCoordinatorActor {
     partition: i32,
     machine: GroupCoordinator,
     log: Arc<dyn OffsetsLog>,
     compression: Compression,
     commit_timeout_ms: u32,
-    /// Who waits for an answer, by the number the machine knows.
+    /// The reply ports of pending calls, by the waiter id that the state machine uses.
     waiters: HashMap<Waiter, AnswerPort>,
     last_waiter: u64,
     deadlines: DeadlineDriver,
@@ -58,8 +58,8 @@ pub struct GroupCoordinatorActor {
 }
 
 impl GroupCoordinatorActor {
-    /// A coordinator over `log`, whose members are counted in `held`; it loads as soon as it is
-    /// started.
+    /// Creates a coordinator over `log` that accounts its members' memory in `held`. It starts
+    /// loading as soon as it is started.
     pub fn new(
         partition: i32,
         log: Arc<dyn OffsetsLog>,
@@ -83,7 +83,7 @@ impl GroupCoordinatorActor {
         }
     }
 
-    /// Its own address, for answers that come back as messages.
+    /// Returns this actor's address, for replies that come back as messages.
     fn own(&mut self, ctx: &Context<Self>) -> Arc<Addr<Self>> {
         Arc::clone(self.own.get_or_insert_with(|| Arc::new(ctx.address())))
     }
@@ -97,8 +97,9 @@ impl Actor for GroupCoordinatorActor {
     }
 }
 
-/// How long a new group waits for more members. Many come at once where there are many machines: on
-/// a broker that stands alone the wait would only be felt, unless somebody asks for it.
+/// Returns how long a new group waits for more members. The delay helps when many members start
+/// together, as in a cluster; on a single broker it only adds latency, so there it is 0 unless set
+/// explicitly.
 fn initial_delay_ms(settings: &Settings) -> i32 {
     let quorum = settings.quorum.as_ref();
     let is_alone = quorum.is_none_or(|quorum| quorum.votes() && quorum.voters.len() == 1);

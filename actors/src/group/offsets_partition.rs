@@ -13,11 +13,11 @@ use crate::partition::Partitions;
 use crate::partition::messages::{Append, Read, ReadOutcome, TrimLog};
 use crate::runtime::ReplyPort;
 
-/// The most that one read of a load brings, whatever the settings say: the core's other actors wait
-/// meanwhile. A larger batch comes whole.
+/// The cap on one read while loading, regardless of settings, because the read blocks the core's
+/// other actors. A larger batch is still returned whole.
 const MAX_READ_BYTES: u32 = 4 << 20;
 
-/// The log of one partition, through its actor.
+/// The log of one partition, accessed through its actor.
 pub(super) struct OffsetsPartition {
     partitions: Arc<Partitions>,
     partition: TopicPartition,
@@ -60,24 +60,28 @@ impl OffsetsLog for OffsetsPartition {
     fn trim(&self, before: Offset) {
         let partition = self.partition.clone();
         let reply = ReplyPort::new(move |done: Result<Offset, Refusal>| match done {
-            Ok(start) => tracing::debug!(%partition, %start, "offsets log is trimmed"),
-            // the log stays as long as it is until the next rewrite
-            Err(refusal) => tracing::warn!(%partition, %refusal, "offsets log is not trimmed"),
+            Ok(start) => {
+                tracing::debug!(%partition, %start, "advanced the start offset of the offsets log")
+            }
+            // The log keeps its size until the next rewrite.
+            Err(refusal) => {
+                tracing::warn!(%partition, %refusal, "cannot advance the start offset of the offsets log")
+            }
         });
         self.partitions.send(&self.partition, TrimLog { before, reply });
     }
 }
 
-/// One read.
+/// The parameters of one read.
 #[derive(Clone, Copy)]
 struct ReadAt {
     from: Offset,
     max_bytes: u32,
-    /// If `from` is below the log, read again from where it starts.
+    /// Whether to retry from the log start offset if `from` is below it.
     again: bool,
 }
 
-/// Reads a part of the log.
+/// Reads one chunk of the log.
 fn read_from(
     partitions: Arc<Partitions>,
     partition: TopicPartition,
@@ -92,7 +96,7 @@ fn read_from(
             let at = ReadAt { from: log_start, again: false, ..at };
             read_from(back, name, at, reply);
         }
-        // what is damaged is lost; the rest is better than nothing
+        // Skip the corrupt range: loading the rest is better than loading nothing.
         Err(Refusal::Damaged { next, .. }) if next > at.from => {
             read_from(back, name, ReadAt { from: next, ..at }, reply);
         }
@@ -104,7 +108,7 @@ fn read_from(
 fn part(outcome: &ReadOutcome) -> Result<LogBatch, ResponseError> {
     let bytes = match &outcome.records {
         Some(slice) => slice.read_to_vec().map_err(|error| {
-            tracing::error!(%error, "offsets log cannot be read");
+            tracing::error!(%error, "cannot read the offsets log");
             ResponseError::KafkaStorageError
         })?,
         None => Vec::new(),

@@ -1,4 +1,4 @@
-//! Carries out what the machine decided: the only code here that sends.
+//! Applies the state machine's outputs. This is the only code in the module that sends them.
 
 use actix::Context;
 use ottla_core::base::{LeaderEpoch, Offset};

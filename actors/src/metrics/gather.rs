@@ -1,4 +1,4 @@
-//! One look at the whole broker: what lies in memory, and a few questions to its actors.
+//! Takes a snapshot of the whole broker from in-memory state and a few queries to its actors.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,76 +20,78 @@ use crate::partition::{PartitionView, Totals};
 use crate::runtime::{ActorEnd, KindView, ask};
 use crate::storage::{ListLogs, LogSize};
 
-/// How long actors may take to answer; what is not answered by then is left out.
+/// The timeout for actor queries; late results are omitted.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What is shown.
+/// The data for one metrics page.
 #[derive(Debug)]
 pub(super) struct Seen {
     pub(super) ready: bool,
     pub(super) process: Process,
-    /// None before there is one.
+    /// The broker's data; `None` while there is no node yet or the broker is stopping.
     pub(super) broker: Option<Broker>,
 }
 
-/// A broker, seen from outside.
+/// A snapshot of one broker.
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) id: BrokerId,
     pub(super) cluster_id: Arc<str>,
-    /// What the node that leads the quorum says for all; none on the others, so that a sum over all
-    /// nodes is right.
+    /// Cluster-wide values. Only the quorum leader reports them, so that a sum over all nodes is
+    /// correct.
     pub(super) cluster: Option<ClusterView>,
     pub(super) metadata: (Offset, i32),
     pub(super) hosted: usize,
     pub(super) led: usize,
-    /// By name.
+    /// The topics, sorted by name.
     pub(super) topics: Vec<(TopicName, TopicView)>,
-    /// Partitions that are shown one by one.
+    /// The partitions that get per-partition series.
     pub(super) partitions: Vec<PartitionLine>,
-    /// Partitions with something wrong, and what.
+    /// The unhealthy partitions, each with its problem.
     pub(super) troubles: Vec<(TopicPartition, Trouble)>,
     pub(super) trouble_counts: [usize; Trouble::ALL.len()],
     pub(super) groups: Vec<GroupView>,
     pub(super) lags: Vec<GroupLag>,
-    /// The least lag that is shown by partition; the topic's sum has the others as well.
+    /// The minimum lag that gets a per-partition series; the topic's sum includes smaller lags too.
     pub(super) least_lag: i64,
     pub(super) dirs: Vec<DirView>,
     pub(super) requests: Vec<(kafka_protocol::messages::ApiKey, TimeTotals)>,
     pub(super) errors: Vec<((i16, i16), u64)>,
     pub(super) closings: Vec<(&'static str, u64)>,
     pub(super) connections: Vec<(String, usize)>,
-    /// Bytes that requests and answers hold, how many they may, and how many wait for some.
+    /// The memory budget: bytes used by requests and responses, the limit, and the number of
+    /// waiters.
     pub(super) memory: (u64, u64, u64),
     pub(super) actors: Vec<KindView>,
     pub(super) ends: Vec<ActorEnd>,
-    /// How long each core was busy, and took to answer now if it did, in seconds.
+    /// Per core, in seconds: the total busy time, and the latency of this scrape's probe if it
+    /// responded.
     pub(super) cores: Vec<(f64, Option<f64>)>,
-    /// The longest that an actor of a kind took to answer now, in seconds.
+    /// Per actor kind, the highest response latency during this scrape, in seconds.
     pub(super) answers: Vec<(&'static str, f64)>,
 }
 
-/// All brokers and topics.
+/// Cluster-wide broker and topic counts.
 #[derive(Debug, Default)]
 pub(super) struct ClusterView {
     pub(super) alive: usize,
     pub(super) fenced: usize,
     pub(super) offline: usize,
-    /// How many partitions each topic has, by name.
+    /// The partition count of each topic, sorted by name.
     pub(super) topics: Vec<(TopicName, usize)>,
 }
 
-/// What this broker has of a topic.
+/// This broker's share of a topic.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TopicView {
     pub(super) totals: Totals,
-    /// Bytes of its logs here.
+    /// The size of the topic's local logs in bytes.
     pub(super) bytes: u64,
-    /// Records in the partitions that are led here.
+    /// The number of records in the partitions that this broker leads.
     pub(super) records: i64,
 }
 
-/// One partition that is led here.
+/// One partition that this broker leads.
 #[derive(Debug)]
 pub(super) struct PartitionLine {
     pub(super) view: PartitionView,
@@ -98,16 +100,16 @@ pub(super) struct PartitionLine {
     pub(super) bytes: u64,
 }
 
-/// What may be wrong with a partition.
+/// A problem that a partition can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Trouble {
-    /// Nobody leads it.
+    /// The partition has no leader.
     NoLeader,
-    /// This broker has given it up.
+    /// The local replica has failed permanently.
     GivenUp,
-    /// Too few replicas are in sync for writes with acks=all.
+    /// The ISR is too small for writes with acks=all.
     UnderMinIsr,
-    /// Not every replica is in sync.
+    /// Not every replica is in the ISR.
     UnderReplicated,
 }
 
@@ -130,11 +132,11 @@ impl Trouble {
 pub(super) struct DirView {
     pub(super) path: PathBuf,
     pub(super) online: bool,
-    /// Bytes that are left for this process, and of the whole volume.
+    /// The bytes available to this process, and the total size of the volume.
     pub(super) space: Option<(u64, u64)>,
 }
 
-/// Looks at everything.
+/// Takes a snapshot of all metrics.
 pub(super) async fn look(watched: &Watched, lags: &mut Lags) -> Seen {
     let ready = health::serves(watched).is_ok();
     let broker = match watched.node.get() {
@@ -200,18 +202,18 @@ async fn look_at(watched: &Watched, node: &Arc<Node>, lags: &mut Lags) -> Broker
     }
 }
 
-/// Whatever the settings say, so many partitions with something wrong are named.
+/// The number of unhealthy partitions that can always be listed, regardless of settings.
 const LEAST_TROUBLES: usize = 20;
 
-/// The least lag that is shown by partition: any if there are no more than `most`, else one that
-/// has its place among so many, and is one.
+/// Returns the minimum lag that gets a per-partition series: 0 if there are at most `limit`
+/// entries, otherwise a positive threshold that at most `limit` entries reach.
 fn least_lag(lags: &[GroupLag], most: usize) -> i64 {
     if lags.len() <= most {
         return 0;
     }
     let mut all: Vec<i64> = lags.iter().map(GroupLag::records).collect();
     all.sort_unstable_by(|one, other| other.cmp(one));
-    // those that are equal to the first that has no place have none either
+    // Entries that tie with the first excluded one are excluded too.
     all.get(most).map_or(1, |first_out| first_out + 1)
 }
 
@@ -227,7 +229,7 @@ async fn timed<T>(work: impl Future<Output = T>) -> (T, f64) {
 async fn all_logs(node: &Node) -> Vec<LogSize> {
     let storages = node.storage.dirs().iter().flat_map(|dir| dir.storages());
     let answers = storages.map(|storage| async move {
-        // one that is being rebuilt has no log open right now
+        // A restarting storage actor has no open logs.
         within(ask(&storage, ListLogs)).await.and_then(Result::ok).unwrap_or_default()
     });
     join_all(answers).await.into_iter().flatten().collect()
@@ -256,12 +258,12 @@ fn look_at_dirs(node: &Node) -> Vec<DirView> {
     dirs.collect()
 }
 
-/// What this broker hosts, as it is added up.
+/// Accumulates the totals of the partitions that this broker hosts.
 struct Hosted<'a> {
     node: &'a Node,
     image: &'a MetadataImage,
     topics: HashMap<TopicName, TopicView>,
-    /// The sizes of logs, for partitions that are shown one by one.
+    /// The log sizes, for the per-partition series.
     logs: Vec<LogSize>,
     troubles: Vec<(TopicPartition, Trouble)>,
     led: usize,
@@ -283,7 +285,7 @@ impl<'a> Hosted<'a> {
         self.logs.push(log);
     }
 
-    /// Adds a partition; its end, if it is led here.
+    /// Adds a partition. Returns its high watermark if this broker leads it.
     fn add(&mut self, view: &PartitionView) -> Option<(TopicPartition, Offset)> {
         self.count += 1;
         let partition = &view.partition;
@@ -327,8 +329,8 @@ impl<'a> Hosted<'a> {
         cluster
     }
 
-    /// The partitions that are led here, in order, if there are no more than `most` beside those of
-    /// the broker's own topics.
+    /// Returns the partitions that this broker leads, sorted; empty if it hosts more than `limit`,
+    /// not counting internal topics.
     fn lines(&mut self, views: Vec<PartitionView>, most: usize) -> Vec<PartitionLine> {
         let is_own = |view: &PartitionView| is_internal_topic(&view.partition.topic);
         if self.count > most + views.iter().filter(|view| is_own(view)).count() {
@@ -350,7 +352,7 @@ impl<'a> Hosted<'a> {
     }
 }
 
-/// How many connections each listener has, also if it has none just now.
+/// Returns the connection count of each listener, including those with none.
 fn connections(node: &Node, open: Option<Vec<(String, usize)>>) -> Vec<(String, usize)> {
     let listeners = node.listeners.get().into_iter().flatten();
     let mut each: BTreeMap<_, _> = listeners.map(|it| (it.name.clone(), 0)).collect();

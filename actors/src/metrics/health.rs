@@ -1,4 +1,4 @@
-//! Whether a broker lives, and whether it serves its clients.
+//! Liveness and readiness checks.
 
 use std::time::Duration;
 
@@ -6,17 +6,18 @@ use futures_util::future::join_all;
 
 use super::{Phase, Watched};
 
-/// How long a core may take to answer.
+/// The timeout for a core to respond to the liveness probe.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Whether the process has to be started again: it cannot go on, or one of its cores stands still.
+/// The liveness check. Fails if the process must be restarted: after a fatal error, or when a core
+/// is unresponsive.
 ///
 /// # Errors
-/// Why it does not live.
+/// The reason why the broker is not live.
 pub(super) async fn lives(watched: &Watched) -> Result<(), String> {
     let Some(node) = watched.node.get() else { return Ok(()) };
     if let Some(why) = node.guardian.lost().why() {
-        return Err(format!("the broker cannot go on: {why}"));
+        return Err(format!("fatal broker error: {why}"));
     }
     if *watched.phase.lock() == Phase::Stopping {
         return Ok(());
@@ -29,16 +30,16 @@ pub(super) async fn lives(watched: &Watched) -> Result<(), String> {
     let silent = join_all(answers).await.into_iter().find(|(_, answered)| !answered);
     match silent {
         Some((core, _)) if *watched.phase.lock() != Phase::Stopping => {
-            Err(format!("core {core} has not answered for {} seconds", PATIENCE.as_secs()))
+            Err(format!("core {core} has been unresponsive for {} seconds", PATIENCE.as_secs()))
         }
         _ => Ok(()),
     }
 }
 
-/// Whether clients are to be sent here.
+/// The readiness check: whether clients should be sent to this broker.
 ///
 /// # Errors
-/// Why they are not.
+/// The reason why the broker is not ready.
 pub(super) fn serves(watched: &Watched) -> Result<(), String> {
     match *watched.phase.lock() {
         Phase::Serving => {}
@@ -47,15 +48,15 @@ pub(super) fn serves(watched: &Watched) -> Result<(), String> {
     }
     let Some(node) = watched.node.get() else { return Ok(()) };
     if let Some(why) = node.guardian.lost().why() {
-        return Err(format!("the broker cannot go on: {why}"));
+        return Err(format!("fatal broker error: {why}"));
     }
     let Some(cluster) = node.controller.cluster() else { return Ok(()) };
     if !cluster.is_in_touch() {
-        return Err("it does not hear a majority of the controllers".to_owned());
+        return Err("cannot reach a majority of the controller quorum".to_owned());
     }
     let is_broker = node.listeners.get().is_some_and(|listeners| !listeners.is_empty());
     if is_broker && !node.image.load().is_alive(node.broker_id) {
-        return Err("the cluster takes this broker for dead".to_owned());
+        return Err("this broker is fenced".to_owned());
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A small HTTP server: one request a connection, few connections, little patience.
+//! A small HTTP server: one request per connection, few connections, short timeouts.
 
 use std::convert::Infallible;
 use std::net::TcpListener;
@@ -18,32 +18,32 @@ use tokio::sync::{Mutex, Semaphore};
 use super::lag::Lags;
 use super::{Watched, gather, health, page};
 
-/// Connections at once; others wait until they are accepted.
+/// The maximum number of concurrent connections; others wait in the accept queue.
 const CONNECTIONS: usize = 32;
-/// How long a client may take to say what it wants.
+/// The timeout for reading the request headers.
 const REQUEST: Duration = Duration::from_secs(5);
-/// How long a connection may last in all.
+/// The maximum lifetime of a connection.
 const CONNECTION: Duration = Duration::from_secs(30);
-/// The largest head of a request.
+/// The maximum size of the request headers.
 const HEAD_BYTES: usize = 16 * 1024;
-/// The pause after a connection that could not be accepted.
+/// The backoff after a failed accept.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The form that [`page`] is written in.
+/// The content type of [`page`].
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// What all connections share. Who asks for a page waits until nobody else does.
+/// The state shared by all connections. The lock serializes scrapes.
 struct Shared {
     watched: Arc<Watched>,
     lags: Mutex<Lags>,
 }
 
-/// Serves at `socket`, for ever.
+/// Serves HTTP on `socket` forever.
 pub(super) async fn serve(socket: TcpListener, watched: Arc<Watched>) {
     let socket = match tokio::net::TcpListener::from_std(socket) {
         Ok(socket) => socket,
-        Err(error) => return tracing::error!(%error, "metrics cannot be served"),
+        Err(error) => return tracing::error!(%error, "cannot serve metrics"),
     };
     let shared = Rc::new(Shared { watched, lags: Mutex::default() });
     let room = Arc::new(Semaphore::new(CONNECTIONS));
@@ -53,13 +53,13 @@ pub(super) async fn serve(socket: TcpListener, watched: Arc<Watched>) {
             Ok((stream, _)) => {
                 let shared = Rc::clone(&shared);
                 actix_rt::spawn(async move {
-                    // who is too slow is not told so
+                    // A client that times out is disconnected without a response.
                     _ = tokio::time::timeout(CONNECTION, converse(stream, shared)).await;
                     drop(place);
                 });
             }
             Err(error) => {
-                tracing::debug!(%error, "a connection for metrics could not be accepted");
+                tracing::debug!(%error, "cannot accept a metrics connection");
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -78,7 +78,7 @@ async fn converse(stream: TcpStream, shared: Rc<Shared>) {
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service);
     if let Err(error) = served.await {
-        tracing::debug!(%error, "a client for metrics was not served");
+        tracing::debug!(%error, "metrics connection failed");
     }
 }
 
@@ -100,7 +100,10 @@ async fn answer(request: &Request<Incoming>, shared: &Shared) -> Response<String
         "/healthz" => judged("alive", health::lives(watched).await),
         "/readyz" => judged("ready", health::serves(watched)),
         "/" => plain(StatusCode::OK, "/metrics\n/healthz\n/readyz\n".to_owned()),
-        _ => plain(StatusCode::NOT_FOUND, "there is /metrics, /healthz and /readyz\n".to_owned()),
+        _ => plain(
+            StatusCode::NOT_FOUND,
+            "not found; try /metrics, /healthz or /readyz\n".to_owned(),
+        ),
     }
 }
 

@@ -1,4 +1,4 @@
-//! How far groups are behind: in records, and in seconds since the first of them was written.
+//! Consumer lag: in records, and in seconds since the oldest unconsumed record was written.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,43 +15,43 @@ use crate::node::Node;
 use crate::partition::messages::Read;
 use crate::runtime::{ReplyPort, now};
 
-/// So many records are looked at for one page; the others are left for the next.
+/// The maximum number of timestamp lookups per scrape; the rest are left for the next one.
 const LOOKS: usize = 500;
-/// How long partitions may take to answer.
+/// The timeout for timestamp lookups in local partitions.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// A group in one partition.
+/// The lag of one group in one partition.
 #[derive(Clone, Debug)]
 pub(super) struct GroupLag {
     pub(super) group: GroupId,
     pub(super) partition: TopicPartition,
-    /// The next record that it reads.
+    /// The group's committed offset: the next record it will consume.
     pub(super) committed: Offset,
-    /// What is committed in the partition.
+    /// The partition's high watermark.
     pub(super) end: Offset,
-    /// How long ago the first record was written that it has not read; 0 if there is none, nothing
-    /// if that is not known.
+    /// The age of the oldest unconsumed record; 0 if there is no lag, `None` if unknown.
     pub(super) seconds: Option<f64>,
 }
 
 impl GroupLag {
-    /// Records that it has not read.
+    /// Returns the lag in records.
     pub(super) fn records(&self) -> i64 {
         (self.end.0 - self.committed.0).max(0)
     }
 }
 
-/// What is remembered from one page to the next.
+/// The state that is cached between scrapes.
 #[derive(Default)]
 pub(super) struct Lags {
-    /// When records were written that groups are to read next, in milliseconds since 1970.
+    /// The timestamps of the records at the committed offsets, in milliseconds since the Unix
+    /// epoch.
     written: HashMap<(TopicPartition, Offset), i64>,
     remote: Remote,
 }
 
 impl Lags {
-    /// Every offset that a group has committed, in order, where the partition's end is known:
-    /// `ends` are those of partitions that are led here.
+    /// Returns the lag for every committed offset whose partition's high watermark is known, in
+    /// order. `ends` holds the high watermarks of the partitions that this broker leads.
     pub(super) async fn of(
         &mut self,
         node: &Node,
@@ -84,8 +84,8 @@ impl Lags {
         lags
     }
 
-    /// Finds out when the records were written that groups are to read next. Who is furthest behind
-    /// comes first, and what was found before is not looked at again.
+    /// Looks up the timestamps of the records at the committed offsets, largest lag first. Cached
+    /// timestamps are not looked up again.
     async fn find_times(&mut self, node: &Node, lags: &[GroupLag], led: &HashSet<TopicPartition>) {
         let mut behind: Vec<_> = lags.iter().filter(|lag| lag.seconds.is_none()).collect();
         behind.sort_unstable_by_key(|lag| std::cmp::Reverse(lag.records()));
@@ -111,12 +111,12 @@ impl Lags {
     }
 }
 
-/// When the record at `offset`, or the first one that is left behind it, was written.
+/// Returns the timestamp of the record at `offset`, or of the first retained record after it.
 async fn first_written(node: &Node, partition: &TopicPartition, offset: Offset) -> Option<i64> {
     let read = |fetch_offset| {
         let (reply, answer) = ReplyPort::oneshot();
         let request = ReadRequest::at(fetch_offset, Isolation::ReadUncommitted);
-        // the first batch is found, however large
+        // The first batch is always returned, whatever its size.
         node.partitions.send(partition, Read { request, max_bytes: 1, reply });
         answer
     };
@@ -132,7 +132,7 @@ async fn first_written(node: &Node, partition: &TopicPartition, offset: Offset) 
     written(&header)
 }
 
-/// When the first record of a batch was written.
+/// Returns the timestamp of the first record of a batch.
 pub(super) fn written(batch: &[u8]) -> Option<i64> {
     let header = BatchHeader::parse(batch).ok()?;
     let at = match header.timestamp_type() {

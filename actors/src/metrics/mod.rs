@@ -1,20 +1,19 @@
-//! Metrics for Prometheus and health checks, over HTTP, on a thread of their own.
+//! Prometheus metrics and health checks, served over HTTP on a dedicated thread.
 //!
-//! Nothing here is kept up to date for its own sake. The rest of the broker counts with relaxed
-//! atomics, most of them a core's own; a page is made when somebody asks for it, from what lies in
-//! memory and from a few questions to actors. Whoever asks often, or reads slowly, takes nothing
-//! from the cores but those questions, one page at a time.
+//! Nothing is precomputed. The rest of the broker counts with relaxed atomics, mostly per core; a
+//! page is built on each scrape from in-memory state and a few queries to actors. A frequent or
+//! slow scraper costs the cores only those queries, one page at a time.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `http` | the server and its limits |
-//! | `health` | whether the broker lives, and whether it serves |
-//! | `gather` | one look at the whole broker |
-//! | `lag` | how far groups are behind, in records and in seconds |
+//! | `health` | liveness and readiness checks |
+//! | `gather` | a snapshot of the whole broker |
+//! | `lag` | consumer lag, in records and in seconds |
 //! | `remote` | the same for partitions that other brokers lead |
 //! | `page` | names, labels and help texts |
-//! | `process` | what the system says of this process |
-//! | `requests` | the counters of requests and connections |
+//! | `process` | process statistics from the operating system |
+//! | `requests` | request and connection counters |
 
 mod gather;
 mod health;
@@ -37,16 +36,16 @@ use crate::runtime::{Clock, SideThread};
 pub use requests::RequestCounts;
 pub(crate) use requests::{TimeTotals, Times};
 
-/// What a broker does at the moment, as far as its clients notice.
+/// The broker's lifecycle phase, as far as it affects clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// It does not serve yet, because of this.
+    /// The broker does not serve yet; the text says why.
     Starting(&'static str),
     Serving,
     Stopping,
 }
 
-/// The broker that is watched, as far as it exists.
+/// The parts of the monitored broker that exist so far.
 pub(crate) struct Watched {
     phase: Mutex<Phase>,
     node: OnceLock<Arc<Node>>,
@@ -61,11 +60,11 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// Serves at `socket`, from now on and while the broker starts.
+    /// Starts serving on `socket` immediately, so that health checks work during startup.
     pub(crate) fn start(socket: TcpListener, clock: Clock) -> std::io::Result<Self> {
         let address = socket.local_addr()?;
         let watched = Arc::new(Watched {
-            phase: Mutex::new(Phase::Starting("it has just been started")),
+            phase: Mutex::new(Phase::Starting("the broker is starting")),
             node: OnceLock::new(),
             server: OnceLock::new(),
         });
@@ -76,32 +75,32 @@ impl Metrics {
         Ok(Self { thread, address, watched })
     }
 
-    /// Where it is served, with the port that the system chose for port 0.
+    /// The bound address, with the actual port if port 0 was configured.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The broker is at another point of its life.
+    /// Sets the broker's lifecycle phase.
     pub(crate) fn enter(&self, phase: Phase) {
         *self.watched.phase.lock() = phase;
     }
 
-    /// There is a node from now on.
+    /// Registers the node once it exists.
     pub(crate) fn watch(&self, node: &Arc<Node>) {
-        // once for each broker
+        // This is called once per broker, so it cannot fail.
         drop(self.watched.node.set(Arc::clone(node)));
     }
 
-    /// Clients are served from now on, by `server` unless they are all inside this process.
+    /// Marks the broker as serving; `server` is `None` if all clients are in-process.
     pub(crate) fn serving(&self, server: Option<&Arc<Server>>) {
         if let Some(server) = server {
-            // once for each broker
+            // This is called once per broker, so it cannot fail.
             drop(self.watched.server.set(Arc::clone(server)));
         }
         self.enter(Phase::Serving);
     }
 
-    /// Ends it, and waits for that.
+    /// Stops the metrics thread and waits for it.
     pub(crate) async fn stop(&self) {
         self.thread.stop().await;
     }

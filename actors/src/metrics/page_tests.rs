@@ -1,4 +1,4 @@
-//! How large the page of a large broker is.
+//! Tests of the metrics page, including its size on a large broker.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::metrics::lag::GroupLag;
 use crate::metrics::process::Process;
 use crate::partition::Totals;
 
-/// A broker with 100 topics of 100 partitions, each read by a group, and many of them not in sync.
+/// A broker with 100 topics of 100 partitions, each consumed by a group, many under-replicated.
 fn large() -> Seen {
     let names = (0..100).map(|n| TopicName::from(format!("a-topic-of-usual-length-{n:03}")));
     let names: Vec<TopicName> = names.collect();

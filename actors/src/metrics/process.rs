@@ -1,17 +1,17 @@
-//! What the operating system says of this process, from `/proc`.
+//! Process statistics from `/proc`.
 
 use std::fs;
 
-/// One look at the process. What the system does not say is not there.
+/// A sample of the process statistics. Values that the system does not provide are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Process {
-    /// Processor time, in seconds.
+    /// CPU time, in seconds.
     pub(super) cpu: Option<f64>,
     pub(super) resident: Option<u64>,
     pub(super) threads: Option<u64>,
     pub(super) open_files: Option<u64>,
     pub(super) most_files: Option<u64>,
-    /// Seconds since 1970.
+    /// The process start time, in seconds since the Unix epoch.
     pub(super) started: Option<f64>,
 }
 
@@ -33,16 +33,16 @@ impl Process {
     }
 }
 
-/// Places of fields behind the name in `/proc/PID/stat`, which is `proc(5)`'s number less three.
+/// Indexes of the fields after the name in `/proc/PID/stat`: the `proc(5)` number minus three.
 const UTIME: usize = 11;
 const STIME: usize = 12;
 const THREADS: usize = 17;
 const STARTED: usize = 19;
 
-/// What Linux counts processor time in for programs, on every machine.
+/// Clock ticks per second (`USER_HZ`), the unit in which Linux reports CPU time.
 const TICKS: f64 = 100.0;
 
-/// The fields behind the name, which may hold spaces and brackets itself.
+/// Returns the fields after the process name, which may itself contain spaces and parentheses.
 fn fields(stat: &str) -> Vec<&str> {
     stat.rsplit_once(')').map_or_else(Vec::new, |(_, rest)| rest.split_whitespace().collect())
 }
@@ -54,17 +54,18 @@ fn resident() -> Option<u64> {
     Some(kilobytes * 1024)
 }
 
-/// Linux 6.2 and later say it as the directory's size; before that its entries are counted.
+/// Linux 6.2 and later report the count as the directory size; on older kernels the entries are
+/// counted.
 fn open_files() -> Option<u64> {
     let size = fs::metadata("/proc/self/fd").ok()?.len();
     if size > 0 {
         return Some(size);
     }
-    // the directory itself is open meanwhile
+    // Subtract the descriptor of the directory being read.
     fs::read_dir("/proc/self/fd").ok().map(|files| (files.count() as u64).saturating_sub(1))
 }
 
-/// When the machine was started, in seconds since 1970.
+/// Returns the boot time, in seconds since the Unix epoch.
 fn booted() -> Option<f64> {
     let stat = fs::read_to_string("/proc/stat").ok()?;
     let line = stat.lines().find_map(|line| line.strip_prefix("btime "))?;

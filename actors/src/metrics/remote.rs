@@ -1,5 +1,5 @@
-//! Partitions that other brokers lead, of which groups that are coordinated here read: their
-//! leaders are asked, as any client asks them.
+//! Lag data for partitions that are led elsewhere but consumed by groups coordinated here. Their
+//! leaders are queried with ordinary client requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,24 +16,24 @@ use super::lag::written;
 use crate::client::{ClientError, Connection};
 use crate::node::Node;
 
-/// How long a connection, or an answer, may take.
+/// The timeout for connecting and for each request.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The most bytes of records that come with an answer: what is wanted is the head of each batch.
+/// The maximum record bytes per fetch response; only the batch headers are needed.
 const MOST_BYTES: i32 = 4 << 20;
-/// A batch that is longer comes only where it is the first of its answer.
+/// The per-partition fetch limit. A larger batch is returned only if it is first in its response.
 const BATCH_BYTES: i32 = 64 << 10;
-/// Versions in which topics have names.
+/// The API version ranges that identify topics by name.
 const LIST_OFFSETS: (i16, i16) = (4, 7);
 const FETCH: (i16, i16) = (4, 12);
-/// Kafka's timestamp for the end of a partition.
+/// The ListOffsets timestamp that requests the latest offset.
 const LATEST: i64 = -1;
 
-/// Connections to the other brokers, kept from one page to the next.
+/// Connections to the other brokers, reused between scrapes.
 #[derive(Default)]
 pub(super) struct Remote(HashMap<BrokerId, Connection>);
 
 impl Remote {
-    /// What is committed in each of these partitions, as far as their leaders say.
+    /// Returns the high watermarks of these partitions, for those whose leaders respond.
     pub(super) async fn ends(
         &mut self,
         node: &Node,
@@ -65,7 +65,7 @@ impl Remote {
         found
     }
 
-    /// When the records at these places were written, as far as their leaders say.
+    /// Returns the timestamps of the records at these offsets, for those whose leaders respond.
     pub(super) async fn written(
         &mut self,
         node: &Node,
@@ -114,7 +114,7 @@ impl Remote {
             None => connect(node, broker).await?,
         };
         let version = connection.version_within::<R>(least, most)?;
-        // one that fails is made anew the next time
+        // A failed connection is dropped and reopened on the next scrape.
         let answer = connection.call(version, request, PATIENCE).await?;
         self.0.insert(broker, connection);
         Ok(answer)
@@ -132,7 +132,7 @@ async fn connect(node: &Node, broker: BrokerId) -> Result<Connection, ClientErro
     tokio::time::timeout(PATIENCE, opened).await.unwrap_or(Err(ClientError::TimedOut))
 }
 
-/// What is wanted of each broker that leads something of it and is alive.
+/// Groups the partitions by leader, keeping only leaders that are other, live brokers.
 fn by_leader(
     node: &Node,
     wanted: impl Iterator<Item = (TopicPartition, Offset)>,
@@ -149,7 +149,7 @@ fn by_leader(
     leaders
 }
 
-/// Partitions as requests name them: by topic.
+/// Groups partitions by topic, as requests list them.
 fn topics<T>(
     wanted: &BTreeMap<TopicPartition, Offset>,
     make: impl Fn(i32, Offset) -> T,

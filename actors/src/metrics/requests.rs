@@ -1,5 +1,5 @@
-//! What becomes of requests: how many of each kind, how long they took, which errors they were
-//! told, and why connections ended. Each core counts for itself.
+//! Request metrics: counts and latencies per API, error codes, and the reasons for closed
+//! connections. Each core has its own latency counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,21 +11,21 @@ use ottla_core::base::Hashes;
 use crate::protocol::CloseReason;
 use crate::runtime::Cores;
 
-/// Room for every API key of Kafka's.
+/// The array size, large enough for every Kafka API key.
 const KEYS: usize = 96;
 
-/// The counters of one broker, if anybody is to see them.
+/// The request counters of one broker; created only if metrics are enabled.
 #[derive(Debug)]
 pub struct RequestCounts {
-    /// One for each core, and one for threads that are none.
+    /// One set of counters per core, plus one for all other threads.
     cores: Vec<OfCore>,
-    /// Errors in answers: API key and error code. They are few, and may wait for each other.
+    /// Error counts by API key and error code. Errors are rare, so lock contention is acceptable.
     errors: DashMap<(i16, i16), u64, Hashes>,
-    /// Connections that ended: why.
+    /// Closed connections, by reason.
     closed: DashMap<&'static str, u64, Hashes>,
 }
 
-/// Far enough from its neighbours that no core takes a cache line from another.
+/// The counters of one core, aligned to avoid false sharing.
 #[repr(align(128))]
 #[derive(Debug)]
 struct OfCore([OfApi; KEYS]);
@@ -35,18 +35,18 @@ struct OfApi {
     times: Times,
 }
 
-/// How long things took.
+/// A latency histogram.
 #[derive(Debug, Default)]
 pub(crate) struct Times {
     micros: AtomicU64,
-    /// Those that took up to each of [`BOUNDS`] and longer than the one before, then the others.
+    /// One non-cumulative bucket for each of [`BOUNDS`], then an overflow bucket.
     buckets: [AtomicU64; BOUNDS.len() + 1],
 }
 
-/// The times that are told apart, in microseconds.
+/// The upper bounds of the histogram buckets, in microseconds.
 pub(crate) const BOUNDS: [u64; 7] = [100, 1_000, 5_000, 25_000, 100_000, 500_000, 2_500_000];
 
-/// [`Times`] of several places, added up.
+/// The sum of several [`Histogram`]s.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct TimeTotals {
     pub(crate) seconds: f64,
@@ -72,14 +72,14 @@ impl Times {
 }
 
 impl TimeTotals {
-    /// How many there were.
+    /// Returns the number of observations.
     pub(crate) fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 }
 
 impl RequestCounts {
-    /// Nothing counted yet, on a broker with so many cores.
+    /// Creates zeroed counters for a broker with `cores` cores.
     #[must_use]
     pub fn new(cores: usize) -> Self {
         let of_core = |_| OfCore(std::array::from_fn(|_| OfApi::default()));
@@ -90,7 +90,7 @@ impl RequestCounts {
         }
     }
 
-    /// A request was answered, so long after its last byte had come.
+    /// Records a response; `took` is the time since the last byte of the request arrived.
     pub(crate) fn answered(&self, key: ApiKey, took: Duration) {
         let last = self.cores.len() - 1;
         let core = Cores::here().map_or(last, |core| core.min(last));
@@ -100,14 +100,14 @@ impl RequestCounts {
         }
     }
 
-    /// An answer has this error code; 0 is none.
+    /// Records an error code in a response; 0 is ignored.
     pub(crate) fn told(&self, key: ApiKey, code: i16) {
         if code != 0 {
             *self.errors.entry((key as i16, code)).or_default() += 1;
         }
     }
 
-    /// A connection has ended.
+    /// Records a closed connection.
     pub(crate) fn closed(&self, reason: Option<&CloseReason>) {
         let reason = match reason {
             Some(CloseReason::Moved) => return,
@@ -123,7 +123,7 @@ impl RequestCounts {
         *self.closed.entry(reason).or_default() += 1;
     }
 
-    /// The APIs that were used, with the times of their requests.
+    /// Returns the latency histogram of each API that has been used.
     pub(super) fn times(&self) -> Vec<(ApiKey, TimeTotals)> {
         let of_key = |place: usize| {
             let key = ApiKey::try_from(i16::try_from(place).ok()?).ok()?;
@@ -135,14 +135,14 @@ impl RequestCounts {
         (0..KEYS).filter_map(of_key).collect()
     }
 
-    /// How often each error was told, by API key and error code, in order.
+    /// Returns the error counts, sorted by API key and error code.
     pub(super) fn errors(&self) -> Vec<((i16, i16), u64)> {
         let mut errors: Vec<_> = self.errors.iter().map(|it| (*it.key(), *it.value())).collect();
         errors.sort_unstable();
         errors
     }
 
-    /// How many connections have ended for each reason, in order.
+    /// Returns the counts of closed connections, sorted by reason.
     pub(super) fn closings(&self) -> Vec<(&'static str, u64)> {
         let mut closed: Vec<_> = self.closed.iter().map(|it| (*it.key(), *it.value())).collect();
         closed.sort_unstable();

@@ -1,4 +1,4 @@
-//! The fetch sessions of brokers that follow this one, and which of them have stopped fetching.
+//! The fetch sessions of this broker's followers, and detection of followers that stopped fetching.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,49 +10,49 @@ use parking_lot::Mutex;
 use super::News;
 use crate::runtime::random;
 
-/// Beyond so many sessions the oldest is closed, and its follower opens another.
+/// The maximum number of sessions. Beyond it the oldest is evicted, and its follower opens another.
 const MOST: usize = 4_096;
 
-/// How long a follower whose connection has ended may take to make another.
+/// How long a disconnected follower may take to reconnect.
 const RECONNECT_MS: u64 = 300;
 
-/// The session of one fetcher of a follower.
+/// The cached session of one replica fetcher.
 struct Kept {
     id: i32,
     follower: BrokerId,
     /// The client id of the fetcher.
     fetcher: String,
-    /// None while a request has it.
+    /// The session; `None` while a request is using it.
     session: Option<OpenSession>,
-    /// How long no request has come.
+    /// The time since the last request.
     idle_ms: u64,
 }
 
-/// The session of a follower, as one request has it.
+/// A follower's session while one request is using it.
 #[derive(Default)]
 pub(crate) struct OpenSession {
-    /// 0 if it ends with the request.
+    /// The session id; 0 if the session ends with the request.
     pub(crate) id: i32,
-    /// That of the next request.
+    /// The session epoch expected in the next request.
     epoch: i32,
-    /// What it remembers.
+    /// The per-partition state of the session.
     pub(crate) session: FollowerSession,
-    /// What partitions have to tell.
+    /// The partitions that have signaled a change.
     pub(crate) news: Arc<News>,
-    /// Whether the connection of its last request has ended.
+    /// Whether the connection of the last request has closed.
     pub(crate) hung_up: bool,
 }
 
-/// All of them.
+/// The fetch sessions of all followers.
 #[derive(Default)]
 pub(crate) struct FollowerSessions(Mutex<Vec<Kept>>);
 
 impl FollowerSessions {
-    /// The session that the request of a follower belongs to, with what that says; a new one if it
-    /// says everything. It has to be [given back](Self::give_back).
+    /// Takes the session of a follower's request and applies the request to it; a full fetch gets a
+    /// new session. The session must be [released](Self::release) afterwards.
     ///
     /// # Errors
-    /// When it names a session it cannot use.
+    /// The session is unknown or its epoch does not match.
     pub(crate) fn open(
         &self,
         (follower, fetcher): (BrokerId, &str),
@@ -65,7 +65,7 @@ impl FollowerSessions {
             let is_next = |open: &mut OpenSession| open.epoch == request.epoch;
             known.session.take_if(is_next).ok_or(SessionError::InvalidEpoch)?
         } else {
-            // What a fetcher said before may not be true any more.
+            // A full fetch replaces the fetcher's previous session, which may be stale.
             kept.retain(|it| it.follower != follower || it.fetcher != fetcher);
             let id = if request.epoch < 0 { 0 } else { ((random() >> 33) as i32).max(1) };
             if id != 0 {
@@ -79,7 +79,7 @@ impl FollowerSessions {
         };
         drop(kept);
         open.epoch = request.epoch.checked_add(1).unwrap_or(1);
-        // A partition that moved away and came back may be both forgotten and named.
+        // A partition that moved away and came back may be both forgotten and added.
         for (topic, partition) in request.forgotten {
             open.session.forget(topic, partition);
         }
@@ -87,22 +87,22 @@ impl FollowerSessions {
         Ok(open)
     }
 
-    /// Whether the fetcher has not opened another session meanwhile.
+    /// Whether the session is still the fetcher's latest.
     pub(crate) fn is_current(&self, open: &OpenSession) -> bool {
         open.id == 0 || self.0.lock().iter().any(|it| it.id == open.id)
     }
 
-    /// A request of a follower is over.
+    /// Returns a session to the cache after its request has completed.
     pub(crate) fn give_back(&self, open: OpenSession) {
         if let Some(kept) = self.0.lock().iter_mut().find(|it| it.id == open.id) {
             (kept.session, kept.idle_ms) = (Some(open), 0);
         }
     }
 
-    /// Lets `passed_ms` pass: the followers of which every fetcher has hung up, or has been silent
-    /// for `silence_ms`. After `forget_ms` a session is closed.
+    /// Advances idle times by `passed_ms` and returns the followers whose fetchers have all
+    /// disconnected or been idle for `idle_timeout_ms`. A session is closed after `forget_ms`.
     ///
-    /// No clock is read, so that a broker that stood still does not blame that on the others.
+    /// No clock is read, so that a stall of this broker is not blamed on its followers.
     pub(crate) fn absent(&self, passed_ms: u64, silence_ms: u64, forget_ms: u64) -> Vec<BrokerId> {
         let mut absent = BTreeMap::new();
         self.0.lock().retain_mut(|kept| {
@@ -137,7 +137,7 @@ mod tests {
         sessions.open((FOLLOWER, fetcher), request).expect("a new session")
     }
 
-    /// In which of the next twenty looks, half a second apart, the follower is absent.
+    /// Returns which of the next twenty checks, half a second apart, report the follower absent.
     fn absences(sessions: &FollowerSessions) -> Vec<u32> {
         (0..20).filter(|_| sessions.absent(500, 2_000, 3_000) == [FOLLOWER]).collect()
     }

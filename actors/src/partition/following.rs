@@ -1,5 +1,5 @@
-//! Partitions with several replicas: what their leader is asked by followers, and how a follower
-//! takes over what it has fetched.
+//! Replication: how a leader serves its followers and maintains the ISR, and how a follower applies
+//! what it has fetched.
 
 use std::sync::Arc;
 
@@ -17,30 +17,30 @@ use super::wait::{FollowerWatcher, Watcher};
 use crate::runtime::{Reply, ReplyPort, now, tell};
 use crate::storage::{BeginEpoch, FollowLog};
 
-/// Request handler → partition, offer: as [`Read`], for the broker `replica`, which has everything
-/// before the offset that it asks for.
+/// Request handler → partition, offer: like [`Read`], from the follower `replica`. Its fetch offset
+/// shows that it has all earlier records.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowerRead {
     pub(crate) replica: BrokerId,
-    /// The epoch of its registration; none before it has one.
+    /// The follower's broker epoch; `None` until it is registered.
     pub(crate) broker_epoch: Option<i64>,
     pub(crate) request: ReadRequest,
     pub(crate) max_bytes: u32,
     pub(crate) reply: ReplyPort<ReadReply>,
 }
 
-/// Request handler → partition, offer: tell this follower when the log ends behind `seen`.
+/// Request handler → partition, offer: notify this follower when the log end offset passes `seen`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowerWatch {
     pub(crate) seen: Offset,
-    /// When it is dropped at the latest, in monotonic milliseconds.
+    /// The deadline at which the watcher is dropped, in monotonic milliseconds.
     pub(crate) deadline_ms: u64,
     pub(crate) watcher: FollowerWatcher,
 }
 
-/// Partition → itself, tell: a follower has what the leader of `epoch` has, up to `end`.
+/// Partition → itself, tell: a follower's log matches that of the leader of `epoch` up to `end`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowerHas {
@@ -50,54 +50,56 @@ pub(crate) struct FollowerHas {
     end: Offset,
 }
 
-/// This broker's clock → partition, tell: followers that have lagged for so many milliseconds are
-/// to be waited for no longer.
+/// Broker timer → partition, tell: remove followers that have lagged for this many milliseconds
+/// from the ISR.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LeaveBehind(pub(crate) u64);
 
-/// This broker's clock → partition, tell: a follower has stopped fetching.
+/// Broker timer → partition, tell: a follower has stopped fetching.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowerAbsent(pub(crate) BrokerId);
 
-/// This broker's clock → partition, tell: whether another broker may lead by now.
+/// Broker timer → partition, tell: the metadata lease has expired (true), so another broker may be
+/// the leader, or it was renewed (false).
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Doubt(pub(crate) bool);
 
-/// Replica fetcher → partition, offer; answered when it is done and, where the topic's settings ask
-/// for it, on disk.
+/// Replica fetcher → partition, offer: apply a follower action. Replies when it is done and, if the
+/// topic's flush settings require it, fsynced.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Replicate {
-    /// The epoch of the leader that it came from.
+    /// The leader epoch of the fetch.
     pub(crate) epoch: LeaderEpoch,
     pub(crate) step: Step,
-    /// What the leader says is committed; -1 if it does not say.
+    /// The leader's high watermark; -1 if unknown.
     pub(crate) committed: Offset,
-    /// Where the leader's log begins; -1 if it does not say.
+    /// The leader's log start offset; -1 if unknown.
     pub(crate) leader_start: Offset,
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
-/// What a follower does with its log.
+/// An action that a follower applies to its log.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// Nothing: it says where it stands.
+    /// Only report the log position.
     Look,
-    /// These batches follow.
+    /// Append these batches.
     Append(Bytes),
-    /// The histories part: the leader's largest epoch not above the last one here, and its end.
+    /// Truncate, because the log diverges from the leader's. Holds the leader's largest epoch not
+    /// above the last local one, and that epoch's end offset.
     Cut(LeaderEpoch, Offset),
-    /// The leader has nothing before this offset.
+    /// Discard the whole log and restart at this offset, since the leader has nothing before it.
     Restart(Offset),
 }
 
-/// The answer to [`Replicate`].
+/// The reply to [`Replicate`].
 pub(crate) type ReplicateReply = Result<Standing, Refusal>;
 
-/// Where a follower's log ends, and the epoch of its last record; -1 if it has none.
+/// A follower's log end offset and the leader epoch of its last record (-1 if there is none).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Standing {
     pub(crate) end: Offset,
@@ -110,7 +112,7 @@ impl Reply for ReplicateReply {
     }
 }
 
-/// Storage → partition, tell: the answer to `FollowLog`.
+/// Storage → partition, tell: the reply to `FollowLog`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LogFollowed {
@@ -121,24 +123,25 @@ pub(crate) struct LogFollowed {
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
-/// A leader wants other in-sync replicas.
+/// An ISR change that a leader proposes to the controller.
 #[derive(Clone, Debug)]
 pub(crate) struct Proposal {
     pub(crate) partition: TopicPartition,
     pub(crate) change: InSyncChange,
 }
 
-/// Who takes proposals → partition, tell: the controller has answered what was proposed in `epoch`.
+/// Proposal sender → partition, tell: the controller has responded to the ISR change proposed in
+/// this leader epoch.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ProposalAnswered(pub(crate) LeaderEpoch);
 
-/// Where the partitions of a broker put their proposals: at most one each at a time.
+/// The queue of ISR proposals from this broker's partitions; at most one per partition at a time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Proposals(Arc<Mutex<Option<mpsc::UnboundedSender<Proposal>>>>);
 
 impl Proposals {
-    /// From here on they can be taken.
+    /// Opens the queue and returns its receiver.
     pub(crate) fn open(&self) -> mpsc::UnboundedReceiver<Proposal> {
         let (sender, receiver) = mpsc::unbounded_channel();
         *self.0.lock() = Some(sender);
@@ -156,7 +159,7 @@ impl Handler<FollowerRead> for PartitionActor {
     fn handle(&mut self, msg: FollowerRead, ctx: &mut Context<Self>) {
         let FollowerRead { replica, broker_epoch, request, max_bytes, reply } = msg;
         let (me, epoch, end) = (ctx.address(), self.machine.leader_epoch(), request.fetch_offset);
-        // only storage knows whether the follower's history is this log's
+        // Only storage can tell whether the follower's log diverges from this one.
         let reply = ReplyPort::new(move |answer: ReadReply| {
             if answer.as_ref().is_ok_and(|read| read.diverging.is_none()) {
                 tell(&me, FollowerHas { replica, broker_epoch, epoch, end });
@@ -185,7 +188,8 @@ impl Handler<LeaveBehind> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: LeaveBehind, ctx: &mut Context<Self>) {
-        // nobody lags for want of what nobody has
+        // Write the batch that marks a lost log tail first, or no follower can reach the log end
+        // offset.
         self.begin_epoch(true);
         let change = self.machine.propose_without_lagging(now(), msg.0);
         self.propose(change, None);
@@ -266,7 +270,7 @@ impl Handler<LogFollowed> for PartitionActor {
 
     fn handle(&mut self, msg: LogFollowed, ctx: &mut Context<Self>) {
         let LogFollowed { epoch, log_start, committed, result, reply } = msg;
-        // what was written is there, though this broker may lead by now
+        // The write has happened, but this broker may have become the leader in the meantime.
         let result = result.and_then(|standing| {
             self.machine.check_following(epoch)?;
             let bounds = (log_start, standing.end);
@@ -279,7 +283,7 @@ impl Handler<LogFollowed> for PartitionActor {
 }
 
 impl PartitionActor {
-    /// Asks the controller for other in-sync replicas.
+    /// Proposes an ISR change to the controller.
     fn propose(&mut self, change: Option<InSync>, joining_epoch: Option<i64>) {
         let Some(change) = change else { return };
         let spec = self.cell.spec.load();
@@ -298,8 +302,9 @@ impl PartitionActor {
         }
     }
 
-    /// What this broker writes from now on is of its epoch, if others follow it. A broker that has
-    /// just started may only believe that it leads: it `writes` once the cluster has said so.
+    /// Starts this broker's leader epoch in the log, if the partition has followers. A broker that
+    /// has just started may have stale metadata, so `writes` is set only once the cluster has
+    /// confirmed its leadership.
     pub(super) fn begin_epoch(&mut self, writes: bool) {
         let has_others = self.cell.spec.load().leadership.replicas.len() > 1;
         if has_others && self.machine.serves() && self.log().is_ok() {

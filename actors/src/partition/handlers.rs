@@ -1,4 +1,4 @@
-//! Each message: translate, ask the machine, send on.
+//! One handler per message: translate it, call the state machine, forward the result.
 
 use std::sync::Arc;
 
@@ -97,7 +97,8 @@ impl PartitionActor {
         }
     }
 
-    /// Has the log's owner look up what follows an offset and the epoch of the record before it.
+    /// Asks the storage actor to read from an offset, checking the leader epoch of the preceding
+    /// record.
     pub(super) fn read_log(
         &mut self,
         (start, last_fetched_epoch): (Offset, LeaderEpoch),
@@ -136,12 +137,12 @@ impl Handler<Unwatch> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, Unwatch(wait): Unwatch, _: &mut Context<Self>) {
-        // it may have been woken meanwhile
+        // The watcher may already have been woken.
         drop(self.machine.on_request_over(wait.id()));
     }
 }
 
-/// Kafka's timestamps with a meaning (`ListOffsetsRequest`).
+/// The special timestamps of `ListOffsetsRequest`.
 mod special {
     pub(super) const LATEST: i64 = -1;
     pub(super) const EARLIEST: i64 = -2;
@@ -169,7 +170,7 @@ impl Handler<ListOffset> for PartitionActor {
             special::LATEST => {
                 return msg.reply.send(Ok(found(limit, self.machine.leader_epoch())));
             }
-            // nothing is tiered here
+            // There is no tiered storage.
             special::LATEST_TIERED | special::EARLIEST_PENDING_UPLOAD => {
                 return msg.reply.send(Ok(found(Offset::NONE, LeaderEpoch::NONE)));
             }
@@ -247,7 +248,7 @@ impl Handler<SpecChanged> for PartitionActor {
         }
         let is_settled = Arc::strong_count(&self.steps) == 1;
         if !is_settled && self.machine.is_promoted_by(&spec.leadership) {
-            // what waits for the log is told that it is gone
+            // Promoted with follower actions in flight: fail what waits for the log, and reattach.
             self.hold = None;
             self.machine.on_detached(&mut self.out);
             self.attach(ctx);
@@ -286,13 +287,13 @@ impl Handler<Attached> for PartitionActor {
 
     fn handle(&mut self, msg: Attached, ctx: &mut Context<Self>) {
         if !self.storage.as_ref().is_some_and(|storage| Arc::ptr_eq(storage, &msg.storage)) {
-            // from a storage actor that has been replaced since
+            // The message is from a storage actor that has since been replaced.
             return;
         }
         match msg.log {
             Some((log, bounds)) => {
                 self.log = Some(log);
-                // a log that has only changed its directory is as the machine knows it
+                // A log that only changed its directory still matches the state machine.
                 let is_moved = self.hold.is_some();
                 self.log_is_back(Relocated::Done);
                 if !is_moved {
@@ -306,7 +307,7 @@ impl Handler<Attached> for PartitionActor {
         }
         self.run(ctx);
         if self.failed && self.stopping.is_none() && self.cell.dir.load().is_online() {
-            // the directory is well, so it is this log that is damaged, and stays so
+            // The directory is online, so this log itself is corrupt and a restart would not help.
             self.epitaph.because(ExitReason::DiskFailed);
             return ctx.stop();
         }
@@ -357,7 +358,7 @@ impl Handler<LogLost> for PartitionActor {
 }
 
 impl PartitionActor {
-    /// There is no log: whoever waits for it, or asks for it from now on, is told so.
+    /// Marks the log as failed: pending and future requests get a storage error.
     fn log_failed(&mut self) {
         if self.hold.take().is_some() {
             self.log = None;

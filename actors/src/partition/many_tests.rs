@@ -1,4 +1,4 @@
-//! Many logs and few files.
+//! Tests many logs under a low file descriptor limit.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::storage::StorageOptions;
 
 const LOGS: i32 = 150;
 
-/// Files of the log directory that this process has open.
+/// Counts the segment files in the log directory that this process has open.
 fn open_files(path: &Path) -> usize {
     let handles = std::fs::read_dir("/proc/self/fd").expect("listed");
     let targets = handles.filter_map(|handle| std::fs::read_link(handle.ok()?.path()).ok());

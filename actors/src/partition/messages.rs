@@ -1,4 +1,5 @@
-//! What a partition actor is told and asked. Every message that wants an answer carries its port.
+//! The messages that a partition actor handles. Every message that expects a reply carries its
+//! reply port.
 
 use std::sync::Arc;
 
@@ -13,38 +14,38 @@ use super::wait::{FetchWait, FetchWatcher};
 use crate::runtime::{Reply, ReplyPort};
 use crate::storage::{AckPort, LogId, StorageActor};
 
-/// Request handler, coordinator → partition, offer; answered when as many replicas as `acks` asks
-/// for have the records. The append happens whether or not the asker still lives.
+/// Request handler, coordinator → partition, offer: append records. Replies when as many replicas
+/// as `acks` requires have them. The append happens even if the sender has gone away.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Append {
-    /// A record batch as it came off the wire, or as this process has made it.
+    /// A record batch, from the wire or built in this process.
     pub records: Records,
-    /// 0, 1 or -1 for all in-sync replicas.
+    /// The required acks: 0, 1, or -1 for the whole ISR.
     pub acks: i16,
-    /// How long acks=all may wait.
+    /// The timeout for acks=all.
     pub timeout_ms: u32,
-    /// Who appends.
+    /// The source of the append.
     pub origin: AppendOrigin,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<AppendReply>,
 }
 
-/// The answer to [`Append`].
+/// The reply to [`Append`].
 pub type AppendReply = Result<AppendInfo, AppendRefused>;
 
-/// Why an append is refused, ready for the wire.
+/// Why an append was rejected, ready for the produce response.
 #[derive(Clone, Debug)]
 pub struct AppendRefused {
-    /// Kafka's code.
+    /// The Kafka error code.
     pub code: ResponseError,
-    /// What is wrong, for the kinds of refusal that Kafka explains.
+    /// The error message, for the errors that have one.
     pub message: Option<String>,
-    /// Records at fault: index within the batch, and why.
+    /// The invalid records: index within the batch, and the reason.
     pub record_errors: Vec<(i32, Option<String>)>,
-    /// The leader to go to instead (KIP-951).
+    /// The current leader and its epoch (KIP-951).
     pub leader: Option<(BrokerId, LeaderEpoch)>,
-    /// First offset of the log; -1 if not known.
+    /// The log start offset; -1 if unknown.
     pub log_start: Offset,
 }
 
@@ -60,7 +61,7 @@ impl From<Refusal> for AppendRefused {
     }
 }
 
-/// What an asker sees when the partition's actor died.
+/// The error that a caller gets when the partition's actor died.
 pub(super) const LOST: Refusal = Refusal::LEADER_UNKNOWN;
 
 impl Reply for AppendReply {
@@ -69,47 +70,48 @@ impl Reply for AppendReply {
     }
 }
 
-/// Request handler → partition, offer; answered at once, with or without records.
+/// Request handler → partition, offer: read records. Replies immediately, with or without any.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Read {
-    /// From where, and what the client believes.
+    /// The fetch offset, isolation level and the client's leader epochs.
     pub request: ReadRequest,
-    /// The most to read; the first batch comes whole even if it is larger.
+    /// The maximum bytes to read; the first batch is returned whole even if it is larger.
     pub max_bytes: u32,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<ReadReply>,
 }
 
-/// Request handler → partition, offer: as [`Read`], also where this broker follows another one.
+/// Request handler → partition, offer: like [`Read`], but also served by a follower.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ReadCopy(pub(crate) Read);
 
-/// The answer to [`Read`].
+/// The reply to [`Read`].
 pub type ReadReply = Result<ReadOutcome, Refusal>;
 
-/// What was read.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub struct ReadOutcome {
-    /// What is committed.
+    /// The high watermark.
     pub high_watermark: Offset,
-    /// Up to here no transaction is undecided.
+    /// The last stable offset: no transaction before it is open.
     pub last_stable_offset: Offset,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The limit of what could be read: long polls watch from here.
+    /// The offset up to which the read was allowed; long polls watch from here.
     pub limit: Offset,
     /// The records, if any.
     pub records: Option<LogSlice>,
-    /// There may be more behind them at once: a fetch does not wait for new ones.
+    /// Whether more records may be available right away, so that a fetch should not wait for new
+    /// ones.
     pub more: bool,
-    /// Where the reader's history parted from this log's, if it did: epoch and end offset.
+    /// The diverging epoch and its end offset, if the reader's log diverges from this one.
     pub diverging: Option<(LeaderEpoch, Offset)>,
 }
 
 impl ReadOutcome {
-    /// Nothing to read.
+    /// Returns a result without records.
     pub(crate) fn of(plan: &ReadPlan) -> Self {
         Self {
             high_watermark: plan.high_watermark,
@@ -129,37 +131,38 @@ impl Reply for ReadReply {
     }
 }
 
-/// Request handler → partition, offer; no answer: the watcher is woken when there is more to read
-/// than up to `seen`, and dropped when its deadline has passed.
+/// Request handler → partition, offer, no reply: wake the watcher when there are records beyond
+/// `seen`, and drop it at its deadline.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Watch {
-    /// What has been seen of the partition.
+    /// The offset up to which the request has read the partition.
     pub seen: Offset,
-    /// Whom to wake.
+    /// The watcher to wake.
     pub watcher: FetchWatcher,
 }
 
-/// Request handler → partition, offer; no answer: the request waits no more, and its watcher goes.
+/// Request handler → partition, offer, no reply: the request has stopped waiting, so remove its
+/// watcher.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Unwatch(pub Arc<FetchWait>);
 
-/// Request handler → partition, offer; answered at once (ListOffsets).
+/// Request handler → partition, offer: ListOffsets. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ListOffset {
-    /// A timestamp, or one of Kafka's negative codes.
+    /// A timestamp, or one of Kafka's special negative values.
     pub timestamp: i64,
-    /// Which end of the log counts as the latest.
+    /// The isolation level, which determines the latest offset.
     pub isolation: Isolation,
-    /// The leader epoch the client believes in.
+    /// The client's current leader epoch.
     pub current_leader_epoch: LeaderEpoch,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<ListOffsetReply>,
 }
 
-/// The answer to [`ListOffset`]; none if no record is like that.
+/// The reply to [`ListOffset`]; `None` if no record matches.
 pub type ListOffsetReply = Result<Option<FoundOffset>, Refusal>;
 
 impl Reply for ListOffsetReply {
@@ -168,28 +171,29 @@ impl Reply for ListOffsetReply {
     }
 }
 
-/// Request handler → partition, offer; answered when the log's start has moved.
+/// Request handler → partition, offer: DeleteRecords. Replies once the log start offset has
+/// advanced.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct DeleteRecords {
-    /// Records before this go; -1 for all that are committed.
+    /// Delete the records before this offset; -1 means the high watermark.
     pub before: Offset,
-    /// Where the answer goes: the log's new start.
+    /// The reply port; receives the new log start offset.
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// Coordinator → partition, offer; answered when everything in the log is on disk and its start has
-/// moved. For Kafka's own topics, which refuse [`DeleteRecords`].
+/// Coordinator → partition, offer: fsync the whole log, advance its start offset, then reply. For
+/// internal topics, which reject [`DeleteRecords`].
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct TrimLog {
-    /// Records before this go.
+    /// Delete the records before this offset.
     pub before: Offset,
-    /// Where the answer goes: the log's new start.
+    /// The reply port; receives the new log start offset.
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// The answer to [`DeleteRecords`]: the low watermark.
+/// The reply to [`DeleteRecords`]: the low watermark.
 pub type DeleteRecordsReply = Result<Offset, Refusal>;
 
 impl Reply for DeleteRecordsReply {
@@ -198,20 +202,20 @@ impl Reply for DeleteRecordsReply {
     }
 }
 
-/// Request handler → partition, offer; answered at once (OffsetForLeaderEpoch).
+/// Request handler → partition, offer: OffsetForLeaderEpoch. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct EpochEnd {
-    /// The epoch asked about.
+    /// The requested leader epoch.
     pub epoch: LeaderEpoch,
-    /// The leader epoch the client believes in.
+    /// The client's current leader epoch.
     pub current_leader_epoch: LeaderEpoch,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<EpochEndReply>,
 }
 
-/// The answer to [`EpochEnd`]: the largest epoch not above the one asked for and where it ends;
-/// none if that is not known.
+/// The reply to [`EpochEnd`]: the largest epoch not above the requested one, and its end offset;
+/// `None` if unknown.
 pub type EpochEndReply = Result<Option<(LeaderEpoch, Offset)>, Refusal>;
 
 impl Reply for EpochEndReply {
@@ -220,32 +224,32 @@ impl Reply for EpochEndReply {
     }
 }
 
-/// Request handler → partition, offer; answered at once (DescribeProducers).
+/// Request handler → partition, offer: DescribeProducers. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct DescribeProducers {
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<DescribeProducersReply>,
 }
 
-/// One producer a partition knows.
+/// The state of one producer in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerInfo {
-    /// Its id.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The sequence of its last record; -1 if none.
+    /// The sequence number of the producer's last record; -1 if none.
     pub last_sequence: i32,
-    /// When it last wrote.
+    /// The timestamp of the producer's last write.
     pub last_timestamp: i64,
-    /// The coordinator's epoch in its last marker; -1 if none.
+    /// The coordinator epoch in the last transaction marker; -1 if none.
     pub coordinator_epoch: i32,
-    /// Where its open transaction began; -1 if none is open.
+    /// The first offset of the open transaction; -1 if none is open.
     pub current_txn_start: Offset,
 }
 
-/// The answer to [`DescribeProducers`].
+/// The reply to [`DescribeProducers`].
 pub type DescribeProducersReply = Result<Vec<ProducerInfo>, Refusal>;
 
 impl Reply for DescribeProducersReply {
@@ -254,17 +258,17 @@ impl Reply for DescribeProducersReply {
     }
 }
 
-/// Partitions → partition, tell: its specification has changed (leader, settings).
+/// Partitions → partition, tell: the partition's spec (leader, settings) has changed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SpecChanged;
 
-/// Partitions → partition, tell; answered when the log is open, or cannot be opened.
+/// Partitions → partition, tell: reply when the log is open or has failed to open.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct WhenOpen(pub ReplyPort<OpenReply>);
 
-/// The answer to [`WhenOpen`].
+/// The reply to [`WhenOpen`].
 pub type OpenReply = Result<LogBounds, Refusal>;
 
 impl Reply for OpenReply {
@@ -273,58 +277,57 @@ impl Reply for OpenReply {
     }
 }
 
-/// Partitions → partition, tell: give the log back and stop; answered when the log is closed or,
-/// with `delete`, out of the way.
+/// Partitions → partition, tell: release the log and stop. Replies when the log is closed or, with
+/// `delete`, renamed for deletion.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Stop {
-    /// Delete the log too.
+    /// Whether to delete the log too.
     pub delete: bool,
-    /// Where the answer goes; none if the partition died of it.
+    /// The reply port; receives `None` if the partition's actor died first.
     pub reply: ReplyPort<Option<()>>,
 }
 
-/// Storage → partition, tell: the answer to `Attach`.
+/// Storage → partition, tell: the reply to `Attach`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Attached {
-    /// The log's number and bounds, or nothing if it cannot be opened, now or later.
+    /// The log id and its offsets; `None` if the log permanently cannot be opened.
     pub log: Option<(LogId, LogBounds)>,
-    /// Who owns it.
+    /// The storage actor that owns the log.
     pub storage: Arc<Addr<StorageActor>>,
 }
 
-/// Storage → partition, tell: the log cannot be opened just now; [`LogLost::Rebuilt`] follows when
-/// it is time to attach again.
+/// Storage → partition, tell: opening the log failed transiently. [`LogLost::Reattach`] follows
+/// when it is time to retry.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct NotOpenYet {
-    /// Who owns it.
+    /// The storage actor that owns the log.
     pub storage: Arc<Addr<StorageActor>>,
 }
 
-/// Storage → partition, tell: the answer to `AppendLog`, in the order of the appends.
+/// Storage → partition, tell: the reply to `AppendLog`, in append order.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct LogAppended {
-    /// What was done.
+    /// The result of the append.
     pub result: AppendReply,
-    /// Who waits for it.
+    /// The producer's pending acknowledgment.
     pub ack: AckPort,
 }
 
-/// Storage → partition, tell: the log's start has moved.
+/// Storage → partition, tell: the log start offset has advanced.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct LogStartMoved(pub Offset);
 
-/// Storage → partition, tell: the log is not to be had any more.
+/// Storage → partition, tell: the log is no longer available.
 #[derive(Clone, Copy, Debug, Message, PartialEq, Eq)]
 #[rtype(result = "()")]
 pub enum LogLost {
-    /// Its storage actor is being rebuilt, or it could not be opened for a reason that may have
-    /// passed: attach again.
+    /// Attach again: the storage actor has restarted, or a transient failure to open may be over.
     Rebuilt,
-    /// Its directory is offline.
+    /// The log directory is offline.
     Failed,
 }

@@ -1,8 +1,8 @@
-//! One actor for each partition: leadership, high watermark, parked replies and long polls.
+//! One actor per partition: leadership, high watermark, delayed produce replies and long polls.
 //!
-//! A produce comes as [`messages::Append`], goes to the storage actor of the same arbiter and
-//! comes back; the reply leaves when the machine says so. A fetch comes as [`messages::Read`] and
-//! is answered by the storage actor, or from here if there is nothing to read.
+//! A produce arrives as [`messages::Append`], goes to the storage actor on the same arbiter and
+//! comes back; the state machine decides when to reply. A fetch arrives as [`messages::Read`] and
+//! is answered by the storage actor, or directly if there is nothing to read.
 
 mod follower_sessions;
 mod following;
@@ -60,11 +60,11 @@ pub struct ParkedAck {
     info: AppendInfo,
 }
 
-/// One partition.
+/// The actor of one partition.
 ///
-/// Lives on the core its name hashes to, beside the storage actor that owns its log. Owned by
-/// [`Partitions`]; mailbox 16,384; blocks on nothing. After a panic it is built anew and takes its
-/// log over from the storage actor; who waited is answered with a retriable error.
+/// Runs on the core that its name hashes to, next to the storage actor that owns its log. Owned by
+/// [`Partitions`]; the mailbox holds 16,384 messages; never blocks. After a panic it restarts and
+/// reattaches to its log; pending requests get a retriable error.
 pub struct PartitionActor {
     cell: Arc<PartitionCell>,
     core: usize,
@@ -73,14 +73,14 @@ pub struct PartitionActor {
     high_watermark: Arc<HighWatermark>,
     storage: Option<Arc<Addr<StorageActor>>>,
     log: Option<LogId>,
-    /// While the log is on its way to another directory.
+    /// Set while the log is being moved to another directory.
     hold: Option<relocating::Hold>,
     failed: bool,
     starters: Vec<ReplyPort<OpenReply>>,
     stopping: Option<Stop>,
     driver: DeadlineDriver,
     proposals: Proposals,
-    /// Each step of a leader that is on its way to the log holds another one.
+    /// Counts in-flight follower actions: each holds a clone until the log has applied it.
     steps: Arc<()>,
     epitaph: Epitaph,
 }
@@ -118,15 +118,15 @@ impl PartitionActor {
         }
     }
 
-    /// Asks the storage actor of this core for the log.
+    /// Requests the log from this core's storage actor.
     fn attach(&mut self, ctx: &mut Context<Self>) {
         if self.hold.is_none() {
             self.log = None;
         }
         let spec = self.cell.spec.load().log_spec();
         let me = Arc::new(ctx.address());
-        // if the storage actor is being rebuilt right now, the message is lost: the next
-        // incarnation then asks everyone it finds here to attach again
+        // If the storage actor is restarting, this message is lost. Its next incarnation then tells
+        // every partition registered here to attach again.
         let dir = self.cell.dir.load();
         dir.attach(self.core, &spec.partition, &me);
         self.storage = dir.storage(self.core);
@@ -136,7 +136,7 @@ impl PartitionActor {
         tell(storage, attach);
     }
 
-    /// The open log, and who owns it.
+    /// Returns the open log and the storage actor that owns it.
     fn log(&self) -> Result<(LogId, &Arc<Addr<StorageActor>>), Refusal> {
         match (self.log, &self.storage) {
             (Some(log), Some(storage)) => Ok((log, storage)),
@@ -148,7 +148,7 @@ impl PartitionActor {
         }
     }
 
-    /// Gives the log back and stops, as soon as there is a log or never will be.
+    /// If a stop was requested, releases the log and stops, once the log is open or has failed.
     fn stop_if_asked(&mut self, ctx: &mut Context<Self>) {
         if self.hold.is_some() || self.log.is_none() && !self.failed {
             return;
@@ -171,7 +171,8 @@ impl Actor for PartitionActor {
     }
 }
 
-/// What was parked when the partition stops is answered by its ports.
+/// The timer callback. Requests still parked when the partition stops are failed by their reply
+/// ports.
 fn deadline(partition: &mut PartitionActor, ctx: &mut Context<PartitionActor>) {
     partition.driver.fired();
     partition.machine.on_tick(now(), &mut partition.out);

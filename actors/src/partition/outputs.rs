@@ -1,4 +1,4 @@
-//! What the machine decided, carried out.
+//! Applies the state machine's outputs.
 
 use actix::Context;
 use ottla_core::partition::{Output, WakeReason};
@@ -13,7 +13,7 @@ impl PartitionActor {
             for output in out.drain(..) {
                 self.carry_out(output);
             }
-            // a watcher that wants more has been parked again, or was refused
+            // Parking a watcher again may have produced further outputs.
             std::mem::swap(&mut out, &mut self.out);
         }
         self.out = out;
@@ -28,7 +28,7 @@ impl PartitionActor {
             Output::Acked { port, result } => {
                 port.reply.send(result.map(|()| port.info).map_err(Into::into));
             }
-            // it tells by being dropped
+            // Dropping a follower's watcher notifies its session.
             Output::Wake { watcher: Watcher::Follower(watcher), .. } => drop(watcher),
             Output::Wake { watcher: Watcher::Fetch(watcher), reason } => match reason {
                 WakeReason::Data { bytes, from } => {
@@ -42,7 +42,7 @@ impl PartitionActor {
                 WakeReason::Expired => {}
                 WakeReason::Crowded => {
                     let spec = self.cell.spec.load();
-                    tracing::debug!(partition = %spec.partition, "no more long polls fit here");
+                    tracing::debug!(partition = %spec.partition, "too many long polls on this partition");
                 }
             },
         }

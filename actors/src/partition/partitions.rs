@@ -1,4 +1,4 @@
-//! The partitions of this broker: starts and stops their actors, and finds them.
+//! This broker's partitions: starts and stops their actors, and routes messages to them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,20 +26,19 @@ use crate::runtime::{
 };
 use crate::storage::{Evict, StorageDir};
 
-/// Room in a partition's mailbox: for a request of each of thousands of clients that all write to
-/// one partition. It takes memory only as far as it is filled; what the requests hold is bounded by
-/// their permits.
+/// A partition's mailbox capacity: enough for one request from each of thousands of clients that
+/// all produce to it. Only queued messages use memory, and their data is bounded by memory permits.
 const MAILBOX: usize = 16_384;
 
-/// How soon a dead partition's log is given back again, if its storage actor died meanwhile.
+/// The backoff before releasing a dead partition's log again, if the storage actor died too.
 const GIVE_BACK_AGAIN: Duration = Duration::from_millis(20);
 
-/// A message that can be answered without its partition.
+/// A message that can be rejected without reaching its partition.
 pub trait Refusable {
-    /// Answers with a refusal.
+    /// Replies with an error.
     fn refuse(self, refusal: Refusal);
 
-    /// Answers that the partition was given up, which does not pass by itself.
+    /// Replies that the partition has failed permanently.
     fn refuse_for_good(self)
     where
         Self: Sized,
@@ -63,8 +62,8 @@ impl Refusable for Append {
         self.reply.send(Err(refusal.into()));
     }
 
-    /// With a code that producers give up at, and a text that they show: after a storage error they
-    /// would try until their time is over.
+    /// Uses a non-retriable code and a message that producers display: after a storage error they
+    /// would retry until their timeout.
     fn refuse_for_good(self) {
         self.reply.send(Err(AppendRefused {
             code: ResponseError::UnknownServerError,
@@ -75,7 +74,7 @@ impl Refusable for Append {
 }
 
 const GIVEN_UP: &str = "the partition is offline after repeated failures, see the broker's log: \
-    start the broker again, or delete the topic";
+     restart the broker, or delete the topic";
 
 refusable!(
     Read,
@@ -96,7 +95,7 @@ impl Refusable for ReadCopy {
 }
 
 impl Refusable for Relocate {
-    /// The copy comes again.
+    /// Returns the future replica, so that the move is retried.
     fn refuse(self, _: Refusal) {
         self.reply.send(Some(Relocated::NotNow(self.copy)));
     }
@@ -109,12 +108,12 @@ impl Refusable for Watch {
 }
 
 impl Refusable for FollowerWatch {
-    /// Its watcher tells by being dropped.
+    /// Dropping the watcher notifies its session.
     fn refuse(self, _: Refusal) {}
 }
 
 impl Refusable for Unwatch {
-    /// A watcher that nobody takes out goes at its deadline.
+    /// A watcher that is not removed expires at its deadline.
     fn refuse(self, _: Refusal) {}
 }
 
@@ -124,7 +123,7 @@ pub struct Partitions {
     guardian: Guardian,
     routes: Arc<Registry<TopicPartition, PartitionActor>>,
     pub(super) cells: DashMap<TopicPartition, Arc<PartitionCell>, Hashes>,
-    /// How many of them were given up.
+    /// The number of partitions that have failed permanently.
     offline: Arc<AtomicUsize>,
     proposals: Proposals,
     relocations: Relocations,
@@ -132,7 +131,7 @@ pub struct Partitions {
 }
 
 impl Partitions {
-    /// None yet; actors are started by `guardian`, for broker `local`.
+    /// Creates an empty set for broker `local`, whose actors are started by `supervisor`.
     #[must_use]
     pub fn new(local: BrokerId, guardian: Guardian) -> Arc<Self> {
         let routes = Arc::new(Registry::new());
@@ -142,23 +141,23 @@ impl Partitions {
         Arc::new(Self { local, guardian, routes, cells, offline, proposals, relocations, departed })
     }
 
-    /// Where leaders say whom they want to be in sync.
+    /// The queue in which leaders put their ISR proposals.
     pub(crate) fn proposals(&self) -> &Proposals {
         &self.proposals
     }
 
-    /// The replicas that go to other log directories.
+    /// The replicas that are moving to other log directories.
     pub(crate) fn relocations(&self) -> &Relocations {
         &self.relocations
     }
 
-    /// The way to a partition's actor.
+    /// Returns the route to a partition's actor.
     #[must_use]
     pub fn route(&self, partition: &TopicPartition) -> Option<Arc<Route<PartitionActor>>> {
         self.routes.get(partition)
     }
 
-    /// Hands a message to a partition; one that cannot be delivered is refused.
+    /// Sends a message to a partition, and rejects it if it cannot be delivered.
     pub fn send<M>(&self, partition: &TopicPartition, message: M)
     where
         M: Refusable + Message + Send + 'static,
@@ -168,7 +167,8 @@ impl Partitions {
         self.send_or(partition, message, Refusal::UnknownPartition);
     }
 
-    /// As [`Self::send`], with the refusal if this broker has no actor for the partition.
+    /// Like [`Self::send`], with `missing` as the error if this broker has no actor for the
+    /// partition.
     pub fn send_or<M>(&self, partition: &TopicPartition, message: M, missing: Refusal)
     where
         M: Refusable + Message + Send + 'static,
@@ -187,7 +187,7 @@ impl Partitions {
     }
 
     /// Starts a partition's actor on its core, with its log in `dir`. Resolves when the log is
-    /// open; at once with the state of one that is running already.
+    /// open; immediately, with the current state, if the partition is already running.
     pub fn start(&self, spec: PartitionSpec, dir: &Arc<StorageDir>) -> Answer<OpenReply> {
         let partition = spec.partition.clone();
         let (reply, answer) = ReplyPort::oneshot();
@@ -210,7 +210,7 @@ impl Partitions {
         let local = self.local;
         let (routes, given_up) = (Arc::clone(&self.routes), Arc::clone(&cell));
         let (count, proposals) = (Arc::clone(&self.offline), self.proposals.clone());
-        // whoever sends to it is told so from then on, until it is deleted
+        // After a permanent failure, all messages are rejected until the partition is deleted.
         let offline = LastResort::offline(move |_| {
             given_up.offline.store(true, Ordering::Release);
             count.fetch_add(1, Ordering::AcqRel);
@@ -223,7 +223,7 @@ impl Partitions {
         self.guardian.start(child.mailbox(MAILBOX).publish(publish));
     }
 
-    /// Puts a changed leader or changed settings in force.
+    /// Applies changed leadership or settings.
     pub fn update(&self, spec: PartitionSpec) {
         let partition = spec.partition.clone();
         let Some(cell) = self.cells.get(&partition).map(|cell| Arc::clone(&cell)) else { return };
@@ -233,26 +233,26 @@ impl Partitions {
         }
     }
 
-    /// The specification in force.
+    /// Returns a partition's current spec.
     #[must_use]
     pub fn spec(&self, partition: &TopicPartition) -> Option<Arc<PartitionSpec>> {
         self.cells.get(partition).map(|cell| cell.spec.load_full())
     }
 
-    /// What is committed of a partition, if that is known.
+    /// Returns a partition's high watermark, if known.
     #[must_use]
     pub fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
         self.cells.get(partition)?.high_watermark.get()
     }
 
-    /// Where a partition's log lies.
+    /// Returns the directory that holds a partition's log.
     #[must_use]
     pub fn dir(&self, partition: &TopicPartition) -> Option<Arc<StorageDir>> {
         self.cells.get(partition).map(|cell| cell.dir.load_full())
     }
 
-    /// Stops a partition, and with `delete` takes its log away (its files go later). Resolves when
-    /// the log is closed, or out of the way.
+    /// Stops a partition and, with `delete`, deletes its log (the files are removed later).
+    /// Resolves when the log is closed or renamed for deletion.
     pub fn stop(&self, partition: &TopicPartition, delete: bool) -> Answer<()> {
         let (reply, answer) = ReplyPort::oneshot();
         let traffic = self.cells.get(partition).map(|cell| Arc::clone(&cell.traffic));
@@ -265,7 +265,7 @@ impl Partitions {
         let (cores, core) = (Arc::clone(self.guardian.cores()), route.core);
         let stopped = ReplyPort::new(move |stopped: Option<()>| match stopped {
             Some(()) => reply.send(()),
-            // its actor is dead, or died of it: nobody else will give the log back
+            // The actor is dead or died while stopping, so the log must be released from here.
             None => {
                 cores.run_on(core, move || {
                     actix_rt::spawn(async move {
@@ -279,31 +279,31 @@ impl Partitions {
         answer
     }
 
-    /// Every partition.
+    /// Returns all hosted partitions.
     #[must_use]
     pub fn list(&self) -> Vec<TopicPartition> {
         self.cells.iter().map(|cell| cell.key().clone()).collect()
     }
 
-    /// How many there are.
+    /// Returns the number of hosted partitions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.cells.len()
     }
 
-    /// True if there are none.
+    /// Whether this broker hosts no partitions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.cells.is_empty()
     }
 
-    /// Which incarnation of a partition's actor is running.
+    /// Returns the generation of a partition's running actor.
     #[must_use]
     pub fn generation(&self, partition: &TopicPartition) -> Option<Generation> {
         self.route(partition).map(|route| route.generation)
     }
 
-    /// Whether a partition was given up.
+    /// Whether a partition has failed permanently.
     #[must_use]
     pub fn is_offline(&self, topic: &TopicName, index: i32) -> bool {
         self.offline.load(Ordering::Acquire) > 0
@@ -313,7 +313,8 @@ impl Partitions {
                 .is_some_and(|cell| cell.offline.load(Ordering::Acquire))
     }
 
-    /// The refusal while a partition's actor is being rebuilt; none if it was given up.
+    /// Returns the error to use while a partition's actor restarts; `None` if it has failed
+    /// permanently.
     fn while_gone(&self, partition: &TopicPartition) -> Option<Refusal> {
         let Some(cell) = self.cells.get(partition) else { return Some(Refusal::UnknownPartition) };
         let leadership = &cell.spec.load().leadership;
@@ -322,7 +323,7 @@ impl Partitions {
     }
 }
 
-/// Has the log of a dead partition closed or deleted, unless its directory is offline.
+/// Closes or deletes the log of a dead partition, unless its directory is offline.
 async fn give_back(cell: &PartitionCell, core: usize, partition: &TopicPartition, delete: bool) {
     let delay_ms = cell.spec.load().log.file_delete_delay_ms;
     while cell.dir.load().is_online() {

@@ -5,7 +5,7 @@ use tokio::sync::Mutex;
 
 use crate::controller::{ControllerError, ControllerHandle};
 
-/// The block in use.
+/// The current block of producer ids.
 #[derive(Debug, Default)]
 pub struct ProducerIds(Mutex<Block>);
 
@@ -16,10 +16,11 @@ struct Block {
 }
 
 impl ProducerIds {
-    /// An id nobody else has; asks the controller for a block when the last one is used up.
+    /// Returns a unique producer id; requests a new block from the controller when the current one
+    /// is exhausted.
     ///
     /// # Errors
-    /// When the controller gives none.
+    /// The controller did not allocate a block.
     pub async fn next(&self, controller: &ControllerHandle) -> Result<ProducerId, ControllerError> {
         let mut block = self.0.lock().await;
         if block.next >= block.end {

@@ -1,5 +1,5 @@
-//! The log goes to another log directory. From the moment when its copy is to take its place until
-//! it is open there, what is meant for it waits here, in order.
+//! Moving a log to another log directory. From the swap with the future replica until the log is
+//! open there, messages for it are queued here in order.
 
 use std::sync::Arc;
 
@@ -14,21 +14,21 @@ use super::messages::ReadReply;
 use crate::runtime::{ReplyPort, tell};
 use crate::storage::{LeaveLog, Leaving, LogId, ReadLog, StorageActor, StorageDir};
 
-/// Relocation → partition, offer: what follows the end of a copy; answered at once, with or without
-/// records.
+/// Relocation → partition, offer: read what follows the end of a future replica. Replies
+/// immediately, with or without records.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ReadForCopy {
-    /// Where the copy ends.
+    /// The future replica's log end offset.
     pub(crate) end: Offset,
-    /// The epoch of its last record; -1 if it has none.
+    /// The leader epoch of the future replica's last record; -1 if it has none.
     pub(crate) last_epoch: LeaderEpoch,
     pub(crate) max_bytes: u32,
     pub(crate) reply: ReplyPort<ReadReply>,
 }
 
-/// Relocation → partition, offer: let the copy take the log's place; answered when the log is open
-/// in the copy's directory, or cannot go there now.
+/// Relocation → partition, offer: replace the log with its future replica. Replies when the log is
+/// open in the new directory, or cannot be moved now.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Relocate {
@@ -37,38 +37,39 @@ pub(crate) struct Relocate {
     pub(crate) reply: ReplyPort<Option<Relocated>>,
 }
 
-/// The answer to [`Relocate`]; none if it is not known.
+/// The reply to [`Relocate`]; `None` if the outcome is unknown.
 pub(crate) enum Relocated {
-    /// The log is the one in the other directory.
+    /// The future replica has become the log.
     Done,
-    /// Something is under way for the log: the copy is to come again.
+    /// The log is busy: retry later with this future replica.
     NotNow(Box<LogCopy>),
-    /// One of the disks failed, or the partition stops.
+    /// One of the disks failed, or the partition is stopping.
     Failed,
 }
 
-/// Storage → partition, tell: the answer to `LeaveLog`.
+/// Storage → partition, tell: the reply to `SwapLog`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum LogLeft {
-    /// The log lies in the other directory.
+    /// The log is in the new directory.
     Gone,
-    /// The copy is to come again.
+    /// The log is busy: retry later.
     NotNow(Box<Leaving>),
-    /// The log is where it was.
+    /// The swap failed and the log has not moved.
     Failed,
 }
 
 type Held = Box<dyn FnOnce(LogId, &Addr<StorageActor>) + Send>;
 
-/// What waits for a log that is on its way.
+/// The messages that are queued while a log is being moved.
 pub(super) struct Hold {
     waiting: Vec<Held>,
     reply: ReplyPort<Option<Relocated>>,
 }
 
 impl PartitionActor {
-    /// Tells the log's owner something about it; when it is on its way, as soon as it is there.
+    /// Sends a message about the log to its storage actor; during a move, queues it until the log
+    /// is open again.
     pub(super) fn tell_log<M>(&mut self, message: impl FnOnce(LogId) -> M + Send + 'static)
     where
         StorageActor: Handler<M>,
@@ -83,7 +84,7 @@ impl PartitionActor {
         }
     }
 
-    /// The log is open, in the one directory or the other: what has waited for it goes there.
+    /// Finishes a move, successful or not: forwards the queued messages to the open log.
     pub(super) fn log_is_back(&mut self, outcome: Relocated) {
         let Some(Hold { waiting, reply }) = self.hold.take() else { return };
         if let (Some(log), Some(storage)) = (self.log, &self.storage) {
@@ -99,7 +100,7 @@ impl Handler<ReadForCopy> for PartitionActor {
     fn handle(&mut self, msg: ReadForCopy, _: &mut Context<Self>) {
         let ReadForCopy { end, last_epoch, max_bytes, reply } = msg;
         let bounds = self.machine.bounds();
-        // what is not committed is copied as well: the log is one whole
+        // Uncommitted records are copied too: the future replica needs the whole log.
         let plan = ReadPlan {
             limit: bounds.log_end,
             high_watermark: bounds.high_watermark,
@@ -111,7 +112,7 @@ impl Handler<ReadForCopy> for PartitionActor {
     }
 }
 
-/// Storage → partition, tell: a read that has found its log gone to another directory.
+/// Storage → partition, tell: retry a read whose log has moved to another directory.
 impl Handler<ReadLog> for PartitionActor {
     type Result = ();
 
@@ -142,11 +143,12 @@ impl Handler<LogLeft> for PartitionActor {
 
     fn handle(&mut self, msg: LogLeft, ctx: &mut Context<Self>) {
         if self.hold.is_none() {
-            // it has lost its log since, and looks for it where it is now
+            // The partition has lost its log in the meantime and reattaches in its current
+            // directory.
             return;
         }
         match msg {
-            // `Attached` follows
+            // `Attached` follows.
             LogLeft::Gone => self.attach(ctx),
             LogLeft::NotNow(leaving) => {
                 self.log_is_back(Relocated::NotNow(leaving.copy));

@@ -1,4 +1,4 @@
-//! Whoever appends and reads does not notice that a log changes its directory.
+//! Tests that appends and reads are unaffected when a log moves to another directory.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::runtime::{ReplyPort, new_id, now, tell};
 use crate::storage::messages::PanicNow as StoragePanicNow;
 use crate::storage::{StorageDir, StorageOptions};
 
-/// Lets an empty copy in `to` take the place of a partition's log.
+/// Replaces a partition's log with an initially empty future replica in `to`.
 async fn relocate(rig: &Rig, partition: &TopicPartition, to: &Arc<StorageDir>) -> bool {
     let spec = rig.partitions.spec(partition).expect("it runs");
     let settings = (Arc::clone(&spec.log), spec.records.clone());
@@ -43,10 +43,14 @@ fn appends_and_reads_wait_for_a_log_on_its_way() {
             let moved = relocate(&rig, &a0, to);
             let writes = async {
                 for at in 0..50 {
-                    let info = rig.append(&a0, -1, batch(2)).await.expect("no append is refused");
+                    let info = rig.append(&a0, -1, batch(2)).await.expect("no append is rejected");
                     assert_eq!(info.first_offset, Offset(end + at * 2));
                     assert!(
-                        rig.read(&a0, end + at * 2).await.expect("no read is").records.is_some()
+                        rig.read(&a0, end + at * 2)
+                            .await
+                            .expect("no read is rejected")
+                            .records
+                            .is_some()
                     );
                 }
             };
@@ -57,7 +61,7 @@ fn appends_and_reads_wait_for_a_log_on_its_way() {
             assert!(!here.log_dir().has_partition_dir(&a0).expect("asked"));
             let expected: Vec<i64> = (0..end / 2).map(|at| at * 2).collect();
             assert_eq!(rig.offsets(&a0).await, expected);
-            // whoever of them dies finds the log in its new place
+            // After a panic, either actor finds the log in its new directory.
             if turn == 1 {
                 tell(&rig.partitions.route(&a0).expect("it runs").addr, PanicNow);
             }

@@ -1,4 +1,4 @@
-//! Which replicas go to other log directories of this broker, and how far they are.
+//! Tracks the replicas that are moving between this broker's log directories, and their progress.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -10,21 +10,21 @@ use tokio::sync::Semaphore;
 use crate::replica::{Side, Throttle};
 use crate::storage::StorageDir;
 
-/// So many directories are remembered for partitions that are not here. Whoever makes more wishes
-/// than that has the last ones forgotten.
+/// The maximum number of preferred directories remembered for partitions that are not hosted here.
+/// Further ones are ignored.
 const MOST_WISHES: usize = 100_000;
 
-/// Copies that are made at a time. More would only make each take longer.
+/// The number of concurrent copies. More would only slow each of them down.
 const AT_ONCE: usize = 2;
 
-/// The replicas of this broker that are to lie in other log directories.
+/// The replicas of this broker that are to move to other log directories.
 pub(crate) struct Relocations {
     under_way: Mutex<HashMap<TopicPartition, Arc<Relocation>>>,
-    /// Where partitions are to begin that are not here.
+    /// The preferred log directories of partitions that are not hosted here yet.
     wishes: Mutex<HashMap<TopicPartition, Arc<StorageDir>>>,
-    /// Whose turn it is.
+    /// Limits the number of concurrent copies.
     pub(crate) turns: Arc<Semaphore>,
-    /// What holds all of them up.
+    /// The throttle shared by all copies.
     pub(crate) throttle: Throttle,
 }
 
@@ -39,16 +39,16 @@ impl Default for Relocations {
     }
 }
 
-/// A replica on its way.
+/// One replica move in progress.
 pub(crate) struct Relocation {
     goal: Mutex<Arc<StorageDir>>,
-    /// Bytes of its copy.
+    /// The size of the future replica in bytes.
     bytes: AtomicU64,
-    /// Offsets that the copy lacks.
+    /// The future replica's offset lag.
     missing: AtomicI64,
 }
 
-/// A copy as DescribeLogDirs shows it.
+/// A future replica, as DescribeLogDirs reports it.
 pub(crate) struct FutureLog {
     pub(crate) partition: TopicPartition,
     pub(crate) dir: Arc<StorageDir>,
@@ -57,8 +57,8 @@ pub(crate) struct FutureLog {
 }
 
 impl Relocations {
-    /// Sends a replica to a directory, wherever it was sent before. Returned is one that nobody
-    /// sees to yet.
+    /// Sets a replica's target directory, replacing any earlier target. Returns the move if it is
+    /// new, in which case the caller must drive it.
     pub(crate) fn aim(
         &self,
         partition: &TopicPartition,
@@ -78,19 +78,20 @@ impl Relocations {
         Some(relocation)
     }
 
-    /// Whether a replica is on its way.
+    /// Whether a replica is being moved.
     pub(crate) fn is_under_way(&self, partition: &TopicPartition) -> bool {
         self.under_way.lock().contains_key(partition)
     }
 
-    /// Keeps a replica where it is, if it was to go elsewhere.
+    /// Cancels a replica's move, if any, by making its current directory the target.
     pub(crate) fn call_off(&self, partition: &TopicPartition, here: &Arc<StorageDir>) {
         if let Some(relocation) = self.under_way.lock().get(partition) {
             *relocation.goal.lock() = Arc::clone(here);
         }
     }
 
-    /// A replica has come to `goal`, or will not; false if it is to go elsewhere by now.
+    /// Ends the move to `target`, successful or not. Returns false if the target has changed in the
+    /// meantime.
     pub(crate) fn end(&self, partition: &TopicPartition, goal: &StorageDir) -> bool {
         let mut under_way = self.under_way.lock();
         let is_last = under_way.get(partition).is_none_or(|it| it.goal().id() == goal.id());
@@ -100,7 +101,7 @@ impl Relocations {
         is_last
     }
 
-    /// The copies that are being made.
+    /// Returns the future replicas that are being copied.
     pub(crate) fn list(&self) -> Vec<FutureLog> {
         let under_way = self.under_way.lock();
         let all = under_way.iter().map(|(partition, relocation)| FutureLog {
@@ -112,7 +113,7 @@ impl Relocations {
         all.collect()
     }
 
-    /// Should a partition come here, it begins in this directory.
+    /// Records the directory in which to create a partition if it is assigned to this broker.
     pub(crate) fn wish(&self, partition: &TopicPartition, dir: &Arc<StorageDir>) {
         let mut wishes = self.wishes.lock();
         if wishes.len() < MOST_WISHES || wishes.contains_key(partition) {
@@ -120,19 +121,19 @@ impl Relocations {
         }
     }
 
-    /// Where a partition that comes here is to begin, if somebody has said so.
+    /// Takes the preferred directory of a newly assigned partition, if one was set.
     pub(crate) fn take_wish(&self, partition: &TopicPartition) -> Option<Arc<StorageDir>> {
         self.wishes.lock().remove(partition)
     }
 }
 
 impl Relocation {
-    /// Where it is to lie.
+    /// Returns the target directory.
     pub(crate) fn goal(&self) -> Arc<StorageDir> {
         Arc::clone(&self.goal.lock())
     }
 
-    /// The copy has so many bytes and ends there, while the log ends at `end`.
+    /// Records progress: the future replica's size and end offset, and the log end offset `end`.
     pub(crate) fn stands(&self, bytes: u64, copied: Offset, end: Offset) {
         self.bytes.store(bytes, Ordering::Relaxed);
         self.missing.store((end.0 - copied.0).max(0), Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! The broker's fetch sessions: those of clients, in shards so that connections of different cores
-//! rarely meet, and those of brokers that follow this one.
+//! The broker's fetch sessions: those of clients, sharded to reduce lock contention between cores,
+//! and those of followers.
 
 use ottla_core::partition::{
     FetchConclusion, FetchContext, FetchSessions, FetchedState, SessionError, SessionKind,
@@ -17,14 +17,14 @@ const SHARDS: usize = 8;
 pub struct FetchSessionCache {
     shards: Vec<Mutex<FetchSessions>>,
     random: Mutex<fastrand::Rng>,
-    /// Those of brokers that follow this one.
+    /// The sessions of followers.
     pub(crate) followers: FollowerSessions,
-    /// How fast followers that are not in sync may copy what this broker leads.
+    /// The leader-side replication throttle for followers outside the ISR.
     pub(crate) throttle: Throttle,
 }
 
 impl FetchSessionCache {
-    /// Room for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
+    /// Creates a cache for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
     #[must_use]
     pub fn new(slots: usize) -> Self {
         let shard = |index: usize| {
@@ -40,18 +40,18 @@ impl FetchSessionCache {
         }
     }
 
-    /// What a request wants to read.
+    /// Resolves a request against its session to the partitions to read.
     ///
     /// # Errors
-    /// When it names a session it cannot use.
+    /// The request names an unusable session.
     pub fn begin(&self, request: SessionRequest) -> Result<FetchContext, SessionError> {
         self.shard(request.id).lock().begin(monotonic_ms(), request)
     }
 
-    /// What of the findings goes into the answer.
+    /// Updates the session with the read results and selects those that go into the response.
     ///
     /// # Errors
-    /// When another request moved the session on meanwhile.
+    /// Another request has advanced the session in the meantime.
     pub fn conclude(
         &self,
         context: &FetchContext,
@@ -59,20 +59,20 @@ impl FetchSessionCache {
     ) -> Result<FetchConclusion, SessionError> {
         let id = match context.kind {
             SessionKind::Incremental { id, .. } => id,
-            // a new session goes to any shard
+            // A new session goes to a random shard.
             SessionKind::Full => (self.draw() >> 1).cast_signed(),
             SessionKind::Sessionless => 0,
         };
         self.shard(id).lock().conclude(monotonic_ms(), context, found, || self.draw())
     }
 
-    /// How many sessions of clients there are.
+    /// Returns the number of client sessions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().len()).sum()
     }
 
-    /// True if there is none.
+    /// Whether there are no client sessions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -83,7 +83,8 @@ impl FetchSessionCache {
         &self.shards[index]
     }
 
-    /// A number nobody can guess from the one before without knowing the seed: ids need no more.
+    /// Returns a pseudo-random number from a randomly seeded RNG, which is sufficient for session
+    /// ids.
     fn draw(&self) -> u32 {
         self.random.lock().u32(..)
     }

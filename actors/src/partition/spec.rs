@@ -1,4 +1,4 @@
-//! What a partition is to be like: kept outside its actor, so that it outlives it.
+//! A partition's spec: kept outside its actor so that it survives restarts.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -17,21 +17,21 @@ use crate::storage::{HighWatermark, LogSpec, StorageDir};
 /// A partition as the metadata describes it.
 #[derive(Clone, Debug)]
 pub struct PartitionSpec {
-    /// Which partition.
+    /// The topic and partition index.
     pub partition: TopicPartition,
-    /// The topic's id.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// Who leads it.
+    /// The leader, leader epoch, replicas and ISR.
     pub leadership: Leadership,
-    /// The settings its machine obeys.
+    /// The settings for the partition's state machine.
     pub rules: PartitionRules,
-    /// The settings of its segments.
+    /// The segment and retention settings.
     pub log: Arc<LogConfig>,
-    /// The settings of its records.
+    /// The record validation and producer settings.
     pub records: PartitionLogRules,
 }
 
-/// What all partitions of a topic have in common: made once and shared.
+/// The settings common to all partitions of a topic: built once and shared.
 #[derive(Clone, Debug)]
 pub struct TopicSpec {
     topic_id: TopicId,
@@ -41,7 +41,7 @@ pub struct TopicSpec {
 }
 
 impl TopicSpec {
-    /// A topic with these settings, on a broker with those.
+    /// Builds the spec from the topic's and the broker's settings.
     #[must_use]
     pub fn new(name: &str, topic_id: TopicId, topic: &TopicConfig, settings: &Settings) -> Self {
         let rules = PartitionRules {
@@ -56,7 +56,7 @@ impl TopicSpec {
         Self { topic_id, rules, log: Arc::new(log_config(topic)), records }
     }
 
-    /// One of its partitions.
+    /// Builds the spec of one of the topic's partitions.
     #[must_use]
     pub fn partition(&self, partition: TopicPartition, leadership: Leadership) -> PartitionSpec {
         PartitionSpec {
@@ -125,14 +125,14 @@ fn validation_rules(topic: &TopicConfig) -> ValidationRules {
     }
 }
 
-/// What all incarnations of one partition's actor share.
+/// The state shared by all incarnations of one partition's actor.
 pub(super) struct PartitionCell {
     pub(super) spec: ArcSwap<PartitionSpec>,
-    /// Where its log lies.
+    /// The directory that holds the log.
     pub(super) dir: ArcSwap<StorageDir>,
-    /// It was given up: it panicked too often.
+    /// Whether the partition has failed permanently, for example after too many panics.
     pub(super) offline: AtomicBool,
-    /// What is committed, while its actor knows.
+    /// The high watermark, while the actor knows it.
     pub(super) high_watermark: Arc<HighWatermark>,
     pub(super) traffic: Arc<Traffic>,
 }

@@ -1,4 +1,4 @@
-//! A broker's partitions and storage without its sockets, for tests.
+//! A test rig: a broker's partitions and storage without sockets.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::storage::{Storage, StorageOptions};
 
 pub(crate) const BROKER: BrokerId = BrokerId(1);
 
-/// Guardian, storage and partitions.
+/// A supervisor, storage and partitions.
 pub(crate) struct Rig {
     pub(crate) guardian: Guardian,
     pub(crate) storage: Arc<Storage>,
@@ -38,7 +38,7 @@ impl Rig {
         Self::over(disk, &[path], options)
     }
 
-    /// Over several log directories.
+    /// Creates a rig with several log directories.
     pub(crate) fn over(disk: Arc<dyn Disk>, paths: &[&Path], options: StorageOptions) -> Self {
         let cores = Arc::new(Cores::start(2, false).expect("cores"));
         let policy = RestartPolicy { first_pause_ms: 1, ..RestartPolicy::default() };
@@ -80,7 +80,7 @@ impl Rig {
         answer.await
     }
 
-    /// Base offsets of all batches, read as a consumer does.
+    /// Returns the base offsets of all batches, read as a consumer would.
     pub(crate) async fn offsets(&self, from: &TopicPartition) -> Vec<i64> {
         self.offsets_from(from, 0).await
     }
@@ -99,7 +99,7 @@ impl Rig {
         }
     }
 
-    /// Closes everything in order; true if it was.
+    /// Shuts down; returns true if the shutdown was clean.
     pub(crate) async fn close(self) -> bool {
         self.guardian.close();
         let closed = self.storage.close(1).await;
@@ -108,7 +108,7 @@ impl Rig {
         closed
     }
 
-    /// Ends everything as a crash would: nothing is closed.
+    /// Stops everything as a crash would: nothing is closed.
     pub(crate) async fn crash(self) {
         self.guardian.close();
         let cores = Arc::clone(self.guardian.cores());
@@ -140,7 +140,7 @@ pub(crate) fn batch(records: usize) -> Bytes {
     idempotent(records, -1, -1, -1)
 }
 
-/// A batch of an idempotent producer.
+/// A batch from an idempotent producer.
 pub(crate) fn idempotent(records: usize, id: i64, epoch: i16, sequence: i32) -> Bytes {
     let mut builder = BatchBuilder::new().producer(ProducerId(id), ProducerEpoch(epoch), sequence);
     for _ in 0..records {
@@ -149,7 +149,7 @@ pub(crate) fn idempotent(records: usize, id: i64, epoch: i16, sequence: i32) -> 
     builder.build(Offset(0), LeaderEpoch::NONE, Compression::None)
 }
 
-/// Waits until `holds`, at most ten seconds.
+/// Waits until `holds` returns true, for at most ten seconds.
 pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
     for _ in 0..2000 {
         if holds().await {
@@ -157,10 +157,10 @@ pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("waited in vain");
+    panic!("timed out waiting for the condition");
 }
 
-/// How many replies and long polls a partition has parked.
+/// Returns how many replies and long polls a partition has parked.
 pub(crate) async fn parked(partitions: &Partitions, partition: &TopicPartition) -> (usize, usize) {
     let (reply, answer) = ReplyPort::oneshot();
     let route = partitions.route(partition).expect("it runs");
@@ -168,7 +168,7 @@ pub(crate) async fn parked(partitions: &Partitions, partition: &TopicPartition) 
     answer.await.expect("it lives")
 }
 
-/// Test → partition, tell: how many wait?
+/// Test → partition, tell: count the parked replies and long polls.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CountParked(ReplyPort<Option<(usize, usize)>>);
@@ -190,6 +190,6 @@ impl Handler<PanicNow> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, _: PanicNow, _: &mut Context<Self>) {
-        panic!("asked to");
+        panic!("injected panic");
     }
 }

@@ -87,7 +87,7 @@ fn a_long_poll_is_woken_by_enough_bytes_and_not_before() {
         let watcher = FetchWatcher { wait: Arc::clone(&wait), index: 7, deadline_ms };
         rig.partitions.send(&a0(), Watch { seen: Offset(0), watcher });
         rig.append(&a0(), 1, batch(1)).await.expect("appended");
-        // the reply leaves before watchers are looked at; the next read is behind both
+        // The reply is sent before watchers are checked; this read is queued behind both.
         rig.read(&a0(), 0).await.expect("readable");
         assert!(woken.try_recv().is_err());
         let sent = Instant::now();
@@ -138,7 +138,7 @@ fn deleted_records_are_out_of_range() {
     });
 }
 
-/// Appends until told to stop by `count`; returns the offsets that were acknowledged.
+/// Appends until `count` batches are acknowledged, and returns their offsets.
 async fn load(rig: &Rig, count: usize) -> Vec<i64> {
     let mut acked = Vec::new();
     while acked.len() < count {
@@ -172,7 +172,9 @@ fn a_panicked_partition_is_rebuilt_and_loses_nothing() {
         let offsets = rig.offsets(&a0()).await;
         assert!(acked.iter().all(|offset| offsets.contains(offset)));
         assert!(offsets.windows(2).all(|pair| pair[0] + 1 == pair[1]));
-        rig.append(&TopicPartition::new("b", 0), 1, batch(1)).await.expect("never noticed");
+        rig.append(&TopicPartition::new("b", 0), 1, batch(1))
+            .await
+            .expect("the other partition is unaffected");
         assert!(rig.close().await);
     });
 }
@@ -189,7 +191,7 @@ fn a_panicked_storage_actor_is_rebuilt_and_loses_nothing() {
                 tell(storage, StoragePanicNow);
             }
             acked.extend(load(&rig, 50).await);
-            // also those on cores where nobody asks for anything
+            // Wait for all storage actors, including those on idle cores.
             until(async || {
                 let now = rig.storage.dirs()[0].storages();
                 now.iter().zip(&before).all(|(now, before)| **now != **before)
@@ -242,7 +244,7 @@ fn a_stopped_partition_starts_again_and_a_deleted_one_is_gone() {
     });
 }
 
-/// Ends a partition's actor by panics until the guardian gives it up.
+/// Panics a partition's actor until the supervisor fails it permanently.
 async fn give_up(rig: &Rig, partition: &TopicPartition) {
     until(async || {
         if let Some(route) = rig.partitions.route(partition) {
@@ -255,7 +257,7 @@ async fn give_up(rig: &Rig, partition: &TopicPartition) {
     assert!(rig.partitions.is_offline(&partition.topic, partition.partition));
 }
 
-/// Names in the log directory that begin with that of a partition.
+/// Returns the entries of the log directory whose names begin with the partition's name.
 fn left_of(path: &std::path::Path, partition: &TopicPartition) -> Vec<String> {
     let names = std::fs::read_dir(path).expect("listed").map(|entry| entry.expect("an entry"));
     let names = names.map(|entry| entry.file_name().to_string_lossy().into_owned());
@@ -291,7 +293,7 @@ fn a_partition_that_is_stopped_between_two_incarnations_stays_away() {
         for round in 0..20 {
             let topic_id = TopicId::from_u128(100 + round);
             let bounds = rig.open(super::PartitionSpec { topic_id, ..spec("a", 0) }).await;
-            assert_eq!(bounds.log_end, Offset(0), "of another topic");
+            assert_eq!(bounds.log_end, Offset(0), "the log belongs to another topic");
             rig.append(&a0(), 1, batch(1)).await.expect("appended");
             let route = rig.partitions.route(&a0()).expect("running");
             tell(&route.addr, PanicNow);
@@ -335,7 +337,7 @@ fn a_full_disk_refuses_records_until_there_is_room() {
         disk.fault_at(disk.calls(), Fault::NoSpace);
         let failed = rig.append(&a0(), -1, batch(1)).await.expect_err("the disk is full");
         assert_eq!(failed.code, ResponseError::KafkaStorageError);
-        let next = rig.append(&a0(), -1, batch(1)).await.expect("there is room again");
+        let next = rig.append(&a0(), -1, batch(1)).await.expect("there is free space again");
         acked.push(next.first_offset.0);
         assert_eq!(rig.offsets(&a0()).await, acked);
         assert!(rig.close().await);
@@ -375,7 +377,7 @@ fn a_failing_disk_takes_its_directory_offline_and_loses_nothing() {
     });
 }
 
-/// Power is lost at any moment while every append is synced: what was acknowledged is there.
+/// With an fsync on every append, acknowledged records survive a power loss at any point.
 #[test]
 fn synced_appends_survive_a_loss_of_power() {
     for seed in 0..12 {

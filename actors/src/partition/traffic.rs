@@ -1,4 +1,4 @@
-//! What goes in and out of partitions, counted beside them and added up when somebody asks.
+//! Partition traffic counters: updated per partition and summed on each scrape.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 
 use super::Partitions;
 
-/// The counters of one partition. Its actor alone writes what has come in, so that no other core
-/// ever has to wait for it.
+/// The counters of one partition. Only its actor writes the inbound counters, so cores never
+/// contend for them.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     records_in: AtomicU64,
@@ -24,13 +24,13 @@ pub(crate) struct Traffic {
     high_watermark: AtomicI64,
 }
 
-/// Counts on a counter that one thread alone writes.
+/// Adds to a counter that has a single writer, without an atomic read-modify-write.
 fn add_alone(counter: &AtomicU64, more: u64) {
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(more), Ordering::Relaxed);
 }
 
 impl Traffic {
-    /// Records were appended here, by this partition's leader.
+    /// Counts records appended as the leader.
     pub(super) fn appended(&self, info: &AppendInfo) {
         if !info.duplicate {
             let records = info.last_offset.0 - info.first_offset.0 + 1;
@@ -39,12 +39,12 @@ impl Traffic {
         }
     }
 
-    /// Records were taken over from this partition's leader.
+    /// Counts bytes replicated from the leader.
     pub(super) fn followed(&self, bytes: usize) {
         add_alone(&self.replicated_in, bytes as u64);
     }
 
-    /// Where its log stands.
+    /// Records the log start offset and the high watermark.
     pub(super) fn stand(&self, bounds: LogBounds) {
         self.log_start.store(bounds.log_start.0, Ordering::Relaxed);
         self.high_watermark.store(bounds.high_watermark.0, Ordering::Relaxed);
@@ -62,16 +62,16 @@ impl Traffic {
     }
 }
 
-/// What has gone in and out since the broker was started.
+/// Traffic totals since the broker started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     pub(crate) records_in: u64,
     pub(crate) bytes_in: u64,
-    /// Bytes from leaders elsewhere.
+    /// Bytes replicated from leaders on other brokers.
     pub(crate) replicated_in: u64,
-    /// Bytes to clients.
+    /// Bytes sent to clients.
     pub(crate) bytes_out: u64,
-    /// Bytes to followers.
+    /// Bytes sent to followers.
     pub(crate) replicated_out: u64,
 }
 
@@ -85,32 +85,32 @@ impl std::ops::AddAssign for Totals {
     }
 }
 
-/// One partition of this broker.
+/// A snapshot of one hosted partition.
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionView {
     pub(crate) partition: TopicPartition,
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
-    /// So many replicas have to be in sync for writes with acks=all.
+    /// The minimum ISR size for writes with acks=all.
     pub(crate) min_in_sync: usize,
-    /// It was given up.
+    /// Whether the partition has failed permanently.
     pub(crate) offline: bool,
 }
 
-/// What partitions had counted that have left this broker while their topic is still there: without
-/// it a counter of the topic would go back. None until somebody asks for the first time.
+/// The totals of partitions that have left this broker while their topic still exists, so that
+/// topic counters never decrease. `None` until the first scrape.
 #[derive(Debug, Default)]
 pub(super) struct Departed(Mutex<Option<HashMap<TopicName, Totals>>>);
 
 impl Departed {
-    /// Does `leave`, which takes a partition away that has counted `traffic`.
+    /// Adds a partition's `traffic` to the totals and runs `leave`, which removes the partition.
     pub(super) fn note<T>(
         &self,
         partition: &TopicPartition,
         traffic: Option<Arc<Traffic>>,
         leave: impl FnOnce() -> T,
     ) -> T {
-        // whoever adds up sees the partition here or there, and never twice
+        // Hold the lock across the removal, so that a scrape counts the partition exactly once.
         let mut departed = self.0.lock();
         if let (Some(departed), Some(traffic)) = (&mut *departed, traffic) {
             *departed.entry(Arc::clone(&partition.topic)).or_default() += traffic.totals();
@@ -120,7 +120,8 @@ impl Departed {
 }
 
 impl Partitions {
-    /// Every partition here, and what went in and out of each topic of `image`.
+    /// Returns a snapshot of every hosted partition, and the traffic totals of each topic in
+    /// `image`.
     pub(crate) fn survey(
         &self,
         image: &MetadataImage,
@@ -146,12 +147,12 @@ impl Partitions {
         (views, totals)
     }
 
-    /// Counts bytes that are sent to a client or, with `follower`, to another broker.
+    /// Counts bytes sent to a client or, with `follower`, to another broker.
     pub fn note_sent(&self, partition: &TopicPartition, bytes: u32, follower: bool) {
         if let Some(cell) = self.cells.get(partition) {
             let Traffic { bytes_out, replicated_out, .. } = &*cell.traffic;
             let counter = if follower { replicated_out } else { bytes_out };
-            // whichever core answers
+            // Any core may send the response, so the add must be atomic.
             counter.fetch_add(u64::from(bytes), Ordering::Relaxed);
         }
     }

@@ -1,7 +1,7 @@
-//! Who waits for a partition to have more: long polls, and brokers that follow it.
+//! Watchers that wait for new records in a partition: long polls and followers.
 //!
-//! A long poll is shared by the partitions that a request watches, and over with it. A follower's
-//! watchers stay from one request to the next.
+//! A long poll is shared by all partitions that a request watches and ends with that request. A
+//! follower's watchers persist across requests.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::runtime::serial;
 
-/// What one fetch request waits for: that many bytes, over all its partitions.
+/// The wait of one fetch request for a number of bytes, summed over all its partitions.
 #[derive(Debug)]
 pub struct FetchWait {
-    /// Drawn from a row, as places in memory would differ from one run of a simulation to the next.
+    /// A serial number; a memory address would differ between runs of a simulation.
     id: u64,
     state: Mutex<State>,
 }
@@ -22,25 +22,25 @@ pub struct FetchWait {
 #[derive(Debug)]
 struct State {
     missing: u64,
-    /// Partitions of the request that have news, by index.
+    /// The indexes of the request's partitions that have changed.
     dirty: Vec<u32>,
-    /// The partition that ended the wait: its watcher is gone.
+    /// The partition that ended the wait; its watcher is already removed.
     ended_by: Option<u32>,
     wake: Option<oneshot::Sender<()>>,
 }
 
-/// What a wait came to.
+/// The outcome of a wait.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Waited {
-    /// Which partitions have news, by index, each once.
+    /// The indexes of the partitions that have changed, without duplicates.
     pub news: Vec<u32>,
-    /// The partition that has no watcher any more, as it ended the wait.
+    /// The partition that ended the wait; its watcher is already removed.
     pub ended_by: Option<u32>,
 }
 
 impl FetchWait {
-    /// Waits for `missing` more bytes; the receiver resolves when they are there, or when a
-    /// partition says that waiting is over.
+    /// Starts a wait for `missing` more bytes. The receiver resolves when they are available or
+    /// when a partition ends the wait.
     #[must_use]
     pub fn new(missing: u64) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (wake, woken) = oneshot::channel();
@@ -48,8 +48,8 @@ impl FetchWait {
         (Arc::new(Self { id: serial(), state: Mutex::new(state) }), woken)
     }
 
-    /// Ends the wait. Partitions whose watchers may still be parked are to be told with an
-    /// [`Unwatch`](super::messages::Unwatch), unless the deadline has passed.
+    /// Ends the wait. Unless the deadline has passed, send an [`Unwatch`](super::messages::Unwatch)
+    /// to each partition whose watcher may still be parked.
     #[must_use]
     pub fn close(&self) -> Waited {
         let mut state = self.state.lock();
@@ -60,7 +60,7 @@ impl FetchWait {
         Waited { news, ended_by: state.ended_by }
     }
 
-    /// Tells this wait from all others that anybody still knows of.
+    /// Returns the unique id of this wait.
     pub(super) fn id(&self) -> RequestId {
         RequestId(self.id)
     }
@@ -77,38 +77,39 @@ impl FetchWait {
         }
         state.ended_by = Some(index);
         if let Some(wake) = state.wake.take() {
-            // the request may have given up meanwhile
+            // The request may have timed out in the meantime.
             let _ = wake.send(());
         }
         false
     }
 }
 
-/// A fetch request's eye on one partition.
+/// A fetch request's watch on one partition.
 #[derive(Clone, Debug)]
 pub struct FetchWatcher {
-    /// The request.
+    /// The request's shared wait.
     pub wait: Arc<FetchWait>,
-    /// Which of its partitions.
+    /// The partition's index in the request.
     pub index: u32,
-    /// When it gives up, in monotonic milliseconds.
+    /// The deadline, in monotonic milliseconds.
     pub deadline_ms: u64,
 }
 
 impl FetchWatcher {
-    /// That many bytes have become readable; true if the request waits for more.
+    /// Reports newly readable bytes. Returns true if the request keeps waiting.
     #[must_use]
     pub fn more(&self, bytes: u64) -> bool {
         self.wait.note(self.index, Some(bytes))
     }
 
-    /// The partition is not what it was: the request must look at once.
+    /// Reports that the partition's state has changed, which wakes the request immediately.
     pub fn moved(&self) {
         self.wait.note(self.index, None);
     }
 }
 
-/// Which partitions of a follower's session have news: their numbers, and those of their watchers.
+/// The changed partitions of a follower's session: each entry is a partition number and the serial
+/// of its watcher.
 #[derive(Debug)]
 pub(crate) struct News {
     id: u64,
@@ -123,31 +124,31 @@ impl Default for News {
 }
 
 impl News {
-    /// What has come since it was taken last.
+    /// Takes the entries added since the last call.
     pub(crate) fn take(&self) -> Vec<(u32, u32)> {
         std::mem::take(&mut *self.noted.lock())
     }
 
-    /// Waits until there is some.
+    /// Waits until an entry is added.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }
 }
 
-/// A follower's eye on one partition. It tells when it is dropped: when there is more, when the
-/// partition is not what it was, and when its actor has died.
+/// A follower's watch on one partition. It notifies on drop: when there are new records, when the
+/// partition's state changes, and when the partition's actor dies.
 #[derive(Debug)]
 pub(crate) struct FollowerWatcher {
-    /// Where it tells.
+    /// The session's list to notify.
     pub(crate) news: Arc<News>,
     /// The partition's number in the session.
     pub(crate) number: u32,
-    /// Its own.
+    /// This watcher's serial number.
     pub(crate) serial: u32,
 }
 
 impl FollowerWatcher {
-    /// The follower has one watcher in a partition: this names whose it is.
+    /// Returns the session's id; a session has one watcher per partition.
     pub(super) fn id(&self) -> RequestId {
         RequestId(self.news.id)
     }
@@ -160,7 +161,7 @@ impl Drop for FollowerWatcher {
     }
 }
 
-/// Whoever waits for a partition.
+/// Either kind of watcher on a partition.
 #[derive(Debug)]
 pub(super) enum Watcher {
     Fetch(FetchWatcher),

@@ -1,4 +1,4 @@
-//! Work that blocks, on threads that may.
+//! Runs blocking work on worker threads.
 
 use std::error::Error;
 use std::fmt;
@@ -13,12 +13,12 @@ use super::world::work_time;
 use super::{Clock, Cores};
 
 thread_local! {
-    /// The helpers of a thread that is no guest's.
+    /// This thread's workers, used unless a guest core is running.
     static HELPERS: OfThread = OfThread::default();
 }
 
-/// The end of a core waits for its helpers. That of another thread does not: the process may be
-/// about to exit.
+/// A thread's worker pool. A core waits for its workers when it exits; any other thread does not,
+/// because the process may be about to exit.
 struct OfThread(Helpers);
 
 impl Default for OfThread {
@@ -35,20 +35,20 @@ impl Drop for OfThread {
     }
 }
 
-/// Work did not come to its end: it panicked, or the thread that asked for it was about to end.
+/// Blocking work did not complete: it panicked, or the calling thread was exiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotDone;
 
 impl fmt::Display for NotDone {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("work on another thread panicked")
+        f.write_str("a task on a worker thread panicked")
     }
 }
 
 impl Error for NotDone {}
 
-/// Runs `f` on a thread that may block, by the clock of this one. It is done even if nobody waits
-/// for it, and the end of its core waits for it. While the system gives no thread it waits.
+/// Runs `f` on a worker thread, with this thread's clock. It runs even if the future is dropped,
+/// and its core waits for it at shutdown. If no thread can be spawned, it stays queued.
 ///
 /// # Errors
 /// `f` panicked.
@@ -63,7 +63,7 @@ pub fn blocking<T: Send + 'static>(
         drop(sender.send(Done { value: f(), _lease: lease }));
     };
     if let Some(time) = work_time() {
-        // the work of a simulation: what panics in it ends alone, as on a thread
+        // In a simulation, run the work on this thread and contain its panic as a worker would.
         let work = move || drop(catch_unwind(AssertUnwindSafe(work)));
         actix_rt::spawn(async move {
             tokio::time::sleep(time).await;
@@ -73,14 +73,14 @@ pub fn blocking<T: Send + 'static>(
     }
     match hold {
         Some(hold) => hold.helpers().run(work),
-        // a thread on its way out has none any more: the work is dropped
+        // An exiting thread has no workers left, so the work is dropped.
         None => _ = HELPERS.try_with(|helpers| helpers.0.run(work)),
     }
     Done::taken(receiver)
 }
 
-/// What came of it. The lease is given back behind the value, which may hold files and which
-/// nobody may be there to take.
+/// The result of blocking work. The keep-alive is dropped after the value, which may hold files and
+/// may never be received.
 struct Done<T> {
     value: T,
     _lease: Option<Lease>,

@@ -1,9 +1,9 @@
-//! The one place that reads the clocks; everything else is handed a [`Tick`].
+//! The only place that reads the clocks; everything else is passed a [`Tick`].
 //!
-//! A broker goes by the system's clocks. One that is made for a test may go by a clock of its own,
-//! which the test can advance. A [`Clock`] belongs to the threads of its broker's cores, for good
-//! or, where a broker is the guest of another's arbiter, while it has its turn, and to those that
-//! do blocking work for them: [`now`] asks the thread it runs on.
+//! A broker uses the system clocks, but in a test it may have a virtual clock that the test can
+//! advance. A [`Clock`] is thread-local: it is set on the broker's core threads (permanently, or
+//! during each poll for a guest on another arbiter) and on their worker threads. [`now`] reads the
+//! clock of the calling thread.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -22,18 +22,18 @@ use tokio::sync::Notify;
 static ORIGIN_MS: OnceLock<i64> = OnceLock::new();
 
 thread_local! {
-    /// Empty where the system's clocks count, as on every thread of a broker in service.
+    /// This thread's virtual clock; `None` for the system clocks, as always in production.
     static HELD: RefCell<Option<Arc<Held>>> = const { RefCell::new(None) };
 }
 
-/// Reads both clocks, as they are on this thread.
+/// Reads this thread's monotonic and wall clocks.
 #[must_use]
 pub fn now() -> Tick {
     let held = HELD.try_with(|held| held.borrow().as_ref().map(|held| held.now()));
     held.ok().flatten().unwrap_or_else(system_now)
 }
 
-/// Reads the monotonic clock of this thread alone, in milliseconds since some moment of this
+/// Reads only this thread's monotonic clock, in milliseconds since an arbitrary point in this
 /// process.
 #[must_use]
 pub fn monotonic_ms() -> u64 {
@@ -50,7 +50,8 @@ fn system_monotonic_ms() -> u64 {
     (read_ms(ClockId::Monotonic) - origin_ms).unsigned_abs()
 }
 
-/// A request reads the clocks several times, and `Instant`'s arithmetic costs more than a reading.
+/// Reads a clock directly: a request reads the time often, and `Instant` arithmetic costs more than
+/// the read.
 #[expect(clippy::disallowed_methods, reason = "this is where the time comes from")]
 fn read_ms(clock: ClockId) -> i64 {
     let time = clock_gettime(clock);
@@ -61,31 +62,31 @@ fn whole_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The time that one broker goes by. Clones are the same clock.
+/// The clock of one broker. Clones share the same clock.
 #[derive(Clone, Default)]
 pub struct Clock(Option<Arc<Held>>);
 
 impl Clock {
-    /// The system's clocks.
+    /// The system clocks.
     #[must_use]
     pub fn system() -> Self {
         Self(None)
     }
 
-    /// Goes like the system's clocks, and can be advanced.
+    /// A clock that follows the system clocks and can also be advanced.
     #[must_use]
     pub fn flowing() -> Self {
         Self(Some(Arc::new(Held::new(Pace::System))))
     }
 
-    /// Stands still at the present, and can be advanced.
+    /// A clock that is frozen at the current time and moves only when advanced.
     #[must_use]
     pub fn still() -> Self {
         Self(Some(Arc::new(Held::new(Pace::Still(system_now())))))
     }
 
-    /// Goes by the time of the runtime this is called in, and shows `at` now: for a simulation,
-    /// whose runtime has a time of its own.
+    /// A clock that follows the current tokio runtime's time, starting at `at`. Used by the
+    /// simulation, whose runtime has virtual time.
     #[must_use]
     pub(super) fn of_runtime(at: Tick) -> Self {
         let pace = Pace::Runtime { begun: tokio::time::Instant::now(), at };
@@ -97,61 +98,61 @@ impl Clock {
         Self(HELD.try_with(|held| held.borrow().clone()).ok().flatten())
     }
 
-    /// Makes this the clock of the thread, for good.
+    /// Makes this the thread's clock permanently.
     pub(super) fn enter(&self) {
         HELD.set(self.0.clone());
     }
 
-    /// Makes this the clock of the thread, until the turn is dropped.
+    /// Makes this the thread's clock until the guard is dropped.
     pub(super) fn turn(&self) -> ClockTurn {
-        // the thread may be on its way out
+        // The thread may be exiting.
         ClockTurn(HELD.try_with(|held| held.replace(self.0.clone())).ok().flatten())
     }
 
-    /// Another clock that shows the same, for a machine of a simulation.
+    /// Returns a separate clock with the same time source, for one simulated machine.
     #[must_use]
     pub(super) fn of_machine(&self, machine: u8) -> Self {
         Self(self.0.as_ref().map(|held| Arc::new(Held { machine, ..Held::new(held.pace) })))
     }
 
-    /// The machine of a simulation that goes by it; 0 for none.
+    /// The simulated machine that uses this clock; 0 for none.
     pub(super) fn machine(&self) -> u8 {
         self.0.as_ref().map_or(0, |held| held.machine)
     }
 
-    /// Lets nobody who goes by this clock do anything for `duration`, as when a machine is paused.
+    /// Suspends everything that uses this clock for `duration`, as if the machine were paused.
     pub(super) fn halt(&self, duration: Duration) {
         if let Some(held) = &self.0 {
             *held.halted.lock() = Some(tokio::time::Instant::now() + duration);
         }
     }
 
-    /// From now on blocking work of whoever goes by this clock takes `times` as long.
+    /// Makes blocking work under this clock take `times` as long.
     pub(super) fn slow(&self, times: u32) {
         if let Some(held) = &self.0 {
             held.slowness.store(times.max(1), Ordering::Relaxed);
         }
     }
 
-    /// From now on its time of day is wrong by so much.
+    /// Sets the wall clock skew in milliseconds.
     pub(super) fn skew(&self, by_ms: i64) {
         if let Some(held) = &self.0 {
             held.skew_ms.store(by_ms, Ordering::Relaxed);
         }
     }
 
-    /// How many times as long blocking work takes.
+    /// The slowdown factor for blocking work.
     pub(super) fn slowness(&self) -> u32 {
         self.0.as_ref().map_or(1, |held| held.slowness.load(Ordering::Relaxed))
     }
 
-    /// Until when nobody who goes by it does anything.
+    /// Returns the end of the current pause, if any.
     pub(super) fn halted(&self) -> Option<tokio::time::Instant> {
         let until = (*self.0.as_ref()?.halted.lock())?;
         (until > tokio::time::Instant::now()).then_some(until)
     }
 
-    /// Whether it can be advanced.
+    /// Whether the clock can be advanced.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.held().is_some()
@@ -161,20 +162,20 @@ impl Clock {
         self.0.as_ref().filter(|held| !matches!(held.pace, Pace::Runtime { .. }))
     }
 
-    /// Reads it.
+    /// Reads the monotonic and wall time.
     #[must_use]
     pub fn now(&self) -> Tick {
         self.0.as_ref().map_or_else(system_now, |held| held.now())
     }
 
-    /// Reads its monotonic part alone.
+    /// Reads only the monotonic time.
     #[must_use]
     pub fn monotonic_ms(&self) -> u64 {
         self.0.as_ref().map_or_else(system_monotonic_ms, |held| held.monotonic_ms())
     }
 
-    /// Lets `duration`, in whole milliseconds, pass at once, and waits until every timer of the
-    /// broker's own threads that is due by then has fired. Nothing happens to the system's clocks.
+    /// Advances the clock by `duration` in whole milliseconds, and waits until every due timer on
+    /// the broker's threads has fired. Does nothing for the system clock.
     pub async fn advance(&self, duration: Duration) {
         if let Some(held) = self.held() {
             held.advance(whole_ms(duration));
@@ -190,7 +191,7 @@ impl Clock {
         }
     }
 
-    /// Waits for `future`, until `duration` has passed.
+    /// Awaits `future`; returns `None` if `duration` passes first.
     pub async fn timeout<F: Future>(&self, duration: Duration, future: F) -> Option<F::Output> {
         match self.held() {
             None => tokio::time::timeout(duration, future).await.ok(),
@@ -214,7 +215,7 @@ impl fmt::Debug for Clock {
     }
 }
 
-/// While it lasts, another clock counts on the thread; then the one before again.
+/// Restores the thread's previous clock on drop.
 pub(super) struct ClockTurn(Option<Arc<Held>>);
 
 impl Drop for ClockTurn {
@@ -224,14 +225,14 @@ impl Drop for ClockTurn {
     }
 }
 
-/// How a clock goes, advances left out.
+/// The time source of a clock, excluding manual advances.
 #[derive(Clone, Copy)]
 enum Pace {
-    /// Like the system's clocks.
+    /// The system clocks.
     System,
-    /// Not at all.
+    /// A fixed time.
     Still(Tick),
-    /// Like the time of a runtime.
+    /// The time of a tokio runtime.
     Runtime { begun: tokio::time::Instant, at: Tick },
 }
 
@@ -245,21 +246,21 @@ impl Pace {
     }
 }
 
-/// A clock that is not the system's.
+/// The state of a clock other than the system clock.
 struct Held {
     pace: Pace,
     advanced_ms: AtomicU64,
-    /// How far the time of day is ahead of the truth.
+    /// The wall clock skew; positive means ahead.
     skew_ms: AtomicI64,
     machine: u8,
     halted: Mutex<Option<tokio::time::Instant>>,
     slowness: AtomicU32,
     sleepers: Mutex<Sleepers>,
-    /// Notified when a sleeper has gone.
+    /// Notified when a sleeper is removed.
     fired: Notify,
 }
 
-/// Who waits for this clock.
+/// The tasks that sleep on this clock.
 #[derive(Default)]
 struct Sleepers {
     next: u64,
@@ -269,7 +270,7 @@ struct Sleepers {
 struct Sleeper {
     deadline_ms: u64,
     waker: Waker,
-    /// It sleeps on a thread of the broker, so it is certain to be polled soon.
+    /// Whether the task runs on one of the broker's threads and so is sure to be polled soon.
     own: bool,
 }
 
@@ -330,13 +331,13 @@ impl Held {
     }
 }
 
-/// Waits for a moment of a clock that can be advanced.
+/// A sleep on a clock that can be advanced.
 struct HeldSleep {
     clock: Arc<Held>,
     deadline_ms: u64,
-    /// Its place among the sleepers.
+    /// The key of this sleep in the clock's sleepers.
     id: Option<u64>,
-    /// What wakes it if nobody advances a clock that goes by itself.
+    /// The real timer that wakes the task if the clock ticks by itself and is not advanced.
     real: Option<Pin<Box<tokio::time::Sleep>>>,
 }
 

@@ -1,4 +1,4 @@
-//! Clocks that are advanced, and who sleeps by them.
+//! Tests of virtual clocks and of sleeping on them.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -21,7 +21,7 @@ fn a_still_clock_moves_only_when_it_is_told_to() {
         clock.advance(WEEK).await;
         assert_eq!(clock.now(), before.plus_ms(604_800_000));
         assert_eq!(clock.monotonic_ms(), clock.now().monotonic_ms);
-        // far more than there is
+        // A huge advance saturates.
         clock.advance(Duration::MAX).await;
         assert_eq!(clock.now().wall_ms, i64::MAX);
     });
@@ -54,7 +54,7 @@ fn sleepers_wake_when_their_time_has_come() {
         }
         let after = async |ms: u64| {
             clock.advance(Duration::from_millis(ms)).await;
-            // what was woken on this thread runs first
+            // Let the tasks that were woken on this thread run first.
             for _ in 0..4 {
                 tokio::task::yield_now().await;
             }
@@ -91,7 +91,7 @@ fn each_thread_has_the_clock_it_entered() {
     let clock = Clock::still();
     let other = move || {
         clock.enter();
-        let Clock(Some(held)) = &clock else { panic!("a held clock") };
+        let Clock(Some(held)) = &clock else { panic!("a virtual clock") };
         held.advance(604_800_000);
         assert_eq!((now(), monotonic_ms()), (clock.now(), clock.monotonic_ms()));
         assert!(Clock::here().is_held());

@@ -1,4 +1,4 @@
-//! The cores of a broker, on which all its actors live: threads of its own, or one that it shares.
+//! The cores (event loops) that run a broker's actors: dedicated threads, or one shared thread.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -15,20 +15,20 @@ use super::named;
 use super::threads::Threads;
 use super::{Clock, blocking};
 
-/// Room in the mailbox of an actor started without a guardian.
+/// The mailbox capacity of an unsupervised actor.
 const SMALL_MAILBOX: usize = 64;
 
 thread_local! {
     static HERE: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Says which core this thread is from now on; returns which it was.
+/// Sets this thread's core index and returns the previous one.
 pub(super) fn mark_core(core: Option<usize>) -> Option<usize> {
-    // the thread may be on its way out
+    // The thread may be exiting.
     HERE.try_with(|here| here.replace(core)).ok().flatten()
 }
 
-/// The cores.
+/// The event loops that run a broker's actors.
 pub struct Cores {
     place: Place,
     clock: Clock,
@@ -46,12 +46,12 @@ impl Cores {
     /// Must be called inside a running actix system.
     ///
     /// # Errors
-    /// A thread or its event loop could not be made.
+    /// A thread or its event loop could not be created.
     pub fn start(count: usize, pin: bool) -> io::Result<Self> {
         Self::start_by(Clock::system(), count, pin)
     }
 
-    /// [`Self::start`] with threads that go by `clock`.
+    /// Like [`Self::start`], with threads that use `clock`.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -60,9 +60,9 @@ impl Cores {
         Ok(Self { place: Place::Threads(threads), clock }.with_helpers())
     }
 
-    /// One core without a thread: its actors take turns with whatever else the arbiter of this
-    /// thread runs. When they have all ended, `leave` is called on this thread, to give back what
-    /// was kept for it.
+    /// Creates a single core without a thread: its actors share the current arbiter with its other
+    /// tasks. Once they have all stopped, `leave` is called on this thread to free thread-local
+    /// resources.
     ///
     /// # Errors
     /// No arbiter runs on this thread.
@@ -71,7 +71,8 @@ impl Cores {
         Ok(Self { place: Place::Guest(guest), clock }.with_helpers())
     }
 
-    /// Gives each core its first helper now, as the system may give no thread when one is needed.
+    /// Starts each core's first worker thread now, since spawning may fail later when one is
+    /// needed.
     fn with_helpers(self) -> Self {
         for core in 0..self.count() {
             self.run_on(core, || drop(blocking(|| ())));
@@ -79,7 +80,7 @@ impl Cores {
         self
     }
 
-    /// The clock its threads go by.
+    /// The clock that the cores use.
     #[must_use]
     pub fn clock(&self) -> &Clock {
         &self.clock
@@ -91,7 +92,7 @@ impl Cores {
         std::thread::available_parallelism().map_or(1, usize::from)
     }
 
-    /// How many cores there are.
+    /// Returns the number of cores.
     #[must_use]
     pub fn count(&self) -> usize {
         match &self.place {
@@ -100,14 +101,14 @@ impl Cores {
         }
     }
 
-    /// The core this thread is, or is while a guest of its arbiter has its turn; none on any other
-    /// thread.
+    /// Returns the index of the core running on this thread, including a guest core while it is
+    /// polled; otherwise `None`.
     #[must_use]
     pub fn here() -> Option<usize> {
         HERE.try_with(Cell::get).ok().flatten()
     }
 
-    /// How long a core has not been asleep, in all.
+    /// Returns the total time that a core has been busy.
     #[must_use]
     pub fn busy(&self, core: usize) -> Duration {
         match &self.place {
@@ -116,12 +117,11 @@ impl Cores {
         }
     }
 
-    /// The core that owns a partition, and the part of its log directory's storage that belongs
-    /// to it. Stable for a given number of cores.
+    /// Returns the core that owns a partition and its log. Stable for a given number of cores.
     #[must_use]
     pub fn core_of(&self, partition: &TopicPartition) -> usize {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&*partition.topic);
-        // neighbours of one topic go to different cores
+        // Consecutive partitions of a topic go to different cores.
         let spread = hash.wrapping_add(u64::from(partition.partition.unsigned_abs()));
         usize::try_from(spread % self.count() as u64).unwrap_or(0)
     }
@@ -137,7 +137,7 @@ impl Cores {
         addr
     }
 
-    /// Runs `f` on a core, soon. False if the core has stopped.
+    /// Schedules `f` on a core. Returns false if the core has stopped.
     pub fn run_on(&self, core: usize, f: impl FnOnce() + Send + 'static) -> bool {
         match &self.place {
             Place::Threads(threads) => threads.run_on(core, f),
@@ -145,8 +145,7 @@ impl Cores {
         }
     }
 
-    /// Runs `f` on a core and waits for what it returns; none if the core has stopped or `f`
-    /// panicked.
+    /// Runs `f` on a core and awaits its result; `None` if the core has stopped or `f` panicked.
     pub async fn call_on<T: Send + 'static>(
         &self,
         core: usize,
@@ -157,8 +156,8 @@ impl Cores {
         receiver.await.ok()
     }
 
-    /// Ends all actors and tasks of the cores, and their threads, and waits until they are gone.
-    /// Threads of its own cannot wait for themselves: not to be called from one of them.
+    /// Stops all actors, tasks and threads of the cores and waits for them. Must not be called from
+    /// a dedicated core thread, which cannot join itself.
     pub async fn stop(self: &Arc<Self>) {
         match &self.place {
             Place::Guest(guest) => guest.stop().await,

@@ -1,11 +1,11 @@
-//! Memory that clients hold: frames that arrive, requests that are worked on, answers that wait to
-//! be read. One budget bounds them all.
+//! The memory budget for clients: incoming frames, requests in progress, and responses waiting to
+//! be read.
 //!
-//! As long as half of the budget is free of them, everybody takes what is needed, and a counter is
-//! all that it costs. Beyond that, who needs more than a little asks for a whole [`Piece`] of the
-//! other half and waits for its turn: a quarter of the budget is kept for the frames of requests
-//! and a quarter for answers, so that neither can use up what the other needs. Who holds a piece
-//! needs no more of its kind, so it gets done, or its client is too slow and is sent away.
+//! While less than half of the budget is used, permits are taken freely and cost only a counter
+//! update. Beyond that, anything above a small allowance must queue for a [`MemoryGrant`] from the
+//! other half: a quarter of the budget is reserved for request frames and a quarter for responses,
+//! so that neither can starve the other. A grant covers the whole frame or response, so its holder
+//! either finishes or is disconnected as too slow.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -16,35 +16,35 @@ use ottla_core::base::{HashMap, PieceId, Rations};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// What a connection may always hold, as part of what it costs to be there. Most requests are no
-/// longer, so that they are served however short memory is.
+/// The bytes that a connection may always hold, as part of its fixed overhead. Most requests fit,
+/// so they are served even under memory pressure.
 pub const LITTLE: usize = 4 * 1024;
-/// Who holds or wants more than this leaves half of the common memory to others.
+/// A holder of more than this must leave half of the shared pool to others.
 const MUCH: u64 = 1024 * 1024;
-/// How often it may be said that memory is short.
+/// The minimum interval between low-memory warnings.
 const SAY_AGAIN_MS: u64 = 60_000;
 
-/// What a piece of memory is for.
+/// What a memory grant is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// The frame of a request.
     Request,
-    /// An answer.
+    /// A response.
     Answer,
 }
 
-/// The memory that clients may hold, shared by all connections.
+/// The memory budget, shared by all connections.
 #[derive(Debug)]
 pub struct Credits {
     limit: u64,
     used: AtomicU64,
     requests: Line,
     answers: Line,
-    /// When it was last said that memory is short.
+    /// The time of the last low-memory warning.
     said_ms: AtomicU64,
 }
 
-/// Who waits for a piece.
+/// The queue of waiters for a grant.
 #[derive(Debug)]
 struct Line {
     waiting: AtomicUsize,
@@ -64,7 +64,7 @@ impl Line {
         let result = change(rations, &mut given);
         self.waiting.store(rations.waiting(), Ordering::Relaxed);
         let woken: Vec<Waker> = given.iter().filter_map(|id| wakers.remove(id)).collect();
-        // whoever is woken may give back or ask at once
+        // Unlock first: a woken task may release or request memory immediately.
         drop(state);
         woken.into_iter().for_each(Waker::wake);
         result
@@ -72,7 +72,7 @@ impl Line {
 }
 
 impl Credits {
-    /// Credits for `limit` bytes.
+    /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: u64) -> Arc<Self> {
         Arc::new(Self {
@@ -84,39 +84,39 @@ impl Credits {
         })
     }
 
-    /// Bytes now held.
+    /// The bytes currently in use.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// The bytes that may be held together.
+    /// The total budget in bytes.
     #[must_use]
     pub fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// Whether who holds `held` bytes may take more without asking.
+    /// Whether a holder of `held` bytes may take more without a grant.
     #[must_use]
     pub fn has_room(&self, held: usize) -> bool {
         let share = if held as u64 > MUCH { 4 } else { 2 };
         self.used() < self.limit / share
     }
 
-    /// Whether what is kept for later should take no more room than it needs.
+    /// Whether memory is tight enough that retained buffers should be shrunk to fit.
     #[must_use]
     pub fn is_tight(&self) -> bool {
         self.used() >= self.limit / 4
     }
 
-    /// How many wait for memory.
+    /// Returns the number of waiters for memory.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.line(Purpose::Request).waiting.load(Ordering::Relaxed)
             + self.line(Purpose::Answer).waiting.load(Ordering::Relaxed)
     }
 
-    /// Whether it is time to say that memory is short; true once in a while.
+    /// Whether to log a low-memory warning now; rate-limited.
     #[must_use]
     pub fn may_say(&self, now_ms: u64) -> bool {
         let said = self.said_ms.load(Ordering::Relaxed);
@@ -135,14 +135,14 @@ impl Credits {
         MemoryPermit { credits: Arc::clone(self), bytes: 0, piece: None }
     }
 
-    /// Asks for a piece of what is kept for `purpose`.
+    /// Requests a grant from the reserve for `purpose`.
     #[must_use]
     pub fn ask(self: &Arc<Self>, purpose: Purpose, bytes: u64) -> Piece {
         let id = self.line(purpose).change(|rations, given| rations.on_ask(bytes, given));
         Piece { credits: Arc::clone(self), purpose, id, is_given: false }
     }
 
-    /// Takes `bytes` if they can be had without waiting.
+    /// Takes `bytes` if they are available without waiting.
     #[must_use]
     pub fn try_take(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
         let share = if bytes as u64 > MUCH { 4 } else { 2 };
@@ -154,7 +154,7 @@ impl Credits {
         Some(permit)
     }
 
-    /// Waits until there are `bytes` for `purpose`, and takes them.
+    /// Waits until `bytes` are available for `purpose`, and takes them.
     pub async fn take(self: &Arc<Self>, purpose: Purpose, bytes: usize) -> MemoryPermit {
         if let Some(permit) = self.try_take(bytes) {
             return permit;
@@ -181,12 +181,12 @@ impl Credits {
         }
     }
 
-    /// Gives what is free of the common memory to those who wait, half to either kind.
+    /// Distributes the free part of the shared pool to waiters, half to each queue.
     #[cold]
     fn share_out(&self, used: u64) {
         let spare = (self.limit / 2).saturating_sub(used) / 2;
         for line in [&self.requests, &self.answers] {
-            // every look at a line costs its lock: not for crumbs
+            // Checking a queue takes its lock, which is not worth it for small amounts.
             if spare > self.limit / 32 && line.waiting.load(Ordering::Relaxed) > 0 {
                 line.change(|rations, given| rations.on_spare(spare, given));
             }
@@ -194,7 +194,7 @@ impl Credits {
     }
 }
 
-/// A piece of memory that was asked for; given back, or not waited for any more, on drop.
+/// A requested memory grant. Dropping it releases the memory or cancels the request.
 #[derive(Debug)]
 pub struct Piece {
     credits: Arc<Credits>,
@@ -204,13 +204,13 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// Whether it was given, as far as [`Self::poll_given`] has found out.
+    /// Whether [`Self::poll_granted`] has seen the grant succeed.
     #[must_use]
     pub fn is_given(&self) -> bool {
         self.is_given
     }
 
-    /// Ready once the piece is given.
+    /// Ready once the memory is granted.
     pub fn poll_given(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if !self.is_given {
             let mut state = self.credits.line(self.purpose).state.lock();
@@ -236,8 +236,8 @@ impl Drop for Piece {
     }
 }
 
-/// Bytes counted in [`Credits`], given back on drop, and the piece they were promised from, if
-/// memory was short.
+/// Bytes counted against the [`MemoryBudget`] and released on drop, with the grant that backs them
+/// if memory was short.
 #[derive(Debug)]
 pub struct MemoryPermit {
     credits: Arc<Credits>,
@@ -246,7 +246,7 @@ pub struct MemoryPermit {
 }
 
 impl MemoryPermit {
-    /// Counts `bytes` in all from now on.
+    /// Resizes the permit to `bytes` in total.
     pub fn hold(&mut self, bytes: usize) {
         let bytes = bytes as u64;
         let before = std::mem::replace(&mut self.bytes, bytes);
@@ -257,18 +257,18 @@ impl MemoryPermit {
         }
     }
 
-    /// Keeps `piece` for as long as the bytes are held.
+    /// Keeps `grant` for as long as the bytes are held.
     pub fn attach(&mut self, piece: Piece) {
         self.piece = Some(Box::new(piece));
     }
 
-    /// Whether the bytes come from what others may wait for.
+    /// Whether the permit holds a grant, which others may be waiting for.
     #[must_use]
     pub fn is_rationed(&self) -> bool {
         self.piece.is_some()
     }
 
-    /// Bytes held.
+    /// The bytes held.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -281,8 +281,8 @@ impl Drop for MemoryPermit {
     }
 }
 
-/// What a request uses: its memory and that of its answer, and the instant it arrived. Freed after
-/// the last byte of its reply has left.
+/// The resources of one request: its memory permit, that of its response, and its arrival time.
+/// Dropped after the last byte of the response is sent.
 #[derive(Debug)]
 pub struct RequestTicket {
     memory: Option<MemoryPermit>,
@@ -291,13 +291,13 @@ pub struct RequestTicket {
 }
 
 impl RequestTicket {
-    /// A ticket for a request whose frame is paid for by `memory`.
+    /// Creates a ticket for a request whose frame is covered by `memory`.
     #[must_use]
     pub fn new(memory: MemoryPermit) -> Self {
         Self { memory: Some(memory), answer: None, arrived: Instant::now() }
     }
 
-    /// A ticket for a request that came from inside the process and holds no frame.
+    /// Creates a ticket for an in-process request, which has no frame.
     #[must_use]
     pub fn free() -> Self {
         Self { memory: None, answer: None, arrived: Instant::now() }
@@ -315,17 +315,17 @@ impl RequestTicket {
         self.memory.as_ref().map_or(0, MemoryPermit::bytes)
     }
 
-    /// The answer is paid for by `memory`.
+    /// Attaches the permit that covers the response.
     pub fn pay_answer(&mut self, memory: MemoryPermit) {
         self.answer = Some(Box::new(memory));
     }
 
-    /// What pays for the answer, if it was worth asking for.
+    /// Returns the response's permit, if it needed one.
     pub fn answer_mut(&mut self) -> Option<&mut MemoryPermit> {
         self.answer.as_deref_mut()
     }
 
-    /// Whether the answer is paid for.
+    /// Whether the response has a permit.
     #[must_use]
     pub fn has_paid_answer(&self) -> bool {
         self.answer.is_some()

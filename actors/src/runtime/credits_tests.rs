@@ -1,4 +1,4 @@
-//! Permits: who takes what it needs, who waits, and who is woken.
+//! Tests of memory permits: taking, waiting and waking.
 
 use std::future::Future;
 use std::pin::pin;
@@ -39,14 +39,14 @@ fn who_waits_is_woken_when_another_is_done() {
     let mut all = credits.permit();
     all.hold(900);
     let Poll::Ready(first) = pin!(credits.take(Purpose::Answer, 600)).poll(cx) else {
-        panic!("one large piece is always to be had");
+        panic!("one large grant is always available");
     };
     assert!(first.is_rationed());
     let mut second = Box::pin(credits.take(Purpose::Answer, 600));
     assert!(second.as_mut().poll(cx).is_pending() && second.as_mut().poll(cx).is_pending());
-    // what is kept for requests is not touched by answers
+    // Responses cannot use the reserve for requests.
     let Poll::Ready(request) = pin!(credits.take(Purpose::Request, 600)).poll(cx) else {
-        panic!("answers took what requests need");
+        panic!("responses used the reserve for requests");
     };
     assert_eq!((credits.waiting(), woken.0.load(Ordering::SeqCst)), (1, 0));
     drop(first);
@@ -69,7 +69,7 @@ fn common_memory_that_is_free_again_goes_to_who_waits() {
     assert!(large.poll_given(cx).is_ready() && next.poll_given(cx).is_pending());
     all.hold(0);
     assert!(next.poll_given(cx).is_ready());
-    // who gives up leaves the line
+    // Dropping a pending grant removes it from the queue.
     all.hold(900);
     let waits = credits.ask(Purpose::Request, 200);
     assert_eq!(credits.waiting(), 1);

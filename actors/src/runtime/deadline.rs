@@ -1,13 +1,13 @@
-//! One armed sleep for each actor, however many deadlines its machine holds.
+//! One timer per actor, however many deadlines its state machine has.
 //!
-//! actix polls every spawned item of an actor at each wake, so a timer for each waiter would make
-//! every message dearer. The machine keeps its deadlines in a timer wheel; the driver arms one
-//! sleep for the earliest and none when there is nothing to wait for.
+//! actix polls every spawned future of an actor on each wake, so a timer per waiter would make
+//! every message more expensive. The state machine keeps its deadlines in a timer wheel; the driver
+//! arms one timer for the earliest, and none if there are no deadlines.
 //!
-//! When the machine, or this thread, stood still for a while, deadlines passed that nobody could
-//! keep: what would have kept them lies in the sockets, unread. Where others are judged by their
-//! deadlines, a sleep that ends late is therefore followed by another, as long as the delay was,
-//! but no longer than [`LONGEST_GRACE`]. Whoever is alive is heard first.
+//! If the host or this thread stalls, deadlines expire while the heartbeats that would have met
+//! them sit unread in the sockets. Where deadlines decide whether peers are alive, a late timer is
+//! therefore followed by a grace period as long as the stall, at most [`MAX_GRACE`], so that live
+//! peers are heard first.
 
 use std::future::Future;
 use std::time::Duration;
@@ -18,21 +18,20 @@ use tokio::time::Instant;
 use super::clock::{Clock, monotonic_ms};
 use super::timers::run_later;
 
-/// A sleep that ends later than this shows that nothing ran.
+/// A timer that fires later than this indicates a stall.
 const STOOD_STILL: Duration = Duration::from_millis(250);
 
-/// How long those are waited for who could not be heard: they say something every three seconds, as
-/// Kafka's consumers do.
+/// The longest grace period: Kafka's consumers send a heartbeat every three seconds.
 const LONGEST_GRACE: Duration = Duration::from_secs(3);
 
-/// How often a machine that stands still again and again is waited for.
+/// The maximum number of consecutive grace periods, for a host that keeps stalling.
 const MOST_GRACES: u32 = 4;
 
 /// Wakes its actor when the earliest deadline is due.
 #[derive(Debug, Default)]
 pub struct DeadlineDriver {
     armed: Option<(u64, SpawnHandle)>,
-    /// How often a sleep that ended late is followed by another.
+    /// The number of grace periods allowed after a late timer.
     graces: u32,
 }
 
@@ -43,7 +42,7 @@ impl DeadlineDriver {
         Self::default()
     }
 
-    /// A driver of deadlines by which others are judged.
+    /// A driver with grace periods after stalls, for deadlines that decide whether peers are alive.
     #[must_use]
     pub fn patient() -> Self {
         Self { armed: None, graces: MOST_GRACES }
@@ -53,8 +52,8 @@ impl DeadlineDriver {
     /// [`now`](super::now)); `fire` calls [`fired`](Self::fired) first, advances its wheel and
     /// arms again.
     ///
-    /// An earlier sleep that is already armed stays: a wake that finds nothing due costs less
-    /// than arming anew whenever a deadline is taken back.
+    /// An earlier timer that is already armed is kept: a spurious wake costs less than re-arming
+    /// whenever a deadline is cancelled.
     pub fn arm<A>(
         &mut self,
         ctx: &mut Context<A>,
@@ -74,21 +73,20 @@ impl DeadlineDriver {
         self.armed = Some((next, sleep_through(ctx, delay, self.graces, fire)));
     }
 
-    /// Notes that the armed sleep has run out.
+    /// Records that the armed timer has fired.
     pub fn fired(&mut self) {
         self.armed = None;
     }
 }
 
-/// How long those are waited for who could not be heard while a sleep took longer than it should;
-/// not at all if it did not.
+/// Returns the grace period for a timer that fired late; `None` if it was on time.
 fn grace(begun: Instant, delay: Duration) -> Option<Duration> {
     let late = begun.elapsed().saturating_sub(delay);
     (late > STOOD_STILL).then(|| late.min(LONGEST_GRACE))
 }
 
-/// Waits for an answer from outside until `limit` has passed; longer if nothing ran meanwhile, as
-/// the answer may have come and not been read.
+/// Awaits an external response for at most `limit`, extended after a stall, since the response may
+/// have arrived unread.
 pub async fn heard_within<F: Future>(limit: Duration, answer: F) -> Option<F::Output> {
     let mut answer = std::pin::pin!(answer);
     let mut delay = limit;
@@ -102,7 +100,7 @@ pub async fn heard_within<F: Future>(limit: Duration, answer: F) -> Option<F::Ou
     None
 }
 
-/// Calls `fire` after `delay`, and after a while of grace if the sleep was longer than that.
+/// Calls `fire` after `delay`, plus a grace period if the timer fired late.
 fn sleep_through<A>(
     ctx: &mut Context<A>,
     delay: Duration,
@@ -113,7 +111,7 @@ where
     A: Actor<Context = Context<A>>,
 {
     let begun = Instant::now();
-    // the clock of a test leaps, and means it
+    // A test clock jumps on purpose; that is not a stall.
     let judged = graces > 0 && !Clock::here().is_held();
     run_later(ctx, delay, move |actor, ctx| match grace(begun, delay).filter(|_| judged) {
         Some(grace) => {

@@ -1,4 +1,4 @@
-//! Deadlines that passed while nothing ran.
+//! Tests of deadlines that expire during a stall.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{DeadlineDriver, heard_within};
 use crate::runtime::{monotonic_ms, tell};
 
-/// Somebody who has until a deadline to be heard.
+/// An actor that reports whether a heartbeat arrived before its deadline.
 struct Judge {
     driver: DeadlineDriver,
     heard: bool,
@@ -29,7 +29,7 @@ impl Actor for Judge {
     }
 }
 
-/// Test → judge, tell: here I am.
+/// Test → judge, tell: a heartbeat.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Here;
@@ -42,7 +42,7 @@ impl Handler<Here> for Judge {
     }
 }
 
-/// Nothing else runs on this thread meanwhile.
+/// Stalls this thread, so that nothing else runs on it.
 fn stand_still(duration: Duration) {
     let begun = Instant::now();
     while begun.elapsed() < duration {
@@ -56,11 +56,11 @@ fn who_could_not_be_heard_is_heard_before_the_verdict() {
         let (verdict, told) = oneshot::channel();
         let driver = DeadlineDriver::patient();
         let judge = Judge { driver, heard: false, verdict: Some(verdict) }.start();
-        // it has begun to wait
+        // Let the actor arm its timer.
         tokio::task::yield_now().await;
         tokio::task::yield_now().await;
         stand_still(Duration::from_millis(600));
-        // the deadline is long past, and the first thing that happens is that it is noticed
+        // The deadline has long passed, and the timer fires before the heartbeat is sent.
         tokio::time::sleep(Duration::from_millis(1)).await;
         tell(&judge, Here);
         assert_eq!(told.await, Ok(true));

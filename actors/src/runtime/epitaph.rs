@@ -1,38 +1,39 @@
-//! Why an actor ended, told by a field that outlives its panic, and what follows from it.
+//! Exit reasons of actors, the drop guard that reports them even after a panic, and the
+//! supervisor's reactions.
 
 use std::fmt;
 
-/// Why an actor ended. What its guardian does about it is said by [`reaction`](Self::reaction).
+/// Why an actor exited. [`reaction`](Self::reaction) says what its supervisor does about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ExitReason {
-    /// It was told to stop, or nobody needed it any more.
+    /// The actor was told to stop, or was no longer needed.
     Asked,
-    /// Another broker leads its partition now.
+    /// Another broker has become the leader of the actor's partition.
     LeadershipLost,
-    /// Its log cannot be written, read or understood: built anew it would end the same way.
+    /// The actor's log cannot be written, read or parsed; a restart would fail the same way.
     DiskFailed,
-    /// Its code panicked.
+    /// The actor panicked.
     Panicked,
-    /// What it works with has ended, or cannot be had now.
+    /// A dependency of the actor has stopped or is unavailable.
     UpstreamGone,
-    /// It ended and did not say why, which is a mistake in its code.
+    /// The actor stopped without setting a reason, which is a bug.
     Unexplained,
 }
 
-/// What a guardian does about the end of an actor.
+/// What a supervisor does when an actor exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reaction {
-    /// Nothing: whoever ended it has taken its route away.
+    /// Nothing: the code that stopped the actor has removed its route.
     Forget,
-    /// It is built anew from what is on disk, after a pause. If that happens too often it is given
-    /// up.
+    /// Restart the actor from its on-disk state after a backoff. Too many restarts fail it
+    /// permanently.
     Rebuild,
-    /// It is not built again: what follows is what its [`LastResort`](super::LastResort) says.
+    /// Skip the normal restart and apply the actor's [`LastResort`](super::LastResort).
     GiveUp,
 }
 
 impl ExitReason {
-    /// What follows.
+    /// Returns the supervisor's reaction to this reason.
     #[must_use]
     pub fn reaction(self) -> Reaction {
         match self {
@@ -46,33 +47,33 @@ impl ExitReason {
 impl fmt::Display for ExitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Asked => "it was asked to",
-            Self::LeadershipLost => "another broker leads its partition",
+            Self::Asked => "stop requested",
+            Self::LeadershipLost => "partition leadership lost",
             Self::DiskFailed => "its log failed",
             Self::Panicked => "it panicked",
-            Self::UpstreamGone => "what it works with has ended",
-            Self::Unexplained => "it did not say why",
+            Self::UpstreamGone => "a dependency stopped",
+            Self::Unexplained => "no reason given",
         })
     }
 }
 
-/// A field of every guarded actor: when the actor is dropped, it reports why.
+/// A field of every supervised actor that reports the exit reason when the actor is dropped.
 ///
-/// actix calls `stopped` while a panic unwinds, on half-changed state; only this field's drop
-/// tells the two apart. An actor that ends on purpose has to say so with [`because`](Self::because)
-/// before it stops.
+/// actix also calls `stopped` while a panic unwinds, on half-updated state; only this field's drop
+/// can tell a panic from a normal stop. An actor that stops on purpose must call
+/// [`set_reason`](Self::set_reason) first.
 pub struct Epitaph {
     reason: ExitReason,
     report: Option<Box<dyn FnOnce(ExitReason) + Send>>,
 }
 
 impl Epitaph {
-    /// An epitaph that hands the reason to `report`.
+    /// Creates a notice that passes the exit reason to `report`.
     pub fn new(report: impl FnOnce(ExitReason) + Send + 'static) -> Self {
         Self { reason: ExitReason::Unexplained, report: Some(Box::new(report)) }
     }
 
-    /// An epitaph nobody reads, for actors started without a guardian.
+    /// Creates a notice that reports nothing, for unsupervised actors.
     #[must_use]
     pub fn unread() -> Self {
         Self { reason: ExitReason::Unexplained, report: None }
@@ -95,6 +96,6 @@ impl Drop for Epitaph {
 
 impl fmt::Debug for Epitaph {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Epitaph").field("reason", &self.reason).finish_non_exhaustive()
+        f.debug_struct("ExitNotice").field("reason", &self.reason).finish_non_exhaustive()
     }
 }

@@ -1,8 +1,7 @@
-//! Ends of actors on purpose, for tests that show how the broker lives through them.
+//! Fault injection for actors, to test that the broker survives their failures.
 //!
-//! A fault names actors by how their names begin; the next of them that takes its turn panics,
-//! before or after it has worked off its mailbox. While no fault is armed this costs each turn one
-//! load of a flag.
+//! A fault selects actors by name prefix; the next one to be polled panics, before or after
+//! draining its mailbox. While no fault is armed, this costs one flag load per check.
 
 #[cfg(test)]
 use std::sync::Arc;
@@ -15,21 +14,21 @@ use super::ActorName;
 static ARMED: AtomicBool = AtomicBool::new(false);
 static FAULTS: Mutex<Vec<Fault>> = Mutex::new(Vec::new());
 
-/// When in its turn an actor panics.
+/// The point in a poll at which an actor panics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// With its mailbox unread.
+    /// Before it reads its mailbox.
     Before,
-    /// With its mailbox worked off.
+    /// After it has drained its mailbox.
     After,
 }
 
-/// What an actor does.
+/// The kind of injected failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// It panics.
+    /// The actor panics.
     Panic(Moment),
-    /// It is gone before its turn, without a word.
+    /// The actor exits before it is polled, without an exit reason.
     #[cfg(test)]
     Vanish,
 }
@@ -45,18 +44,18 @@ struct Fault {
     way: Way,
 }
 
-/// The next actor whose name begins with `name` panics in its next turn.
+/// Makes the next actor whose name begins with `name` panic when it is polled.
 pub fn panic_next(name: &str, moment: Moment) {
     arm(Fault { whom: Whom::Prefix(name.to_owned()), way: Way::Panic(moment) });
 }
 
-/// This very actor, or its next incarnation, ends in its next turn.
+/// Makes exactly this actor, or its next incarnation, fail when it is next polled.
 #[cfg(test)]
 pub(crate) fn end_this(name: &ActorName, way: Way) {
     arm(Fault { whom: Whom::This(Arc::clone(name)), way });
 }
 
-/// Whether [`end_this`] still waits for a turn of this actor.
+/// Whether a fault from [`inject`] is still pending for this actor.
 #[cfg(test)]
 pub(crate) fn is_armed(name: &ActorName) -> bool {
     FAULTS.lock().iter().any(|fault| fault.whom.is(name))
@@ -77,13 +76,14 @@ impl Whom {
     }
 }
 
-/// Whether every fault has struck.
+/// Whether every armed fault has triggered.
 #[must_use]
 pub fn all_struck() -> bool {
     FAULTS.lock().is_empty()
 }
 
-/// Panics if a fault is meant for this actor at this moment; true if it is to be gone.
+/// Triggers a fault that matches this actor and moment: panics, or returns true if the actor must
+/// exit.
 pub(super) fn strike(name: &ActorName, moment: Moment) -> bool {
     if !ARMED.load(Ordering::Relaxed) {
         return false;

@@ -1,12 +1,11 @@
-//! Starts actors and reacts to each way in which they end.
+//! The supervisor: starts actors and handles their exits.
 //!
-//! Why an actor ended is an [`ExitReason`], and what follows is its [`Reaction`]: it is forgotten,
-//! built anew, or given up. What giving up means differs from actor to actor, so nobody can start
-//! one without saying it, as a [`LastResort`].
+//! Each [`ExitReason`] maps to a [`Reaction`]: ignore, restart, or fail permanently. The meaning of
+//! a permanent failure differs between actors, so each must be started with a [`LastResort`].
 //!
-//! An actor that is built anew is a new value, from its factory, behind a new address that is
-//! published with a higher generation. actix's own `Supervisor` restarts an actor that stopped but
-//! not one that panicked, and it would keep the half-changed value.
+//! A restarted actor is a new value from its factory, behind a new address that is published with a
+//! higher generation. actix's own `Supervisor` restarts an actor that stopped but not one that
+//! panicked, and it would keep the half-updated value.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,27 +25,27 @@ use super::{
 type Factory<A> = Box<dyn Fn(&mut Context<A>, Epitaph) -> A + Send + Sync>;
 type Publish<A> = Box<dyn Fn(Route<A>) + Send + Sync>;
 
-/// What becomes of an actor's part of the broker when the actor cannot be kept running: its log
-/// failed, or it ended too often in a short time.
+/// What happens when an actor cannot be kept running, because its log failed or it exceeded the
+/// restart limit.
 pub enum LastResort {
-    /// It is built anew all the same, at the longest pause. For actors that hold nothing, so that
-    /// nothing they do can be wrong, and that may be well again later.
+    /// Keep restarting at the maximum backoff. For stateless actors, which can do no harm and may
+    /// recover later.
     KeepTrying,
-    /// Its part is offline. The function is called once, with the reason of the last end; from then
-    /// on whoever needs that part must get an answer that says so, not one to come back later.
+    /// Take the actor's component offline. The function is called once with the last exit reason;
+    /// after that, users of the component must get a permanent error, not a retriable one.
     Offline(Box<dyn Fn(ExitReason) + Send + Sync>),
-    /// The broker is nothing without it: it ends, so that something starts it again.
+    /// The actor is essential: report a fatal error, so that the broker stops and is restarted.
     EndBroker,
 }
 
 impl LastResort {
-    /// [`LastResort::Offline`], with what sees to it that everyone is told so.
+    /// Creates [`LastResort::Offline`] with the callback that marks the component offline.
     pub fn offline(offline: impl Fn(ExitReason) + Send + Sync + 'static) -> Self {
         Self::Offline(Box::new(offline))
     }
 }
 
-/// One actor to guard.
+/// The specification of one supervised actor.
 pub struct Child<A: Actor<Context = Context<A>>> {
     name: ActorName,
     core: usize,
@@ -57,7 +56,7 @@ pub struct Child<A: Actor<Context = Context<A>>> {
 }
 
 impl<A: Actor<Context = Context<A>>> Child<A> {
-    /// An actor called `name` that lives on `core`; `factory` runs there, at every start.
+    /// Describes an actor called `name` that runs on `core`; `factory` runs there at every start.
     pub fn new(
         name: impl Into<ActorName>,
         core: usize,
@@ -74,14 +73,14 @@ impl<A: Actor<Context = Context<A>>> Child<A> {
         }
     }
 
-    /// The room in its mailbox, instead of 1,024 messages.
+    /// Sets the mailbox capacity; the default is 1,024 messages.
     #[must_use]
     pub fn mailbox(mut self, capacity: usize) -> Self {
         self.mailbox = capacity;
         self
     }
 
-    /// Where its address is published, at every start and before the factory has run.
+    /// Sets the callback that publishes the address, at every start and before the factory runs.
     #[must_use]
     pub fn publish(mut self, publish: impl Fn(Route<A>) + Send + Sync + 'static) -> Self {
         self.publish = Box::new(publish);
@@ -89,10 +88,10 @@ impl<A: Actor<Context = Context<A>>> Child<A> {
     }
 }
 
-/// The bound on data messages is the permits; a mailbox only has to have room for them.
+/// Data messages are bounded by memory permits; a mailbox only needs enough capacity for them.
 const DEFAULT_MAILBOX: usize = 1_024;
 
-/// Starts actors and reacts to how they end.
+/// Starts actors and restarts them after failures.
 #[derive(Clone)]
 pub struct Guardian(Arc<Shared>);
 
@@ -102,13 +101,13 @@ struct Shared {
     closing: AtomicBool,
     lost: Lost,
     roster: Roster,
-    /// Every actor that was ever started, so that a test can end each.
+    /// Every actor that was ever started, so that a test can kill each.
     #[cfg(test)]
     children: Mutex<Vec<ActorName>>,
 }
 
 impl Guardian {
-    /// A guardian over `cores`.
+    /// Creates a supervisor for actors on `cores`.
     #[must_use]
     pub fn new(cores: Arc<Cores>, policy: RestartPolicy) -> Self {
         Self(Arc::new(Shared {
@@ -122,8 +121,8 @@ impl Guardian {
         }))
     }
 
-    /// Starts a child and guards it until it is asked to end, given up, or not wanted any more
-    /// because a [`Registry`](super::Registry) took its route away.
+    /// Starts a child and supervises it until it stops on request, fails permanently, or has its
+    /// route removed from a [`Registry`](super::Registry).
     pub fn start<A: Actor<Context = Context<A>>>(&self, child: Child<A>) -> Arc<Addr<A>> {
         #[cfg(test)]
         self.0.children.lock().push(Arc::clone(&child.name));
@@ -137,12 +136,12 @@ impl Guardian {
         start(&Arc::new(watch), Generation(1))
     }
 
-    /// From now on nothing is started again.
+    /// Disables all further restarts.
     pub fn close(&self) {
         self.0.closing.store(true, Ordering::Release);
     }
 
-    /// The cores it starts actors on.
+    /// The cores on which actors are started.
     #[must_use]
     pub fn cores(&self) -> &Arc<Cores> {
         &self.0.cores
@@ -154,24 +153,24 @@ impl Guardian {
         self.0.children.lock().clone()
     }
 
-    /// From now on measures how long the turns of actors take that it starts.
+    /// Enables poll time measurement for actors that are started afterwards.
     pub(crate) fn measure(&self) {
         self.0.roster.measure();
     }
 
-    /// What is known of its actors by kind, and how some of them ended lately.
+    /// Returns the statistics per actor kind, and the most recent failures.
     pub(crate) fn view(&self) -> (Vec<KindView>, Vec<ActorEnd>) {
         self.0.roster.view()
     }
 
-    /// Whether the broker of these actors can go on.
+    /// The broker's fatal error state.
     #[must_use]
     pub fn lost(&self) -> &Lost {
         &self.0.lost
     }
 }
 
-/// A child and its history.
+/// A supervised child and its restart history.
 struct Watch<A: Actor<Context = Context<A>>> {
     guardian: Arc<Shared>,
     kind: Arc<Kind>,
@@ -181,7 +180,7 @@ struct Watch<A: Actor<Context = Context<A>>> {
 }
 
 impl<A: Actor<Context = Context<A>>> Watch<A> {
-    /// Whether it is to run at all.
+    /// Whether the actor should still run.
     fn is_wanted(&self) -> bool {
         self.wanted.get() && !self.guardian.closing.load(Ordering::Acquire)
     }
@@ -197,7 +196,7 @@ fn start<A: Actor<Context = Context<A>>>(
     let wanted = watch.wanted.clone();
     (child.publish)(Route { addr: Arc::clone(&addr), generation, core: child.core, wanted });
     if !watch.wanted.get() {
-        // its route was taken away in this moment: who sends to it finds nobody
+        // The route was removed concurrently: return a dead address without starting the actor.
         return addr;
     }
     watch.kind.started();
@@ -223,10 +222,10 @@ fn ended<A: Actor<Context = Context<A>>>(
 ) {
     let name = &*watch.child.name;
     match reason.reaction() {
-        Reaction::Forget => tracing::debug!(actor = name, %reason, "actor ended"),
-        // its part is being stopped or deleted, or its core ends with all that lives there
+        Reaction::Forget => tracing::debug!(actor = name, %reason, "actor stopped"),
+        // The actor's component is being stopped or deleted, or its core is shutting down.
         _ if !watch.is_wanted() && reason != ExitReason::Panicked => {
-            tracing::debug!(actor = name, %reason, "actor ended with its part");
+            tracing::debug!(actor = name, %reason, "actor stopped with its component");
         }
         _ if !watch.is_wanted() => {
             tracing::error!(actor = name, "actor panicked while it was being stopped");
@@ -252,7 +251,7 @@ fn rebuild<A: Actor<Context = Context<A>>>(
     reason: ExitReason,
     pause_ms: u64,
 ) {
-    tracing::error!(actor = &*watch.child.name, %reason, pause_ms, "actor ended, building it anew");
+    tracing::error!(actor = &*watch.child.name, %reason, pause_ms, "actor failed, restarting it");
     let again = Arc::clone(watch);
     watch.guardian.cores.run_on(watch.child.core, move || {
         actix_rt::spawn(async move {
@@ -277,11 +276,11 @@ fn give_up<A: Actor<Context = Context<A>>>(
         }
         LastResort::Offline(offline) => {
             watch.kind.given_up();
-            tracing::error!(actor = name, %reason, "actor is given up, its part is offline");
+            tracing::error!(actor = name, %reason, "actor failed permanently, its component is offline");
             offline(reason);
         }
         LastResort::EndBroker => {
-            watch.guardian.lost.report(&format!("{name} cannot be kept running: {reason}"));
+            watch.guardian.lost.report(&format!("{name} failed permanently: {reason}"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Actors that end in every way there is, and what becomes of them.
+//! Tests of the supervisor's reaction to every exit reason.
 
 use std::future::Future;
 use std::sync::atomic::AtomicU64;
@@ -58,7 +58,7 @@ impl Handler<Panic> for Counter {
     type Result = ();
 
     fn handle(&mut self, _: Panic, _: &mut Self::Context) {
-        panic!("asked to");
+        panic!("injected panic");
     }
 }
 
@@ -87,7 +87,7 @@ struct Guarded {
 }
 
 impl Guarded {
-    /// Starts a counter whose factory panics at the builds `fails` names.
+    /// Starts a counter whose factory panics on the builds for which `fails` returns true.
     fn start(core: usize, guardian: &Guardian, fails: fn(u64) -> bool) -> Self {
         let routes = Arc::new(Mutex::new(Vec::new()));
         let offline = Arc::new(Mutex::new(Vec::new()));
@@ -132,13 +132,13 @@ impl Guarded {
     }
 }
 
-/// Keeps the names of different tests' actors apart.
+/// Returns a unique number, to keep the actor names of different tests apart.
 fn guardian_id() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Runs `test` on cores of both kinds: threads of their own, and the arbiter of the test.
+/// Runs `test` on both kinds of cores: dedicated threads, and the test's arbiter.
 fn run<F: Future<Output = ()>>(test: impl Fn(Guardian) -> F) {
     actix::System::new().block_on(async {
         let threads = Cores::start(2, false).unwrap();
@@ -182,7 +182,7 @@ fn an_actor_that_keeps_panicking_is_given_up_and_the_process_lives_on() {
         let doomed = Guarded::start(1, &guardian, |build| build > 1);
         tell(&doomed.latest().0, Panic);
         assert_eq!(doomed.until_offline().await, [ExitReason::Panicked]);
-        // the first build, and the five restarts that the limit allows
+        // The first start plus the five restarts that the limit allows.
         assert_eq!(doomed.built.load(Ordering::SeqCst), 6);
         assert_eq!(ask(&healthy.latest().0, Count).await.unwrap(), 1);
     });
@@ -262,7 +262,7 @@ fn an_actor_that_holds_nothing_is_tried_for_ever() {
         let built = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&built);
         let child = Child::new("stubborn", 0, LastResort::KeepTrying, move |_, epitaph| {
-            // longer than the limit of restarts, and then it is well again
+            // Fail more often than the restart limit allows, then recover.
             assert!(counted.fetch_add(1, Ordering::SeqCst) >= 8, "not yet");
             Counter { count: 0, parked: Vec::new(), epitaph }
         });
@@ -288,7 +288,7 @@ fn an_actor_whose_route_was_taken_away_does_not_come_back() {
         let addr = guardian.start(child.publish(move |route| published.publish(7, route)));
         assert_eq!(ask(&addr, Count).await.unwrap(), 1);
         tell(&addr, Panic);
-        // while it waits to be built again
+        // Remove the route during the restart backoff.
         until(|| !addr.connected()).await;
         assert!(routes.remove(&7).is_some());
         tokio::time::sleep(Duration::from_millis(60)).await;
@@ -313,7 +313,7 @@ fn a_closed_guardian_starts_nothing_again() {
         while addr.connected() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        // longer than the first pause
+        // Wait longer than the initial backoff.
         tokio::time::sleep(Duration::from_millis(60)).await;
         assert_eq!(child.built.load(Ordering::SeqCst), 1);
     });
@@ -333,7 +333,7 @@ fn an_injected_fault_hits_the_named_actor_once() {
             let addr = guardian.start(child);
             assert_eq!(ask(&addr, Count).await.unwrap(), 1);
             fault::panic_next(&name, moment);
-            // a message may still be worked off in the turn that is under way
+            // A message may still be handled in the poll that is already running.
             while ask(&addr, Count).await.is_ok() {}
             while built.load(Ordering::SeqCst) < 2 {
                 tokio::time::sleep(Duration::from_millis(2)).await;

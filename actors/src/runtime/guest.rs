@@ -1,10 +1,9 @@
-//! A core without a thread: the guest of an arbiter that runs other things as well.
+//! A guest core: a core without its own thread, hosted on an arbiter that also runs other tasks.
 //!
-//! All that lives on it is in one [`LocalSet`], which one task of the arbiter drives. What actors
-//! spawn while the set has its turn lands in the set, so dropping the set ends everything that is
-//! the guest's and nothing that is the host's. What a thread of its own would be marked with for
-//! good, the host's thread is marked with while the set has its turn: which core it is, whose time
-//! it goes by, and that a panic is the broker's.
+//! All of its tasks are in one [`LocalSet`], driven by one task of the arbiter. Tasks spawned while
+//! the set is polled join the set, so dropping it stops all of the guest's tasks and none of the
+//! host's. The thread-locals that a dedicated core sets permanently are set only while the set is
+//! polled: the core index, the clock, and panic logging.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -26,55 +25,55 @@ use super::cores::mark_core;
 use super::helpers::Helpers;
 use super::panics::mark_logged;
 
-/// The only core there is.
+/// The index of the only core.
 const CORE: usize = 0;
 
-/// Held by whatever the end of a guest must wait for.
+/// A token held by everything that a guest's shutdown must wait for.
 pub(super) type Lease = Arc<watch::Receiver<()>>;
 
 type Job = Box<dyn FnOnce() + Send>;
 
 thread_local! {
-    /// Of the guest whose turn it is.
+    /// The context of the guest that is being polled.
     static HOLD: RefCell<Option<Rc<Hold>>> = const { RefCell::new(None) };
 }
 
-/// What a guest's blocking work needs.
+/// The resources for a guest's blocking work.
 pub(super) struct Hold {
     helpers: Helpers,
-    /// Behind the helpers: it goes last.
+    /// Declared after the workers, so that it is dropped last.
     lease: Lease,
 }
 
 impl Hold {
-    /// The threads that do it.
+    /// The guest's worker threads.
     pub(super) fn helpers(&self) -> &Helpers {
         &self.helpers
     }
 
-    /// What it holds until it is done.
+    /// Returns a token for blocking work to hold until it is done.
     pub(super) fn lease(&self) -> Lease {
         Arc::clone(&self.lease)
     }
 }
 
-/// That of the guest whose turn it is on this thread; none on threads that are cores.
+/// Returns the context of the guest being polled on this thread; `None` on dedicated core threads.
 pub(super) fn hold() -> Option<Rc<Hold>> {
     HOLD.try_with(|hold| hold.borrow().clone()).ok().flatten()
 }
 
-/// The core, as other threads see it.
+/// The handle to a guest core, usable from any thread.
 pub(super) struct Guest {
-    /// As few as an arbiter's commands: starts of actors.
+    /// Unbounded, like an arbiter's command queue: jobs are few, mostly actor starts.
     jobs: mpsc::UnboundedSender<Job>,
     stop: Mutex<Option<oneshot::Sender<()>>>,
-    /// Closed when nobody holds a lease any more.
+    /// Closed once all keep-alive tokens are dropped.
     leases: watch::Sender<()>,
     host: tokio::runtime::Handle,
 }
 
 impl Guest {
-    /// Becomes a guest of the arbiter that runs on this thread. `leave` is called there at the end.
+    /// Starts a guest on this thread's arbiter. `leave` is called on this thread at shutdown.
     pub(super) fn start(clock: Clock, leave: fn()) -> io::Result<Self> {
         let none = || io::Error::other("no arbiter runs on this thread");
         Arbiter::try_current().ok_or_else(none)?;
@@ -97,46 +96,47 @@ impl Guest {
         Ok(Self { jobs, stop: Mutex::new(Some(stop)), leases, host })
     }
 
-    /// How long the thread it is a guest of has not been asleep, in all.
+    /// Returns the total time that the host thread has been busy.
     pub(super) fn busy(&self) -> Duration {
         self.host.metrics().worker_total_busy_duration(0)
     }
 
-    /// Runs `f` there, soon. False if the guest has left.
+    /// Schedules `f` on the guest. Returns false if it has stopped.
     pub(super) fn run(&self, f: impl FnOnce() + Send + 'static) -> bool {
         self.jobs.send(Box::new(f)).is_ok()
     }
 
-    /// Ends whatever lives on it, and waits until that and its blocking work is gone. From any
-    /// thread; on the guest's own, others get their turns meanwhile.
+    /// Stops the guest's tasks and waits for them and their blocking work. Callable from any
+    /// thread; on the host thread, other tasks keep running meanwhile.
     pub(super) async fn stop(&self) {
         if let Some(stop) = self.stop.lock().take() {
-            // an error means that it has left already
+            // An error means that the guest has already stopped.
             _ = stop.send(());
         }
         self.leases.closed().await;
     }
 }
 
-/// Runs jobs in the order in which they came; a panic of one is not the end of the others.
+/// Runs jobs in arrival order, each as its own task, so that a panic affects only one.
 async fn carry_out(mut queue: mpsc::UnboundedReceiver<Job>) {
     while let Some(job) = queue.recv().await {
         actix_rt::spawn(async { job() });
     }
 }
 
-/// The task that drives the set, until it is to stop or the arbiter ends.
+/// The task that drives the set until the guest is stopped or the arbiter exits.
 struct Stay {
-    /// None once it has been dropped.
+    /// The guest's tasks; `None` once dropped.
     set: Option<LocalSet>,
     stopped: oneshot::Receiver<()>,
     clock: Clock,
-    /// Ends when the clock's halt does.
+    /// The timer for the end of a simulated pause.
     halt: Option<Pin<Box<tokio::time::Sleep>>>,
     leave: fn(),
-    /// It was told to stop: who did so waits for the leases, and others get their turns meanwhile.
+    /// Whether a stop was requested. The caller then awaits the keep-alive tokens, so the drop need
+    /// not block.
     in_order: bool,
-    /// Behind the set: it goes last.
+    /// Declared after the set, so that it is dropped last.
     hold: Rc<Hold>,
 }
 
@@ -145,7 +145,7 @@ impl Future for Stay {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
-        // an error means that nobody can reach it any more
+        // An error means that the guest's handle was dropped, which also stops it.
         if Pin::new(&mut this.stopped).poll(cx).is_ready() {
             this.in_order = true;
             return Poll::Ready(());
@@ -168,14 +168,14 @@ impl Drop for Stay {
         drop(self.set.take());
         drop(turn);
         (self.leave)();
-        // where the arbiter itself ends, that waits for them
+        // If the arbiter itself is exiting, dropping the workers waits for them instead.
         if self.in_order {
             self.hold.helpers.let_go();
         }
     }
 }
 
-/// Marks the thread until dropped.
+/// Sets the guest's thread-locals until dropped.
 struct Turn {
     core: Option<usize>,
     logged: bool,
@@ -200,7 +200,7 @@ impl Drop for Turn {
         mark_core(self.core);
         mark_logged(self.logged);
         let outer = self.hold.take();
-        // the thread may be on its way out
+        // The thread may be exiting.
         drop(HOLD.try_with(|cell| cell.replace(outer)));
     }
 }

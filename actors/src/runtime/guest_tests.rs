@@ -1,4 +1,4 @@
-//! What is the guest's and what the host's, and what is left when the guest has gone.
+//! Tests of the isolation between a guest core and its host, and of the guest's shutdown.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -48,7 +48,7 @@ fn its_thread_is_a_core_only_while_it_has_its_turn() {
         assert_eq!(Cores::here(), None);
         assert!(!mark_logged(false), "the application's panics are not the broker's");
         assert!(hold().is_none());
-        // a task of the guest's is marked whenever it runs
+        // The thread-locals are set whenever a guest task runs.
         let (sender, seen) = oneshot::channel();
         cores.run_on(0, move || {
             actix_rt::spawn(async move {
@@ -70,8 +70,11 @@ fn jobs_run_in_order_and_one_that_panics_ends_alone() {
             let seen = Arc::clone(&seen);
             assert!(cores.run_on(0, move || seen.lock().push(number)));
         }
-        assert_eq!(cores.call_on(0, || assert!(mark_logged(false), "asked to")).await, Some(()));
-        let panicked: Option<()> = cores.call_on(0, || panic!("asked to")).await;
+        assert_eq!(
+            cores.call_on(0, || assert!(mark_logged(false), "panics are logged here")).await,
+            Some(())
+        );
+        let panicked: Option<()> = cores.call_on(0, || panic!("injected panic")).await;
         assert_eq!(panicked, None);
         assert_eq!(cores.call_on(0, || 7).await, Some(7));
         assert_eq!(*seen.lock(), (0..10).collect::<Vec<_>>());
@@ -96,9 +99,9 @@ fn stop_ends_its_tasks_and_waits_for_its_blocking_work() {
                 let _task = task;
                 let work = blocking(move || {
                     started.store(true, Ordering::SeqCst);
-                    // an error means that the test has failed elsewhere
+                    // An error means that the test has failed elsewhere.
                     _ = wait.recv();
-                    // what comes of it is dropped when nobody is left to take it
+                    // The result is dropped, because its receiver is gone.
                     job
                 });
                 _ = work.await;
@@ -119,9 +122,9 @@ fn stop_ends_its_tasks_and_waits_for_its_blocking_work() {
         assert_eq!(alive.load(Ordering::SeqCst), 0);
         assert!(!cores.run_on(0, || {}));
         assert_eq!(cores.call_on(0, || ()).await, None);
-        // again, to no effect
+        // A second stop does nothing.
         cores.stop().await;
-        assert!(!own.is_finished(), "a task of the host's has nothing to do with it");
+        assert!(!own.is_finished(), "the host's tasks are unaffected");
     });
 }
 
@@ -154,7 +157,8 @@ fn it_ends_with_its_arbiter() {
         let (task, jobs) = (Counted::new(&alive), [Counted::new(&alive), Counted::new(&alive)]);
         let spawn = move || {
             for job in jobs {
-                // the arbiter's end waits for what is under way: here until the task has gone
+                // The arbiter's exit waits for running work, which here lasts until the task is
+                // dropped.
                 drop(blocking(move || {
                     while job.0.load(Ordering::SeqCst) > 2 {
                         std::thread::yield_now();
@@ -192,7 +196,7 @@ fn guests_of_one_arbiter_have_each_their_own_time() {
                 _ = sender.send((monotonic_ms(), elsewhere.expect("no panic")));
             });
         });
-        // it is asleep
+        // Make sure that the task is sleeping.
         assert_eq!(guests[0].call_on(0, || ()).await, Some(()));
         tokio::task::yield_now().await;
         clocks[0].advance(week).await;

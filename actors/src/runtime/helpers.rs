@@ -1,13 +1,13 @@
-//! Threads of one core that may block.
+//! The worker threads of one core, for blocking work.
 //!
-//! A core never waits for one of them. The pool of the runtime's own does make it wait: its lock is
-//! handed over to the helper that was woken last, which on a busy machine has to wait for a
-//! processor first, and the core with it (0.1 to 1 ms, several hundred times a second beside a
-//! reader of old records).
+//! A core never waits for a worker. It would with tokio's blocking pool: that pool's lock is handed
+//! to the most recently woken thread, which on a busy machine must first wait for a CPU, and the
+//! core waits with it (0.1 to 1 ms, several hundred times a second while a consumer reads old
+//! records).
 //!
-//! One of them stays as long as the core, so that work can be done while the system gives no
-//! further thread. If there is none at all, work waits until one can be had. A thread that is no
-//! core has helpers only while it has work for them.
+//! One worker lives as long as its core, so that work proceeds even if no more threads can be
+//! spawned. If there is no worker at all, work is queued until one can be spawned. A thread that is
+//! not a core has workers only while it has work for them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,27 +18,27 @@ use std::time::Duration;
 
 use ottla_core::storage::let_thread_wait;
 
-/// A helper with nothing to do ends after so long, unless it is the only one of a core.
+/// An idle worker exits after this long, unless it is a core's last one.
 const IDLE: Duration = Duration::from_secs(2);
-/// Helpers of one core; more work than that waits.
+/// The maximum number of workers per core; further work is queued.
 const MOST: usize = 512;
-/// How often a thread is asked for while there is none.
+/// The backoff between spawn attempts while there is no worker.
 const AGAIN: Duration = Duration::from_millis(100);
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// The helpers of one core. Dropped, it waits until all work has been done.
+/// The worker pool of one core. Dropping it waits until all work is done.
 pub(super) struct Helpers {
     shared: Arc<Shared>,
     rules: Rules,
 }
 
-/// How many threads there are to be, and how one begins.
+/// The pool's limits and its function for spawning threads.
 #[derive(Clone, Copy)]
 struct Rules {
     idle: Duration,
     most: usize,
-    /// The last one stays.
+    /// Whether the last worker stays alive when idle.
     keep: bool,
     begin: fn(Work) -> io::Result<()>,
 }
@@ -53,12 +53,12 @@ struct Shared {
 #[derive(Default)]
 struct State {
     queue: VecDeque<Work>,
-    /// Helpers that wait for work, those included that have been woken and do not run yet.
+    /// The number of idle workers, including those that were woken but are not running yet.
     waiting: usize,
     threads: usize,
-    /// There is no thread, and a task that will start one.
+    /// Whether a task is retrying to spawn a worker because there is none.
     reviving: bool,
-    /// No more work comes.
+    /// Whether the pool is shutting down.
     closed: bool,
 }
 
@@ -68,19 +68,19 @@ impl Default for Helpers {
     }
 }
 
-/// Begins a thread.
-#[expect(clippy::disallowed_methods, reason = "a simulation has no helpers")]
+/// Spawns a worker thread.
+#[expect(clippy::disallowed_methods, reason = "a simulation has no worker threads")]
 fn begin(work: Work) -> io::Result<()> {
     std::thread::Builder::new().name("ottla-helper".into()).spawn(work).map(drop)
 }
 
 impl Helpers {
-    /// No helper yet. `keep` says whether the last one stays when there is no work.
+    /// Creates an empty pool. `keep` says whether the last worker stays alive when idle.
     pub(super) fn new(keep: bool) -> Self {
         Self { shared: Arc::default(), rules: Rules { idle: IDLE, most: MOST, keep, begin } }
     }
 
-    /// Has `work` done, soon. Work that panics ends alone.
+    /// Queues `work`. A panic in it does not affect other work.
     pub(super) fn run(&self, work: impl FnOnce() + Send + 'static) {
         let mut state = self.shared.lock();
         state.queue.push_back(Box::new(work));
@@ -94,7 +94,7 @@ impl Helpers {
         }
     }
 
-    /// Has them end once all work has been done, and does not wait for it.
+    /// Lets the workers exit once all work is done, without waiting for them.
     pub(super) fn let_go(&self) {
         self.shared.close();
     }
@@ -103,12 +103,12 @@ impl Helpers {
 impl Drop for Helpers {
     fn drop(&mut self) {
         if !self.shared.close() {
-            // They were let go before this.
+            // The workers were already detached.
             return;
         }
         let mut state = self.shared.lock();
         if state.threads == 0 && !state.queue.is_empty() {
-            // no thread could be had for it to the end
+            // No thread could ever be spawned, so run the queued work here.
             state.threads += 1;
             drop(state);
             self.shared.serve(self.rules);
@@ -125,14 +125,14 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// False if that was done before.
+    /// Closes the pool. Returns false if it was already closed.
     fn close(&self) -> bool {
         let before = std::mem::replace(&mut self.lock().closed, true);
         self.work.notify_all();
         !before
     }
 
-    /// Starts another helper. False if the system gives no thread just now.
+    /// Spawns another worker. Returns false if the system refuses a thread.
     fn add(self: &Arc<Self>, rules: Rules) -> bool {
         self.lock().threads += 1;
         let shared = Arc::clone(self);
@@ -146,20 +146,20 @@ impl Shared {
         false
     }
 
-    /// If there is work and nobody to do it, sees to it that somebody comes.
+    /// If work is queued and there is no worker, keeps retrying to spawn one.
     fn revive(self: &Arc<Self>, rules: Rules) {
         let mut state = self.lock();
         if state.threads > 0 || state.queue.is_empty() || state.reviving {
             return;
         }
-        // where no runtime is, the next work tries again
+        // Without a tokio runtime, the next submission retries.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         state.reviving = true;
         drop(state);
         let shared = Arc::clone(self);
         runtime.spawn(async move {
             loop {
-                // the process waits for the system, whatever the broker's clock says
+                // Use real time: this waits for the operating system, not for the broker's clock.
                 tokio::time::sleep(AGAIN).await;
                 let mut state = shared.lock();
                 if state.threads > 0 || state.queue.is_empty() {
@@ -178,7 +178,7 @@ impl Shared {
         loop {
             if let Some(work) = state.queue.pop_front() {
                 drop(state);
-                // the hook has told of a panic
+                // The panic hook has already reported any panic.
                 drop(catch_unwind(AssertUnwindSafe(work)));
                 state = self.lock();
                 continue;
@@ -206,15 +206,15 @@ impl Shared {
     }
 }
 
-/// Says that threads are short: the first time, and ever more seldom.
+/// Logs a failure to spawn a thread, with exponentially decreasing frequency.
 fn say_short(error: &io::Error) {
     static TIMES: AtomicU64 = AtomicU64::new(0);
     let times = TIMES.fetch_add(1, Ordering::Relaxed) + 1;
     if times.is_power_of_two() {
         tracing::warn!(
             %error, times,
-            "the system gives no further thread: work waits for those there are. Raise the limits \
-             on tasks (TasksMax, pids.max, ulimit -u), or end what else this user runs"
+            "cannot spawn a worker thread: work is queued for the existing ones. Raise the task \
+             limits (TasksMax, pids.max, ulimit -u), or stop other processes of this user"
         );
     }
 }

@@ -1,11 +1,11 @@
-//! Work is done, once, by as few threads as it takes, and waited for at the end.
+//! Tests that work runs exactly once, on as few threads as needed, and is awaited at shutdown.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 
 use super::*;
 
-/// Until `holds` of the helpers' state.
+/// Waits until `holds` is true of the pool's state.
 fn wait_for(helpers: &Helpers, holds: impl Fn(&State) -> bool) {
     while !holds(&helpers.shared.lock()) {
         std::thread::yield_now();
@@ -88,7 +88,7 @@ fn helpers_with_nothing_to_do_end_but_for_one_of_a_core() {
     }
 }
 
-/// Threads that the system still gives to [`scarce`].
+/// The number of threads that [`scarce`] may still spawn.
 static LEFT: AtomicUsize = AtomicUsize::new(0);
 
 fn scarce(work: Work) -> io::Result<()> {
@@ -116,7 +116,7 @@ fn work_waits_for_a_thread_and_is_done_at_the_latest_at_the_end() {
         for turn in 0..3 {
             assert_eq!(done.recv().await, Some(turn));
         }
-        // no other can be had, and none is needed
+        // No further thread can be spawned, and none is needed.
         helpers.run(move || sender.send(3).unwrap());
         assert_eq!(done.recv().await, Some(3));
     });

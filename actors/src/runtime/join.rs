@@ -1,4 +1,4 @@
-//! Gathers the answers of one request from several actors and wakes its asker once.
+//! Collects the replies of several actors to one request and wakes the caller once.
 
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ struct State<T> {
     done: Option<Done<T>>,
 }
 
-/// N slots; when the last is filled a closure is called, once, with all answers in slot order.
+/// N slots; when the last is filled, a closure is called once with all replies in slot order.
 pub struct Join<T>(Mutex<State<T>>);
 
 impl<T: Reply> Join<T> {
-    /// A join over `slots` answers. With no slots `done` is called at once.
+    /// Creates a join over `slots` replies. With no slots, `done` is called immediately.
     pub fn new(slots: usize, done: impl FnOnce(Vec<T>) + Send + 'static) -> Arc<Self> {
         let mut done: Option<Done<T>> = Some(Box::new(done));
         if slots == 0
@@ -30,7 +30,7 @@ impl<T: Reply> Join<T> {
         Arc::new(Self(Mutex::new(State { slots: empty, missing: slots, done })))
     }
 
-    /// The ports of a new join, one for each slot.
+    /// Creates a join and returns one reply port per slot.
     pub fn ports(
         slots: usize,
         done: impl FnOnce(Vec<T>) + Send + 'static,
@@ -39,7 +39,7 @@ impl<T: Reply> Join<T> {
         (0..slots).map(move |index| ReplyPort::slot(Arc::clone(&join), index))
     }
 
-    /// Fills slot `index`; a slot outside the join or already filled is left as it is.
+    /// Fills slot `index`. Does nothing if it is out of range or already filled.
     pub fn fill(&self, index: usize, value: T) {
         let mut state = self.0.lock();
         match state.slots.get_mut(index) {
@@ -52,7 +52,7 @@ impl<T: Reply> Join<T> {
         }
         let answers = std::mem::take(&mut state.slots).into_iter().flatten().collect();
         let done = state.done.take();
-        // the closure may answer ports of its own: never call it under the lock
+        // The closure may complete other ports, so never call it under the lock.
         drop(state);
         if let Some(done) = done {
             done(answers);

@@ -1,15 +1,15 @@
-//! The levels of this process's log lines, as far as they change while it runs.
+//! The log levels of this process that can be changed at run time.
 //!
-//! Who writes the lines is the program around the broker. If it gives away its levels here, clients
-//! can change them (KIP-412).
+//! Logging is set up by the host program. If it registers its levels here, clients can change them
+//! (KIP-412).
 
 use std::sync::OnceLock;
 
 /// Stands for all loggers without a level of their own, as in Kafka.
 pub const ROOT_LOGGER: &str = "root";
 
-/// What can have a level of its own: the module of a line begins with one of these, with dots, as
-/// Kafka's tools take no colons in names.
+/// The loggers that can have their own level: module prefixes, written with dots because Kafka's
+/// tools do not accept colons in names.
 pub const LOGGERS: [&str; 14] = [
     "openraft",
     "ottla",
@@ -27,27 +27,27 @@ pub const LOGGERS: [&str; 14] = [
     "ottla_core.storage",
 ];
 
-/// Whoever writes the log lines of this process.
+/// The interface to this process's log filter.
 pub trait LogLevels: Send + Sync {
     /// The level of [`ROOT_LOGGER`] or one of [`LOGGERS`], as `ottla_config::log_level` names it.
     fn level(&self, logger: &str) -> &'static str;
 
-    /// Gives a logger a level, or takes it back.
+    /// Sets a logger's level, or resets it with `None`.
     fn set(&self, logger: &str, level: Option<&'static str>);
 
-    /// `ottla.log.level` says this from now on.
+    /// Applies a new value of `ottla.log.level`.
     fn follow(&self, setting: &str);
 }
 
 static LEVELS: OnceLock<Box<dyn LogLevels>> = OnceLock::new();
 
-/// Lets brokers of this process change its log levels; the first who says so counts.
+/// Lets the brokers in this process change its log levels. Only the first call takes effect.
 pub fn share_log_levels(levels: Box<dyn LogLevels>) {
-    // the others write their lines as before
+    // Later registrations are ignored and keep their levels.
     _ = LEVELS.set(levels);
 }
 
-/// The log levels of this process, if they can change.
+/// Returns this process's log levels, if they can be changed.
 pub(crate) fn log_levels() -> Option<&'static dyn LogLevels> {
     LEVELS.get().map(|levels| &**levels)
 }

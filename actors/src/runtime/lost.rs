@@ -1,10 +1,10 @@
-//! The end of a broker that cannot go on, told to whoever can start it again.
+//! A broker's fatal error, reported to the code that can restart it.
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Whether a broker can go on, and why not. Clones are about the same broker.
+/// Holds a broker's fatal error, once there is one. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Lost(Arc<watch::Sender<Option<Arc<str>>>>);
 
@@ -15,32 +15,32 @@ impl Default for Lost {
 }
 
 impl Lost {
-    /// The broker cannot go on. The first reason stays.
+    /// Reports a fatal error. Only the first reason is kept.
     pub fn report(&self, why: &str) {
         self.0.send_if_modified(|told| {
             let first = told.is_none();
             if first {
-                tracing::error!(why, "the broker cannot go on and has to be started again");
+                tracing::error!(why, "fatal error: the broker must be restarted");
                 *told = Some(why.into());
             }
             first
         });
     }
 
-    /// Why the broker cannot go on, if that is so.
+    /// Returns the reason for the fatal error, if there was one.
     #[must_use]
     pub fn why(&self) -> Option<Arc<str>> {
         self.0.borrow().clone()
     }
 
-    /// Waits until the broker cannot go on, and says why.
+    /// Waits for a fatal error and returns its reason.
     pub async fn reported(&self) -> Arc<str> {
         let mut told = self.0.subscribe();
         loop {
             if let Some(why) = self.why() {
                 return why;
             }
-            // it fails only when nobody holds the sender, which this value does
+            // This fails only if the sender is dropped, and `self` holds it.
             _ = told.changed().await;
         }
     }

@@ -1,5 +1,5 @@
-//! The only room that touches arbiters and supervision: cores (threads of their own, or a guest on
-//! the caller's arbiter), the guardian, permits, the send forms, the clock and the timers.
+//! The only module that touches arbiters and supervision: cores (dedicated threads, or a guest on
+//! the caller's arbiter), the supervisor, memory permits, message sending, the clock and timers.
 
 mod blocking;
 mod clock;

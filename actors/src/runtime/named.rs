@@ -1,5 +1,5 @@
-//! Starts an actor on the current core and remembers, while it runs, whose turn it is: a panic
-//! says which actor it hit.
+//! Starts an actor on the current core and tracks which actor is being polled, so that a panic can
+//! name it.
 
 use std::any::type_name;
 use std::cell::RefCell;
@@ -12,7 +12,7 @@ use actix::dev::ContextFut;
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Actor, Addr, Context};
 
-/// Room in the mailbox of an actor started by its neighbour.
+/// The mailbox capacity of an actor started with `start_here`.
 const HERE_MAILBOX: usize = 16;
 
 use super::fault::{self, Moment};
@@ -25,15 +25,15 @@ thread_local! {
     static CURRENT: RefCell<Option<ActorName>> = const { RefCell::new(None) };
 }
 
-/// The actor whose code runs on this thread right now.
+/// Returns the actor that is currently running on this thread.
 #[must_use]
 pub fn current_actor() -> Option<ActorName> {
     CURRENT.try_with(|current| current.try_borrow().ok()?.clone()).ok().flatten()
 }
 
-/// A mailbox and the address that feeds it, before its actor exists.
+/// Creates a mailbox and its address before the actor exists.
 pub(super) fn mailbox<A: Actor>(capacity: usize) -> (Addr<A>, AddressReceiver<A>) {
-    // actix takes 0 for "unbounded"
+    // actix treats 0 as unbounded.
     let (sender, receiver) = channel(capacity.max(1));
     (Addr::new(sender), receiver)
 }
@@ -53,7 +53,7 @@ pub(super) fn run<A: Actor<Context = Context<A>>>(
     actix_rt::spawn(Named { name, stopwatch, future: Box::pin(context.into_future(actor)) });
 }
 
-/// Starts an actor on this thread's arbiter, unguarded.
+/// Starts an unsupervised actor on this thread's arbiter.
 pub fn start_here<A: Actor<Context = Context<A>>>(name: impl Into<ActorName>, actor: A) -> Addr<A> {
     let (addr, receiver) = mailbox(HERE_MAILBOX);
     run(name.into(), None, receiver, |_| actor);
@@ -65,7 +65,7 @@ pub(super) fn type_label<A>() -> ActorName {
     type_name::<A>().rsplit("::").next().unwrap_or("actor").into()
 }
 
-/// An actor's future, which says whose turn it is while it is polled.
+/// An actor's future, which sets the current actor while it is polled.
 struct Named<A: Actor<Context = Context<A>>> {
     name: ActorName,
     stopwatch: Option<Stopwatch>,
@@ -105,7 +105,7 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         let outer = self.0.take();
-        // the thread may be on its way out
+        // The thread may be exiting.
         drop(CURRENT.try_with(|current| current.replace(outer)));
     }
 }

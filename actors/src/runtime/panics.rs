@@ -1,4 +1,4 @@
-//! One log line for each panic on a core, with the actor it hit.
+//! Logs each panic on a core as one line, with the actor's name.
 
 use std::cell::Cell;
 use std::panic::{self, PanicHookInfo};
@@ -12,14 +12,14 @@ thread_local! {
     static ON_CORE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Says whether panics of this thread are logged from now on; returns whether they were.
+/// Sets whether panics on this thread are logged, and returns the previous value.
 pub(super) fn mark_logged(logged: bool) -> bool {
-    // the thread may be on its way out
+    // The thread may be exiting.
     ON_CORE.try_with(|on_core| on_core.replace(logged)).unwrap_or(false)
 }
 
-/// Logs panics of the cores, each as one line; those of other threads go to the hook that was
-/// there, which may be that of a program the broker is embedded in.
+/// Installs a hook that logs each panic on a core as one line. Panics on other threads go to the
+/// previous hook, which may belong to the embedding application.
 pub fn log_panics() {
     INSTALLED.call_once(|| {
         let others = panic::take_hook();

@@ -1,4 +1,4 @@
-//! Who answers for a key: addresses, published by the guardian and read by every core.
+//! Actor addresses by key, published by the supervisor and read by every core.
 
 use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use dashmap::DashMap;
 use foldhash::fast::FixedState;
 use ottla_core::base::Hashes;
 
-/// Counts the incarnations of an actor: grows by one each time its guardian starts it.
+/// The incarnation number of an actor; incremented each time its supervisor starts it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation(pub u64);
 
-/// Whether an actor is to run. Shared by all its incarnations, so that none of them comes back
-/// after its route was taken away.
+/// Whether an actor should run. Shared by all its incarnations, so that none is restarted after its
+/// route was removed.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted(Arc<AtomicBool>);
 
@@ -34,23 +34,23 @@ impl Wanted {
     }
 }
 
-/// The way to one actor.
+/// The route to one actor.
 pub struct Route<A: Actor> {
-    /// Its address: shared, because each clone of an `Addr` widens the mailbox.
+    /// The address. It is shared because each clone of an `Addr` increases the mailbox capacity.
     pub addr: Arc<Addr<A>>,
-    /// Which incarnation this is.
+    /// The actor's incarnation.
     pub generation: Generation,
-    /// The core it lives on.
+    /// The core that the actor runs on.
     pub core: usize,
     pub(super) wanted: Wanted,
 }
 
-/// Routes by key. A holder that finds its route dead looks up again.
+/// Routes by key. A caller that finds its route dead looks it up again.
 pub struct Registry<K: Eq + Hash, A: Actor>(DashMap<K, Arc<Route<A>>, FixedState>);
 
 impl<K: Eq + Hash, A: Actor> Default for Registry<K, A> {
     fn default() -> Self {
-        // Every request looks a route up, so the hash is a quick one; its seed is the broker's.
+        // Every request looks up a route, so use a fast hash, seeded by the broker.
         Self(DashMap::with_hasher(FixedState::with_seed(Hashes::default().hash_one(0))))
     }
 }
@@ -62,7 +62,7 @@ impl<K: Eq + Hash, A: Actor> Registry<K, A> {
         Self::default()
     }
 
-    /// The route to `key`, if it has one.
+    /// Returns the route for `key`, if there is one.
     pub fn get<Q>(&self, key: &Q) -> Option<Arc<Route<A>>>
     where
         K: std::borrow::Borrow<Q>,
@@ -71,16 +71,17 @@ impl<K: Eq + Hash, A: Actor> Registry<K, A> {
         self.0.get(key).map(|entry| Arc::clone(entry.value()))
     }
 
-    /// Publishes a route, unless the actor is not wanted any more.
+    /// Publishes a route, unless the actor's route has been removed.
     pub fn publish(&self, key: K, route: Route<A>) {
-        // its lock is held until the route is in, so that none is taken away in between
+        // Hold the entry's lock across the check and the insert, so that no removal comes in
+        // between.
         let entry = self.0.entry(key);
         if route.wanted.get() {
             entry.insert(Arc::new(route));
         }
     }
 
-    /// Takes the route to `key` away. Its actor is not built anew from then on, however it ends.
+    /// Removes the route for `key`. Its actor is never restarted afterwards, however it exits.
     pub fn remove<Q>(&self, key: &Q) -> Option<Arc<Route<A>>>
     where
         K: std::borrow::Borrow<Q>,
@@ -93,19 +94,19 @@ impl<K: Eq + Hash, A: Actor> Registry<K, A> {
         removed.map(|(_, route)| route)
     }
 
-    /// How many routes there are.
+    /// Returns the number of routes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no routes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Every route, as of now.
+    /// Returns a snapshot of all routes.
     #[must_use]
     pub fn all(&self) -> Vec<(K, Arc<Route<A>>)>
     where

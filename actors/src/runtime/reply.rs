@@ -1,9 +1,9 @@
-//! Where an answer goes: a port that travels inside the message and is answered exactly once.
+//! Reply ports: a port travels inside a message and is completed exactly once.
 //!
-//! An ask that rides on actix's own `send()` is skipped when its asker goes away. A write must
-//! not vanish with its client, so it carries a [`ReplyPort`] and is sent with
-//! [`offer`](super::offer) instead. A port that is dropped unanswered, because its actor
-//! panicked or stopped, answers with [`Reply::lost`]: nobody waits for ever.
+//! A message sent with actix's own `send()` is skipped if its sender goes away. A write must not
+//! vanish with its client, so it carries a [`ReplyPort`] and is sent with [`offer`](super::offer)
+//! instead. A port that is dropped without a reply, because its actor panicked or stopped, delivers
+//! [`Reply::lost`], so no caller waits forever.
 
 use std::fmt;
 use std::future::Future;
@@ -15,9 +15,9 @@ use tokio::sync::oneshot;
 
 use super::Join;
 
-/// A type that can be answered through a [`ReplyPort`].
+/// A type that can be sent through a [`ReplyPort`].
 pub trait Reply: Send + 'static {
-    /// What the asker sees when the actor that held the port died without answering.
+    /// The value that the caller gets if the actor holding the port died without replying.
     fn lost() -> Self;
 }
 
@@ -42,22 +42,22 @@ impl<T: Reply> Port<T> {
         match self {
             Self::Call(call) => call(value),
             Self::Slot(join, index) => join.fill(index, value),
-            // the asker may have gone away; the work is done all the same
+            // The caller may have gone away; the work has been done regardless.
             Self::Oneshot(sender) => drop(sender.send(value)),
         }
     }
 }
 
-/// Where an answer goes. Answered once, by [`send`](Self::send) or by being dropped.
+/// The destination of a reply. Completed once, by [`send`](Self::send) or on drop.
 pub struct ReplyPort<T: Reply>(Option<Port<T>>);
 
 impl<T: Reply> ReplyPort<T> {
-    /// A port that calls `f` on the thread that answers.
+    /// A port that calls `f` on the replying thread.
     pub fn new(f: impl FnOnce(T) + Send + 'static) -> Self {
         Self(Some(Port::Call(Box::new(f))))
     }
 
-    /// A port and the future that resolves with its answer.
+    /// A port and the future that resolves with its reply.
     #[must_use]
     pub fn oneshot() -> (Self, Answer<T>) {
         let (sender, receiver) = oneshot::channel();
@@ -70,7 +70,7 @@ impl<T: Reply> ReplyPort<T> {
         Self(Some(Port::Slot(join, index)))
     }
 
-    /// Answers.
+    /// Sends the reply.
     pub fn send(mut self, value: T) {
         if let Some(port) = self.0.take() {
             port.deliver(value);
@@ -92,7 +92,7 @@ impl<T: Reply> fmt::Debug for ReplyPort<T> {
     }
 }
 
-/// The asker's end of [`ReplyPort::oneshot`].
+/// The receiving end of [`ReplyPort::oneshot`].
 pub struct Answer<T>(oneshot::Receiver<T>);
 
 impl<T: Reply> Future for Answer<T> {

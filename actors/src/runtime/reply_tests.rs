@@ -1,4 +1,4 @@
-//! Ports and joins: every asker hears exactly once.
+//! Tests of ports and joins: every caller gets exactly one reply.
 
 use std::sync::Arc;
 

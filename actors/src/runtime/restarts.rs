@@ -1,18 +1,17 @@
-//! How often and how soon an actor that ended is started again. Pure: time comes in as
-//! milliseconds.
+//! The restart limit and backoff for failed actors. Pure: time is passed in as milliseconds.
 
 use std::collections::VecDeque;
 
-/// The limits of one guardian.
+/// The restart limits of one supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestartPolicy {
-    /// The pause before the first restart; doubled for each further one.
+    /// The backoff before the first restart; doubled for each further one.
     pub first_pause_ms: u64,
-    /// The longest pause.
+    /// The maximum backoff.
     pub longest_pause_ms: u64,
-    /// Restarts allowed within the window; with the next end the actor is given up.
+    /// The restarts allowed within the window; one more failure is permanent.
     pub limit: usize,
-    /// The window.
+    /// The length of the sliding window.
     pub window_ms: u64,
 }
 
@@ -22,23 +21,23 @@ impl Default for RestartPolicy {
     }
 }
 
-/// What to do about an end that nobody asked for.
+/// What to do after an unexpected exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Start the actor again after a pause.
+    /// Restart the actor after this backoff in milliseconds.
     RestartAfter(u64),
-    /// It ended too often.
+    /// The actor has exceeded the restart limit.
     GiveUp,
 }
 
-/// The ends of one actor that still count.
+/// The times of one actor's failures within the window.
 #[derive(Clone, Debug, Default)]
 pub struct Restarts {
     recent: VecDeque<u64>,
 }
 
 impl Restarts {
-    /// Judges an end at `now_ms`.
+    /// Records a failure at `now_ms` and decides whether to restart.
     pub fn on_end(&mut self, now_ms: u64, policy: &RestartPolicy) -> Verdict {
         while self.recent.front().is_some_and(|at| now_ms.saturating_sub(*at) >= policy.window_ms) {
             self.recent.pop_front();

@@ -1,4 +1,4 @@
-//! What a guardian knows of its actors, by kind, for those who watch the broker.
+//! A supervisor's statistics per actor kind, for metrics.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use tokio::time::Instant;
 use super::{ActorName, ExitReason, now};
 use crate::metrics::{TimeTotals, Times};
 
-/// Kinds that every record goes through: one turn of so many is measured.
+/// The actor kinds on the hot path, for which only one poll in `SAMPLE_EVERY` is timed.
 const BUSY: [&str; 2] = ["partition", "storage"];
 const ONE_OF: u32 = 64;
 
-/// So many ends are remembered one by one.
+/// The number of recent failures that are kept individually.
 const REMEMBERED: usize = 16;
 
-/// The actors of one guardian.
+/// The actor statistics of one supervisor.
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     kinds: Mutex<BTreeMap<String, Arc<Kind>>>,
@@ -25,7 +25,7 @@ pub(super) struct Roster {
     measures: AtomicBool,
 }
 
-/// What is known of the actors of one kind.
+/// The counters for one actor kind.
 #[derive(Debug, Default)]
 pub(super) struct Kind {
     living: AtomicI64,
@@ -34,22 +34,22 @@ pub(super) struct Kind {
     turns: Times,
 }
 
-/// The actors of one kind, as of now.
+/// A snapshot of the counters for one actor kind.
 #[derive(Clone, Debug)]
 pub(crate) struct KindView {
-    /// The first word of their names.
+    /// The kind: the first word of the actors' names.
     pub(crate) kind: String,
-    /// How many there are.
+    /// The number of running actors.
     pub(crate) living: i64,
-    /// How often one was built anew.
+    /// The number of restarts.
     pub(crate) rebuilt: u64,
-    /// How often one was given up.
+    /// The number of permanent failures.
     pub(crate) given_up: u64,
-    /// How long the turns took that were measured: all, or one of 64.
+    /// The durations of the timed polls: all of them, or one in 64.
     pub(crate) turns: TimeTotals,
 }
 
-/// An end that nobody asked for.
+/// An unexpected exit of an actor.
 #[derive(Clone, Debug)]
 pub(crate) struct ActorEnd {
     pub(crate) name: ActorName,
@@ -58,12 +58,12 @@ pub(crate) struct ActorEnd {
 }
 
 impl Roster {
-    /// From now on the turns of actors are measured that start later.
+    /// Enables poll timing for actors that are started afterwards.
     pub(super) fn measure(&self) {
         self.measures.store(true, Ordering::Relaxed);
     }
 
-    /// The kind that an actor of this name is of.
+    /// Returns the counters for the kind of the actor with this name.
     pub(super) fn kind(&self, name: &str) -> Arc<Kind> {
         let kind = name.split(' ').next().unwrap_or_default();
         let mut kinds = self.kinds.lock();
@@ -73,7 +73,7 @@ impl Roster {
         Arc::clone(kinds.entry(kind.to_owned()).or_default())
     }
 
-    /// What measures the turns of an actor, if that is wanted.
+    /// Returns a stopwatch for an actor's polls, if timing is enabled.
     pub(super) fn stopwatch(&self, name: &str, kind: &Arc<Kind>) -> Option<Stopwatch> {
         let is_busy = BUSY.iter().any(|busy| name.starts_with(busy));
         let stopwatch =
@@ -81,13 +81,13 @@ impl Roster {
         self.measures.load(Ordering::Relaxed).then_some(stopwatch)
     }
 
-    /// An actor ended that was to go on.
+    /// Records an unexpected exit.
     pub(super) fn note(&self, name: &ActorName, reason: ExitReason) {
         let mut ends = self.ends.lock();
         if ends.len() == REMEMBERED {
             ends.pop_front();
         }
-        // the last end of each actor says enough
+        // Keep only the latest failure of each actor.
         ends.retain(|end| end.name != *name);
         ends.push_back(ActorEnd { name: Arc::clone(name), reason, wall_ms: now().wall_ms });
     }
@@ -127,7 +127,7 @@ impl Kind {
     }
 }
 
-/// Measures the turns of one actor.
+/// Times the polls of one actor.
 pub(super) struct Stopwatch {
     kind: Arc<Kind>,
     one_of: u32,
@@ -135,7 +135,7 @@ pub(super) struct Stopwatch {
 }
 
 impl Stopwatch {
-    /// When this turn began, if it is one that is measured.
+    /// Returns the start time of this poll, if it is sampled.
     pub(super) fn begin(&mut self) -> Option<Instant> {
         self.turn = self.turn.wrapping_add(1);
         self.turn.is_multiple_of(self.one_of).then(Instant::now)

@@ -4,26 +4,26 @@
 //! |---|---|---|
 //! | [`tell`] | none: the message is always queued | control, few and small |
 //! | [`offer`] | the mailbox, through one long-lived address | data, under a permit |
-//! | [`ask`] | the caller waits | reads and control that need the answer |
+//! | [`ask`] | the caller waits | reads and control that need the result |
 //!
-//! An `Addr` mints a mailbox slot with every clone, so keep one in an `Arc` and never clone it
-//! for a request.
+//! Every clone of an `Addr` adds a mailbox slot, so keep one in an `Arc` and never clone it per
+//! request.
 
 use actix::dev::ToEnvelope;
 use actix::prelude::SendError;
 use actix::{Actor, Addr, Handler, MailboxError, Message, Recipient};
 
-/// Why an offered message was not taken; the message comes back.
+/// Why an offered message was not queued; holds the message.
 #[derive(Debug)]
 pub enum Refused<M> {
-    /// The mailbox is full: the caller holds more permits than the actor was given room for.
+    /// The mailbox is full: callers hold more permits than it has capacity for.
     Full(M),
-    /// The actor is gone: resolve its address again.
+    /// The actor has stopped: look up its address again.
     Gone(M),
 }
 
 impl<M> Refused<M> {
-    /// The message that was refused.
+    /// Returns the rejected message.
     pub fn into_message(self) -> M {
         match self {
             Self::Full(message) | Self::Gone(message) => message,
@@ -40,8 +40,8 @@ impl<M> From<SendError<M>> for Refused<M> {
     }
 }
 
-/// Queues a control message whatever the mailbox holds; a dead actor's message is dropped, and
-/// with it any reply port inside, which answers the asker.
+/// Queues a control message regardless of mailbox capacity. A message to a dead actor is dropped,
+/// which completes any reply port inside it.
 #[expect(clippy::disallowed_methods, reason = "the one caller of do_send")]
 pub fn tell<A, M>(to: &Addr<A>, message: M)
 where
@@ -63,10 +63,10 @@ where
     to.do_send(message);
 }
 
-/// Queues a data message if the mailbox has room.
+/// Queues a data message if the mailbox has capacity.
 ///
 /// # Errors
-/// Gives the message back when the mailbox is full or the actor is gone.
+/// Returns the message if the mailbox is full or the actor has stopped.
 pub fn offer<A, M>(to: &Addr<A>, message: M) -> Result<(), Refused<M>>
 where
     A: Actor + Handler<M>,
@@ -80,7 +80,7 @@ where
 /// [`offer`] through a recipient.
 ///
 /// # Errors
-/// Gives the message back when the mailbox is full or the actor is gone.
+/// Returns the message if the mailbox is full or the actor has stopped.
 pub fn offer_to<M>(to: &Recipient<M>, message: M) -> Result<(), Refused<M>>
 where
     M: Message + Send + 'static,
@@ -89,11 +89,11 @@ where
     to.try_send(message).map_err(Refused::from)
 }
 
-/// Sends a message and waits for its result. Dropping the future may cancel the message, so
-/// nothing that must happen goes this way.
+/// Sends a message and awaits its result. Dropping the future may cancel the message, so do not use
+/// this for anything that must happen.
 ///
 /// # Errors
-/// The actor died or stopped before it answered.
+/// The actor died or stopped before replying.
 pub async fn ask<A, M>(to: &Addr<A>, message: M) -> Result<M::Result, MailboxError>
 where
     A: Actor + Handler<M>,

@@ -1,4 +1,4 @@
-//! A thread beside the cores, with an arbiter of its own: for work that no core is to wait for.
+//! An extra thread with its own arbiter, for work that must not delay a core.
 
 use std::io;
 
@@ -8,23 +8,23 @@ use parking_lot::Mutex;
 use super::panics::mark_logged;
 use super::{Clock, blocking};
 
-/// The thread. It ends when this is dropped, or earlier by [`stop`](Self::stop).
+/// A thread outside the cores. It exits on drop, or earlier through [`stop`](Self::stop).
 pub struct SideThread {
     handle: ArbiterHandle,
     arbiter: Mutex<Option<Arbiter>>,
 }
 
 impl SideThread {
-    /// Starts a thread called `name` that goes by `clock`. Must be called inside a running actix
+    /// Starts a thread called `name` that uses `clock`. Must be called inside a running actix
     /// system.
     ///
     /// # Errors
-    /// The thread or its event loop could not be made.
+    /// The thread or its event loop could not be created.
     pub fn start(name: &'static str, clock: Clock) -> io::Result<Self> {
         let arbiter = Arbiter::try_with_tokio_rt(move || {
             mark_logged(true);
             if let Ok(name) = std::ffi::CString::new(name) {
-                // a thread without a name works as well
+                // Naming the thread is best effort.
                 _ = rustix::thread::set_name(&name);
             }
             clock.enter();
@@ -33,17 +33,17 @@ impl SideThread {
         Ok(Self { handle: arbiter.handle(), arbiter: Mutex::new(Some(arbiter)) })
     }
 
-    /// Runs `f` on it, soon. False if it has stopped.
+    /// Schedules `f` on the thread. Returns false if it has stopped.
     pub fn run(&self, f: impl FnOnce() + Send + 'static) -> bool {
         self.handle.spawn_fn(f)
     }
 
-    /// Ends all that runs on it, and waits until it is gone.
+    /// Stops all tasks on the thread and waits for it to exit.
     pub async fn stop(&self) {
         self.handle.stop();
         let arbiter = self.arbiter.lock().take();
         if let Some(arbiter) = arbiter {
-            // joining a thread blocks, and one that panicked is as gone as one that stopped
+            // Joining blocks. A join error is ignored: a thread that panicked has exited too.
             _ = blocking(move || drop(arbiter.join())).await;
         }
     }

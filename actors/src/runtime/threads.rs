@@ -1,4 +1,4 @@
-//! Cores that are threads of their own, each with an arbiter.
+//! Cores that run on dedicated threads, each with an arbiter.
 
 use std::io;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(super) struct Threads {
 }
 
 impl Threads {
-    /// Starts `count` of them, at least one.
+    /// Starts `count` threads, at least one.
     pub(super) fn start(clock: &Clock, count: usize, pin: bool) -> io::Result<Self> {
         if actix::System::try_current().is_none() {
             return Err(io::Error::other(
@@ -41,7 +41,7 @@ impl Threads {
         self.runtimes.get(core).map(|runtime| runtime.metrics().worker_total_busy_duration(0))
     }
 
-    /// Runs `f` on a core, soon. False if the core has stopped.
+    /// Schedules `f` on a core. Returns false if the core has stopped.
     pub(super) fn run_on(&self, core: usize, f: impl FnOnce() + Send + 'static) -> bool {
         let last = self.handles.len() - 1;
         self.handles[core.min(last)].spawn_fn(f)
@@ -53,7 +53,7 @@ impl Threads {
             handle.stop();
         }
         for arbiter in self.arbiters.lock().drain(..) {
-            // a thread that panicked is as gone as one that stopped
+            // A thread that panicked has exited too.
             drop(arbiter.join());
         }
     }
@@ -83,10 +83,10 @@ fn start_one(
     Ok((arbiter, handle.recv().map_err(io::Error::other)?))
 }
 
-/// actix names its threads after the system; what `top -H` and a panic line show is the core.
+/// Names the thread after its core, for `top -H`; actix would name it after its system.
 fn name_thread(core: usize) {
     if let Ok(name) = std::ffi::CString::new(format!("ottla-core-{core}")) {
-        // a thread without a name works as well
+        // Naming the thread is best effort.
         _ = rustix::thread::set_name(&name);
     }
 }
@@ -95,6 +95,6 @@ fn pin_thread(core: usize) {
     let mut cpus = rustix::thread::CpuSet::new();
     cpus.set(core);
     if let Err(error) = rustix::thread::sched_setaffinity(None, &cpus) {
-        tracing::warn!(core, %error, "could not bind the thread of a core to its cpu");
+        tracing::warn!(core, %error, "cannot pin the core's thread to its CPU");
     }
 }

@@ -1,9 +1,8 @@
-//! Timers that go by the clock of their broker: what Kafka says happens after some time is armed
-//! here, so that a test can let that time pass.
+//! Timers on the broker's clock. Every timeout that is part of Kafka's behaviour is armed here, so
+//! that a test can advance past it.
 //!
-//! What only guards the process against itself, and means nothing to a client, stays with the
-//! system's clock: pauses before something is tried again, the limit on draining at a stop, the
-//! consensus of the controllers.
+//! Internal timers that clients cannot observe use the system clock: retry backoffs, the drain
+//! timeout at shutdown, and the controllers' Raft timers.
 
 use std::future::Future;
 use std::time::Duration;
@@ -18,7 +17,7 @@ pub async fn sleep(duration: Duration) {
     Clock::here().sleep(duration).await;
 }
 
-/// Waits for `future`, until `duration` has passed on this thread's clock.
+/// Awaits `future`; returns `None` if `duration` passes first on this thread's clock.
 pub async fn timeout<F: Future>(duration: Duration, future: F) -> Option<F::Output> {
     Clock::here().timeout(duration, future).await
 }
@@ -37,7 +36,7 @@ pub fn run_later<A: Actor<Context = Context<A>>>(
     ctx.spawn(wrap_future::<_, A>(over).map(|(), actor, ctx| f(actor, ctx)))
 }
 
-/// Calls `f` whenever `every` has passed; once, however often it has passed at an advance.
+/// Calls `f` at every interval; only once if a clock advance skips several intervals.
 pub fn run_interval<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
     every: Duration,

@@ -1,9 +1,9 @@
-//! What a broker takes from its machine beside files and connections: time, chance, and threads
-//! that may block.
+//! A broker's sources of nondeterminism besides files and connections: time, randomness and worker
+//! threads.
 //!
-//! A thread that has entered a simulated world has none of them: time passes when nobody has
-//! anything left to do, numbers and ids follow from a seed, and blocking work is done on the thread
-//! itself after a while. Everything that then runs on it happens again in the same way.
+//! A thread in a simulated world replaces all three: time advances when every task is idle, numbers
+//! and ids come from a seeded RNG, and blocking work runs on the thread itself after a delay.
+//! Everything that runs on that thread is therefore reproducible.
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::Clock;
 
-/// The longest that simulated work takes.
+/// The maximum duration of simulated blocking work.
 const LONGEST_WORK_US: u64 = 5_000;
 
 thread_local! {
@@ -22,26 +22,26 @@ thread_local! {
     static SERIAL: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Draws a number from all there are.
+/// Returns a random `u64`.
 #[must_use]
-#[expect(clippy::disallowed_methods, reason = "this is where chance comes from")]
+#[expect(clippy::disallowed_methods, reason = "this is where randomness comes from")]
 pub fn random() -> u64 {
     simulated(|chance| chance.u64(..)).unwrap_or_else(|| {
         let (high, low) = Uuid::new_v4().as_u64_pair();
-        // neither half is random throughout: some bits tell the version
+        // Mix both halves, because each has fixed version or variant bits.
         high.rotate_left(32) ^ low
     })
 }
 
-/// Makes an id that nobody else has.
+/// Returns a random UUID.
 #[must_use]
-#[expect(clippy::disallowed_methods, reason = "this is where chance comes from")]
+#[expect(clippy::disallowed_methods, reason = "this is where randomness comes from")]
 pub fn new_id() -> Uuid {
     let bytes = simulated(|chance| chance.u128(..).to_be_bytes());
     bytes.map_or_else(Uuid::new_v4, |bytes| uuid::Builder::from_random_bytes(bytes).into_uuid())
 }
 
-/// A number that comes once in this process, or once in a simulated world.
+/// Returns a serial number that is unique in this process, or in the simulated world.
 #[must_use]
 pub(crate) fn serial() -> u64 {
     static OF_PROCESS: AtomicU64 = AtomicU64::new(1);
@@ -49,18 +49,18 @@ pub(crate) fn serial() -> u64 {
     simulated.ok().flatten().unwrap_or_else(|| OF_PROCESS.fetch_add(1, Ordering::Relaxed))
 }
 
-/// How long blocking work takes that is done on this very thread; none where there are threads.
+/// Returns the simulated duration of blocking work; `None` outside a simulation.
 pub(super) fn work_time() -> Option<Duration> {
     let times = || u64::from(Clock::here().slowness());
     simulated(|chance| Duration::from_micros(chance.u64(10..LONGEST_WORK_US) * times()))
 }
 
 fn simulated<T>(draw: impl FnOnce(&mut fastrand::Rng) -> T) -> Option<T> {
-    // a thread on its way out has no world any more
+    // An exiting thread has no simulated world.
     CHANCE.try_with(|chance| chance.borrow_mut().as_mut().map(draw)).ok().flatten()
 }
 
-/// The simulated world of this thread, until it is dropped.
+/// Keeps this thread in a simulated world until dropped.
 #[derive(Debug)]
 pub struct SimulatedWorld {
     clock: Clock,
@@ -68,8 +68,8 @@ pub struct SimulatedWorld {
 }
 
 impl SimulatedWorld {
-    /// Enters the world that follows from `seed`, at the moment `at`. To be called inside a runtime
-    /// whose time is paused (`tokio::runtime::Builder::start_paused`).
+    /// Enters the world determined by `seed`, at time `at`. Must be called inside a runtime whose
+    /// time is paused (`tokio::runtime::Builder::start_paused`).
     #[must_use]
     pub fn enter(seed: u64, at: Tick) -> Self {
         CHANCE.set(Some(fastrand::Rng::with_seed(seed)));
@@ -79,30 +79,30 @@ impl SimulatedWorld {
         Self { clock, hashes: seed_hashes(Some(seed)) }
     }
 
-    /// The clock of a machine, which has a number from 1 on.
+    /// Returns a clock for a simulated machine; machines are numbered from 1.
     #[must_use]
     pub fn clock_of(&self, machine: u8) -> Clock {
         self.clock.of_machine(machine)
     }
 
-    /// The machine whose turn it is on this thread; 0 if it is nobody's.
+    /// Returns the machine that is currently running on this thread; 0 for none.
     #[must_use]
     pub fn machine() -> u8 {
         Clock::here().machine()
     }
 
-    /// The machine of `clock` stands still for a while, and does not notice.
+    /// Pauses the machine of `clock` for `duration`, without notifying it.
     pub fn pause(&self, clock: &Clock, duration: Duration) {
         clock.halt(duration);
     }
 
-    /// From now on the time of day on the machine of `clock` is ahead by so much, or behind.
+    /// Skews the wall clock of the machine of `clock` forward or backward.
     pub fn skew(&self, clock: &Clock, by_ms: i64) {
         clock.skew(by_ms);
     }
 
-    /// From now on blocking work takes `times` as long on the machine of `clock`: its disk is slow,
-    /// or well again.
+    /// Makes blocking work take `times` as long on the machine of `clock`, to simulate a slow disk;
+    /// 1 restores it.
     pub fn slow_work(&self, clock: &Clock, times: u32) {
         clock.slow(times);
     }

@@ -1,5 +1,5 @@
-//! Appends. Those that wait in the mailbox for one log are written together: the first of them
-//! tells this very actor to write, and what comes before that message is its company.
+//! Appends. Those queued in the mailbox for one log are written together: the first sends a write
+//! message to this same actor, and all that arrive before that message join the write.
 
 use actix::{Context, Handler};
 use kafka_protocol::error::ResponseError;
@@ -15,10 +15,10 @@ use super::slot::{Answer, Slot, Synced};
 use crate::partition::messages::{AppendRefused, LogAppended};
 use crate::runtime::{now, tell};
 
-/// The most appends that are written together.
+/// The maximum number of appends per write.
 const TOGETHER: usize = 64;
 
-/// More bytes than this are not written together: other logs wait meanwhile.
+/// The maximum bytes per combined write, because other logs wait meanwhile.
 const TOGETHER_BYTES: usize = 1 << 20;
 
 impl Handler<AppendLog> for StorageActor {
@@ -51,8 +51,8 @@ impl StorageActor {
         }
     }
 
-    /// Writes the first of what has come for a log, or has a helper write it all if the disk lets
-    /// who writes wait. Much may have come: other logs have their turns in between.
+    /// Writes the first group of a log's queued appends, so that other logs get a turn between
+    /// groups. If the disk is slow, offloads all of them to a worker instead.
     pub(super) fn write_some(&mut self, id: LogId) {
         let now = now();
         let lends = self.lends(now);
@@ -60,7 +60,7 @@ impl StorageActor {
         if slot.dirty.is_held || slot.inbox.is_empty() {
             return;
         }
-        // What consumers commit does not count: it is little, and never ends.
+        // Offset commits do not count as append activity: they are small and never stop.
         if slot.inbox.iter().any(|append| append.context.origin.is_client()) {
             self.appending.note(now);
         }
@@ -76,7 +76,7 @@ impl StorageActor {
         self.written(id, written);
     }
 
-    /// Writes all that has come for a log, however long it takes.
+    /// Writes all of a log's queued appends, however long it takes.
     pub(super) fn write_out(&mut self, id: LogId) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         if !slot.inbox.is_empty() {
@@ -85,7 +85,7 @@ impl StorageActor {
         }
     }
 
-    /// Sees to what a write leaves to be done.
+    /// Does the follow-up work after a write.
     pub(super) fn written(&mut self, id: LogId, written: Written) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         self.sweep.touched(id, slot);
@@ -99,7 +99,7 @@ impl StorageActor {
         }
     }
 
-    /// Writes what has come for every log.
+    /// Writes the queued appends of every log.
     pub(super) fn write_all_out(&mut self) {
         for id in self.slots.ids() {
             self.write_out(id);
@@ -107,20 +107,21 @@ impl StorageActor {
     }
 }
 
-/// What a client is told that can do nothing about it but wait.
-const NO_ROOM: &str = "there is no room on the broker's disk: it takes records again when there is";
+/// The error message for producers when the disk is full.
+const NO_ROOM: &str =
+    "the broker's disk is full: writes are accepted again when there is free space";
 
-/// What is to be done after a write.
+/// The follow-up work that a write requires.
 #[derive(Default)]
 pub(super) struct Written {
-    /// The directory may be at fault.
+    /// Whether a storage error occurred, which may have failed the directory.
     failed: bool,
-    /// What was written is to be synced.
+    /// Whether the log must be fsynced.
     flush: bool,
 }
 
 impl Slot {
-    /// Writes the first of what waits, and says so; `outcomes` is empty room.
+    /// Writes the first group of queued appends and replies; `outcomes` is an empty scratch buffer.
     fn write(&mut self, now: Tick, outcomes: &mut Vec<AppendOutcome>) -> Written {
         match self.inbox.len() {
             1 => self.write_one(now),
@@ -128,7 +129,7 @@ impl Slot {
         }
     }
 
-    /// Writes all that waits.
+    /// Writes all queued appends.
     pub(super) fn write_all(&mut self, outcomes: &mut Vec<AppendOutcome>) -> Written {
         let mut all = Written::default();
         while !self.inbox.is_empty() {
@@ -139,7 +140,7 @@ impl Slot {
         all
     }
 
-    /// Writes an append that nobody joined.
+    /// Writes the only queued append.
     fn write_one(&mut self, now: Tick) -> Written {
         let mut written = Written::default();
         if let Some(AppendLog { records, context, ack, .. }) = self.inbox.pop() {
@@ -149,7 +150,7 @@ impl Slot {
         written
     }
 
-    /// Writes the first of those that wait.
+    /// Writes the first group of queued appends together.
     fn write_together(&mut self, now: Tick, outcomes: &mut Vec<AppendOutcome>) -> Written {
         let mut written = Written::default();
         let mut bytes = 0;
@@ -176,14 +177,15 @@ impl Slot {
         written.flush |= self.answer_in_order(LogAppended { result, ack });
     }
 
-    /// Answers the appends that will not be written any more.
+    /// Rejects the queued appends, which will never be written.
     pub(super) fn refuse_inbox(&mut self) {
         for append in self.inbox.drain(..) {
             append.ack.reply.send(Err(NOT_OPEN.into()));
         }
     }
 
-    /// Answers an append, behind those before it that wait for a sync; true if a sync is needed.
+    /// Replies to an append, after any earlier ones that wait for an fsync. Returns true if an
+    /// fsync is needed.
     pub(super) fn answer_in_order(&mut self, appended: LogAppended) -> bool {
         let (upto, rolled) = match &appended.result {
             Ok(AppendInfo { last_offset, rolled, .. }) => (last_offset.plus(1), *rolled),
@@ -192,8 +194,8 @@ impl Slot {
         self.answer_when_synced(upto, Answer::Appended(appended)) || rolled
     }
 
-    /// Gives an answer, if so many records are not on disk that they must be only when it is on
-    /// disk up to an offset, and never before earlier ones; true if a sync is needed.
+    /// Sends a reply, never before earlier ones. If `flush.messages` is reached, holds it until the
+    /// log is fsynced up to `upto`. Returns true if an fsync is needed.
     pub(super) fn answer_when_synced(&mut self, upto: Offset, answer: Answer) -> bool {
         let log = self.log.log();
         let due =
@@ -208,7 +210,7 @@ impl Slot {
     }
 }
 
-/// The refusal a client sees, and a log line where the broker is at fault.
+/// Builds the error for the client, and logs it as an error if the broker is at fault.
 fn refused(error: AppendError, slot: &Slot) -> AppendRefused {
     let code = match &error {
         AppendError::Invalid(invalid) => invalid.response_error(),
@@ -224,11 +226,11 @@ fn refused(error: AppendError, slot: &Slot) -> AppendRefused {
     };
     let partition = slot.log.log().partition();
     let may_pass = matches!(&error, AppendError::Storage(error) if error.may_pass());
-    // of what may pass the directory tells, and not with every request
+    // The directory logs transient errors once, not for every request.
     if code == ResponseError::KafkaStorageError && !may_pass {
         tracing::error!(%partition, %error, "append failed");
     } else {
-        tracing::debug!(%partition, %error, "append refused");
+        tracing::debug!(%partition, %error, "append rejected");
     }
     let (message, record_errors) = match &error {
         AppendError::Invalid(invalid) => {

@@ -1,5 +1,5 @@
-//! Damaged segments and indexes: whoever meets one waits until a helper thread has read the segment
-//! whole, and then goes around the damage.
+//! Corrupt segments and indexes: a request that hits one waits until a worker thread has scanned
+//! the whole segment, and then skips the corrupt range.
 
 use ottla_core::storage::{Look, LookFound, StorageError};
 
@@ -20,8 +20,8 @@ impl From<FindOffset> for Puzzled {
 }
 
 impl StorageActor {
-    /// Lets a request wait if its error may be another one when the segment has been read whole;
-    /// gives it back if the error stands.
+    /// Parks a request if a scan of the segment may change its error; otherwise returns the
+    /// request.
     pub(super) fn puzzle<T: Into<Puzzled>>(
         &mut self,
         id: LogId,
@@ -37,34 +37,34 @@ impl StorageActor {
         None
     }
 
-    /// Has a segment read whole if the error says that something is wrong with it. False if that
-    /// would be in vain.
+    /// Starts a scan of the segment if the error suggests corruption. Returns false if a scan would
+    /// not help.
     pub(super) fn look_into(&mut self, id: LogId, error: &StorageError) -> bool {
         let Some(slot) = self.slots.get_mut(id) else { return false };
         match slot.log.look_into(now(), error) {
             Ok(Look::Begin(job)) => {
-                tracing::info!(%error, "reading the whole segment");
+                tracing::info!(%error, "scanning the segment for corruption");
                 self.push_job(Job::Look(id, job));
-                // it may have been closed for this
+                // The segment may have been closed for the scan, and then needs an fsync.
                 self.flush(id);
                 true
             }
             Ok(Look::UnderWay) => true,
             Ok(Look::InVain) => false,
             Err(error) => {
-                tracing::error!(%error, "cannot close a damaged segment");
+                tracing::error!(%error, "cannot close a corrupt segment");
                 self.check_health();
                 false
             }
         }
     }
 
-    /// A segment was read whole: who waited for that tries again.
+    /// Handles a completed segment scan and retries the requests that waited for it.
     pub(super) fn looked(&mut self, id: LogId, found: LookFound) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         if let Err(error) = slot.log.looked(now(), found) {
-            // Whoever waits tries again below, and is told of this error.
-            tracing::error!(%error, "cannot read the segment whole");
+            // The waiting requests retry below and get this error.
+            tracing::error!(%error, "cannot scan the segment for corruption");
         }
         let Some(slot) = self.slots.get_mut(id) else { return };
         for puzzled in std::mem::take(&mut slot.puzzled) {

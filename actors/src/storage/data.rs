@@ -1,4 +1,4 @@
-//! Reads and look-ups.
+//! Reads and offset lookups.
 
 use actix::{Context, Handler};
 use ottla_core::base::Offset;
@@ -13,7 +13,7 @@ use super::{StorageActor, messages};
 use crate::partition::messages::{LogStartMoved, ProducerInfo, ReadOutcome};
 use crate::runtime::{now, tell};
 
-/// What is answered for a log that is not open here.
+/// The error for a log that is not open here.
 pub(super) const NOT_OPEN: Refusal = messages::FAILED;
 
 impl Handler<ReadLog> for StorageActor {
@@ -25,10 +25,10 @@ impl Handler<ReadLog> for StorageActor {
 }
 
 impl StorageActor {
-    /// Reads, once what it needs is in memory: a helper thread waits for the disk.
+    /// Reads once the data is in the page cache; a worker thread does the waiting for the disk.
     pub(super) fn read_when_warm(&mut self, mut msg: ReadLog) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_nothing(msg) };
-        // an error is met again by the read
+        // On an error, go on: the read itself hits it again and handles it.
         let cold = slot.log.cold_read(now(), msg.start, msg.max_bytes, self.appending);
         let Ok(cold) = cold else { return self.read(msg, None) };
         msg.short |= cold.max_bytes < msg.max_bytes;
@@ -38,8 +38,8 @@ impl StorageActor {
         self.push_job(Job::Warm(range, Box::new(msg)));
     }
 
-    /// Goes on with a read for which a range was brought in. After an index it asks again, after
-    /// records it does not: what has gone from memory since is read by the read itself.
+    /// Continues a read after a prefetch. After an index it checks again for cold data; after
+    /// records it does not, and the read itself faults in whatever has been evicted since.
     pub(super) fn read_warmed(&mut self, range: &ColdRange, msg: ReadLog) {
         let slot = self.slots.get_mut(msg.log);
         if slot.is_some_and(|slot| slot.log.warmed(range)) {
@@ -49,8 +49,7 @@ impl StorageActor {
         }
     }
 
-    /// Carries out a read whose pages are in memory, as far as can be told, or that a helper has
-    /// brought there.
+    /// Performs a read whose pages appear to be cached, or that a worker has prefetched.
     fn read(&mut self, msg: ReadLog, range: Option<&ColdRange>) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_nothing(msg) };
         let find = |log: &mut PartitionLog| {
@@ -90,8 +89,8 @@ impl StorageActor {
         }
     }
 
-    /// Sees to a read of a log that is not open here. If it went to another directory while records
-    /// were brought in, its partition reads there.
+    /// Handles a read of a log that is not open here. If the log moved to another directory during
+    /// the prefetch, its partition retries there.
     fn read_nothing(&self, msg: ReadLog) {
         match self.moved.iter().find(|(log, _)| *log == msg.log) {
             Some((_, partition)) => tell(partition, msg),
@@ -99,15 +98,15 @@ impl StorageActor {
         }
     }
 
-    /// What a reader is told of an error. A file that cannot be read ends the directory, as in
-    /// Kafka; a damaged one does not, and neither does a shortage, of which the reader is told to
-    /// come again.
+    /// Maps a storage error to the reader's error. An unreadable file takes the directory offline,
+    /// as in Kafka. Corruption does not, nor does a resource shortage, for which the reader gets a
+    /// retriable error.
     pub(super) fn read_failed(&mut self, log: messages::LogId, error: StorageError) -> Refusal {
         match error {
             StorageError::OffsetOutOfRange { requested, start, .. } => {
                 return Refusal::OffsetOutOfRange { requested, log_start: start };
             }
-            // said when it was found, and not for each who meets it
+            // Corruption is logged once when it is found, not for every reader.
             StorageError::Damaged { from, next, .. } => return Refusal::Damaged { from, next },
             _ => {}
         }
@@ -164,13 +163,14 @@ impl StorageActor {
             return self.move_log_start(msg);
         }
         let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
-        // one at a time: a later move is the further one, and the earlier is answered as lost
+        // Only one is pending at a time: a later one goes further, and the earlier gets the lost
+        // reply.
         let id = msg.log;
         slot.moving = Some((slot.log.log().log_end_offset(), msg));
         self.flush(id);
     }
 
-    /// Moves a log's start and says so.
+    /// Advances the log start offset and notifies the partition.
     pub(super) fn move_log_start(&mut self, msg: MoveLogStart) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
         match slot.log.advance_log_start(msg.to) {

@@ -1,4 +1,4 @@
-//! One log directory as its actors share it.
+//! The state of one log directory that its storage actors share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,15 +21,15 @@ use crate::runtime::tell;
 /// Called once when a directory goes offline, with its `directory.id`.
 pub type OfflineWatch = Arc<dyn Fn(Uuid) + Send + Sync>;
 
-/// An open log directory, its storage actors, and who has a log in it.
+/// An open log directory, its storage actors, and the partitions attached to it.
 pub struct StorageDir {
     log_dir: Arc<LogDir>,
     actors: Vec<ArcSwapOption<Addr<StorageActor>>>,
     /// For each core, the partitions whose logs its storage actor has, or had before a restart.
     attached: Vec<Mutex<HashMap<TopicPartition, Arc<Addr<PartitionActor>>>>>,
-    /// Logs opened since the process started: opened again, they are not clean any more.
+    /// The logs opened since the process started; when reopened, they no longer count as clean.
     opened: Mutex<HashSet<TopicPartition>>,
-    /// Partitions whose logs went from here to another directory.
+    /// The partitions whose logs have moved from here to another directory.
     left: Mutex<HashSet<TopicPartition>>,
     pace: Pace,
     dirty: Arc<Dirty>,
@@ -39,7 +39,7 @@ pub struct StorageDir {
 }
 
 impl StorageDir {
-    /// With as many bytes as `dirty` written that the disk does not have, logs wait for it.
+    /// Creates the shared state. Once `dirty` bytes await write-back, logs wait for the disk.
     pub(super) fn new(log_dir: Arc<LogDir>, cores: usize, dirty: u64) -> Arc<Self> {
         Arc::new(Self {
             pace: Pace::of(Arc::clone(&log_dir.env().disk)),
@@ -55,19 +55,19 @@ impl StorageDir {
         })
     }
 
-    /// The directory itself.
+    /// The underlying log directory.
     #[must_use]
     pub fn log_dir(&self) -> &Arc<LogDir> {
         &self.log_dir
     }
 
-    /// Its `directory.id`.
+    /// The `directory.id`.
     #[must_use]
     pub fn id(&self) -> Uuid {
         self.log_dir.meta().directory_id
     }
 
-    /// Whether it may be written to.
+    /// Whether the directory is online and may be written to.
     #[must_use]
     pub fn is_online(&self) -> bool {
         !self.log_dir.health().is_offline()
@@ -118,7 +118,7 @@ impl StorageDir {
         attached.lock().values().map(Arc::clone).collect()
     }
 
-    /// How many logs are open in it.
+    /// Returns the number of open logs.
     #[must_use]
     pub fn log_count(&self) -> usize {
         self.attached.iter().map(|attached| attached.lock().len()).sum()
@@ -129,43 +129,44 @@ impl StorageDir {
         self.opened.lock().insert(partition.clone())
     }
 
-    /// A partition's log now lies in another directory: whoever looks for it here must not be
-    /// given a new, empty one.
+    /// Records that a partition's log has moved away, so that an attach here does not create a new,
+    /// empty log.
     pub(super) fn leaves(&self, partition: &TopicPartition) {
         self.left.lock().insert(partition.clone());
     }
 
-    /// A partition's log comes to lie here.
+    /// Records that a partition's log belongs in this directory.
     pub(crate) fn takes_in(&self, partition: &TopicPartition) {
         self.left.lock().remove(partition);
     }
 
-    /// Whether a partition's log went to another directory.
+    /// Whether a partition's log has moved to another directory.
     pub(super) fn has_left(&self, partition: &TopicPartition) -> bool {
         self.left.lock().contains(partition)
     }
 
-    /// Waits until no helper thread works with a partition's log.
+    /// Waits until a partition's log is no longer offloaded to a worker thread.
     pub(crate) async fn await_return(&self, partition: &TopicPartition) {
         self.loans.await_return(partition).await;
     }
 
-    /// How fast its disk is.
+    /// The slow-disk detector.
     pub(super) fn pace(&self) -> &Pace {
         &self.pace
     }
 
-    /// What its logs have written and its disk may not have.
+    /// The count of dirty bytes: written by the logs but possibly not on disk yet.
     pub(super) fn dirty(&self) -> &Arc<Dirty> {
         &self.dirty
     }
 
-    /// The logs that helpers have.
+    /// The logs that are offloaded to workers.
     pub(super) fn loans(&self) -> &Loans {
         &self.loans
     }
 
-    /// Who is to be called when the directory goes offline; at once if it is.
+    /// Sets the callback for when the directory goes offline; calls it immediately if it already
+    /// is.
     pub fn watch(&self, watch: OfflineWatch) {
         if self.is_online() {
             *self.watch.lock() = Some(watch);
@@ -174,7 +175,7 @@ impl StorageDir {
         }
     }
 
-    /// A storage actor panicked too often: the directory is not to be trusted.
+    /// Takes the directory offline after a storage actor has exceeded its restart limit.
     pub(super) fn give_up(&self) {
         let source = std::io::Error::other("its storage actor panicked too often");
         let path = self.log_dir.path().to_owned();

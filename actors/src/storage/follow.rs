@@ -1,4 +1,4 @@
-//! Logs of followers: they take over what their leader has, and give up what it has not.
+//! Follower logs: append what the leader has, and truncate what it does not.
 
 use actix::{Context, Handler, Message};
 use ottla_core::base::{Bug, LeaderEpoch, Offset};
@@ -13,7 +13,7 @@ use crate::partition::messages::LogAppended;
 use crate::partition::{LogFollowed, ReplicateReply, Standing, Step};
 use crate::runtime::{ReplyPort, now};
 
-/// Partition → storage, tell: answered by `LogFollowed`.
+/// Partition → storage, tell: apply a follower action; the reply is `LogFollowed`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowLog {
@@ -25,17 +25,17 @@ pub(crate) struct FollowLog {
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
-/// Partition → storage, tell: this broker leads from the end of the log on.
+/// Partition → storage, tell: this broker's leader epoch starts at the log end offset.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct BeginEpoch {
     pub(crate) log: LogId,
     pub(crate) epoch: LeaderEpoch,
-    /// Whether it may write by itself, too.
+    /// Whether the log may also write the batch that marks a lost tail.
     pub(crate) writes: bool,
 }
 
-/// What a follower's log has come to, with what is still to be answered.
+/// The result of a follower action, with the message that still needs its reply.
 pub(super) struct Followed {
     message: FollowLog,
     result: Result<(), StorageError>,
@@ -60,7 +60,7 @@ impl Handler<BeginEpoch> for StorageActor {
 
 impl StorageActor {
     fn begin_epoch(&mut self, msg: &BeginEpoch) {
-        // what this broker was given before comes first
+        // Write the appends that were queued earlier first.
         self.write_out(msg.log);
         let Some(slot) = self.slots.get_mut(msg.log) else { return };
         slot.log.begin_epoch(msg.epoch);
@@ -87,15 +87,16 @@ impl StorageActor {
 
     fn follow(&mut self, msg: FollowLog) {
         let (id, now) = (msg.log, now());
-        // what this broker was given while it led comes first
+        // First write the appends that were queued while this broker was the leader.
         self.write_out(id);
         let lends = self.lends(now);
         let Some(slot) = self.slots.get_mut(id) else { return msg.reply.send(Err(NOT_OPEN)) };
-        // its leader is not to count on it, which it does as soon as it says where it stands
+        // With a full disk, report no position: the leader would count on this replica as soon as
+        // it did.
         if slot.log.check_room().is_err() {
             return msg.reply.send(Err(NOT_OPEN));
         }
-        // a cut waits for syncs
+        // Truncation waits for fsyncs, so it is offloaded.
         let waits = match &msg.step {
             Step::Cut(..) | Step::Restart(_) => true,
             Step::Append(records) => slot.log.begins_inside(records).is_some(),
@@ -111,7 +112,7 @@ impl StorageActor {
         self.followed(id, followed);
     }
 
-    /// Sees to what a step leaves to be done, and answers.
+    /// Does the follow-up work after a follower action, and replies.
     pub(super) fn followed(&mut self, id: LogId, followed: Option<Followed>) {
         let Some(Followed { message, result, rolled }) = followed else { return };
         let result = match result {
@@ -119,7 +120,7 @@ impl StorageActor {
             Err(error) => {
                 let name = |slot: &mut Slot| slot.log.log().partition().to_string();
                 let partition = self.slots.get_mut(id).map(name).unwrap_or_default();
-                tracing::warn!(partition, %error, "a follower cannot go on");
+                tracing::warn!(partition, %error, "follower cannot apply the leader's data");
                 Err(self.read_failed(id, error))
             }
         };
@@ -140,11 +141,11 @@ impl StorageActor {
 }
 
 impl Slot {
-    /// Does the step that waits for this log, on whatever thread has it.
+    /// Applies the pending follower action, on whichever thread holds the log.
     pub(super) fn follow(&mut self, dir: &LogDir) -> Option<Followed> {
         let message = self.following.take()?;
         let (now, mut rolled) = (now(), false);
-        // what was lost with the power comes from the leader again
+        // Truncate a tail that was lost in a power failure; it is fetched from the leader again.
         let lost_end = self.log.log().lost_end();
         let begun = lost_end.map_or(Ok(()), |end| self.log.truncate_in(dir, now, end).map(drop));
         let result = begun.and_then(|()| match &message.step {
@@ -160,7 +161,7 @@ impl Slot {
                     rolled = done.rolled;
                     if let Some(damage) = done.damage {
                         let partition = self.log.log().partition();
-                        tracing::warn!(%partition, %damage, "what the leader sent is damaged");
+                        tracing::warn!(%partition, %damage, "received corrupt records from the leader");
                     }
                 })
             }
@@ -172,15 +173,15 @@ impl Slot {
                 match self.high_watermark.get().is_some_and(|committed| common < committed) {
                     true => tracing::warn!(
                         %partition, end, to,
-                        "cut: committed records are lost, as its leader lacks them"
+                        "truncating committed records: the leader lacks them, data is lost"
                     ),
-                    false => tracing::info!(%partition, end, to, "cut: its leader differs"),
+                    false => tracing::info!(%partition, end, to, "truncating: log diverges from the leader"),
                 }
                 self.log.truncate_in(dir, now, common).map(drop)
             }
             Step::Restart(at) => {
                 let partition = self.log.log().partition();
-                tracing::info!(%partition, at = at.0, "begun anew: the leader has nothing before");
+                tracing::info!(%partition, at = at.0, "truncating the whole log: the leader has no records before this offset");
                 self.log.restart_at(dir, now, *at)
             }
         });

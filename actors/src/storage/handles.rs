@@ -1,8 +1,8 @@
-//! Bounds the files that the logs of one storage actor keep open: whichever log was not used for
-//! longest closes its files first, and opens them again when it needs them.
+//! Bounds the file descriptors held by the logs of one storage actor: the least recently used log
+//! closes its files first, and reopens them on demand.
 //!
-//! A file with writes that no sync has covered is synced before it is closed
-//! (`core/src/storage/unsynced.rs`), so logs without any go first.
+//! A file with unsynced writes is fsynced before it is closed (`core/src/storage/unsynced.rs`), so
+//! logs without any are closed first.
 
 use std::collections::VecDeque;
 
@@ -11,34 +11,34 @@ use ottla_core::storage::shortages;
 use super::messages::LogId;
 use super::slot::{Slot, Slots};
 
-/// The least a storage actor may keep open, whatever the process may.
+/// The minimum open-file limit of a storage actor, regardless of the process limit.
 const LEAST: usize = 16;
 
-/// Who has files open, in the order of a second-chance clock.
+/// The logs with open files, in second-chance (CLOCK) eviction order.
 pub(super) struct Handles {
     open: usize,
-    /// How many may be open now.
+    /// The current limit on open files.
     limit: usize,
-    /// How many may be open while the process has enough.
+    /// The limit while the process has enough file descriptors.
     most: usize,
-    /// How often the process had too few when this was looked at last.
+    /// The process's count of file descriptor shortages at the last check.
     shortages: u64,
     order: VecDeque<LogId>,
 }
 
-/// What the clock knows of one log.
+/// The eviction state of one log.
 #[derive(Default)]
 pub(super) struct HandleUse {
-    /// Files it had open when it was looked at last.
+    /// The number of open files at the last count.
     counted: usize,
-    /// Whether it was used since the hand passed.
+    /// Whether the log was used since the clock hand last passed it.
     used: bool,
-    /// Whether it is in the clock's order.
+    /// Whether the log is in the eviction queue.
     listed: bool,
 }
 
 impl Slot {
-    /// Notes a use; true if the number of open files has changed by it.
+    /// Marks the log as used. Returns true if its number of open files has changed.
     fn note_use(&mut self) -> bool {
         self.handles.used = true;
         self.log.log().open_handles() != self.handles.counted
@@ -51,7 +51,7 @@ impl Handles {
         Self { open: 0, limit: most, most, shortages: shortages(), order: VecDeque::new() }
     }
 
-    /// A log was used, and may have opened files.
+    /// Records a use of a log, which may have opened files.
     pub(super) fn used(&mut self, id: LogId, slots: &mut Slots) {
         let Some(slot) = slots.get_mut(id) else { return };
         if !slot.note_use() {
@@ -64,12 +64,12 @@ impl Handles {
         self.keep_within(slots);
     }
 
-    /// A log is given up, and its files with it.
+    /// Removes a dropped log's files from the count.
     pub(super) fn gone(&mut self, slot: &Slot) {
         self.open = self.open.saturating_sub(slot.handles.counted);
     }
 
-    /// Keeps fewer files open after a shortage, and by and by as many as before.
+    /// Halves the limit after a file descriptor shortage, then gradually restores it.
     pub(super) fn adapt(&mut self, slots: &mut Slots) {
         let shortages = shortages();
         if std::mem::replace(&mut self.shortages, shortages) != shortages {
@@ -87,7 +87,7 @@ impl Handles {
     }
 
     fn keep_within(&mut self, slots: &mut Slots) {
-        // twice round: whoever was used since has a second chance
+        // Two passes: a recently used log gets a second chance.
         for _ in 0..self.order.len() * 2 {
             if self.open <= self.limit {
                 return;
@@ -102,8 +102,8 @@ impl Handles {
         }
     }
 
-    /// Closes the files of the log at the hand; those with writes that no sync has covered only if
-    /// it must be.
+    /// Closes the files of the log at the clock hand; files with unsynced writes only if `unsynced`
+    /// is set.
     fn close_oldest(&mut self, slots: &mut Slots, unsynced: bool) {
         let Some(oldest) = self.order.pop_front() else { return };
         let Some(slot) = slots.get_mut(oldest) else {

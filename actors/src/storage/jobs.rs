@@ -1,5 +1,4 @@
-//! What runs on threads that may block. Each kind has a lane of its own, so that none waits for
-//! another.
+//! Jobs that run on worker threads. Each kind has its own lane, so that no kind waits for another.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -16,20 +15,20 @@ use super::messages::{Attach, Closing, Job, JobDone, LaneName, Opened};
 use super::{StorageActor, StorageDir};
 use crate::runtime::{blocking, new_id, now, tell};
 
-/// Reads of old records under way at a time, of one directory and core. That keeps a fast disk
-/// busy; four would take the processor from who produces meanwhile.
+/// The concurrent cold reads per directory and core. One keeps a fast disk busy; four would take
+/// CPU from producers.
 const WARMERS: usize = 1;
 
-/// Logs whose bytes are handed to the disk at a time, of one directory and core: it is never idle
-/// then, and what else needs it does not wait long.
+/// The concurrent write-backs per directory and core: enough to keep the disk busy without delaying
+/// other I/O for long.
 const WRITERS: usize = 4;
 
-/// Logs that are with helpers at a time, of one directory and core. Each may wait for the disk as
-/// long as the kernel lets who writes much: the others are not to wait behind it.
+/// The concurrently offloaded logs per directory and core. The kernel may throttle each heavy
+/// writer for a long time, and other logs must not queue behind it.
 const LOANS: usize = 64;
 
-/// The jobs of one storage actor; bounded by its logs, each of which has at most one sync and one
-/// opening outstanding, and by the requests that wait for old records.
+/// The jobs of one storage actor. They are bounded by its logs, each with at most one fsync and one
+/// open outstanding, and by the requests that wait for cold reads.
 pub(super) struct Jobs {
     opens: Lane,
     write_backs: Lane,
@@ -69,7 +68,7 @@ impl Jobs {
         lane.start(me, dir);
     }
 
-    /// A job has come back; the next one of its lane starts.
+    /// Records a finished job and starts the next one in its lane.
     pub(super) fn done(
         &mut self,
         lane: LaneName,
@@ -94,7 +93,7 @@ impl Jobs {
 }
 
 impl JobDone {
-    /// The lane of the job that has come back.
+    /// The lane of the finished job.
     pub(super) fn lane(&self) -> LaneName {
         match self {
             Self::Opened(_) => LaneName::Open,
@@ -147,7 +146,7 @@ impl Job {
             Self::WriteBack(log, job) => JobDone::WrittenBack(log, job.run()),
             Self::Warm(mut range, read) => {
                 if let Err(error) = range.warm() {
-                    tracing::debug!(%error, "cannot bring records into memory");
+                    tracing::debug!(%error, "cannot prefetch records");
                 }
                 JobDone::Warmed(range, read)
             }
@@ -174,7 +173,7 @@ impl Job {
             }
             Self::Release(job, reply) => {
                 if let Some(job) = job {
-                    // a failed sync has taken the directory offline
+                    // A failed fsync has already taken the directory offline.
                     drop(job.run());
                 }
                 JobDone::Released(reply)
@@ -195,14 +194,15 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
     let mut there = log_dir.has_partition_dir(&spec.partition)?;
     let found = if there { read_partition_metadata(disk, &path)? } else { None };
     if let Some(other) = found.filter(|found| *found != spec.topic_id) {
-        // of a deleted topic of the same name: its removal did not survive a loss of power
+        // The log belongs to a deleted topic of the same name, whose removal was undone by a power
+        // loss.
         let kept = log_dir.set_aside(&spec.partition, new_id())?;
         let (partition, kept) = (&spec.partition, kept.display());
-        tracing::warn!(%partition, topic_id = %other, %kept, "set another topic's log aside");
+        tracing::warn!(%partition, topic_id = %other, %kept, "quarantined a log that has another topic id");
         there = false;
     }
     let mut state = log_dir.state_of(&spec.partition);
-    // what this process had open before is only as good as its last checkpoint
+    // A log that this process opened before can be trusted only up to its last checkpoint.
     state.clean &= dir.first_open(&spec.partition);
     let mut open = OpenLog {
         env: log_dir.env().clone(),
@@ -213,7 +213,7 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
         now: now(),
         progress: log_dir.progress(),
     };
-    // what was deleted is not written again, even if the directory is gone
+    // Offsets of deleted records are not reused, even if the directory is gone.
     if !there {
         log_dir.begin_anew(&spec.partition)?;
         open.state.end = Offset::ZERO;
@@ -229,11 +229,11 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
     Ok(log)
 }
 
-/// From so many changed logs on, the file system is synced instead of each file.
+/// With at least this many changed logs, the whole file system is synced instead of each file.
 const MANY: usize = 64;
 
-/// Closes logs one after the other, so that few of their files are open at a time, and syncs them.
-/// Only then is noted how far they are on disk.
+/// Closes and fsyncs the logs one by one, to keep few files open. Their checkpoints are updated
+/// only afterwards.
 fn close_all(log_dir: &LogDir, mut logs: Vec<Closing>) -> Result<(), StorageError> {
     let disk = &log_dir.env().disk;
     let changed = logs.iter().filter(|closing| closing.log.is_changed()).count();

@@ -1,4 +1,5 @@
-//! A log goes to another log directory: between two appends its copy there takes its place.
+//! The last step of a move to another log directory: between two appends, the future replica
+//! replaces the log.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,11 +15,10 @@ use super::{StorageActor, StorageDir};
 use crate::partition::LogLeft;
 use crate::runtime::{ReplyPort, now, tell};
 
-/// So many logs that went elsewhere are remembered. What was under way for them comes back within
-/// seconds.
+/// The number of moved logs that are remembered. Their in-flight work returns within seconds.
 const REMEMBERED: usize = 64;
 
-/// Partition → storage, tell: let the copy take the log's place; answered by `LogLeft`.
+/// Partition → storage, tell: replace the log with its future replica; the reply is `SwapResult`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LeaveLog {
@@ -26,17 +26,17 @@ pub(crate) struct LeaveLog {
     pub(crate) leaving: Box<Leaving>,
 }
 
-/// A copy that has nearly everything, and what is to be done when it has taken the log's place.
+/// A future replica that has nearly caught up, and what to do once it has replaced the log.
 pub(crate) struct Leaving {
     pub(crate) copy: Box<LogCopy>,
     pub(crate) to: Arc<StorageDir>,
-    /// Notes where the log is from now on. Called on a helper thread.
+    /// Records the log's new directory. Called on a worker thread.
     pub(crate) settle: Box<dyn FnOnce() + Send>,
 }
 
 impl fmt::Debug for Leaving {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Leaving").field("copy", &self.copy).finish_non_exhaustive()
+        f.debug_struct("PendingSwap").field("copy", &self.copy).finish_non_exhaustive()
     }
 }
 
@@ -51,23 +51,23 @@ impl Handler<LeaveLog> for StorageActor {
 impl StorageActor {
     fn leave(&mut self, LeaveLog { log: id, leaving }: LeaveLog) {
         self.write_out(id);
-        // a partition whose log is not open has been told so
+        // If the log is not open, its partition has already been notified.
         let Some(slot) = self.slots.get_mut(id) else { return };
         let ends_in_a_gap = slot.log.log().lost_end().is_some();
         if slot.moving.is_some() || !slot.puzzled.is_empty() || ends_in_a_gap {
-            // who waits for this very log is answered first, and a gap is closed by an append
+            // Requests that wait on this log must complete first, and an append must close the gap.
             return tell(&slot.partition, LogLeft::NotNow(leaving));
         }
         slot.leaving = Some(leaving);
         self.lend(id, Errand::Leave);
     }
 
-    /// Sees to what is left of a log whose copy has taken its place, or has not.
+    /// Does the follow-up work after a swap, successful or not.
     pub(super) fn left(&mut self, id: LogId, left: Result<(), StorageError>) {
         if let Err(error) = left {
             let Some(slot) = self.slots.get_mut(id) else { return };
             let partition = slot.log.log().partition();
-            tracing::error!(%partition, %error, "its copy cannot take the log's place");
+            tracing::error!(%partition, %error, "cannot replace the log with its future replica");
             tell(&slot.partition, LogLeft::Failed);
             return self.check_health();
         }
@@ -75,7 +75,7 @@ impl StorageActor {
         self.moved.truncate(REMEMBERED - 1);
         self.moved.push_front((id, Arc::clone(&slot.partition)));
         self.handles.gone(&slot);
-        // all that they wait for is on the other disk
+        // Everything these replies wait for is already fsynced on the new disk.
         for synced in slot.waiting.drain(..) {
             synced.answer.give(&slot.partition);
         }
@@ -85,15 +85,15 @@ impl StorageActor {
 }
 
 impl Slot {
-    /// Lets the copy take the log's place; runs on a helper.
+    /// Replaces the log with its future replica; runs on a worker thread.
     pub(super) fn leave(&mut self, from: &StorageDir) -> Result<(), StorageError> {
-        let leaving = self.leaving.take().expect("it was lent with its copy");
+        let leaving = self.leaving.take().expect("the log was offloaded with its future replica");
         let Leaving { copy, to, settle } = *leaving;
         let high_watermark = self.high_watermark.get();
         copy.take_place(&mut self.log, from.log_dir(), high_watermark, now())?;
         let partition = self.log.log().partition();
         to.takes_in(partition);
-        // what the last process has left there says nothing about it
+        // The clean-shutdown state of the new directory does not apply to this log.
         to.first_open(partition);
         settle();
         from.leaves(partition);

@@ -1,10 +1,9 @@
-//! Logs lent to helper threads while the disk is slow.
+//! Offloads logs to worker threads while the disk is slow.
 //!
-//! A write to the page cache takes microseconds, and is done on the core. When more is written than
-//! the disk can take, the system lets whoever writes, creates or renames a file wait, for up to a
-//! second. Then a log is handed to a helper as a whole, with what is to be written to it: the
-//! helper waits, the core serves the other logs, and what comes for this one is done in order when
-//! it is given back.
+//! A write to the page cache takes microseconds and runs on the core. When writes outpace the disk,
+//! the kernel throttles any thread that writes, creates or renames a file, for up to a second. The
+//! whole log is then handed to a worker with its pending writes: the worker blocks, the core serves
+//! the other logs, and messages for this log are queued and handled in order when it returns.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -24,8 +23,8 @@ use super::{StorageActor, StorageDir};
 use crate::partition::PartitionActor;
 use crate::runtime::now;
 
-/// The logs that helpers have. One whose storage actor has panicked may still be written to: it is
-/// not opened again before that has ended.
+/// The logs that are offloaded. A worker may still write to a log after its storage actor has
+/// panicked, so the log is not reopened until the worker is done.
 #[derive(Default)]
 pub(super) struct Loans {
     names: Mutex<HashSet<TopicPartition>>,
@@ -33,7 +32,7 @@ pub(super) struct Loans {
 }
 
 impl Loans {
-    /// Waits until no helper has the log.
+    /// Waits until no worker holds the log.
     pub(super) async fn await_return(&self, partition: &TopicPartition) {
         loop {
             let mut returned = pin!(self.returned.notified());
@@ -46,10 +45,10 @@ impl Loans {
     }
 }
 
-/// What is kept of a log that is lent.
+/// The placeholder for an offloaded log.
 pub(super) struct Lent {
     pub(super) partition: Arc<Addr<PartitionActor>>,
-    /// What has come for it since, in order.
+    /// The operations queued for the log in the meantime, in order.
     later: VecDeque<Later>,
     bytes: u64,
     end: Offset,
@@ -69,7 +68,7 @@ impl Lent {
         }
     }
 
-    /// What waits for the log finds that it is gone.
+    /// Runs the queued operations after the log is gone, so that they fail.
     pub(super) fn refuse(self, storage: &mut StorageActor) {
         for waiting in self.later {
             waiting(storage);
@@ -82,20 +81,20 @@ impl Lent {
     }
 }
 
-/// What a helper does with a log.
+/// The task that a worker performs on an offloaded log.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Errand {
-    /// Write all that waits for it.
+    /// Write all queued appends.
     Write,
-    /// Remove what is too old or too much.
+    /// Apply time and size retention.
     Retain,
-    /// Do what its leader's log asks for.
+    /// Apply the pending follower action.
     Follow,
-    /// Let its copy in another directory take its place.
+    /// Replace the log with its future replica in another directory.
     Leave,
 }
 
-/// What has come of it.
+/// The result of an offloaded task.
 pub(super) enum Done {
     Written(Written),
     Retained(Result<(), StorageError>),
@@ -103,12 +102,12 @@ pub(super) enum Done {
     Left(Result<(), StorageError>),
 }
 
-/// A log on its way to a helper and back.
+/// An offloaded log, traveling to a worker and back.
 pub(super) struct Loan {
     id: LogId,
     slot: Box<Slot>,
     errand: Errand,
-    /// Given up behind the log.
+    /// Declared after the log, so that it is dropped last.
     claim: Claim,
 }
 
@@ -133,7 +132,7 @@ impl Drop for Claim {
 }
 
 impl Loan {
-    /// Runs on the helper.
+    /// Runs on the worker thread.
     pub(super) fn run(mut self) -> (Self, Done) {
         let begun = now();
         let work = self.claim.dir.pace().begin(begun);
@@ -149,12 +148,12 @@ impl Loan {
 }
 
 impl StorageActor {
-    /// Whether logs are lent for work with files.
+    /// Whether file operations should be offloaded.
     pub(super) fn lends(&self, now: Tick) -> bool {
         self.close_later.is_none() && self.dir.pace().is_slow(now)
     }
 
-    /// Does something with a log: at once, or when it is given back.
+    /// Runs an operation on a log immediately or, if it is offloaded, when it returns.
     pub(super) fn soon(&mut self, id: LogId, act: impl FnOnce(&mut Self) + 'static) {
         match self.slots.lent(id) {
             Some(lent) => lent.later.push_back(Box::new(act)),
@@ -162,20 +161,20 @@ impl StorageActor {
         }
     }
 
-    /// Has a helper do something that may have to wait for the disk.
+    /// Offloads a log to a worker for a task that may block on the disk.
     pub(super) fn lend(&mut self, id: LogId, errand: Errand) {
         let Some(slot) = self.slots.lend(id) else { return };
         let claim = Claim::new(&self.dir, slot.log.log().partition());
         self.push_job(Job::Lend(Loan { id, slot, errand, claim }));
     }
 
-    /// A helper has done its work with a log.
+    /// Handles a log that a worker has returned.
     pub(super) fn given_back(&mut self, loan: Loan, done: Done) {
         let Loan { id, slot, claim, .. } = loan;
         let lent = match self.slots.put_back(id, slot) {
             Ok(lent) => lent,
             Err(mut slot) => {
-                // the directory has failed meanwhile
+                // The directory has failed in the meantime.
                 slot.refuse_inbox();
                 return;
             }
@@ -195,12 +194,12 @@ impl StorageActor {
         }
     }
 
-    /// Does what has come for a log while it was lent.
+    /// Runs the operations that were queued while the log was offloaded.
     fn catch_up(&mut self, id: LogId, mut later: VecDeque<Later>) {
         while let Some(next) = later.pop_front() {
             next(self);
             if let Some(lent) = self.slots.lent(id) {
-                // lent again: the rest waits for that
+                // The log was offloaded again, so the remaining operations stay queued.
                 later.append(&mut lent.later);
                 lent.later = later;
                 return;

@@ -1,4 +1,4 @@
-//! A disk that lets who writes to one log wait, and the logs beside it.
+//! Tests that a disk which blocks writes to one log does not delay the other logs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ fn heavy() -> TopicPartition {
     TopicPartition::new("heavy", 0)
 }
 
-/// A log that has let its core wait once, and its neighbours; now it lets who writes wait again.
-/// `short` has it keep one segment of one record.
+/// Sets up a log whose write has blocked its core once, so that the disk counts as slow, plus its
+/// neighbours; further writes to it block. With `short` it retains one segment of one record.
 async fn stuck(path: &Path, short: bool) -> (Rig, SlowDisk) {
     let disk = SlowDisk::default();
     let options = StorageOptions { retention_check_ms: 1, ..StorageOptions::default() };
@@ -67,7 +67,7 @@ fn who_writes_to_a_slow_disk_lets_no_other_log_wait() {
         let (rig, disk) = stuck(path, false).await;
         let mut appends: Vec<_> = (0..5).map(|_| rig.append(&heavy(), -1, batch(2))).collect();
         until(async || *disk.writes.waiting.lock() > 0).await;
-        // what comes for the log meanwhile waits, in order
+        // Messages for the log are queued in order meanwhile.
         appends.push(rig.append(&heavy(), 1, batch(2)));
         let name = heavy();
         let mut read = Box::pin(rig.read(&name, 0));
@@ -167,7 +167,7 @@ fn retention_on_a_slow_disk_lets_no_other_log_wait() {
             rig.append(&heavy(), 1, batch(1)).await.expect("appended");
         }
         disk.writes.set(true);
-        // for the rename of a segment that is not kept
+        // Wait until retention blocks on renaming a deleted segment.
         until(async || *disk.writes.waiting.lock() > 0).await;
         neighbours_are_served(&rig, 0).await;
         disk.writes.set(false);

@@ -1,4 +1,4 @@
-//! Opening, syncing, releasing and closing logs.
+//! Opening, flushing, releasing and closing logs.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ impl StorageActor {
         }
     }
 
-    /// Syncs a log, or notes that it must be synced again when the sync under way is done.
+    /// Starts an fsync of a log or, if one is in flight, schedules another after it.
     pub(super) fn flush(&mut self, id: LogId) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         if slot.flushing {
@@ -45,7 +45,7 @@ impl StorageActor {
             }
             Ok(None) => self.release_synced(id),
             Err(_) => {
-                // what is short now may be had a second later
+                // The shortage may be transient: retry on the next tick.
                 if !self.sweep.later.contains(&id) {
                     self.sweep.later.push(id);
                 }
@@ -64,13 +64,13 @@ impl StorageActor {
                 self.release_synced(id);
             }
             Err(error) => {
-                tracing::error!(partition = %slot.log.log().partition(), %error, "sync failed");
+                tracing::error!(partition = %slot.log.log().partition(), %error, "fsync failed");
                 self.check_health();
             }
         }
     }
 
-    /// Answers the appends whose sync is done; the rest wait for another.
+    /// Replies to the appends whose fsync is done; the rest wait for the next one.
     fn release_synced(&mut self, id: LogId) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         while let Some(answer) = slot.pop_synced() {
@@ -97,7 +97,7 @@ impl StorageActor {
         }
         let attach = later.unwrap_or(attach);
         if log.is_err() && self.dir.has_left(&name) {
-            // its partition knows by now where to look
+            // The log has moved, and its partition already knows the new directory.
             self.dir.detach(self.core, &name);
             return tell(&attach.partition, LogLost::Rebuilt);
         }
@@ -117,7 +117,7 @@ impl StorageActor {
             }
             Ok(_) => self.answer(&attach.partition, None),
             Err(error) if error.may_pass() => {
-                tracing::warn!(partition = %name, %error, "cannot open the log yet");
+                tracing::warn!(partition = %name, %error, "cannot open the log yet, will retry");
                 self.dir.log_dir().health().judge(error);
                 if let Some(storage) = self.me.clone() {
                     tell(&attach.partition, NotOpenYet { storage });
@@ -137,7 +137,7 @@ impl StorageActor {
     fn release_open(&mut self, id: LogId, delete: bool, reply: ReplyPort<Option<()>>) {
         self.write_out(id);
         let Some(slot) = self.slots.remove(id) else {
-            // what went to another directory is to be asked for there
+            // A log that has moved must be released in its new directory.
             let is_elsewhere = self.moved.iter().any(|(log, _)| *log == id);
             return reply.send((!is_elsewhere).then_some(()));
         };
@@ -174,7 +174,7 @@ impl StorageActor {
         }
     }
 
-    /// Deletes a log that is not open, if it is to be deleted and there is one.
+    /// Deletes a log that is not open, if deletion was requested and the log exists.
     fn delete_unopened(
         &mut self,
         partition: &TopicPartition,
@@ -292,7 +292,9 @@ impl Handler<JobDone> for StorageActor {
             }
             JobDone::Looked(id, found) => self.soon(id, move |this| this.looked(id, *found)),
             JobDone::GivenBack(loan, done) => self.given_back(loan, done),
-            JobDone::Panicked(LaneName::Lend) => panic!("a helper panicked over a log it had"),
+            JobDone::Panicked(LaneName::Lend) => {
+                panic!("a worker thread panicked on an offloaded log")
+            }
             JobDone::Panicked(_) => self.job_panicked(),
         }
     }
@@ -333,13 +335,13 @@ impl Handler<Evict> for StorageActor {
             return self.soon(id, move |this| this.release_open(id, delete.is_some(), reply));
         }
         if let Some(later) = self.opening.get_mut(&msg.partition) {
-            // whoever else wanted it is dead too
+            // Any partition actor with a later attach request is dead too.
             *later = None;
             self.evicted.insert(msg.partition.clone(), msg);
             return;
         }
         if self.dir.has_left(&msg.partition) {
-            // it is to be asked for in another directory
+            // The log has moved, so the caller must retry in the new directory.
             return msg.reply.send(None);
         }
         self.delete_unopened(&msg.partition, msg.delete, msg.reply);
@@ -364,7 +366,7 @@ impl StorageActor {
             return msg.0.send(Some(false));
         }
         self.write_all_out();
-        // a write that failed has given everything up
+        // A failed write may have taken the directory offline just now.
         let good = !std::mem::replace(&mut self.closed, true) && self.opening.is_empty();
         let closing = |slot: Slot| Closing { log: slot.log, high: slot.high_watermark.get() };
         let logs = self.slots.drain().0.into_iter().map(closing).collect();
@@ -385,6 +387,6 @@ impl Handler<super::messages::PanicNow> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, _: super::messages::PanicNow, _: &mut Context<Self>) {
-        panic!("asked to");
+        panic!("injected panic");
     }
 }

@@ -1,4 +1,4 @@
-//! What lies in each log directory.
+//! Lists the logs in each log directory.
 
 use std::path::{Path, PathBuf};
 
@@ -8,15 +8,15 @@ use crate::runtime::ask;
 /// A log directory, and the logs in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirListing {
-    /// Its absolute path.
+    /// The directory's absolute path.
     pub path: PathBuf,
-    /// Its logs, by partition; none if it is offline.
+    /// The logs, sorted by partition; `None` if the directory is offline.
     pub logs: Option<Vec<LogSize>>,
 }
 
 impl Storage {
-    /// Asks every storage actor for its logs. A directory of `configured` (`log.dirs`) that could
-    /// not be opened is listed as offline.
+    /// Queries every storage actor for its logs. A directory in `configured` (`log.dirs`) that
+    /// could not be opened is listed as offline.
     pub async fn list(&self, configured: &[PathBuf]) -> Vec<DirListing> {
         let mut listed = Vec::with_capacity(configured.len());
         for path in configured {
@@ -34,7 +34,7 @@ impl Storage {
 async fn logs(dir: &StorageDir) -> Vec<LogSize> {
     let mut logs = Vec::new();
     for storage in dir.storages() {
-        // one that is being rebuilt has no log open right now
+        // A restarting storage actor has no open logs.
         logs.extend(ask(&storage, ListLogs).await.unwrap_or_default());
     }
     logs.sort_unstable_by(|one, other| one.partition.cmp(&other.partition));

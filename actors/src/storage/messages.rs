@@ -1,4 +1,5 @@
-//! What a storage actor is told: by the partitions of its arbiter, by its own jobs, by its owner.
+//! The messages that a storage actor handles: from the partitions on its arbiter, its own jobs and
+//! its owner.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -20,30 +21,30 @@ use crate::partition::messages::{
 };
 use crate::runtime::ReplyPort;
 
-/// Names an open log of one storage actor; a number from before a restart names nothing.
+/// Identifies an open log of one storage actor. An id from before a restart matches no log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogId {
     pub(super) index: u32,
     pub(super) serial: u64,
 }
 
-/// A partition's high watermark, told by its actor and read by its storage actor.
+/// A partition's high watermark, written by its actor and read by its storage actor.
 #[derive(Debug)]
 pub struct HighWatermark(AtomicI64);
 
 impl HighWatermark {
-    /// Not known yet.
+    /// Creates a high watermark that is not known yet.
     #[must_use]
     pub fn unknown() -> Arc<Self> {
         Arc::new(Self(AtomicI64::new(-1)))
     }
 
-    /// Tells it.
+    /// Sets the high watermark.
     pub fn set(&self, offset: Offset) {
         self.0.store(offset.0, Ordering::Release);
     }
 
-    /// Reads it; none if it is not known.
+    /// Returns the high watermark; `None` if unknown.
     #[must_use]
     pub fn get(&self) -> Option<Offset> {
         let offset = self.0.load(Ordering::Acquire);
@@ -51,166 +52,166 @@ impl HighWatermark {
     }
 }
 
-/// What a log is to be like.
+/// The identity and settings of a log.
 #[derive(Clone, Debug)]
 pub struct LogSpec {
-    /// Whose it is.
+    /// The log's partition.
     pub partition: TopicPartition,
-    /// The topic's id.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// The settings of its segments.
+    /// The segment and retention settings.
     pub config: Arc<LogConfig>,
-    /// The settings of its records.
+    /// The record validation and producer settings.
     pub rules: PartitionLogRules,
 }
 
-/// Partition → storage, tell: open the log, or hand over the open one; answered by `Attached`.
+/// Partition → storage, tell: open the log, or attach to it if it is open; the reply is `Attached`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Attach {
-    /// Which log.
+    /// The log to open.
     pub spec: LogSpec,
-    /// Who asks, and is told of the log from now on.
+    /// The partition's actor, which receives all further notifications about the log.
     pub partition: Arc<Addr<PartitionActor>>,
-    /// Where the partition tells its high watermark.
+    /// The cell in which the partition publishes its high watermark.
     pub high_watermark: Arc<HighWatermark>,
 }
 
-/// Who waits for an append; travels with it and back.
+/// The pending acknowledgment of an append; travels to storage and back.
 #[derive(Debug)]
 pub struct AckPort {
-    /// 0, 1 or -1.
+    /// The required acks: 0, 1 or -1.
     pub acks: i16,
-    /// When acks=all gives up, in monotonic milliseconds.
+    /// The deadline for acks=all, in monotonic milliseconds.
     pub deadline_ms: u64,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<AppendReply>,
 }
 
-/// Partition → storage, tell: append; answered by `LogAppended`.
+/// Partition → storage, tell: append records; the reply is `LogAppended`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AppendLog {
-    /// Which log.
+    /// The target log.
     pub log: LogId,
-    /// What to append.
+    /// The records to append.
     pub records: Records,
-    /// In which epoch, by whom.
+    /// The leader epoch and the source of the append.
     pub context: AppendContext,
-    /// Who waits.
+    /// The pending acknowledgment.
     pub ack: AckPort,
 }
 
-/// Storage → storage, tell: write what has come for a log since its first append.
+/// Storage → storage, tell: write the appends that are queued for a log.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct WriteOut(pub(super) LogId);
 
-/// Partition → storage, tell: carry out a read; answered through the port.
+/// Partition → storage, tell: read records; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ReadLog {
-    /// Which log.
+    /// The target log.
     pub log: LogId,
-    /// From where.
+    /// The fetch offset.
     pub start: Offset,
-    /// The epoch of the reader's last record; -1 if it does not say.
+    /// The leader epoch of the reader's last record; -1 if not given.
     pub last_fetched_epoch: LeaderEpoch,
-    /// The most to read.
+    /// The maximum bytes to read.
     pub max_bytes: u32,
-    /// Less than was asked for, so that others do not wait behind it.
+    /// Whether `max_bytes` was reduced so that this read does not delay others.
     pub short: bool,
-    /// Up to where, and what to answer beside the records.
+    /// The offset limit of the read, and the offsets to return with the records.
     pub plan: ReadPlan,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<ReadReply>,
 }
 
-/// Partition → storage, tell: find an offset below `limit`; answered through the port.
+/// Partition → storage, tell: look up an offset below `limit`; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct FindOffset {
-    /// Which log.
+    /// The target log.
     pub log: LogId,
-    /// What to find.
+    /// The offset to look up.
     pub query: OffsetQuery,
-    /// Records from here on are not to be found.
+    /// Records at or above this offset are not returned.
     pub limit: Offset,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<ListOffsetReply>,
 }
 
-/// Partition → storage, tell: move the log's start; answered through the port, and by
+/// Partition → storage, tell: advance the log start offset; replies through the port and with
 /// `LogStartMoved`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct MoveLogStart {
-    /// Which log.
+    /// The target log.
     pub log: LogId,
-    /// To where.
+    /// The new log start offset.
     pub to: Offset,
-    /// Only after everything in the log is on disk.
+    /// Whether to fsync the whole log first.
     pub synced: bool,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// Partition → storage, tell: where does an epoch end; answered through the port.
+/// Partition → storage, tell: look up the end offset of a leader epoch; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct FindEpochEnd {
-    /// Which log.
+    /// The target log.
     pub log: LogId,
-    /// Which epoch.
+    /// The leader epoch to look up.
     pub epoch: LeaderEpoch,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<EpochEndReply>,
 }
 
-/// Partition → storage, tell: list the producers; answered through the port.
+/// Partition → storage, tell: list the producers; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ListProducers {
-    /// Which log.
+    /// The target log.
     pub log: LogId,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<DescribeProducersReply>,
 }
 
-/// Partition → storage, tell: other settings are in force.
+/// Partition → storage, tell: apply new settings.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Reconfigure {
-    /// Which log.
+    /// The target log.
     pub log: LogId,
-    /// The settings of its segments.
+    /// The segment and retention settings.
     pub config: Arc<LogConfig>,
-    /// The settings of its records.
+    /// The record validation and producer settings.
     pub rules: PartitionLogRules,
 }
 
-/// Partition → storage, tell: close the log, or delete it; answered through the port.
+/// Partition → storage, tell: close or delete the log; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Release {
-    /// Which log.
+    /// The target log.
     pub log: LogId,
-    /// Delete it.
+    /// Whether to delete the log.
     pub delete: bool,
-    /// Where the answer goes; none if nobody did it.
+    /// The reply port; receives `None` if the log was not released.
     pub reply: ReplyPort<Option<()>>,
 }
 
-/// Partitions → storage, tell: close the log of a partition whose actor is dead, or delete it;
-/// answered through the port.
+/// Partitions → storage, tell: close or delete the log of a partition whose actor is dead; replies
+/// through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Evict {
-    /// Whose log.
+    /// The log's partition.
     pub partition: TopicPartition,
-    /// Delete it, its files after so many milliseconds.
+    /// If set, delete the log and remove its files after this many milliseconds.
     pub delete: Option<u64>,
-    /// Where the answer goes; none if nobody did it.
+    /// The reply port; receives `None` if the log was not released.
     pub reply: ReplyPort<Option<()>>,
 }
 
@@ -222,16 +223,16 @@ pub struct ListLogs;
 /// One log's size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSize {
-    /// Whose log.
+    /// The log's partition.
     pub partition: TopicPartition,
-    /// Bytes of its segments.
+    /// The total size of the segments in bytes.
     pub bytes: u64,
-    /// How far the log's end is ahead of the high watermark.
+    /// The log end offset minus the high watermark.
     pub lag: i64,
 }
 
-/// Storage set → storage, tell: close every log in order and take no more; answered when all are
-/// synced, with false if anything failed.
+/// Storage set → storage, tell: close every log cleanly and accept no more. Replies when all are
+/// fsynced, with false if anything failed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct CloseAll(pub ReplyPort<Option<bool>>);
@@ -247,37 +248,37 @@ pub struct DirectoryFailed;
 #[rtype(result = "()")]
 pub(crate) struct PanicNow;
 
-/// What a job hands back to its storage actor.
+/// The result that a job returns to its storage actor.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) enum JobDone {
-    /// A log was opened, or could not be.
+    /// A log was opened, or failed to open.
     Opened(Box<Opened>),
-    /// A log was synced up to an offset.
+    /// A log was fsynced up to an offset.
     Flushed(LogId, Result<Offset, StorageError>),
     /// Files were deleted, or checkpoints written.
     Swept(Result<(), StorageError>),
-    /// All logs were synced for the orderly stop.
+    /// All logs were fsynced for a clean shutdown.
     Closed(bool, ReplyPort<Option<bool>>),
-    /// A released log was synced.
+    /// A released log was fsynced.
     Released(ReplyPort<Option<()>>),
-    /// The disk has what a log had written.
+    /// A write-back of a log has completed.
     WrittenBack(LogId, Result<u64, StorageError>),
-    /// What a read needs is in memory, or a part of it.
+    /// The data for a read, or part of it, was prefetched.
     Warmed(ColdRange, Box<ReadLog>),
-    /// A segment was read whole, because something was wrong with it.
+    /// A segment was scanned for corruption.
     Looked(LogId, Box<LookFound>),
-    /// A helper gives a log back.
+    /// A worker returns an offloaded log.
     GivenBack(Loan, Done),
     /// A job panicked.
     Panicked(LaneName),
 }
 
-/// What met damage in a log and is tried again when more is known.
+/// A request that hit possible corruption and is retried after the segment scan.
 pub(super) enum Puzzled {
     /// A read.
     Read(Box<ReadLog>),
-    /// A look-up.
+    /// An offset lookup.
     Find(FindOffset),
 }
 
@@ -286,51 +287,51 @@ pub(super) struct Opened {
     pub(super) log: Result<PartitionLog, StorageError>,
 }
 
-/// A log that is closed for the orderly stop.
+/// A log that is being closed for a clean shutdown.
 pub(super) struct Closing {
     pub(super) log: PartitionLog,
-    /// Its high watermark, if known.
+    /// The high watermark, if known.
     pub(super) high: Option<Offset>,
 }
 
-/// Jobs of one kind wait for each other, and for no others.
+/// A job queue. Jobs wait only for others in the same lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LaneName {
     /// Opening logs.
     Open,
-    /// Handing to the disk what was written.
+    /// Write-back of dirty data.
     WriteBack,
-    /// Bringing old records into memory.
+    /// Prefetching cold records into the page cache.
     Warm,
-    /// Reading whole segments.
+    /// Scanning segments for corruption.
     Look,
-    /// Work with logs that are lent.
+    /// Tasks on offloaded logs.
     Lend,
     /// Everything else.
     Other,
 }
 
-/// What runs on a thread that may block.
+/// A job for a worker thread.
 pub(super) enum Job {
     /// Open a log.
     Open(Box<Attach>),
-    /// Hand to the disk what a log has written.
+    /// Write back a log's dirty data.
     WriteBack(LogId, WriteBackJob),
-    /// Bring into memory what a read needs.
+    /// Prefetch the data for a read into the page cache.
     Warm(ColdRange, Box<ReadLog>),
-    /// Read a segment whole.
+    /// Scan a segment for corruption.
     Look(LogId, LookJob),
-    /// Work with the files of a log that is lent.
+    /// Run a task on an offloaded log.
     Lend(Loan),
-    /// Sync a log.
+    /// Fsync a log.
     Flush(LogId, FlushJob),
-    /// Delete files and, if asked, write the directory's checkpoints.
+    /// Delete files and, if the flag is set, write the directory's checkpoints.
     Sweep(Vec<DeleteJob>, bool),
-    /// Close and sync everything for the orderly stop.
+    /// Close and fsync all logs for a clean shutdown.
     Close(Vec<Closing>, bool, ReplyPort<Option<bool>>),
-    /// Sync a log that was released.
+    /// Fsync a released log.
     Release(Option<FlushJob>, ReplyPort<Option<()>>),
 }
 
-/// The refusal that stands for a failed directory.
+/// The error for a failed directory.
 pub(super) const FAILED: Refusal = Refusal::StorageError;

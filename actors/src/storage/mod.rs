@@ -1,10 +1,10 @@
-//! One actor for each log directory and arbiter: owns the logs of the partitions that live there.
+//! One storage actor per log directory and arbiter, which owns the logs of the partitions there.
 //!
 //! Appends and reads are plain calls into an owned
-//! [`PartitionLog`](ottla_core::storage::PartitionLog); what takes long (opening with recovery,
-//! syncs, deleting files) runs as a job on a thread that may block. A write that fails takes the
-//! whole directory offline: every partition in it answers KAFKA_STORAGE_ERROR from then on, and the
-//! rest of the broker serves on.
+//! [`PartitionLog`](ottla_core::storage::PartitionLog); slow operations (opening with recovery,
+//! fsyncs, deleting files) run as jobs on worker threads. A failed write takes the whole directory
+//! offline: its partitions then return KAFKA_STORAGE_ERROR, and the rest of the broker keeps
+//! serving.
 
 mod append;
 mod damage;
@@ -52,30 +52,30 @@ pub use set::{AllOffline, Storage, StorageOptions, room_rules};
 
 /// The logs of one directory on one core.
 ///
-/// Lives on its core beside the partitions it serves. Owned by [`Storage`]; its mailbox is fed by
-/// those partitions only, one message for each request they were let through; blocks only for
-/// writes to the page cache. After a panic it is built anew: its partitions attach again, and
-/// their logs are opened with recovery.
+/// Runs on the same core as the partitions it serves. Owned by [`Storage`]. Only those partitions
+/// feed its mailbox, one message per admitted request. Blocks only for writes to the page cache.
+/// After a panic it restarts: its partitions attach again, and their logs are opened with recovery.
 pub struct StorageActor {
     dir: Arc<StorageDir>,
     core: usize,
     options: StorageOptions,
     me: Option<Arc<Addr<StorageActor>>>,
     slots: Slots,
-    /// Logs being opened, with a later attach for the same log if there was one.
+    /// The logs being opened, each with any later attach request for the same log.
     opening: HashMap<TopicPartition, Option<messages::Attach>>,
-    /// Those of them whose partition has died and was stopped since.
+    /// The logs being opened whose partition has since died and been stopped.
     evicted: HashMap<TopicPartition, Evict>,
     jobs: Jobs,
     handles: handles::Handles,
     sweep: sweep::Sweep,
-    /// Logs that went to other directories last: what was under way for them comes back here.
+    /// The logs that most recently moved to other directories; their in-flight work still returns
+    /// here.
     moved: VecDeque<(messages::LogId, Arc<Addr<PartitionActor>>)>,
-    /// Kept from one write to the next.
+    /// A scratch buffer, reused between writes.
     outcomes: Vec<AppendOutcome>,
-    /// Reads of old records leave room for appends that go on.
+    /// Tracks recent appends, so that cold reads can yield to them.
     appending: Appending,
-    /// The orderly stop, until every log that is lent is back.
+    /// A pending clean shutdown, deferred until every offloaded log is back.
     close_later: Option<CloseAll>,
     closed: bool,
     _epitaph: Epitaph,
@@ -103,7 +103,8 @@ impl StorageActor {
         }
     }
 
-    /// The directory has failed: every log is given up, everybody is told.
+    /// Handles a failed directory: drops every log and notifies the partitions and the other
+    /// storage actors.
     fn fail(&mut self, told_by_other: bool) {
         if self.closed {
             return;
@@ -129,7 +130,7 @@ impl StorageActor {
         }
     }
 
-    /// After an error: was it the directory's end?
+    /// Checks after an error whether the directory has gone offline.
     fn check_health(&mut self) {
         if self.dir.log_dir().health().is_offline() {
             self.fail(false);
@@ -142,7 +143,7 @@ impl Actor for StorageActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.me = self.dir.storage(self.core);
-        // whoever had its log here before a restart attaches again
+        // Partitions that were attached before a restart must attach again.
         for partition in self.dir.attached(self.core) {
             tell(&partition, LogLost::Rebuilt);
         }
@@ -151,5 +152,5 @@ impl Actor for StorageActor {
     }
 }
 
-/// Appends that wait for a sync, and everything behind them.
+/// The replies that wait for an fsync, and all replies queued behind them.
 type Waiting = VecDeque<slot::Synced>;

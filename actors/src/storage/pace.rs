@@ -1,8 +1,8 @@
-//! Whether a directory's disk is slow, judged by how long work with its files takes.
+//! Slow-disk detection, based on how long file operations take.
 //!
-//! Work also takes long when its thread waits for a processor. Helper threads would only make that
-//! worse, and then take long themselves. So work counts only if its thread has slept. Asking for
-//! that costs a system call, which is spared as long as nothing takes long.
+//! An operation is also slow when its thread waits for a CPU. Offloading would only make that
+//! worse, and the workers would then be slow too. So an operation counts only if its thread slept.
+//! Checking that costs a system call, which is skipped as long as nothing is slow.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,23 +12,23 @@ use ottla_core::storage::Disk;
 
 use crate::runtime::monotonic_ms;
 
-/// A disk that lets a core wait for so many milliseconds is slow.
+/// A disk that blocks a core for this many milliseconds is slow.
 pub(super) const SLOW_MS: u64 = 8;
 
-/// It is taken for slow until it has not been for so many milliseconds.
+/// The disk counts as slow for this many milliseconds after the last slow operation.
 const CALM_MS: u64 = 1_000;
 
-/// For so many milliseconds after work took long, sleeps are counted.
+/// Thread sleeps are counted for this many milliseconds after a long operation.
 const WATCH_MS: u64 = 30_000;
 
-/// How fast a directory's disk takes what is written, as its storage actors meet it.
+/// Detects from the storage actors' file operations whether a directory's disk is slow.
 pub(super) struct Pace {
     disk: Arc<dyn Disk>,
     slow_until_ms: AtomicU64,
     watched_until_ms: AtomicU64,
 }
 
-/// Work with files that has begun on this thread.
+/// A file operation in progress on this thread.
 #[derive(Clone, Copy)]
 pub(super) struct Work {
     begun_ms: u64,
@@ -59,7 +59,7 @@ impl Pace {
             return;
         }
         if self.slow_until_ms.swap(now_ms + CALM_MS, Ordering::Relaxed) < now_ms {
-            tracing::debug!("the disk is slow: helper threads wait for it");
+            tracing::debug!("slow disk: offloading writes to worker threads");
         }
     }
 

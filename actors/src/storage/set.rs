@@ -13,10 +13,10 @@ use super::messages::CloseAll;
 use super::{OfflineWatch, StorageActor, StorageDir};
 use crate::runtime::{Answer, Child, Guardian, LastResort, ReplyPort, Route, blocking, tell};
 
-/// Room in a storage actor's mailbox; only its own partitions send to it.
+/// A storage actor's mailbox capacity; only its own partitions send to it.
 const MAILBOX: usize = 65_536;
 
-/// The settings of storage that are not a topic's.
+/// The broker-wide storage settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StorageOptions {
     /// `num.recovery.threads.per.data.dir`.
@@ -27,7 +27,7 @@ pub struct StorageOptions {
     /// `replica.high.watermark.checkpoint.interval.ms` and the two
     /// `log.flush.*.checkpoint.interval.ms`.
     pub checkpoint_ms: u64,
-    /// How many files all logs together keep open.
+    /// The maximum number of open files over all logs.
     pub open_files: usize,
 }
 
@@ -43,7 +43,7 @@ impl Default for StorageOptions {
 }
 
 impl StorageOptions {
-    /// From the broker's settings.
+    /// Builds the options from the broker's settings.
     #[must_use]
     pub fn from_settings(settings: &Settings) -> Self {
         let checkpoint = settings
@@ -61,7 +61,7 @@ impl StorageOptions {
     }
 }
 
-/// How much room is kept on the disks, by the broker's settings.
+/// Returns the free space limits from the broker's settings.
 #[must_use]
 pub fn room_rules(settings: &Settings) -> RoomRules {
     let bytes = |value: i64| u64::try_from(value).unwrap_or(0);
@@ -121,31 +121,31 @@ impl Storage {
         self.dirs.iter().find(|dir| dir.id() == id)
     }
 
-    /// The directory that had a partition when the broker started.
+    /// Returns the directory that held a partition when the broker started.
     #[must_use]
     pub fn holder(&self, partition: &TopicPartition) -> Option<&Arc<StorageDir>> {
         self.dirs.iter().find(|dir| dir.log_dir().partitions().binary_search(partition).is_ok())
     }
 
-    /// Where a new partition goes: the directory with the fewest logs
+    /// Picks the directory for a new partition: the online one with the fewest logs
     /// (`LogManager.nextLogDirs`).
     ///
     /// # Errors
-    /// When every directory is offline.
+    /// Every directory is offline.
     pub fn place(&self) -> Result<&Arc<StorageDir>, AllOffline> {
         let online = self.dirs.iter().filter(|dir| dir.is_online());
         online.min_by_key(|dir| dir.log_count()).ok_or(AllOffline)
     }
 
-    /// Who is to be called when a directory goes offline.
+    /// Sets the callback for when a directory goes offline.
     pub fn watch(&self, watch: &OfflineWatch) {
         for dir in &self.dirs {
             dir.watch(Arc::clone(watch));
         }
     }
 
-    /// The orderly stop: closes every log, and marks each directory that closed well. True if all
-    /// did. Partitions should not be served any more.
+    /// Shuts down cleanly: closes every log and marks each directory that closed without errors as
+    /// clean. Returns true if all did. Partitions should no longer be served at this point.
     pub async fn close(&self, broker_epoch: i64) -> bool {
         let mut all_good = true;
         for dir in &self.dirs {

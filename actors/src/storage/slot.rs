@@ -1,4 +1,4 @@
-//! The open logs of one storage actor, by number.
+//! The open logs of one storage actor, by id.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,31 +24,32 @@ pub(super) struct Slot {
     pub(super) topic_id: TopicId,
     pub(super) partition: Arc<Addr<PartitionActor>>,
     pub(super) high_watermark: Arc<HighWatermark>,
-    /// A sync is under way: at most one for each log.
+    /// Whether an fsync is in flight; at most one per log.
     pub(super) flushing: bool,
-    /// Another is to follow it.
+    /// Whether another fsync must follow the one in flight.
     pub(super) flush_again: bool,
     pub(super) waiting: Waiting,
     pub(super) handles: HandleUse,
-    /// Appends that are to be written together.
+    /// The queued appends, to be written together.
     pub(super) inbox: Vec<AppendLog>,
-    /// What it has written that the disk may not have.
+    /// This log's share of the directory's dirty bytes.
     pub(super) dirty: Share,
-    /// Noted for the next checkpoint.
+    /// Whether the log is listed for the next checkpoint.
     pub(super) touched: bool,
-    /// Noted for the next look at `flush.ms`.
+    /// Whether the log is listed for the next `flush.ms` check.
     pub(super) unsynced: bool,
-    /// The start is to be moved when the log is on disk up to an offset.
+    /// A pending advance of the log start offset, applied once the log is fsynced up to this
+    /// offset.
     pub(super) moving: Option<(Offset, MoveLogStart)>,
-    /// What waits until a damaged segment has been read whole.
+    /// The requests that wait for a corruption scan.
     pub(super) puzzled: Vec<Puzzled>,
-    /// What its leader's log asks of it.
+    /// The pending follower action.
     pub(super) following: Option<FollowLog>,
-    /// The copy that is to take its place.
+    /// The future replica that is about to replace this log.
     pub(super) leaving: Option<Box<Leaving>>,
 }
 
-/// What its partition is told of a write.
+/// The reply to a partition after a write.
 pub(super) enum Answer {
     Appended(LogAppended),
     Followed(LogFollowed),
@@ -63,7 +64,7 @@ impl Answer {
     }
 }
 
-/// A write that is answered when the log is on disk up to an offset.
+/// A reply that is held until the log is fsynced up to an offset.
 pub(super) struct Synced {
     pub(super) upto: Offset,
     pub(super) answer: Answer,
@@ -97,18 +98,18 @@ impl Slot {
         }
     }
 
-    /// Whether an answer waits for a sync.
+    /// Whether a reply waits for an fsync.
     pub(super) fn awaits_sync(&self) -> bool {
         !self.waiting.is_empty() || self.moving.is_some()
     }
 
-    /// The move of the start, if the sync it waited for is done.
+    /// Takes the pending advance of the log start offset, if its fsync is done.
     pub(super) fn take_synced_move(&mut self) -> Option<MoveLogStart> {
         let reached = self.log.log().recovery_point();
         self.moving.take_if(|(upto, _)| *upto <= reached).map(|(_, message)| message)
     }
 
-    /// The next answer whose sync is done.
+    /// Takes the next reply whose fsync is done.
     pub(super) fn pop_synced(&mut self) -> Option<Answer> {
         let first = self.waiting.front()?;
         if first.upto > self.log.log().recovery_point() {
@@ -118,26 +119,26 @@ impl Slot {
     }
 }
 
-/// Slots by number and by name.
+/// The slots, by id and by partition.
 #[derive(Default)]
 pub(super) struct Slots {
     slots: Vec<Option<(u64, Place)>>,
     free: Vec<u32>,
     names: HashMap<TopicPartition, LogId>,
-    /// How many are lent.
+    /// The number of offloaded slots.
     lent: usize,
 }
 
-/// Where a slot is.
+/// Whether a slot is on the core or offloaded.
 enum Place {
     Here(Box<Slot>),
-    /// With a helper thread.
+    /// The slot is with a worker thread.
     Lent(Box<Lent>),
 }
 
 impl Slots {
     pub(super) fn insert(&mut self, slot: Slot) -> LogId {
-        // It never comes again, so that a stale [`LogId`] names nothing.
+        // Serials are never reused, so a stale [`LogId`] matches no slot.
         let serial = serial();
         let name = slot.log.log().partition().clone();
         let index = self.free.pop().unwrap_or_else(|| {
@@ -159,7 +160,7 @@ impl Slots {
         }
     }
 
-    /// The slot, unless it is gone or lent.
+    /// Returns the slot, unless it is removed or offloaded.
     pub(super) fn get_mut(&mut self, id: LogId) -> Option<&mut Slot> {
         match self.place(id) {
             Some(Place::Here(slot)) => Some(slot),
@@ -167,7 +168,7 @@ impl Slots {
         }
     }
 
-    /// What is kept of a slot that is lent.
+    /// Returns the placeholder of an offloaded slot.
     pub(super) fn lent(&mut self, id: LogId) -> Option<&mut Lent> {
         match self.place(id) {
             Some(Place::Lent(lent)) => Some(lent),
@@ -175,12 +176,12 @@ impl Slots {
         }
     }
 
-    /// Whether any slot is lent.
+    /// Whether any slot is offloaded.
     pub(super) fn any_lent(&self) -> bool {
         self.lent > 0
     }
 
-    /// Takes a slot out for a while.
+    /// Takes a slot out for offloading and leaves a placeholder.
     pub(super) fn lend(&mut self, id: LogId) -> Option<Box<Slot>> {
         let place = self.place(id)?;
         let Place::Here(slot) = place else { return None };
@@ -190,8 +191,8 @@ impl Slots {
         Some(slot)
     }
 
-    /// Puts a slot back that was lent, and tells what was kept of it; gives the slot back if its
-    /// place is gone.
+    /// Puts an offloaded slot back and returns its placeholder. Returns the slot as the error if
+    /// the placeholder is gone.
     pub(super) fn put_back(&mut self, id: LogId, slot: Box<Slot>) -> Result<Box<Lent>, Box<Slot>> {
         let Some(place @ Place::Lent(_)) = self.place(id) else { return Err(slot) };
         match std::mem::replace(place, Place::Here(slot)) {
@@ -207,7 +208,7 @@ impl Slots {
         self.names.get(partition).copied()
     }
 
-    /// Gives a slot up; none if it is gone or lent.
+    /// Removes a slot; `None` if it is already removed or is offloaded.
     pub(super) fn remove(&mut self, id: LogId) -> Option<Slot> {
         self.get_mut(id)?;
         let (_, Place::Here(slot)) = self.slots.get_mut(id.index as usize)?.take()? else {
@@ -218,7 +219,7 @@ impl Slots {
         Some(*slot)
     }
 
-    /// Gives all slots up, and what is kept of those that are lent.
+    /// Removes all slots and the placeholders of the offloaded ones.
     pub(super) fn drain(&mut self) -> (Vec<Slot>, Vec<Lent>) {
         self.names.clear();
         self.free.clear();

@@ -1,4 +1,4 @@
-//! A disk for tests that lets who uses it wait.
+//! A test disk that can block its callers.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ottla_core::storage::{Disk, DiskCall, DiskFile, DiskLayer, FileCall, ScratchDisk};
 use parking_lot::{Condvar, Mutex};
 
-/// Whoever comes waits while it is shut.
+/// A gate that blocks every caller while it is shut.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     shut: Mutex<bool>,
@@ -31,14 +31,14 @@ impl Gate {
     }
 }
 
-/// A disk that can be slow with the logs of topic `heavy`.
+/// A disk that can block operations on the logs of topic `heavy`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SlowDisk {
-    /// For who writes to them or renames their files.
+    /// The gate for writes and renames.
     pub(crate) writes: Arc<Gate>,
-    /// For who waits until the disk has what was written.
+    /// The gate for write-backs.
     pub(crate) write_backs: Arc<Gate>,
-    /// How many bytes may be written that it does not have.
+    /// The limit on dirty bytes.
     pub(crate) dirty_allowance: Option<u64>,
 }
 

@@ -1,5 +1,5 @@
-//! Once a second: time-driven syncs, retention, checkpoints, deletions; a slice of the logs at a
-//! time, so that thousands of them never hold the arbiter up.
+//! Housekeeping, once a second: time-based fsyncs, retention, checkpoints and deletions. Logs are
+//! processed in slices, so that thousands of them never stall the arbiter.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,28 +16,28 @@ use crate::partition::PartitionActor;
 use crate::partition::messages::{LogLost, LogStartMoved};
 use crate::runtime::{now, tell};
 
-/// How often a storage actor looks at its clock.
+/// The interval between housekeeping ticks.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
-/// How many logs retention looks at in one go.
+/// The maximum number of logs that retention checks per tick.
 const SLICE: usize = 256;
 
-/// What is due when.
+/// The housekeeping schedule and its work lists.
 pub(super) struct Sweep {
     retention_at: u64,
     checkpoint_at: u64,
-    /// Logs retention still has to look at in this round.
+    /// The logs that retention still has to check in this round.
     pending: VecDeque<LogId>,
-    /// Logs that the checkpoints may say something old of.
+    /// The logs whose checkpoint entries may be stale.
     touched: Vec<LogId>,
-    /// Logs with records that `flush.ms` is to sync.
+    /// The logs with records that `flush.ms` will fsync.
     unsynced: Vec<LogId>,
-    /// Logs with removed files.
+    /// The logs with files that await deletion.
     deleting: Vec<LogId>,
-    /// Logs whose sync could not begin.
+    /// The logs whose fsync could not be started and is retried.
     pub(super) later: Vec<LogId>,
-    /// Partitions whose logs could not be opened for a reason that may pass.
+    /// The partitions whose logs failed to open with a transient error.
     pub(super) reopen: Vec<Arc<Addr<PartitionActor>>>,
-    /// A sweep is running on the other thread.
+    /// Whether a sweep job is running on a worker thread.
     pub(super) running: bool,
 }
 
@@ -56,13 +56,13 @@ impl Sweep {
         }
     }
 
-    /// Retention begins half a minute after the start, as in Kafka
-    /// (`LogManager.InitialTaskDelayMs`), or earlier if it is to come more often.
+    /// Schedules the first retention check 30 seconds after startup, as in Kafka
+    /// (`LogManager.InitialTaskDelayMs`), or earlier if the interval is shorter.
     pub(super) fn begin(&mut self, now: Tick, interval_ms: u64) {
         self.retention_at = now.monotonic_ms.saturating_add(interval_ms.clamp(1, 30_000));
     }
 
-    /// A log has changed: only those are looked at, as most of thousands are idle.
+    /// Marks a log as changed. Only changed logs are checked, since most of thousands are idle.
     pub(super) fn touched(&mut self, id: LogId, slot: &mut Slot) {
         if !std::mem::replace(&mut slot.touched, true) {
             self.touched.push(id);
@@ -111,7 +111,7 @@ impl StorageActor {
 
     fn retain(&mut self, now: Tick) {
         if self.sweep.pending.is_empty() {
-            // where there is no room, nobody waits for some until the next round is due
+            // When the disk is full, run retention without waiting for the next interval.
             if now.monotonic_ms < self.sweep.retention_at && !self.lacks_room() {
                 return;
             }
@@ -125,7 +125,7 @@ impl StorageActor {
         }
     }
 
-    /// Applies retention to a log, or has a helper do it if the disk lets who renames wait.
+    /// Applies retention to a log; offloads it if the disk is slow, since renames may block.
     fn retain_log(&mut self, id: LogId) {
         let now = now();
         if self.lends(now) {
@@ -138,7 +138,7 @@ impl StorageActor {
         self.retained(id, retained);
     }
 
-    /// Sees to what retention leaves to be done.
+    /// Does the follow-up work after retention.
     pub(super) fn retained(&mut self, id: LogId, retained: Result<(), StorageError>) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         if slot.log.has_deletions() {
@@ -169,7 +169,8 @@ impl StorageActor {
             return;
         }
         let lacks_room = self.lacks_room();
-        // who reads a removed file has it open: only what was removed by mistake is gone sooner
+        // On a full disk, skip the deletion delay. Readers already have their files open, so only
+        // the chance to undo a mistaken deletion is lost.
         let due = if lacks_room { Tick { monotonic_ms: u64::MAX, ..now } } else { now };
         let log_dir = Arc::clone(self.dir.log_dir());
         let slots = &mut self.slots;
@@ -185,7 +186,7 @@ impl StorageActor {
             self.note_touched();
             self.hand_over_rests();
         }
-        // the files of the directory itself are the first core's
+        // Core 0 is responsible for the directory's own files.
         let writes = self.core == 0;
         if writes {
             deletions.extend(log_dir.take_deletions(due));
@@ -196,7 +197,7 @@ impl StorageActor {
         }
     }
 
-    /// Tells the directory what its checkpoints are to say of each log that has changed.
+    /// Updates the directory's checkpoint entries for each changed log.
     fn note_touched(&mut self) {
         let log_dir = self.dir.log_dir();
         for id in std::mem::take(&mut self.sweep.touched) {
@@ -212,7 +213,7 @@ impl StorageActor {
             if high.is_some() {
                 log_dir.note(Checkpoint::HighWatermark, log.partition(), high);
             }
-            // what is not committed yet will be: look again
+            // The high watermark will still advance, so check this log again.
             slot.touched = high.is_none_or(|high| high < log.log_end_offset());
             if slot.touched {
                 self.sweep.touched.push(id);
@@ -222,7 +223,8 @@ impl StorageActor {
 }
 
 impl Slot {
-    /// Removes segments that are too old or too much, and tells where the log starts now.
+    /// Deletes segments that exceed time or size retention, and notifies the partition of the new
+    /// log start offset.
     pub(super) fn retain(&mut self, now: Tick) -> Result<(), StorageError> {
         self.log.rest_indexes();
         self.log.expire_producers(now);

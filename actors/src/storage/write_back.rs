@@ -1,10 +1,9 @@
-//! What was written gets to the disk early and steadily.
+//! Starts write-back early and steadily.
 //!
-//! Left to itself, the system collects what is written, and makes everybody wait when that is too
-//! much. So once a directory has collected some, its logs hand over what they have written a few
-//! megabytes at a time; a short burst does not share its time with the disk. If a disk is slower
-//! than what comes, the logs that bring much wait for it, each with its own appends; the others,
-//! and the core, do not.
+//! On its own, the kernel accumulates dirty pages and throttles every writer once there are too
+//! many. So when a directory has accumulated some, its logs write back a few megabytes at a time; a
+//! short burst causes no disk I/O. If the disk is slower than the incoming data, only the heavy
+//! logs wait for it, each holding its own appends; the other logs and the core do not.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,20 +13,20 @@ use ottla_core::storage::StorageError;
 use super::StorageActor;
 use super::messages::{Job, LogId};
 
-/// What is handed over at a time: enough for a disk to be quick, and done soon.
+/// The dirty bytes per log that start a write-back: enough for good throughput, yet done quickly.
 const STEP: u64 = 4 << 20;
 
-/// No more than this at once, so that whoever waits for it does not wait long.
+/// The maximum bytes per write-back, so that held appends do not wait long.
 const MOST: u32 = 8 << 20;
 
-/// What the logs of a directory have written and its disk may not have.
+/// The dirty bytes of a directory: written by its logs but possibly not on disk yet.
 pub(super) struct Dirty {
     bytes: AtomicU64,
     limit: u64,
 }
 
 impl Dirty {
-    /// For a directory that may have so many such bytes; each log may have a little more.
+    /// Creates a counter with `limit` dirty bytes per directory; each log may exceed it slightly.
     pub(super) fn new(limit: u64) -> Arc<Self> {
         Arc::new(Self { bytes: AtomicU64::new(0), limit })
     }
@@ -36,7 +35,7 @@ impl Dirty {
         STEP.min(self.limit / 32).max(16)
     }
 
-    /// What a log has beyond the last count is not looked at below this.
+    /// The accounting granularity: a log's growth below this is ignored.
     fn grain(&self) -> u64 {
         self.step() / 16
     }
@@ -49,7 +48,8 @@ impl Dirty {
         self.bytes.load(Ordering::Relaxed) >= self.limit / 4 * 3
     }
 
-    /// From so many bytes on a log hands them over: many logs that write little may have much.
+    /// Returns the dirty bytes at which a log starts write-back. It drops as the directory fills,
+    /// because many small writers add up.
     fn due(&self) -> u64 {
         if self.is_much() {
             self.grain()
@@ -61,13 +61,13 @@ impl Dirty {
     }
 }
 
-/// A log's part of it.
+/// One log's share of the directory's dirty bytes.
 pub(super) struct Share {
     of: Arc<Dirty>,
     counted: u64,
-    /// Bytes are being handed over: at most once for each log.
+    /// Whether a write-back is in flight; at most one per log.
     running: bool,
-    /// Its appends wait until that is done.
+    /// Whether appends are held until the write-back completes.
     pub(super) is_held: bool,
 }
 
@@ -93,7 +93,7 @@ impl Drop for Share {
 }
 
 impl StorageActor {
-    /// Looks at what a log has written since, and hands it over if that is enough.
+    /// Updates a log's dirty byte count and starts a write-back if it is high enough.
     pub(super) fn hand_over(&mut self, id: LogId) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         let (dirty, share) = (slot.log.log().dirty_bytes(), &mut slot.dirty);
@@ -105,8 +105,8 @@ impl StorageActor {
         self.hand_over_from(id, due);
     }
 
-    /// If a directory has much, hands over what is left in all its logs: some may be idle, and
-    /// would keep their parts for ever.
+    /// If the directory is near its limit, writes back all logs: idle ones would otherwise keep
+    /// their share forever.
     pub(super) fn hand_over_rests(&mut self) {
         if !self.dir.dirty().is_much() {
             return;
@@ -119,13 +119,13 @@ impl StorageActor {
         }
     }
 
-    /// Hands over some of what a log has, if that is at least `due`.
+    /// Starts a write-back if the log has at least `due` dirty bytes.
     fn hand_over_from(&mut self, id: LogId, due: u64) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         let share = &mut slot.dirty;
         let begins = !share.running && share.counted >= due;
         share.running |= begins;
-        // whoever waits is let go when that is done
+        // Held appends resume when the write-back completes.
         share.is_held = share.running && share.of.is_full();
         if begins {
             let job = slot.log.take_write_back_job(MOST);
@@ -133,7 +133,7 @@ impl StorageActor {
         }
     }
 
-    /// The disk has what a log had written.
+    /// Handles a completed write-back.
     pub(super) fn handed_over(&mut self, id: LogId, result: Result<u64, StorageError>) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         slot.dirty.running = false;
@@ -146,7 +146,7 @@ impl StorageActor {
                 self.write_some(id);
             }
             Err(error) => {
-                tracing::error!(%error, "the disk does not take what was written");
+                tracing::error!(%error, "write-back to disk failed");
                 self.check_health();
             }
         }

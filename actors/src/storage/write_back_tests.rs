@@ -1,4 +1,4 @@
-//! A disk that is slower than what one log brings.
+//! Tests with a disk that is slower than the writes to one log.
 
 use std::sync::Arc;
 
@@ -20,14 +20,14 @@ fn a_log_that_brings_more_than_the_disk_takes_waits_alone_and_in_order() {
         rig.open(spec("small", 0)).await;
         disk.write_backs.set(true);
 
-        // what it may have is soon reached, and no more is taken
+        // The dirty limit is soon reached; further appends are then held.
         let dirty = rig.storage.dirs()[0].dirty();
         let mut written = 0;
         while !dirty.is_full() {
             let appended = rig.append(&heavy, 1, batch(100)).await.expect("appended");
             assert_eq!(appended.first_offset, Offset(100 * written));
             written += 1;
-            assert!(written < 1_000, "nothing holds it up");
+            assert!(written < 1_000, "the dirty limit is never reached");
         }
         until(async || *disk.write_backs.waiting.lock() > 0).await;
         let mut waiting: Vec<_> = (0..5).map(|_| rig.append(&heavy, 1, batch(100))).collect();
@@ -42,7 +42,7 @@ fn a_log_that_brings_more_than_the_disk_takes_waits_alone_and_in_order() {
             assert_eq!(append.await.expect("appended").first_offset, Offset(100 * written));
             written += 1;
         }
-        // a log that is deleted takes its part with it
+        // Deleting a log releases its share of the dirty bytes.
         rig.partitions.stop(&heavy, true).await;
         rig.partitions.stop(&small, true).await;
         until(async || dirty.bytes.load(super::Ordering::Relaxed) == 0).await;

@@ -1,4 +1,4 @@
-//! The log of a coordinator: whose it is, and what it may hold.
+//! Tests of a coordinator's log: who may write to it, and what it may contain.
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
@@ -55,7 +55,7 @@ fn clients_do_not_write_it() {
 #[test]
 fn what_cannot_be_read_in_it_takes_no_group_along() {
     run(async |path| {
-        // as an older broker took it from anybody
+        // Simulate an older broker version, which accepted writes from any client.
         let coordinated = Coordinated::with(path, |spec| spec.rules.internal = false).await;
         coordinated.loaded().await;
         assert_eq!(coordinated.commit("before", 1).await, 0);

@@ -1,4 +1,4 @@
-//! Coordinator actors over real partitions.
+//! Tests of coordinator actors over real partitions.
 
 mod log;
 mod serving;
@@ -46,7 +46,7 @@ impl Coordinated {
         Self::with(path, |_| {}).await
     }
 
-    /// The topic as somebody has set it.
+    /// Starts the coordinator after `set` has adjusted the partition's spec.
     pub(super) async fn with(path: &Path, set: impl FnOnce(&mut PartitionSpec)) -> Self {
         let rig = Rig::real(path);
         let mut spec = spec(OFFSETS_TOPIC, 0);
@@ -74,7 +74,7 @@ impl Coordinated {
         answer.await.expect("answered")
     }
 
-    /// Waits until the coordinator serves.
+    /// Waits until the coordinator has finished loading.
     pub(super) async fn loaded(&self) {
         let loading = ResponseError::CoordinatorLoadInProgress;
         until(async || {

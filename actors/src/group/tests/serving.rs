@@ -1,4 +1,4 @@
-//! Serving, restarting, dying.
+//! Tests of serving, restarting and panicking coordinators.
 
 use actix::{Context, Handler, Message};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ impl Handler<PanicNow> for GroupCoordinatorActor {
     type Result = ();
 
     fn handle(&mut self, _: PanicNow, _: &mut Context<Self>) {
-        panic!("asked to");
+        panic!("injected panic");
     }
 }
 
@@ -103,7 +103,7 @@ fn who_waits_when_the_coordinator_dies_is_told_to_look_for_another() {
         let first = stable(&coordinated).await;
         let second = coordinated.join("").await.member_id.to_string();
         let (parked, ()) = futures_util::future::join(coordinated.join(&second), async {
-            // the join is parked until the first member comes back
+            // The join is parked until the first member rejoins.
             let rebalance = ResponseError::RebalanceInProgress.code();
             until(async || heartbeat(&coordinated, &first).await == rebalance).await;
             let route = coordinated.groups.routes.get(&0).expect("a route");

@@ -1,4 +1,4 @@
-//! A member's life over a socket, in every version that is served, against a whole broker.
+//! Tests a member's lifecycle against a whole broker over a socket, in every supported API version.
 
 use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use super::*;
 use crate::broker::Broker;
 
-/// A client that speaks bytes.
+/// A minimal wire protocol client.
 struct Client(TcpStream);
 
 impl Client {
@@ -42,12 +42,12 @@ impl Client {
         let length = i32::try_from(frame.len()).expect("small");
         self.0.write_i32(length).await.expect("written");
         self.0.write_all(&frame).await.expect("written");
-        let length = self.0.read_i32().await.expect("an answer");
+        let length = self.0.read_i32().await.expect("a response");
         let mut frame = vec![0; usize::try_from(length).expect("a length")];
-        self.0.read_exact(&mut frame).await.expect("the whole answer");
+        self.0.read_exact(&mut frame).await.expect("the whole response");
         let mut frame = Bytes::from(frame);
         ResponseHeader::decode(&mut frame, key.response_header_version(version)).expect("a header");
-        let response = R::Response::decode(&mut frame, version).expect("the answer parses");
+        let response = R::Response::decode(&mut frame, version).expect("the response parses");
         assert!(frame.is_empty(), "{key:?} v{version}");
         response
     }
@@ -82,12 +82,12 @@ fn versions(key: ApiKey) -> std::ops::RangeInclusive<i16> {
     api.min..=api.max
 }
 
-/// The version of `key` that goes with round `round`.
+/// Returns the version of `key` to use in round `round`.
 fn at(key: ApiKey, round: i16) -> i16 {
     round.clamp(*versions(key).start(), *versions(key).end())
 }
 
-/// Until the new coordinators have read their logs.
+/// Waits until the new coordinators have loaded their logs.
 async fn ready(client: &mut Client) {
     let loading = ResponseError::CoordinatorLoadInProgress.code();
     let find = FindCoordinatorRequest::default().with_key(text(GROUP));

@@ -1,4 +1,4 @@
-//! The process, the cluster, requests, disks and actors.
+//! Metrics of the process, the cluster, requests, disks and actors.
 
 use std::fmt;
 
@@ -11,16 +11,20 @@ use crate::runtime::ExitReason;
 
 impl Page<'_> {
     pub(super) fn process(&mut self, seen: &Seen) -> fmt::Result {
-        self.gauge("ottla_ready", "1 while the broker serves its clients.", i64::from(seen.ready))?;
+        self.gauge(
+            "ottla_ready",
+            "1 if the broker is ready to serve clients.",
+            i64::from(seen.ready),
+        )?;
         let process = &seen.process;
         self.counters(
             "process_cpu_seconds",
-            "Processor time of this process.",
+            "CPU time of this process, in seconds.",
             process.cpu.map(|seconds| (NONE, seconds)),
         )?;
         self.gauges(
             "process_resident_memory_bytes",
-            "Memory of this process.",
+            "Resident memory of this process, in bytes.",
             process.resident.map(|bytes| (NONE, bytes)),
         )?;
         self.gauges(
@@ -30,17 +34,17 @@ impl Page<'_> {
         )?;
         self.gauges(
             "process_open_fds",
-            "Open files and connections.",
+            "Open file descriptors.",
             process.open_files.map(|files| (NONE, files)),
         )?;
         self.gauges(
             "process_max_fds",
-            "Files and connections that may be open.",
+            "Limit on open file descriptors.",
             process.most_files.map(|files| (NONE, files)),
         )?;
         self.gauges(
             "process_start_time_seconds",
-            "When this process was started, in seconds since 1970.",
+            "Process start time, in seconds since the Unix epoch.",
             process.started.map(|at| (NONE, at)),
         )
     }
@@ -49,42 +53,46 @@ impl Page<'_> {
         let version = env!("CARGO_PKG_VERSION");
         let (id, cluster) = (broker.id.to_string(), &*broker.cluster_id);
         let labels = [("version", version), ("broker", &id), ("cluster", cluster)];
-        self.gauges("ottla_build_info", "1, and which broker this is.", [(labels, 1_i64)])?;
+        self.gauges(
+            "ottla_build_info",
+            "Always 1; the labels identify the broker.",
+            [(labels, 1_i64)],
+        )?;
         let (offset, epoch) = broker.metadata;
-        self.gauge("ottla_metadata_offset", "The last change that this broker knows.", offset.0)?;
-        self.gauge("ottla_metadata_epoch", "The epoch of the quorum's leader.", epoch)?;
+        self.gauge("ottla_metadata_offset", "Last metadata offset applied here.", offset.0)?;
+        self.gauge("ottla_metadata_epoch", "Leader epoch of the metadata quorum.", epoch)?;
         self.gauge(
             "kafka_controller_kafkacontroller_activecontrollercount",
-            "1 on the node that leads the quorum.",
+            "1 on the active controller.",
             i64::from(broker.cluster.is_some()),
         )?;
         let Some(cluster) = &broker.cluster else { return Ok(()) };
         let alive = cluster.alive;
-        self.gauge("kafka_brokers", "Brokers that serve.", alive)?;
+        self.gauge("kafka_brokers", "Active (unfenced) brokers.", alive)?;
         self.gauge(
             "kafka_controller_kafkacontroller_activebrokercount",
-            "Brokers that serve.",
+            "Active (unfenced) brokers.",
             alive,
         )?;
         self.gauge(
             "kafka_controller_kafkacontroller_fencedbrokercount",
-            "Brokers that are known and do not serve.",
+            "Registered brokers that are fenced.",
             cluster.fenced,
         )?;
         self.gauge(
             "kafka_controller_kafkacontroller_offlinepartitionscount",
-            "Partitions that nobody leads.",
+            "Offline partitions: those without a leader.",
             cluster.offline,
         )?;
         self.gauge(
             "kafka_controller_kafkacontroller_globaltopiccount",
-            "Topics of the cluster.",
+            "Topics in the cluster.",
             cluster.topics.len(),
         )?;
         let partitions = cluster.topics.iter().map(|(_, partitions)| partitions).sum::<usize>();
         self.gauge(
             "kafka_controller_kafkacontroller_globalpartitioncount",
-            "Partitions of the cluster.",
+            "Partitions in the cluster.",
             partitions,
         )?;
         self.gauges(
@@ -100,12 +108,12 @@ impl Page<'_> {
         };
         self.times(
             "ottla_request_seconds",
-            "From the last byte of a request to its answer. A Fetch waits for records.",
+            "Latency from the last request byte to the response. Includes Fetch wait time.",
             requests(),
         )?;
         self.counters(
             "kafka_network_requestmetrics_requests",
-            "Requests that were answered.",
+            "Completed requests.",
             requests().map(|(labels, times)| (labels, times.count())),
         )?;
         let errors = broker.errors.iter().map(|((key, code), count)| {
@@ -114,27 +122,27 @@ impl Page<'_> {
         });
         self.counters(
             "kafka_network_requestmetrics_errors",
-            "Errors in answers; one answer may have several.",
+            "Errors in responses; one response may have several.",
             errors,
         )?;
         self.gauges(
             "kafka_server_socketservermetrics_connection_count",
-            "Connections of clients.",
+            "Open client connections.",
             broker.connections.iter().map(|(name, count)| ([("listener", name)], *count)),
         )?;
         self.counters(
             "ottla_connections_closed",
-            "Connections that have ended, and why.",
+            "Closed connections, by reason.",
             broker.closings.iter().map(|(reason, count)| ([("reason", *reason)], *count)),
         )?;
         let (used, limit, waiting) = broker.memory;
         self.gauge(
             "ottla_request_memory_bytes",
-            "Memory of requests under way and of answers that nobody has read yet.",
+            "Memory held by in-flight requests and unread responses.",
             used,
         )?;
-        self.gauge("ottla_request_memory_limit_bytes", "The most there may be of it.", limit)?;
-        self.gauge("ottla_request_memory_waiting", "Connections that wait for some.", waiting)
+        self.gauge("ottla_request_memory_limit_bytes", "Limit on request memory.", limit)?;
+        self.gauge("ottla_request_memory_waiting", "Connections waiting for memory.", waiting)
     }
 
     pub(super) fn disks(&mut self, broker: &Broker) -> fmt::Result {
@@ -143,23 +151,23 @@ impl Page<'_> {
         };
         self.gauges(
             "ottla_log_dir_online",
-            "1 while the log directory can be used.",
+            "1 if the log directory is online.",
             dirs().map(|(labels, dir)| (labels, i64::from(dir.online))),
         )?;
         self.gauge(
             "kafka_log_logmanager_offlinelogdirectorycount",
-            "Log directories that cannot be used.",
+            "Offline log directories.",
             broker.dirs.iter().filter(|dir| !dir.online).count(),
         )?;
         let space = || dirs().filter_map(|(labels, dir)| Some((labels, dir.space?)));
         self.gauges(
             "ottla_log_dir_free_bytes",
-            "Free space of the disk, as far as this process may use it.",
+            "Free disk space available to this process.",
             space().map(|(labels, (free, _))| (labels, free)),
         )?;
         self.gauges(
             "ottla_log_dir_size_bytes",
-            "Size of the disk.",
+            "Total size of the disk.",
             space().map(|(labels, (_, size))| (labels, size)),
         )
     }
@@ -168,22 +176,22 @@ impl Page<'_> {
         let kinds = || broker.actors.iter().map(|it| ([("kind", it.kind.as_str())], it));
         self.gauges(
             "ottla_actors",
-            "Actors that are guarded.",
+            "Running supervised actors.",
             kinds().map(|(labels, it)| (labels, it.living)),
         )?;
         self.counters(
             "ottla_actor_restarts",
-            "Actors that were built anew after a failure.",
+            "Actor restarts after a failure.",
             kinds().map(|(labels, it)| (labels, it.rebuilt)),
         )?;
         self.counters(
             "ottla_actors_given_up",
-            "Actors that could not be kept running: their part is offline.",
+            "Actors that failed permanently; their component is offline.",
             kinds().map(|(labels, it)| (labels, it.given_up)),
         )?;
         self.times(
             "ottla_actor_turn_seconds",
-            "How long an actor works at a time; of partitions and storage one turn of 64 counts.",
+            "Duration of one actor poll; sampled 1 in 64 for partition and storage actors.",
             kinds().filter(|(_, it)| it.turns.count() > 0).map(|(labels, it)| (labels, &it.turns)),
         )?;
         let ends = broker.ends.iter().map(|end| {
@@ -191,24 +199,23 @@ impl Page<'_> {
         });
         self.gauges(
             "ottla_actor_failure_time_seconds",
-            "When an actor ended last that was to go on, in seconds since 1970.",
+            "Time of the actor's last failure, in seconds since the Unix epoch.",
             ends,
         )?;
         self.gauges(
             "ottla_actor_answer_seconds",
-            "How long the slowest actor of a kind took to answer for this page, its mailbox \
-             included.",
+            "Latency of the slowest actor of a kind during this scrape, including mailbox wait.",
             broker.answers.iter().map(|(kind, seconds)| ([("kind", *kind)], *seconds)),
         )?;
         let cores = || (0_u64..).zip(&broker.cores);
         self.counters(
             "ottla_core_busy_seconds",
-            "How long a core has not been asleep.",
+            "Total time the core has been busy.",
             cores().map(|(core, (busy, _))| ([("core", core)], *busy)),
         )?;
         self.gauges(
             "ottla_core_delay_seconds",
-            "How long new work waited for the core just now.",
+            "Scheduling delay on the core during this scrape.",
             cores().filter_map(|(core, (_, delay))| Some(([("core", core)], (*delay)?))),
         )
     }
@@ -225,7 +232,7 @@ fn reason(reason: ExitReason) -> &'static str {
     }
 }
 
-/// Kafka's name of an error: `NotLeaderOrFollower` is `NOT_LEADER_OR_FOLLOWER`.
+/// Returns Kafka's name for an error: `NotLeaderOrFollower` is `NOT_LEADER_OR_FOLLOWER`.
 fn error_name(code: i16) -> String {
     let Some(error) = ResponseError::try_from_code(code) else { return code.to_string() };
     let mut name = String::new();

@@ -1,4 +1,4 @@
-//! Consumer groups: members, offsets, lag.
+//! Consumer group metrics: members, offsets, lag.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +7,7 @@ use super::Page;
 use crate::metrics::gather::Broker;
 use crate::metrics::lag::GroupLag;
 
-/// A group in all partitions of a topic.
+/// The totals of one group over all partitions of a topic.
 #[derive(Default)]
 struct Sum {
     committed: i64,
@@ -36,18 +36,18 @@ impl Page<'_> {
         };
         self.gauges(
             "kafka_consumergroup_lag_sum",
-            "Records of the topic that the group has not read.",
+            "Consumer lag in records, summed over the partitions of the topic.",
             sums.iter().map(|(key, sum)| (labels(key), sum.lag)),
         )?;
         self.gauges(
             "kafka_consumergroup_current_offset_sum",
-            "Offsets that the group has committed, over all partitions of the topic: how fast it \
-             grows is how fast the group reads.",
+            "Committed offsets, summed over the partitions of the topic; its rate is the \
+             group's consumption rate.",
             sums.iter().map(|(key, sum)| (labels(key), sum.committed)),
         )?;
         self.gauges(
             "kafka_consumergroup_group_max_lag_seconds",
-            "Seconds since the oldest record was written that the group has not read.",
+            "Consumer lag in seconds: age of the group's oldest unconsumed record.",
             ages.iter().map(|(group, seconds)| ([("group", *group)], *seconds)),
         )?;
         self.by_partition(broker)
@@ -61,19 +61,18 @@ impl Page<'_> {
         };
         self.gauges(
             "kafka_consumergroup_lag",
-            "Records of the partition that the group has not read.",
+            "Consumer lag in the partition, in records.",
             shown().map(|lag| (labels(lag, "consumergroup"), lag.records())),
         )?;
         self.gauges(
             "kafka_consumergroup_current_offset",
-            "Offset that the group has committed.",
+            "Committed offset of the group.",
             shown().map(|lag| (labels(lag, "consumergroup"), lag.committed.0)),
         )?;
         let aged = shown().filter_map(|lag| Some((labels(lag, "group"), lag.seconds?)));
         self.gauges(
             "kafka_consumergroup_group_lag_seconds",
-            "Seconds since the first record of the partition was written that the group has not \
-             read.",
+            "Consumer lag in seconds: age of the oldest unconsumed record of the partition.",
             aged,
         )
     }

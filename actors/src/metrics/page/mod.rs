@@ -1,6 +1,6 @@
-//! The page: names, labels and help texts. Where existing boards for Kafka have a name for the same
-//! thing, that is the name: those of `kafka_exporter` and `kafka-lag-exporter` for topics and
-//! groups, those that the JMX exporter makes of Kafka's own for the broker.
+//! The metrics page: names, labels and help texts. Names follow existing Kafka dashboards where
+//! possible: `kafka_exporter` and `kafka-lag-exporter` for topics and groups, and the JMX
+//! exporter's names for the broker.
 
 mod broker;
 mod groups;
@@ -20,10 +20,10 @@ use super::TimeTotals;
 use super::gather::Seen;
 use super::requests::BOUNDS;
 
-/// Writes the page.
+/// Renders the page.
 ///
 /// # Errors
-/// It cannot be written to memory.
+/// The encoder failed to format the page.
 pub(super) fn write(seen: Seen) -> Result<String, fmt::Error> {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(seen));
@@ -47,10 +47,10 @@ impl Collector for Seen {
     }
 }
 
-/// No label.
+/// The empty label set.
 const NONE: [(&str, &str); 0] = [];
 
-/// The page as it is written. A name without values is left out.
+/// The page being rendered. Metrics without samples are omitted.
 struct Page<'a>(DescriptorEncoder<'a>);
 
 impl Page<'_> {
@@ -68,7 +68,7 @@ impl Page<'_> {
         values.try_for_each(|value| write(&mut family, value))
     }
 
-    /// Values that go up and down.
+    /// Writes a gauge with labels.
     fn gauges<L: EncodeLabelSet, V: EncodeGaugeValue>(
         &mut self,
         name: &str,
@@ -80,12 +80,12 @@ impl Page<'_> {
         })
     }
 
-    /// One value that goes up and down.
+    /// Writes a gauge without labels.
     fn gauge<V: EncodeGaugeValue>(&mut self, name: &str, help: &str, value: V) -> fmt::Result {
         self.gauges(name, help, [(NONE, value)])
     }
 
-    /// Values that grow until the broker ends; `_total` is added to the name.
+    /// Writes a counter with labels; `_total` is appended to the name.
     fn counters<L: EncodeLabelSet, V: EncodeCounterValue>(
         &mut self,
         name: &str,
@@ -97,7 +97,7 @@ impl Page<'_> {
         })
     }
 
-    /// How long things took.
+    /// Writes a latency histogram with labels.
     fn times<'t, L: EncodeLabelSet>(
         &mut self,
         name: &str,

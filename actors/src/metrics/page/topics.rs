@@ -1,4 +1,4 @@
-//! Topics and partitions: traffic, sizes, what is wrong.
+//! Topic and partition metrics: throughput, sizes, problems.
 
 use std::fmt;
 
@@ -13,46 +13,46 @@ impl Page<'_> {
         self.traffic(
             broker,
             "kafka_server_brokertopicmetrics_messagesin",
-            "Records that clients have written; without a label, of all topics.",
+            "Records produced by clients; the unlabeled series covers all topics.",
             |totals| totals.records_in,
         )?;
         self.traffic(
             broker,
             "kafka_server_brokertopicmetrics_bytesin",
-            "Bytes of records that clients have written; without a label, of all topics.",
+            "Record bytes produced by clients; the unlabeled series covers all topics.",
             |totals| totals.bytes_in,
         )?;
         self.traffic(
             broker,
             "kafka_server_brokertopicmetrics_bytesout",
-            "Bytes of records that clients were sent; without a label, of all topics.",
+            "Record bytes fetched by clients; the unlabeled series covers all topics.",
             |totals| totals.bytes_out,
         )?;
         let all = all(broker);
         self.counters(
             "kafka_server_brokertopicmetrics_replicationbytesin",
-            "Bytes of records taken over from other brokers.",
+            "Record bytes replicated from other brokers.",
             [(NONE, all.replicated_in)],
         )?;
         self.counters(
             "kafka_server_brokertopicmetrics_replicationbytesout",
-            "Bytes of records that other brokers have taken over.",
+            "Record bytes replicated to other brokers.",
             [(NONE, all.replicated_out)],
         )?;
         let topics = || broker.topics.iter().map(|(name, view)| ([("topic", &**name)], view));
         self.gauges(
             "ottla_topic_log_bytes",
-            "Bytes that the logs of the topic take on this broker.",
+            "Size of the topic's logs on this broker.",
             topics().map(|(labels, view): (_, &TopicView)| (labels, view.bytes)),
         )?;
         self.gauges(
             "ottla_topic_records",
-            "Records in the partitions of the topic that this broker leads, by their offsets.",
+            "Records in the topic's partitions that this broker leads, computed from offsets.",
             topics().map(|(labels, view)| (labels, view.records)),
         )
     }
 
-    /// What has gone in or out: of each topic where that is not nothing, and of all.
+    /// Writes a traffic counter: one series per topic with traffic, and one for all topics.
     fn traffic(
         &mut self,
         broker: &Broker,
@@ -73,27 +73,27 @@ impl Page<'_> {
         };
         self.gauges(
             "kafka_topic_partition_current_offset",
-            "The offset that the next record gets, as far as readers see.",
+            "High watermark of the partition.",
             lines(|line| line.view.high_watermark.0),
         )?;
         self.gauges(
             "kafka_topic_partition_oldest_offset",
-            "The first offset that is still there.",
+            "Log start offset of the partition.",
             lines(|line| line.view.log_start.0),
         )?;
         self.gauges(
             "kafka_topic_partition_replicas",
-            "Brokers that hold the partition.",
+            "Replicas of the partition.",
             lines(|line| line.replicas as i64),
         )?;
         self.gauges(
             "kafka_topic_partition_in_sync_replica",
-            "Brokers that hold all of it that is committed.",
+            "In-sync replicas (ISR size) of the partition.",
             lines(|line| line.in_sync as i64),
         )?;
         self.gauges(
             "kafka_log_log_size",
-            "Bytes of the partition's log.",
+            "Size of the partition's log, in bytes.",
             lines(|line| i64::try_from(line.bytes).unwrap_or(i64::MAX)),
         )?;
         let troubles = broker.troubles.iter().map(|(partition, trouble)| {
@@ -101,7 +101,7 @@ impl Page<'_> {
         });
         self.gauges(
             "ottla_partition_trouble",
-            "Partitions with something wrong, the worst first, and what it is.",
+            "Unhealthy partitions and their problem, worst first.",
             troubles,
         )?;
         let count = |trouble: Trouble| {
@@ -110,7 +110,7 @@ impl Page<'_> {
         };
         self.gauge(
             "kafka_server_replicamanager_partitioncount",
-            "Partitions that this broker holds.",
+            "Partition replicas on this broker.",
             broker.hosted,
         )?;
         self.gauge(
@@ -120,30 +120,30 @@ impl Page<'_> {
         )?;
         self.gauge(
             "kafka_server_replicamanager_underreplicatedpartitions",
-            "Partitions that this broker leads and that not every replica has in sync.",
+            "Under-replicated partitions that this broker leads.",
             count(Trouble::UnderReplicated),
         )?;
         self.gauge(
             "kafka_server_replicamanager_underminisrpartitioncount",
-            "Partitions that this broker leads and that refuse writes with acks=all.",
+            "Partitions led here that are under min ISR and reject writes with acks=all.",
             count(Trouble::UnderMinIsr),
         )?;
         self.gauge(
             "kafka_server_replicamanager_offlinereplicacount",
-            "Partitions that this broker has given up, see its log.",
+            "Offline replicas on this broker; see its log for the cause.",
             count(Trouble::GivenUp),
         )
     }
 }
 
-/// The traffic of all topics.
+/// Returns the traffic totals of all topics.
 fn all(broker: &Broker) -> Totals {
     let mut all = Totals::default();
     broker.topics.iter().for_each(|(_, view)| all += view.totals);
     all
 }
 
-/// One label, as the page writes it.
+/// A label set with a single label.
 type Label<T> = [(&'static str, T); 1];
 
 fn labels(partition: &TopicPartition) -> (Label<&str>, Label<i32>) {
