@@ -1,6 +1,5 @@
-//! A produce request for one partition is read, checked, written and answered with one
-//! allocation of its own: the answer.
-#![expect(unsafe_code, reason = "a counting allocator has to be one")]
+//! Tests that serving a single-partition produce request allocates only once, for the response.
+#![expect(unsafe_code, reason = "a counting allocator requires unsafe code")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -28,12 +27,12 @@ struct Counting;
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         CALLS.set(CALLS.get() + 1);
-        // SAFETY: the caller's promise about the layout is passed on
+        // SAFETY: the caller's guarantees for the layout are passed on
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise about pointer and layout is passed on
+        // SAFETY: the caller's guarantees for pointer and layout are passed on
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -55,8 +54,8 @@ fn request() -> Bytes {
         .with_partition_data(vec![partition]);
     let request = ProduceRequest::default().with_acks(1).with_topic_data(vec![topic]);
     let mut body = BytesMut::new();
-    request.encode(&mut body, VERSION).expect("it is written");
-    // a buffer that is shared already, as those are that frames are cut from
+    request.encode(&mut body, VERSION).expect("the request encodes");
+    // Use an already shared buffer, like those that real frames are sliced from.
     Bytes::from_owner(body.freeze())
 }
 
@@ -97,6 +96,6 @@ fn a_warm_produce_path_allocates_its_answer_only() {
         serve(&mut log, &body);
     }
     let calls = CALLS.get() - before;
-    // one each, and a few when index entries are written, which is seldom
+    // One allocation per request, plus a few for the occasional index entry.
     assert!(calls <= 1_000 + 150, "{calls} allocations for 1,000 requests");
 }

@@ -1,4 +1,4 @@
-//! Any bytes through any codec, with a limit that must hold.
+//! Fuzzes every codec with arbitrary bytes and checks that the decompression limit holds.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

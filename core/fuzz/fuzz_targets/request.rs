@@ -1,4 +1,4 @@
-//! A frame as a connection reads it: header, then the body of whatever API it names.
+//! Fuzzes request decoding as a connection does it: the header, then the body for its API key.
 #![no_main]
 
 use bytes::Bytes;

@@ -1,8 +1,8 @@
-//! Values one behind the other, as Kafka's messages and records have them.
+//! Reads and writes the primitive field types of Kafka's messages and records.
 //!
 //! ```text
 //!                 flexible (KIP-482)                            classic
-//! text            varint length + 1 (0 is null), UTF-8          i16 length (-1 is null), UTF-8
+//! string          varint length + 1 (0 is null), UTF-8          i16 length (-1 is null), UTF-8
 //! bytes, array    varint length or count + 1 (0 is null)        i32 length or count (-1 is null)
 //! end of struct   tagged fields: varint count, then for each:   nothing
 //!                 tag, size (varints), bytes
@@ -18,22 +18,22 @@ use uuid::Uuid;
 /// Why a field cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldError {
-    /// The bytes end inside it.
+    /// The input ends in the middle of the field.
     Truncated {
-        /// How many more it needs.
+        /// The number of missing bytes.
         needed: usize,
     },
     /// A varint has more than five bytes or overflows 32 bits.
     BadVarint,
-    /// A length below -1, which is null.
+    /// A length is below -1 (which means null).
     BadLength(i32),
-    /// A text is not UTF-8.
+    /// A string is not valid UTF-8.
     NotUtf8,
-    /// It is null and may not be.
+    /// A non-nullable field is null.
     UnexpectedNull,
 }
 
-/// Takes fields off the front of a byte slice; what is wrong is told as an `E`.
+/// Reads fields from the front of a byte slice and reports errors as `E`.
 #[derive(Clone, Debug)]
 pub struct Reader<'a, E = FieldError> {
     bytes: &'a [u8],
@@ -54,24 +54,24 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
         Self { flexible: false, ..Self::new(bytes) }
     }
 
-    /// Goes on in the flexible encoding, or in the classic one: the version comes first.
+    /// Switches between the flexible and the classic encoding, once the version has been read.
     pub fn set_flexible(&mut self, flexible: bool) {
         self.flexible = flexible;
     }
 
-    /// What has not been read.
+    /// The unread bytes.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// How many bytes have not been read.
+    /// The number of unread bytes.
     #[must_use]
     pub fn remaining(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The next `n` bytes.
+    /// Reads the next `n` bytes.
     pub fn take(&mut self, n: usize) -> Result<&'a [u8], E> {
         match self.bytes.split_at_checked(n) {
             Some((head, tail)) => {
@@ -92,47 +92,47 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
         Ok(out)
     }
 
-    /// One byte, signed.
+    /// Reads an `i8`.
     pub fn i8(&mut self) -> Result<i8, E> {
         self.array().map(i8::from_be_bytes)
     }
 
-    /// One byte, 0 or not.
+    /// Reads one byte as a boolean: any value but 0 is true.
     pub fn bool(&mut self) -> Result<bool, E> {
         Ok(self.i8()? != 0)
     }
 
-    /// Two bytes, signed.
+    /// Reads a big-endian `i16`.
     pub fn i16(&mut self) -> Result<i16, E> {
         self.array().map(i16::from_be_bytes)
     }
 
-    /// Two bytes, unsigned.
+    /// Reads a big-endian `u16`.
     pub fn u16(&mut self) -> Result<u16, E> {
         self.array().map(u16::from_be_bytes)
     }
 
-    /// Four bytes, signed.
+    /// Reads a big-endian `i32`.
     pub fn i32(&mut self) -> Result<i32, E> {
         self.array().map(i32::from_be_bytes)
     }
 
-    /// Eight bytes, signed.
+    /// Reads a big-endian `i64`.
     pub fn i64(&mut self) -> Result<i64, E> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// Eight bytes, floating.
+    /// Reads a big-endian `f64`.
     pub fn f64(&mut self) -> Result<f64, E> {
         self.array().map(f64::from_be_bytes)
     }
 
-    /// Sixteen bytes.
+    /// Reads a 16-byte UUID.
     pub fn uuid(&mut self) -> Result<Uuid, E> {
         self.array().map(Uuid::from_bytes)
     }
 
-    /// An unsigned varint of at most 32 bits.
+    /// Reads an unsigned varint of at most 32 bits.
     pub fn varint(&mut self) -> Result<u32, E> {
         let mut value: u32 = 0;
         for shift in [0, 7, 14, 21, 28] {
@@ -148,7 +148,7 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
         Err(FieldError::BadVarint.into())
     }
 
-    /// The length of bytes or the count of an array; `None` is null.
+    /// Reads the length of a byte string or an array; `None` means null.
     pub fn length(&mut self) -> Result<Option<usize>, E> {
         if self.flexible {
             return Ok(self.varint()?.checked_sub(1).map(|n| n as usize));
@@ -156,37 +156,37 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
         classic_length(self.i32()?)
     }
 
-    /// A text that may be null, as its bytes.
+    /// Reads a nullable string as raw bytes.
     pub fn raw_text(&mut self) -> Result<Option<&'a [u8]>, E> {
         let length =
             if self.flexible { self.length()? } else { classic_length(self.i16()?.into())? };
         length.map(|length| self.take(length)).transpose()
     }
 
-    /// A text that may be null, where it lies.
+    /// Reads a nullable string without copying it.
     pub fn text(&mut self) -> Result<Option<&'a str>, E> {
         let text = self.raw_text()?.map(std::str::from_utf8).transpose();
         text.map_err(|_| FieldError::NotUtf8.into())
     }
 
-    /// A text that may be null.
+    /// Reads a nullable string.
     pub fn nullable_string(&mut self) -> Result<Option<String>, E> {
         Ok(self.text()?.map(str::to_owned))
     }
 
-    /// A text.
+    /// Reads a non-nullable string.
     pub fn string(&mut self) -> Result<String, E> {
         self.nullable_string()?.ok_or_else(|| FieldError::UnexpectedNull.into())
     }
 
-    /// How many elements an array has, none if it is null: never more than there are bytes left.
+    /// Reads an array's element count, 0 for null. Fails if the count exceeds the remaining bytes.
     pub fn count(&mut self) -> Result<usize, E> {
         let count = self.length()?.unwrap_or(0);
         if count > self.remaining() { Err(self.ends_before(count)) } else { Ok(count) }
     }
 
-    /// An array that may be null. `read` is called once for each element; memory is set aside for
-    /// what has been read, never for what was promised.
+    /// Reads a nullable array, calling `read` once per element. Memory is allocated for the
+    /// elements actually read, never for the declared count.
     pub fn nullable_array<T>(
         &mut self,
         mut read: impl FnMut(&mut Self) -> Result<T, E>,
@@ -202,12 +202,12 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
         Ok(Some(out))
     }
 
-    /// An array.
+    /// Reads a non-nullable array.
     pub fn list<T>(&mut self, read: impl FnMut(&mut Self) -> Result<T, E>) -> Result<Vec<T>, E> {
         self.nullable_array(read)?.ok_or_else(|| FieldError::UnexpectedNull.into())
     }
 
-    /// The tagged fields at the end of a structure; `read` gets each tag and its bytes.
+    /// Reads the tagged fields at the end of a structure; `read` gets each tag and its bytes.
     pub fn tagged(
         &mut self,
         mut read: impl FnMut(u32, &mut Reader<'a, E>) -> Result<(), E>,
@@ -215,7 +215,7 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
         if !self.flexible {
             return Ok(());
         }
-        // each takes two bytes or more, so the loop ends with the bytes
+        // Each field takes at least two bytes, so the input size bounds this loop.
         for _ in 0..self.varint()? {
             let tag = self.varint()?;
             let size = self.varint()? as usize;
@@ -224,7 +224,7 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
         Ok(())
     }
 
-    /// Tagged fields of which none is known: skipped.
+    /// Skips all tagged fields.
     pub fn no_tagged(&mut self) -> Result<(), E> {
         self.tagged(|_, _| Ok(()))
     }
@@ -255,91 +255,91 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// In the classic encoding.
+    /// Creates a writer for the classic encoding.
     #[must_use]
     pub fn classic() -> Self {
         Self { bytes: Vec::new(), classic: true }
     }
 
-    /// What has been written.
+    /// Returns the bytes written.
     #[must_use]
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
 
-    /// Bytes as they are.
+    /// Writes bytes without a length prefix.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// One byte, signed.
+    /// Writes an `i8`.
     pub fn i8(&mut self, v: i8) {
         self.raw(&v.to_be_bytes());
     }
 
-    /// One byte, 0 or 1.
+    /// Writes a boolean as one byte, 0 or 1.
     pub fn bool(&mut self, v: bool) {
         self.i8(i8::from(v));
     }
 
-    /// Two bytes, signed.
+    /// Writes a big-endian `i16`.
     pub fn i16(&mut self, v: i16) {
         self.raw(&v.to_be_bytes());
     }
 
-    /// Two bytes, unsigned.
+    /// Writes a big-endian `u16`.
     pub fn u16(&mut self, v: u16) {
         self.raw(&v.to_be_bytes());
     }
 
-    /// Four bytes, signed.
+    /// Writes a big-endian `i32`.
     pub fn i32(&mut self, v: i32) {
         self.raw(&v.to_be_bytes());
     }
 
-    /// Eight bytes, signed.
+    /// Writes a big-endian `i64`.
     pub fn i64(&mut self, v: i64) {
         self.raw(&v.to_be_bytes());
     }
 
-    /// Eight bytes, floating.
+    /// Writes a big-endian `f64`.
     pub fn f64(&mut self, v: f64) {
         self.raw(&v.to_be_bytes());
     }
 
-    /// Sixteen bytes.
+    /// Writes a 16-byte UUID.
     pub fn uuid(&mut self, v: Uuid) {
         self.raw(v.as_bytes());
     }
 
-    /// An unsigned varint.
+    /// Writes an unsigned varint.
     pub fn varint(&mut self, v: u32) {
         put_varint(&mut self.bytes, v);
     }
 
-    /// The length of bytes or the count of an array.
+    /// Writes the length of a byte string or an array.
     ///
     /// # Panics
-    /// There are 2 GiB of them or more.
+    /// If `n` does not fit in an `i32` (2 GiB or more).
     pub fn length(&mut self, n: usize) {
         let n = i32::try_from(n).expect("less than 2 GiB");
         if self.classic { self.i32(n) } else { self.varint(n as u32 + 1) }
     }
 
-    /// A text.
+    /// Writes a string.
     ///
     /// # Panics
-    /// It has more bytes than the encoding can say: 32,767 in the classic one.
+    /// If the string is too long for the encoding: over 32,767 bytes in the classic one.
     pub fn string(&mut self, v: &str) {
         if self.classic {
-            self.i16(i16::try_from(v.len()).expect("a text of at most 32767 bytes"));
+            self.i16(i16::try_from(v.len()).expect("a string of at most 32767 bytes"));
         } else {
             self.length(v.len());
         }
         self.raw(v.as_bytes());
     }
 
-    /// A text that may be null.
+    /// Writes a nullable string.
     pub fn nullable_string(&mut self, v: Option<&str>) {
         match v {
             Some(v) => self.string(v),
@@ -348,13 +348,13 @@ impl Writer {
         }
     }
 
-    /// Bytes behind their length.
+    /// Writes length-prefixed bytes.
     pub fn bytes(&mut self, v: &[u8]) {
         self.length(v.len());
         self.raw(v);
     }
 
-    /// An array; `write` is called once for each element.
+    /// Writes an array, calling `write` once per element.
     pub fn list<T>(&mut self, items: &[T], mut write: impl FnMut(&mut Self, &T)) {
         self.length(items.len());
         for item in items {
@@ -362,7 +362,7 @@ impl Writer {
         }
     }
 
-    /// The tagged fields at the end of a flexible structure, in ascending order of tag.
+    /// Writes the tagged fields that end a flexible structure. Tags must be in ascending order.
     pub fn tagged(&mut self, fields: Vec<(u32, Writer)>) {
         self.varint(u32::try_from(fields.len()).unwrap_or(0));
         for (tag, field) in fields {
@@ -372,7 +372,7 @@ impl Writer {
         }
     }
 
-    /// No tagged fields.
+    /// Writes an empty set of tagged fields.
     pub fn no_tagged(&mut self) {
         self.varint(0);
     }

@@ -76,6 +76,6 @@ fn tagged_fields_are_told_by_their_number() {
         Ok(())
     });
     assert_eq!((read, found, fields.remaining()), (Ok(()), vec![(2, 0), (7, 4)], 0));
-    // the classic encoding has none
+    // The classic encoding has no tagged fields.
     assert_eq!(Fields::classic(&bytes).no_tagged(), Ok(()));
 }

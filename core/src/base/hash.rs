@@ -1,26 +1,26 @@
-//! Hash maps that are gone through in the same order whenever their thread has the same seed.
+//! Hash maps whose iteration order is determined by a per-thread seed.
 //!
-//! What a broker does next may depend on which entry of a map comes first. The seed is another one
-//! for each process, so that nobody outside can choose keys that collide, unless a thread is told
-//! one: then a run can be repeated.
+//! A broker's behaviour may depend on map iteration order. By default the seed is random per
+//! process, so that an attacker cannot choose colliding keys. Setting a thread's seed makes a run
+//! reproducible.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, DefaultHasher, Hasher, RandomState};
 use std::sync::OnceLock;
 
-/// A map by hash, see [`Hashes`].
-#[expect(clippy::disallowed_types, reason = "this is what the ban sends everyone to")]
+/// A `HashMap` with a seeded hasher, see [`SeededState`].
+#[expect(clippy::disallowed_types, reason = "this alias is the replacement for the banned type")]
 pub type HashMap<K, V> = std::collections::HashMap<K, V, Hashes>;
 
-/// A set by hash, see [`Hashes`].
-#[expect(clippy::disallowed_types, reason = "this is what the ban sends everyone to")]
+/// A `HashSet` with a seeded hasher, see [`SeededState`].
+#[expect(clippy::disallowed_types, reason = "this alias is the replacement for the banned type")]
 pub type HashSet<T> = std::collections::HashSet<T, Hashes>;
 
 thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Hashes by the seed of the thread that made it.
+/// Builds hashers from the seed of the thread that created this value.
 #[derive(Clone, Copy, Debug)]
 pub struct Hashes(u64);
 
@@ -28,7 +28,7 @@ impl Default for Hashes {
     fn default() -> Self {
         static PROCESS: OnceLock<u64> = OnceLock::new();
         let of_process = || *PROCESS.get_or_init(|| RandomState::new().hash_one(0u8));
-        // a thread on its way out has none any more
+        // The thread-local is unavailable while the thread exits.
         Self(SEED.try_with(Cell::get).ok().flatten().unwrap_or_else(of_process))
     }
 }
@@ -43,8 +43,8 @@ impl BuildHasher for Hashes {
     }
 }
 
-/// Maps that this thread makes from now on hash by `seed`, or by that of the process. Returns what
-/// it was before.
+/// Sets the seed for maps that this thread creates from now on; `None` selects the process seed.
+/// Returns the previous value.
 pub fn seed_hashes(seed: Option<u64>) -> Option<u64> {
     SEED.replace(seed)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// A topic's 128-bit id (KIP-516). The nil id means "not known".
 pub type TopicId = uuid::Uuid;
 
-/// A topic's name, shared instead of copied.
+/// A topic name, reference-counted to avoid copies.
 pub type TopicName = Arc<str>;
 
 macro_rules! number {
@@ -34,7 +34,7 @@ number! {
     Offset(i64)
 }
 number! {
-    /// Counts the leaders a partition has had; grows by one with each change of leader.
+    /// A partition's leader epoch; incremented on each leader change.
     LeaderEpoch(i32)
 }
 number! {
@@ -51,12 +51,12 @@ number! {
 }
 
 impl Offset {
-    /// No offset: what Kafka writes as -1.
+    /// No offset; -1 in Kafka's protocol.
     pub const NONE: Self = Self(-1);
     /// The first offset of a fresh partition.
     pub const ZERO: Self = Self(0);
 
-    /// The offset `count` records further on, saturating at the largest.
+    /// Adds `count` to the offset, saturating on overflow.
     #[must_use]
     pub fn plus(self, count: i64) -> Self {
         Self(self.0.saturating_add(count))
@@ -64,7 +64,7 @@ impl Offset {
 }
 
 impl LeaderEpoch {
-    /// No epoch known: what Kafka writes as -1.
+    /// An unknown epoch; -1 in Kafka's protocol.
     pub const NONE: Self = Self(-1);
 }
 
@@ -88,7 +88,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// Names partition `partition` of `topic`.
+    /// Creates the identifier of partition `partition` of `topic`.
     pub fn new(topic: impl Into<TopicName>, partition: i32) -> Self {
         Self { topic: topic.into(), partition }
     }

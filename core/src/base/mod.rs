@@ -1,4 +1,4 @@
-//! Ids, quantities and time: the words that every other room speaks.
+//! Ids, quantities and time: the basic types that all other modules use.
 
 mod address;
 pub mod fields;

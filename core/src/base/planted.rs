@@ -1,57 +1,57 @@
-//! Faults put in on purpose, which show whether a simulation finds such faults.
+//! Deliberately planted bugs, used to check that the simulation detects them.
 //!
-//! Only a build with the feature `planted-bugs` has them, and in it only a thread that asked for
-//! one. Everywhere else the question is answered when the code is compiled.
+//! A bug is only active in a build with the feature `planted-bugs`, on a thread that enabled it. In
+//! all other builds the checks are compiled out.
 
-/// Something that goes wrong in a way that has cost others their users' data.
+/// A kind of bug that has caused data loss in other systems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// A reader that meets damage cuts the log there.
+    /// A read that finds corruption truncates the log there.
     ReadCuts,
-    /// Recovery sets aside what lies behind a missing segment.
+    /// Recovery quarantines everything after a missing segment.
     GapEndsLog,
-    /// Recovery cuts off one batch too many.
+    /// Recovery truncates one batch too many.
     CutTooMuch,
-    /// A record is acknowledged before it was synced, though its topic asks for that.
+    /// A record is acknowledged before the fsync that its topic requires.
     EarlyAnswer,
-    /// A search in the index ends one entry too far.
+    /// An index lookup returns the entry after the correct one.
     IndexOffByOne,
-    /// What producers have written is forgotten at a start.
+    /// Producer state is lost on startup.
     ForgottenProducers,
-    /// A sync vouches for what was written after it began.
+    /// An fsync is taken to cover data written after it started.
     StaleSync,
-    /// Timers fire though they were cancelled.
+    /// Cancelled timers still fire.
     CancelledTimer,
-    /// Of a commit with several partitions only the first is stored.
+    /// An offset commit for several partitions stores only the first.
     HalfCommit,
-    /// Deleting records takes those along that share a segment with them.
+    /// DeleteRecords also removes later records in the same segment.
     DeleteTooMuch,
-    /// Retention by size removes one segment too many.
+    /// Size-based retention deletes one segment too many.
     RetainTooLittle,
-    /// With acks=all a record is acknowledged before followers have it.
+    /// With acks=all, a record is acknowledged before the followers have it.
     AckBeforeCommit,
-    /// A follower does not learn what producers have written.
+    /// A follower does not update its producer state.
     FollowerForgets,
-    /// A replica that lacks records is made leader.
+    /// An out-of-sync replica is elected leader.
     LaggardLeads,
-    /// A leader does not hear that another one has been chosen.
+    /// A leader does not learn that a new leader was elected.
     TwoLeaders,
-    /// A broker takes part after a loss of power as if nothing was lost.
+    /// A broker rejoins after a power loss as if it had lost no data.
     LossIgnored,
-    /// A new leader tells where its log ends before it knows what is committed.
+    /// A new leader reports its latest offset before its high watermark has caught up.
     EarlyEnd,
-    /// A coordinator that was taken for dead answers all the same.
+    /// A fenced coordinator keeps serving requests.
     DeadCoordinator,
-    /// A follower cuts its log where it knows that all is committed.
+    /// A follower truncates its log to its own high watermark.
     CutToOwnMark,
-    /// A follower keeps records of a former leader that the new one does not have.
+    /// A follower keeps records from a former leader that the new leader does not have.
     KeepsOtherHistory,
-    /// A broker leads with new disks as if its records were on them.
+    /// A broker with replaced disks leads as if it still had its records.
     LostDiskLeads,
 }
 
 impl Bug {
-    /// All of them.
+    /// All bugs.
     pub const ALL: [Self; 21] = [
         Self::ReadCuts,
         Self::GapEndsLog,
@@ -76,14 +76,14 @@ impl Bug {
         Self::LostDiskLeads,
     ];
 
-    /// Whether this thread has this fault.
+    /// Whether this bug is enabled on the current thread.
     #[cfg(feature = "planted-bugs")]
     #[must_use]
     pub fn is_planted(self) -> bool {
         planting::HERE.get() == Some(self)
     }
 
-    /// Whether this thread has this fault: this build has none.
+    /// Whether this bug is enabled on the current thread: always false in this build.
     #[cfg(not(feature = "planted-bugs"))]
     #[must_use]
     #[inline(always)]
@@ -102,7 +102,7 @@ mod planting {
         pub(super) static HERE: Cell<Option<Bug>> = const { Cell::new(None) };
     }
 
-    /// Gives this thread a fault, or none from now on.
+    /// Enables a bug on the current thread; `None` disables it.
     pub fn plant(bug: Option<Bug>) {
         HERE.set(bug);
     }

@@ -1,38 +1,38 @@
-//! Memory that is short: who gets a piece of it next, and who has had enough time with it.
+//! Fair queueing for scarce memory, and detection of clients that hold memory for too long.
 //!
-//! Pieces are given out in the order they were asked for. A piece can only be given whole, so who
-//! holds one never waits for more of the same rations, and no two holders can wait for each other.
-//! Large pieces go one at a time, beside the others: none of them makes the small ones wait, and
-//! none is too large to be given at all.
+//! Requests are granted in FIFO order. A grant is all or nothing, so a holder never waits for more
+//! from the same queue and holders cannot deadlock. Large requests are granted one at a time,
+//! outside the capacity: they never block small ones, and no request is too large to be granted.
 
 use std::collections::BTreeMap;
 
 use super::HashMap;
 
-/// A piece above this part of the whole counts as large.
+/// A request is large if it exceeds the capacity divided by this value.
 const LARGE: u64 = 2;
-/// How long a client may take for what it was given memory for. By then it has given up itself:
-/// Kafka's clients wait two minutes at most (`delivery.timeout.ms`).
+/// The longest a client may take for a transfer that holds memory. By then the client has timed out
+/// anyway: Kafka's clients wait at most two minutes (`delivery.timeout.ms`).
 const PATIENCE_MS: u64 = 120_000;
-/// For so long nobody's pace is judged, and for no longer does a good start count.
+/// The grace period before a client's transfer rate is judged. Also the window over which the rate
+/// is measured, so a fast start does not count for longer.
 const GRACE_MS: u64 = 15_000;
-/// The same for those that hold up more than [`MUCH`]: they do so over good lines only.
+/// The grace period for transfers above [`LARGE_TRANSFER`], which are expected on fast links only.
 const GRACE_WITH_MUCH_MS: u64 = 5_000;
 const MUCH: u64 = 1024 * 1024;
 
-/// Names a piece that was asked for; later ones have higher numbers.
+/// Identifies a memory request and its grant; later requests have higher ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PieceId(u64);
 
-/// Gives out pieces of a bounded memory, first come, first served.
+/// Grants memory from a fixed capacity, first come, first served.
 #[derive(Debug)]
 pub struct Rations {
     size: u64,
-    /// What the small pieces hold together.
+    /// The total bytes of all small grants.
     given: u64,
-    /// Small pieces that are held, with their bytes.
+    /// The small grants currently held, with their sizes in bytes.
     held: HashMap<PieceId, u64>,
-    /// The one large piece that is held.
+    /// The single large grant currently held.
     large: Option<PieceId>,
     waiting_small: BTreeMap<PieceId, u64>,
     waiting_large: BTreeMap<PieceId, u64>,
@@ -40,7 +40,7 @@ pub struct Rations {
 }
 
 impl Rations {
-    /// Rations of `size` bytes, and one large piece beside them.
+    /// Creates a queue with a capacity of `size` bytes, plus one large grant.
     #[must_use]
     pub fn new(size: u64) -> Self {
         Self {
@@ -54,8 +54,8 @@ impl Rations {
         }
     }
 
-    /// Somebody wants a piece. `given` gets the pieces that are given now, this one perhaps among
-    /// them; otherwise it comes with a later call.
+    /// Requests `bytes`. Requests granted by this call are pushed to `granted`; if this one is not
+    /// among them, a later call grants it.
     pub fn on_ask(&mut self, bytes: u64, given: &mut Vec<PieceId>) -> PieceId {
         self.next += 1;
         let id = PieceId(self.next);
@@ -66,10 +66,10 @@ impl Rations {
         id
     }
 
-    /// A piece is given back, or nobody waits for it any more.
+    /// Releases a grant, or cancels a request that is still waiting.
     pub fn on_return(&mut self, id: PieceId, given: &mut Vec<PieceId>) {
         if let Some(bytes) = self.held.remove(&id) {
-            assert!(self.given >= bytes, "more is given back than was given");
+            assert!(self.given >= bytes, "more bytes released than granted");
             self.given -= bytes;
         } else if self.large == Some(id) {
             self.large = None;
@@ -80,7 +80,7 @@ impl Rations {
         self.give(given);
     }
 
-    /// There are `spare` bytes outside of the rations: who waits longest may have them.
+    /// Offers `spare` bytes from outside the capacity to the longest-waiting requests.
     pub fn on_spare(&mut self, mut spare: u64, given: &mut Vec<PieceId>) {
         while let Some(id) = self.first_waiting() {
             let small = self.waiting_small.get(&id);
@@ -98,19 +98,19 @@ impl Rations {
         }
     }
 
-    /// Whether somebody holds this piece.
+    /// Whether the request has been granted and not yet released.
     #[must_use]
     pub fn is_given(&self, id: PieceId) -> bool {
         self.held.contains_key(&id) || self.large == Some(id)
     }
 
-    /// How many wait for a piece.
+    /// The number of waiting requests.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting_small.len() + self.waiting_large.len()
     }
 
-    /// Whether nothing is held and nobody waits.
+    /// Whether there are no grants and no waiting requests.
     #[must_use]
     pub fn is_untouched(&self) -> bool {
         self.held.is_empty() && self.large.is_none() && self.waiting() == 0
@@ -143,12 +143,12 @@ impl Rations {
     }
 }
 
-/// How a client gets on with what only it can finish: the rest of a frame that it sends, or an
-/// answer that it reads. Memory is held meanwhile.
+/// Tracks a client's progress on a transfer that holds memory and that only the client can finish:
+/// sending the rest of a frame, or reading a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
     since_ms: u64,
-    /// What was left then.
+    /// The bytes that remained at `since_ms`.
     total: u64,
     left: u64,
     noted_ms: u64,
@@ -156,14 +156,15 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// From `now_ms` on the client is to move `bytes`.
+    /// Starts tracking a transfer of `bytes` at `now_ms`.
     #[must_use]
     pub fn new(now_ms: u64, bytes: u64) -> Self {
         let grace_ms = if bytes > MUCH { GRACE_WITH_MUCH_MS } else { GRACE_MS };
         Self { since_ms: now_ms, total: bytes, left: bytes, noted_ms: now_ms, grace_ms }
     }
 
-    /// So many bytes are left now. False if that is more than before: it is something new.
+    /// Records that `left` bytes remain. Returns false if that is more than before, which means
+    /// that a new transfer has started.
     pub fn note(&mut self, now_ms: u64, left: u64) -> bool {
         if left > self.left {
             return false;
@@ -178,8 +179,7 @@ impl Pace {
         true
     }
 
-    /// Whether the client has stopped, or would take longer than any client waits at the pace that
-    /// it keeps.
+    /// Whether the client has stalled, or at its current rate would exceed any client's timeout.
     #[must_use]
     pub fn is_too_slow(&self, now_ms: u64) -> bool {
         let taken_ms = now_ms.saturating_sub(self.since_ms);

@@ -1,4 +1,4 @@
-//! Tests of the rations: order, progress, and that everything comes back.
+//! Tests of the fair queue: ordering, progress, and that all memory is released.
 
 use proptest::prelude::*;
 
@@ -17,7 +17,7 @@ fn pieces_come_in_order_and_a_large_one_holds_up_no_small_one() {
     let small: Vec<_> = (0..4).map(|_| rations.on_ask(20, &mut given)).collect();
     assert_eq!(given, small[..3]);
     given.clear();
-    // who came later does not pass, though it would fit
+    // A later request does not jump the queue, even though it would fit.
     let tiny = rations.on_ask(1, &mut given);
     assert_eq!((rations.waiting(), given.as_slice()), (3, &[][..]));
     rations.on_return(first, &mut given);
@@ -90,9 +90,9 @@ fn a_good_start_does_not_count_for_long() {
 #[derive(Clone, Debug)]
 enum Step {
     Ask(u64),
-    /// Whoever holds this piece, counted from the oldest, is done with it.
+    /// Releases the grant at this index, counted from the oldest.
     Finish(usize),
-    /// Who waits there gives up.
+    /// Cancels the waiting request at this index.
     Leave(usize),
     Spare(u64),
 }
@@ -108,8 +108,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Nobody is passed by one of its kind, as long as somebody holds something somebody will be
-    /// served, and at the end everything is back.
+    /// Small and large requests are each granted in order, requests only wait while a grant is
+    /// held, and in the end all memory is released.
     #[test]
     fn random_crowds(size in 0u64..1_000, steps in steps()) {
         let mut rations = Rations::new(size);
@@ -129,7 +129,7 @@ proptest! {
             }
             for id in given.drain(..) {
                 let at = waiting.iter().position(|(waits, _)| *waits == id);
-                let (_, bytes) = waiting.remove(at.expect("it was asked for, and is given once"));
+                let (_, bytes) = waiting.remove(at.expect("only waiting requests are granted, once"));
                 let large = |bytes: u64| bytes > size / LARGE;
                 let passed = |(other, others): &(PieceId, u64)| {
                     *other < id && large(*others) == large(bytes)
@@ -139,7 +139,7 @@ proptest! {
             }
             prop_assert!(rations.given <= size);
             prop_assert_eq!(rations.waiting(), waiting.len());
-            prop_assert!(waiting.is_empty() || !held.is_empty(), "all wait and nobody holds");
+            prop_assert!(waiting.is_empty() || !held.is_empty(), "requests wait but no grant is held");
         }
         while let Some(id) = held.pop() {
             rations.on_return(id, &mut given);

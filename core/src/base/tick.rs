@@ -1,9 +1,9 @@
 //! Time as an input: core reads no clock.
 
-/// One reading of both clocks, taken by an actor and handed to a machine.
+/// A reading of the monotonic and the wall clock, taken by an actor and passed to a state machine.
 ///
-/// Deadlines are measured on `monotonic_ms`; only what is written down or compared with a record's
-/// timestamp uses `wall_ms`.
+/// Deadlines use `monotonic_ms`. `wall_ms` is only for values that are persisted or compared with
+/// record timestamps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tick {
     /// Milliseconds since some fixed moment in this process; never goes back.
@@ -19,7 +19,7 @@ impl Tick {
         Self { monotonic_ms: u64::from(ms), wall_ms: i64::from(ms) }
     }
 
-    /// The same moment `ms` milliseconds later.
+    /// Returns this tick advanced by `ms` milliseconds.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
         let wall = i64::try_from(ms).unwrap_or(i64::MAX);

@@ -1,9 +1,9 @@
 //! A hierarchical timer wheel: many deadlines, one armed timer.
 //!
-//! Eleven levels of 64 slots cover every `u64` millisecond. A deadline lives on the level of the
-//! highest bit in which it differs from the wheel's present, so inserting and cancelling are O(1)
-//! and a timer moves down at most once a level before it fires. Levels are allocated when first
-//! used, and an empty wheel owns nothing.
+//! Eleven levels of 64 slots cover every `u64` millisecond. A deadline is stored on the level of
+//! the highest bit in which it differs from the wheel's current time, so inserting and cancelling
+//! are O(1) and a timer cascades at most once per level before it fires. Levels are allocated on
+//! first use, and an empty wheel holds no allocation.
 
 use super::Bug;
 
@@ -14,14 +14,14 @@ const SLOTS: usize = 1 << BITS;
 /// No entry: the end of a slot's list.
 const NIL: u32 = u32::MAX;
 
-/// Names one timer of a [`TimerWheel`], so that it can be cancelled; stale ids are harmless.
+/// Identifies a timer in a [`TimerWheel`] for cancellation; stale ids are harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TimerId {
     index: u32,
     generation: u32,
 }
 
-/// Deadlines in milliseconds, each with a key that comes back when its time has come.
+/// A set of deadlines in milliseconds, each with a key that is returned when it expires.
 #[derive(Debug)]
 pub struct TimerWheel<K> {
     now: u64,
@@ -75,7 +75,7 @@ impl<K> Default for TimerWheel<K> {
 }
 
 impl<K> TimerWheel<K> {
-    /// An empty wheel whose present is 0.
+    /// Creates an empty wheel whose current time is 0.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -89,13 +89,13 @@ impl<K> TimerWheel<K> {
         }
     }
 
-    /// How many timers wait.
+    /// The number of pending timers.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether no timer waits.
+    /// Whether no timers are pending.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -116,7 +116,7 @@ impl<K> TimerWheel<K> {
         TimerId { index, generation }
     }
 
-    /// Disarms a timer and gives its key back; `None` when it has fired or was cancelled before.
+    /// Cancels a timer and returns its key; `None` if it already fired or was cancelled.
     pub fn cancel(&mut self, id: TimerId) -> Option<K> {
         let entry = self.entries.get(id.index as usize)?;
         if entry.generation != id.generation || entry.place == Place::Free {
@@ -129,11 +129,11 @@ impl<K> TimerWheel<K> {
         self.release(id.index)
     }
 
-    /// Takes out the timer that was due first, if one is due at `now_ms`. A present that goes back
-    /// is ignored.
+    /// Removes and returns the earliest timer that is due at `now_ms`. Time going backwards is
+    /// ignored.
     ///
-    /// After the machine stood still many are due at once, and what the first one brings about may
-    /// cancel the others: as they come out one by one, a timer that was cancelled never fires.
+    /// After a stall many timers are due at once, and handling one may cancel others. They are
+    /// returned one at a time so that a cancelled timer never fires.
     pub fn next_due(&mut self, now_ms: u64) -> Option<K> {
         loop {
             let index = self.due.head;
@@ -159,7 +159,7 @@ impl<K> TimerWheel<K> {
     }
 
     /// When to call [`TimerWheel::next_due`] next: never later than the earliest deadline, and
-    /// earlier only after that deadline was cancelled. `None` when nothing waits.
+    /// earlier only after that deadline was cancelled. `None` if no timers are pending.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
         if self.due.head != NIL {
@@ -169,7 +169,7 @@ impl<K> TimerWheel<K> {
         self.slot(level, slot).map(|slot| slot.earliest)
     }
 
-    /// Moves every entry of a detached list to where it belongs at the present moment.
+    /// Reinserts every entry of a detached list according to the current time.
     fn place_anew(&mut self, head: u32) {
         let mut index = head;
         while let Some(entry) = self.entries.get(index as usize) {
@@ -179,8 +179,8 @@ impl<K> TimerWheel<K> {
         }
     }
 
-    /// The occupied slot whose time comes first, and when it begins. Slots of a lower level come
-    /// before those of a higher one, because a deadline's level is where it leaves the present.
+    /// Returns the earliest occupied slot and its start time. Lower levels come first, because a
+    /// deadline's level is the highest bit in which it differs from the current time.
     fn first_occupied(&self) -> Option<(usize, usize, u64)> {
         for (index, level) in self.levels.iter().enumerate() {
             let Some(level) = level.as_ref().filter(|level| level.occupied != 0) else { continue };
@@ -212,7 +212,7 @@ impl<K> TimerWheel<K> {
         }
     }
 
-    /// Makes `index` the head of a slot and returns the head before it.
+    /// Makes `index` the head of a slot and returns the previous head.
     fn push_front(&mut self, place: Place, index: u32, deadline: u64) -> u32 {
         let Some(slot) = self.slot_mut(place) else { return NIL };
         let head = std::mem::replace(&mut slot.head, index);

@@ -1,4 +1,4 @@
-//! The wheel against a sorted map.
+//! Tests the timer wheel against a sorted map as the model.
 
 use std::collections::BTreeMap;
 
@@ -94,12 +94,12 @@ proptest! {
                 Step::Advance(by) => {
                     let before = now;
                     now += by;
-                    // who fires may cancel another that is due: that one does not fire
+                    // Handling a timer may cancel another due timer, which must not fire.
                     let mut last = 0;
                     while let Some(key) = wheel.next_due(now) {
                         let deadline = model.remove(&key);
                         prop_assert!(deadline.is_some_and(|deadline| deadline <= now));
-                        // late ones come first; the others in the order of their deadlines
+                        // Overdue timers come first, then the rest in deadline order.
                         let deadline = deadline.unwrap_or(0).max(before);
                         prop_assert!(deadline >= last, "{} after {}", deadline, last);
                         last = deadline;

@@ -1,5 +1,5 @@
-//! Decides AlterConfigs and IncrementalAlterConfigs: dynamic settings of topics, brokers, groups
-//! and client metrics subscriptions. Broker loggers are not metadata and never come here.
+//! Handles AlterConfigs and IncrementalAlterConfigs: dynamic settings of topics, brokers, groups
+//! and client metrics subscriptions. Broker loggers are not metadata and are handled elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,41 +12,41 @@ use super::names::validate_topic_name;
 use super::record::{ConfigRecord, MetadataRecord};
 use crate::wire::LONGEST_TEXT;
 
-/// What is asked for one setting (KIP-339).
+/// The requested operation on one setting (KIP-339).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigOperation {
-    /// Set it (0).
+    /// Sets the value (0).
     Set(String),
-    /// Return to the layer below (1).
+    /// Removes the override, so that the default applies (1).
     Delete,
-    /// Add to a list (2).
+    /// Appends to a list (2).
     Append(String),
-    /// Take out of a list (3).
+    /// Removes from a list (3).
     Subtract(String),
 }
 
-/// How the settings of a resource are to change.
+/// The requested change to a resource's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigAlteration {
-    /// Change these, leave the rest.
+    /// Changes the listed settings and keeps the rest.
     Incremental(Vec<(String, ConfigOperation)>),
-    /// Afterwards exactly these are set.
+    /// Replaces all settings with these.
     Replace(BTreeMap<String, String>),
 }
 
-/// One resource of a request: Kafka's number of its type, its name, and what is asked; or the
-/// refusal that reading the request already found.
+/// One resource of a request: its type code, its name, and either the requested change or the error
+/// found while parsing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResourceAlteration {
-    /// Kafka's number of the resource's type.
+    /// Kafka's code for the resource type.
     pub kind: i8,
     /// The resource's name.
     pub name: String,
-    /// What is asked.
+    /// The requested change, or the parse error.
     pub alteration: Result<ConfigAlteration, Refusal>,
 }
 
-/// Decides a whole request; answers stand in the order of the resources.
+/// Handles a whole request; the results are in the order of `resources`.
 pub fn alter_configs(
     world: &World<'_>,
     resources: &[ResourceAlteration],
@@ -61,7 +61,7 @@ pub fn alter_configs(
     for resource in resources {
         let twice = count.get(&(resource.kind, resource.name.as_str())).is_some_and(|n| *n > 1);
         let outcome = if twice {
-            invalid("it is named twice in one request")
+            invalid("the resource appears twice in the request")
         } else {
             alter_one(world, resource).map(|mut new| records.append(&mut new))
         };
@@ -112,8 +112,8 @@ fn alter_one(
         let text = format!("The topic '{}' does not exist.", resource.name);
         return Err(Refusal::new(ResponseError::UnknownTopicOrPartition, text));
     }
-    // a broker's setting is written even when unchanged: that is how a reload of, say, a key store
-    // is asked for (KAFKA-14136)
+    // Broker settings are written even when unchanged: that is how clients request a reload of, for
+    // example, a key store (KAFKA-14136).
     let changed = |(key, value): &(String, Option<String>)| {
         kind == ResourceType::Broker || existing.get(key) != value.as_ref()
     };
@@ -128,12 +128,12 @@ fn alter_one(
     Ok(wanted.into_iter().filter(changed).map(record).collect())
 }
 
-/// Whether every client could read these values if they were stored.
+/// Checks that the values are short enough for every client to read back.
 pub(super) fn check_values<'a>(mut values: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
     if values.all(|value| value.len() <= LONGEST_TEXT) {
         return Ok(());
     }
-    let text = format!("The value of a setting may have {LONGEST_TEXT} bytes at most.");
+    let text = format!("A config value must not be longer than {LONGEST_TEXT} bytes.");
     Err(Refusal::new(ResponseError::InvalidConfig, text))
 }
 
@@ -141,14 +141,14 @@ fn check_name(world: &World<'_>, resource: &ConfigResource) -> Result<(), Refusa
     let name = resource.name.as_str();
     match resource.kind {
         _ if name.len() > LONGEST_TEXT => {
-            invalid(format!("The name of a resource may have {LONGEST_TEXT} bytes at most."))
+            invalid(format!("A resource name must not be longer than {LONGEST_TEXT} bytes."))
         }
         ResourceType::Topic if name.is_empty() => {
-            invalid("topics have no default for all: name one")
+            invalid("topics have no default resource: specify a topic name")
         }
         ResourceType::Topic => Ok(validate_topic_name(name)?),
         ResourceType::Group if name.is_empty() => {
-            invalid("groups have no default for all: name one")
+            invalid("groups have no default resource: specify a group id")
         }
         ResourceType::ClientMetrics if name.is_empty() => invalid("a subscription needs a name"),
         ResourceType::Broker if !name.is_empty() => match name.parse::<i32>() {
@@ -174,7 +174,7 @@ fn incremental(
                     let value = existing.get(key).cloned();
                     return Ok(parts(value.or_else(|| world.rules.default_value(kind, key))));
                 }
-                let text = format!("{verb} is for lists, and {key} is none");
+                let text = format!("cannot {verb}: {key} is not a list");
                 Err(Refusal::new(ResponseError::InvalidConfig, text))
             };
             let value = match operation {
@@ -188,7 +188,7 @@ fn incremental(
         .collect()
 }
 
-/// A list with the members of `more` that it does not have, at its end.
+/// Appends the comma-separated items of `more` that the list does not contain yet.
 fn with(list: Vec<String>, more: &str) -> String {
     let mut known: BTreeSet<&str> = list.iter().map(String::as_str).collect();
     let new = more.split(',').filter(|member| known.insert(member));
@@ -196,8 +196,8 @@ fn with(list: Vec<String>, more: &str) -> String {
     list.iter().map(String::as_str).chain(new).collect::<Vec<_>>().join(",")
 }
 
-/// A list without the members of `less`. One that stands in either more than once goes as often as
-/// it is named, the first ones first.
+/// Removes the comma-separated items of `less` from the list. Each mention in `less` removes one
+/// occurrence, earliest first.
 fn without(mut list: Vec<String>, less: &str) -> String {
     let mut named: BTreeMap<&str, usize> = BTreeMap::new();
     for member in less.split(',') {
@@ -218,8 +218,8 @@ fn parts(value: Option<String>) -> Vec<String> {
     value.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
-/// Reads what a request asks for one resource; refuses duplicate keys, missing values and unknown
-/// operations, as Kafka's `ConfigAdminManager` does before it looks at the settings.
+/// Parses the requested changes for one resource. Rejects duplicate keys, missing values and
+/// unknown operations, as Kafka's `ConfigAdminManager` does before validating the settings.
 pub fn read_incremental<'a>(
     configs: impl Iterator<Item = (&'a str, i8, Option<&'a str>)>,
 ) -> Result<ConfigAlteration, Refusal> {
@@ -261,10 +261,10 @@ fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)>) -> Result<(), Ref
         }
     }
     if twice {
-        return invalid("a setting is given twice");
+        return invalid("duplicate config key");
     }
     if !nulls.is_empty() {
-        return invalid(format!("settings without a value: {}", nulls.join(", ")));
+        return invalid(format!("configs without a value: {}", nulls.join(", ")));
     }
     Ok(())
 }

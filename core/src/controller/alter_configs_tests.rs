@@ -1,4 +1,4 @@
-//! Changing settings, with the texts that Kafka 4.3.0 answered to the same requests.
+//! Tests of config changes, based on Kafka 4.3.0's responses to the same requests.
 
 use std::collections::BTreeMap;
 
@@ -93,18 +93,26 @@ fn refusals_have_a_reason() {
     assert_refused(
         incremental(2, "t", &op(2, Some("1"))),
         40,
-        "APPEND is for lists, and retention.ms is none",
+        "cannot APPEND: retention.ms is not a list",
     );
-    assert_refused(incremental(2, "t", &op(0, None)), 42, "settings without a value: retention.ms");
+    assert_refused(incremental(2, "t", &op(0, None)), 42, "configs without a value: retention.ms");
     assert_refused(
         incremental(2, "t", &[("retention.ms", 0, Some("1")), ("retention.ms", 0, Some("2"))]),
         42,
-        "a setting is given twice",
+        "duplicate config key",
     );
     let set = op(0, Some("1"));
     assert_refused(incremental(2, "nope", &set), 3, "The topic 'nope' does not exist.");
-    assert_refused(incremental(2, "", &set), 42, "topics have no default for all: name one");
-    assert_refused(incremental(32, "", &set), 42, "groups have no default for all: name one");
+    assert_refused(
+        incremental(2, "", &set),
+        42,
+        "topics have no default resource: specify a topic name",
+    );
+    assert_refused(
+        incremental(32, "", &set),
+        42,
+        "groups have no default resource: specify a group id",
+    );
     assert_refused(incremental(16, "", &set), 42, "a subscription needs a name");
     assert_refused(incremental(4, "99", &set), 42, "this is broker 1, not 99");
     assert_refused(incremental(4, "abc", &set), 42, "'abc' is not a broker id");
@@ -128,7 +136,7 @@ fn one_bad_resource_does_not_spoil_another() {
     assert_eq!(settings(&after), [("retention.ms".to_owned(), "5".to_owned())]);
 
     let (_, answers) = run(&image(), &[good.clone(), good]);
-    let twice = Err((42, Some("it is named twice in one request".to_owned())));
+    let twice = Err((42, Some("the resource appears twice in the request".to_owned())));
     assert_eq!(answers, [twice.clone(), twice]);
 }
 

@@ -1,4 +1,5 @@
-//! The one place where cluster state changes: records go in, a new image and what is new come out.
+//! Applies metadata records to an image, producing a new image and a delta. This is the only place
+//! where cluster state changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,14 +16,14 @@ use super::record::{
 };
 use crate::base::{BrokerId, TopicId, TopicName};
 
-/// What one batch of records changed, for those who must act on it.
+/// The changes made by one batch of records, for the components that must react to them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ImageDelta {
-    /// Topics that are gone, as they last were.
+    /// The deleted topics, in their last state.
     pub deleted_topics: Vec<Arc<TopicImage>>,
-    /// Partitions that are new or changed, by topic, of topics that still exist.
+    /// The new or changed partitions of topics that still exist, by topic.
     pub changed_partitions: BTreeMap<TopicName, BTreeSet<i32>>,
-    /// Topics among those that did not exist before.
+    /// The newly created topics.
     pub created_topics: BTreeSet<TopicName>,
     /// Resources whose dynamic settings changed.
     pub changed_configs: BTreeSet<ConfigResource>,
@@ -42,7 +43,7 @@ impl ImageDelta {
     }
 }
 
-/// A record that does not fit the state before it: the metadata log is damaged.
+/// A record is inconsistent with the preceding state, so the metadata log is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApplyError {
     /// A topic of this name exists with another id.
@@ -52,7 +53,7 @@ pub enum ApplyError {
     },
     /// A record about a topic that does not exist.
     UnknownTopic {
-        /// The id it names.
+        /// The topic id in the record.
         topic_id: TopicId,
     },
     /// A record about a partition that does not exist, or that would leave a gap.
@@ -67,9 +68,9 @@ pub enum ApplyError {
         /// The broker's id.
         broker: BrokerId,
     },
-    /// A setting of a kind of resource nobody has defined.
+    /// A config record has an unknown resource type.
     UnknownResourceType {
-        /// The number found.
+        /// The resource type code in the record.
         code: i8,
     },
 }
@@ -91,7 +92,7 @@ impl fmt::Display for ApplyError {
 impl std::error::Error for ApplyError {}
 
 impl MetadataImage {
-    /// The image after `records`, and what they changed. `self` stays as it is.
+    /// Returns the image after applying `records`, and the delta. `self` is unchanged.
     pub fn apply<'a>(
         &self,
         records: impl IntoIterator<Item = &'a MetadataRecord>,
@@ -286,7 +287,7 @@ impl MetadataImage {
                 self.collisions.insert(key.into(), names);
             }
         }
-        // a topic's settings go with it, as in Kafka's TopicsImage and ConfigurationsImage
+        // Deleting a topic deletes its settings, as in Kafka's TopicsImage and ConfigurationsImage.
         let resource = ConfigResource::topic(&name);
         if self.configs.contains_key(&resource) {
             Arc::make_mut(&mut self.configs).remove(&resource);
@@ -330,8 +331,8 @@ impl MetadataImage {
     }
 }
 
-/// As `PartitionRegistration.merge`: naming a leader starts a new leader epoch, any change a new
-/// partition epoch.
+/// Like Kafka's `PartitionRegistration.merge`: setting the leader bumps the leader epoch, and any
+/// change bumps the partition epoch.
 fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord) {
     if let Some(isr) = &r.isr {
         partition.isr = eligible::split(isr).0.to_vec();

@@ -1,4 +1,4 @@
-//! Which brokers hold a partition: checks of what a request asks for, and the record of a new one.
+//! Replica assignment: validates manual assignments and builds the record of a new partition.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,7 @@ fn invalid<T>(text: String) -> Result<T, Refusal> {
     Err(Refusal::new(ResponseError::InvalidReplicaAssignment, text))
 }
 
-/// Whether a request may put a partition on `replicas`; `replication_factor` is that of the
-/// partitions before it.
+/// Validates a manual replica assignment; `replication_factor` is that of the preceding partitions.
 pub(super) fn validate_manual(
     image: &MetadataImage,
     replicas: &[BrokerId],
@@ -32,22 +31,24 @@ pub(super) fn validate_manual(
     let mut seen = BTreeSet::new();
     for id in &sorted {
         if image.broker(*id).is_none() {
-            return invalid(format!("there is no broker {id}"));
+            return invalid(format!("broker {id} is not registered"));
         }
         if !seen.insert(*id) {
-            return invalid(format!("a partition cannot lie on broker {id} twice"));
+            return invalid(format!("broker {id} appears twice in the replica assignment"));
         }
     }
     match replication_factor {
         Some(expected) if expected != replicas.len() => invalid(format!(
-            "one partition is given {} replicas, others {expected}: all need as many",
+            "inconsistent replication factor: one partition has {} replicas, others have \
+             {expected}",
             replicas.len()
         )),
         _ => Ok(()),
     }
 }
 
-/// The record of a new partition on `replicas`: in sync are those that may be, the first leads.
+/// Builds the record of a new partition. The active brokers among `replicas` form the ISR, and the
+/// first of them leads.
 pub(super) fn new_partition(
     image: &MetadataImage,
     topic_id: TopicId,
@@ -57,7 +58,7 @@ pub(super) fn new_partition(
     let active = |id: &BrokerId| image.broker(*id).is_some_and(|b| b.is_active());
     let isr: Vec<BrokerId> = replicas.iter().copied().filter(active).collect();
     let Some(leader) = isr.first().copied() else {
-        return invalid(format!("every broker given for partition {partition_id} is down"));
+        return invalid(format!("all brokers assigned to partition {partition_id} are down"));
     };
     let directories = replicas.iter().map(|id| directory_of(image, *id)).collect();
     Ok(PartitionRecord {
@@ -75,8 +76,8 @@ pub(super) fn new_partition(
     })
 }
 
-/// A broker with one log directory holds its replicas there; one with several says later where
-/// (nil means not assigned yet, KIP-858).
+/// The log directory for a new replica: the broker's only directory, or nil (unassigned, KIP-858)
+/// if it has several and will choose later.
 fn directory_of(image: &MetadataImage, broker: BrokerId) -> Uuid {
     match image.broker(broker).map(|b| b.log_dirs.as_slice()) {
         Some([only]) => *only,

@@ -1,4 +1,4 @@
-//! Decides what a broker's coming, and the loss of a log directory, mean for its partitions.
+//! Handles broker registration and log directory failures, and their effect on partitions.
 
 use kafka_protocol::error::ResponseError;
 use uuid::Uuid;
@@ -13,13 +13,13 @@ use super::record::{
 use super::refusal::Refusal;
 use crate::base::{BrokerId, TopicId};
 
-/// The level of `metadata.version` whose record forms are written: 4.3-IV0.
+/// The `metadata.version` level whose record formats are written: 4.3-IV0.
 const METADATA_VERSION: i16 = 30;
 
-/// A broker registers: its record, and on a new cluster the metadata version before it.
+/// Returns the records that register a broker, preceded on a new cluster by the metadata version.
 ///
-/// After an unclean stop what it led may have lost its end, so those partitions get a new leader
-/// epoch: clients then find out by themselves where histories part (KIP-320).
+/// After an unclean shutdown the partitions it led may have lost their log tail, so their leader
+/// epoch is bumped. That lets clients detect log truncation (KIP-320).
 #[must_use]
 pub fn register_broker(
     image: &MetadataImage,
@@ -35,7 +35,7 @@ pub fn register_broker(
             name: "metadata.version".to_owned(),
             level: METADATA_VERSION,
         });
-        // Kafka 4 pins it for the whole cluster when that is formatted (KIP-966)
+        // Kafka 4 sets this cluster-wide when the cluster is formatted (KIP-966).
         records.push(MetadataRecord::Config(ConfigRecord {
             resource_type: ResourceType::Broker.code(),
             resource_name: String::new(),
@@ -52,14 +52,14 @@ pub fn register_broker(
             partition.isr.contains(&broker) || image.eligible(topic, index).contains(&broker);
         let may_lead = !partition.has_leader() && (has_all || image.lets_laggards_lead(topic));
         if !usable {
-            // what lay there is lost, also for those who would follow it
+            // The replica's directory is gone and its data lost, so it must not have followers.
             let lost = [broker];
             records.extend(without(image, (topic, index), partition, &lost, &lost));
         } else if may_lead || (leads && unclean) {
             let mut record = PartitionChangeRecord::new(topic, index);
             record.leader = Some(broker);
             if may_lead {
-                // the others that were in sync have gone, and may come back with less
+                // Drop fenced brokers from the ISR: they may come back with less data.
                 let is_there = |id: &&BrokerId| **id == broker || image.is_alive(**id);
                 let mut isr: Vec<_> = partition.isr.iter().filter(is_there).copied().collect();
                 if !isr.contains(&broker) {
@@ -73,29 +73,30 @@ pub fn register_broker(
     records
 }
 
-/// Takes a broker out of the cluster that will not come back. Its replicas stay listed until they
-/// are moved.
+/// Permanently removes a broker from the cluster. Its replicas stay assigned until they are
+/// reassigned.
 ///
 /// # Errors
-/// There is none with this id, or it runs.
+/// Fails if the broker is not registered or is still running (not fenced).
 pub fn unregister_broker(
     image: &MetadataImage,
     broker: BrokerId,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
     let Some(known) = image.broker(broker) else {
-        let text = format!("no broker has the id {broker}");
+        let text = format!("broker {broker} is not registered");
         return Err(Refusal::new(ResponseError::BrokerIdNotRegistered, text));
     };
     if !known.fenced {
-        let text = format!("broker {broker} runs: stop it first, or it registers again");
+        let text =
+            format!("broker {broker} is still running: stop it first, or it will register again");
         return Err(Refusal::new(ResponseError::InvalidRequest, text));
     }
     let farewell = RegisterBrokerRecord::farewell(broker, known.epoch);
     Ok(vec![MetadataRecord::RegisterBroker(farewell)])
 }
 
-/// Log directories of `broker` failed; `usable` are those that are left. Partitions it led there
-/// go to another replica in sync, or have no leader.
+/// Handles log directory failures on `broker`; `usable` lists the remaining directories. Partitions
+/// it led in a failed directory fail over to another ISR member or become leaderless.
 #[must_use]
 pub fn log_dirs_failed(
     image: &MetadataImage,
@@ -109,7 +110,8 @@ pub fn log_dirs_failed(
             broker_epoch: registered.epoch,
             fenced: None,
             in_controlled_shutdown: false,
-            // an empty list means no change on disk: a broker without a directory is on its way out
+            // On disk an empty list means no change; a broker with no directory left shuts down
+            // anyway.
             log_dirs: (!usable.is_empty()).then(|| usable.clone()),
         })];
     for_each_replica(image, broker, |topic, index, partition, directory| {
@@ -121,15 +123,15 @@ pub fn log_dirs_failed(
     records
 }
 
-/// Nothing can be written just now to these directories of a broker: others in sync lead instead of
-/// it, and do not wait for it. It has all that it had, and catches up when it can.
+/// Gives up leadership and ISR membership for replicas in the temporarily unwritable directories
+/// `full`, where another live ISR member exists. The broker keeps its data and catches up later.
 #[must_use]
 pub fn step_back(image: &MetadataImage, broker: BrokerId, full: &[Uuid]) -> Vec<MetadataRecord> {
     step_back_in(image, broker, full, |_| true)
 }
 
-/// As [`step_back`], for directories that take nothing more of clients: what the broker writes
-/// itself goes on there.
+/// Like [`resign_in_dirs`], for directories that only reject client writes: internal topics are not
+/// affected.
 #[must_use]
 pub fn step_back_for_clients(
     image: &MetadataImage,
@@ -160,8 +162,8 @@ fn step_back_in(
     records
 }
 
-/// A broker has chosen log directories for its replicas (KIP-858). A partition that had no leader
-/// for want of its directory gets one again.
+/// Records the log directories that a broker chose for its replicas (KIP-858). A partition that was
+/// leaderless because its directory was missing gets a leader again.
 #[must_use]
 pub fn assign_directories(
     image: &MetadataImage,
@@ -197,7 +199,7 @@ pub fn assign_directories(
     records
 }
 
-/// Calls `f` with each partition that has a replica on `broker`, and the directory it lies in.
+/// Calls `f` for each partition with a replica on `broker`, passing the replica's log directory.
 fn for_each_replica(
     image: &MetadataImage,
     broker: BrokerId,
@@ -211,10 +213,10 @@ fn for_each_replica(
     });
 }
 
-/// How many producer ids are handed out at a time (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
+/// The number of producer ids in a block (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
 
-/// A broker asks for a block of producer ids: its first id, and the record that takes it.
+/// Allocates a block of producer ids to a broker. Returns the first id and the record to write.
 #[must_use]
 pub fn allocate_producer_ids(image: &MetadataImage, broker: BrokerId) -> (i64, MetadataRecord) {
     let first = image.next_producer_id().0;

@@ -1,4 +1,4 @@
-//! Leaders and epochs when a broker comes, and when it loses a directory.
+//! Tests of leaders and epochs when a broker registers or loses a log directory.
 
 use super::super::testing::{broker, placed};
 use super::super::{PartitionRecord, TopicRecord};
@@ -20,7 +20,7 @@ fn second() -> RegisterBrokerRecord {
     RegisterBrokerRecord { broker_id: BrokerId(2), ..RegisterBrokerRecord::default() }
 }
 
-/// Broker 1 with a partition in each of two directories, broker 2 in sync on the second.
+/// Broker 1 has one partition in each of two directories; broker 2 is in the ISR of the second.
 fn image() -> MetadataImage {
     let partition = |partition_id, brokers: &[i32], directories: Vec<Uuid>| {
         let placed = placed(TOPIC, partition_id, brokers);

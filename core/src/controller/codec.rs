@@ -6,13 +6,13 @@ use crate::base::fields::{self, FieldError};
 
 pub use fields::Writer;
 
-/// Takes the fields of metadata records off the front of a byte slice.
+/// Reads the fields of metadata records from the front of a byte slice.
 pub type Reader<'a> = fields::Reader<'a, CodecError>;
 
-/// Why bytes are not a metadata record.
+/// Why a metadata record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CodecError {
-    /// The bytes end inside a field.
+    /// The input ends in the middle of a field.
     Truncated {
         /// How many more bytes the field needs.
         needed: usize,
@@ -23,13 +23,13 @@ pub enum CodecError {
     BadString,
     /// A field that may not be null is null.
     UnexpectedNull,
-    /// The frame around the record has a version nobody has defined.
+    /// The frame around the record has an unknown version.
     UnknownFrameVersion(u32),
-    /// No metadata record has this number.
+    /// The record type (API key) is unknown.
     UnknownRecord(u32),
-    /// The record is known, this version of it is not.
+    /// The record type is known, but its version is not.
     UnknownVersion {
-        /// The record's number.
+        /// The record type.
         api_key: u32,
         /// The version found.
         version: u32,
@@ -39,7 +39,9 @@ pub enum CodecError {
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Truncated { needed } => write!(f, "metadata record ends {needed} bytes early"),
+            Self::Truncated { needed } => {
+                write!(f, "metadata record is truncated by {needed} bytes")
+            }
             Self::BadVarint => f.write_str("malformed varint in a metadata record"),
             Self::BadString => f.write_str("a string in a metadata record is not utf-8"),
             Self::UnexpectedNull => f.write_str("null where a metadata record needs a value"),
@@ -58,7 +60,7 @@ impl From<FieldError> for CodecError {
     fn from(error: FieldError) -> Self {
         match error {
             FieldError::Truncated { needed } => Self::Truncated { needed },
-            // only the classic encoding has lengths that are no varints
+            // `BadLength` cannot occur here: only the classic encoding has non-varint lengths.
             FieldError::BadVarint | FieldError::BadLength(_) => Self::BadVarint,
             FieldError::NotUtf8 => Self::BadString,
             FieldError::UnexpectedNull => Self::UnexpectedNull,

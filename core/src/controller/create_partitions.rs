@@ -1,4 +1,4 @@
-//! Decides CreatePartitions.
+//! Handles CreatePartitions.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::placement::Placer;
 use super::record::MetadataRecord;
 use crate::base::BrokerId;
 
-/// Decides `request`; with validate-only nothing is written.
+/// Handles `request`; with validate-only, no records are produced.
 pub fn create_partitions(
     world: &mut World<'_>,
     request: &CreatePartitionsRequest,
@@ -30,7 +30,8 @@ pub fn create_partitions(
     let mut records = Vec::new();
     let mut results = Vec::new();
     for name in &twice {
-        let refusal = Refusal::new(ResponseError::InvalidRequest, "the topic is named twice");
+        let refusal =
+            Refusal::new(ResponseError::InvalidRequest, "the topic appears twice in the request");
         results.push(answer(name, Err(refusal)));
     }
     for topic in request.topics.iter().filter(|t| !twice.contains(&*t.name)) {
@@ -65,14 +66,13 @@ fn add(
     let existing = topic.partitions.len();
     let wanted = usize::try_from(request.count).unwrap_or(0);
     if wanted == existing {
-        let text = format!("the number of partitions of {} is {existing} already", topic.name);
+        let text = format!("topic {} already has a partition count of {existing}", topic.name);
         return Err(Refusal::new(ResponseError::InvalidPartitions, text));
     }
     if wanted < existing {
         let (name, count) = (&topic.name, request.count);
-        let text = format!(
-            "the number of partitions of {name} is {existing} and cannot be lowered to {count}"
-        );
+        let text =
+            format!("cannot reduce the partition count of {name} from {existing} to {count}");
         return Err(Refusal::new(ResponseError::InvalidPartitions, text));
     }
     let additional = wanted - existing;
@@ -80,7 +80,7 @@ fn add(
         && assignments.len() != additional
     {
         let given = assignments.len();
-        let text = format!("new partitions: {additional}, but brokers are given for {given}");
+        let text = format!("new partitions: {additional}, but replica assignments: {given}");
         return Err(Refusal::new(ResponseError::InvalidReplicaAssignment, text));
     }
     if additional > room {

@@ -1,4 +1,4 @@
-//! Decides CreateTopics: which topics come to be, with which partitions, and what each asker hears.
+//! Handles CreateTopics: validates each topic, assigns its partitions and builds the response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ struct Planned {
     settings: BTreeMap<String, String>,
 }
 
-/// Decides `request`; with validate-only nothing is written, and the answer is what it would be.
+/// Handles `request`; with validate-only, the response is the same but no records are produced.
 pub fn create_topics(
     world: &mut World<'_>,
     request: &CreateTopicsRequest,
@@ -53,7 +53,8 @@ pub fn create_topics(
             Err(refusal) => refused(&topic.name, &refusal),
         });
     }
-    let duplicate = Refusal::new(ResponseError::InvalidRequest, "the topic is named twice");
+    let duplicate =
+        Refusal::new(ResponseError::InvalidRequest, "the topic appears twice in the request");
     results.extend(twice.into_iter().map(|name| refused(name, &duplicate)));
     if request.validate_only {
         records.clear();
@@ -61,7 +62,7 @@ pub fn create_topics(
     Decision { records, response: CreateTopicsResponse::default().with_topics(results) }
 }
 
-/// What is said of a request for more than [`MAX_PARTITIONS_PER_REQUEST`].
+/// The error for a request that exceeds [`MAX_PARTITIONS_PER_REQUEST`].
 #[must_use]
 pub fn too_many_partitions() -> Refusal {
     let text = "too many partitions for one request";
@@ -80,7 +81,7 @@ fn total_partitions(world: &World<'_>, request: &CreateTopicsRequest) -> usize {
 fn plan(world: &mut World<'_>, topic: &CreatableTopic) -> Result<Planned, Refusal> {
     let name: &str = &topic.name;
     if name == CLUSTER_METADATA {
-        let text = format!("{name} belongs to the brokers");
+        let text = format!("{name} is reserved for internal use");
         return Err(Refusal::new(ResponseError::InvalidRequest, text));
     }
     validate_topic_name(name)?;
@@ -110,7 +111,7 @@ fn settings(
     let nulls: Vec<&str> =
         topic.configs.iter().filter(|c| c.value.is_none()).map(|c| &*c.name).collect();
     if !nulls.is_empty() {
-        let text = format!("settings without a value: {}", nulls.join(", "));
+        let text = format!("configs without a value: {}", nulls.join(", "));
         return Err(Refusal::new(ResponseError::InvalidConfig, text));
     }
     let settings: BTreeMap<String, String> = topic
@@ -124,7 +125,7 @@ fn settings(
     Ok(settings)
 }
 
-/// Partitions where the request leaves the placement to the controller.
+/// Creates the partitions of a topic whose replica placement is left to the controller.
 fn place(
     world: &mut World<'_>,
     topic: &CreatableTopic,
@@ -133,13 +134,13 @@ fn place(
     if topic.replication_factor < -1 || topic.replication_factor == 0 {
         return Err(Refusal::new(
             ResponseError::InvalidReplicationFactor,
-            "a topic needs at least 1 replica (-1: the default)",
+            "replication factor must be at least 1 (-1: the default)",
         ));
     }
     if topic.num_partitions < -1 || topic.num_partitions == 0 {
         return Err(Refusal::new(
             ResponseError::InvalidPartitions,
-            "a topic needs at least 1 partition (-1: the default)",
+            "partition count must be at least 1 (-1: the default)",
         ));
     }
     let count = match topic.num_partitions {
@@ -159,14 +160,14 @@ fn place(
         .collect()
 }
 
-/// Partitions where the request says which brokers hold them.
+/// Creates the partitions of a topic with a manual replica assignment.
 fn assigned(
     world: &World<'_>,
     topic: &CreatableTopic,
     id: TopicId,
 ) -> Result<Vec<PartitionRecord>, Refusal> {
     let mixed = |what| {
-        let text = format!("brokers are given for each partition, so {what} has to be -1");
+        let text = format!("{what} must be -1 when replicas are assigned manually");
         Err(Refusal::new(ResponseError::InvalidRequest, text))
     };
     if topic.replication_factor != -1 {
@@ -181,7 +182,7 @@ fn assigned(
     for assignment in &topic.assignments {
         let index = assignment.partition_index;
         if by_index.contains_key(&index) {
-            return invalid(format!("brokers are given twice for partition {index}"));
+            return invalid(format!("duplicate replica assignment for partition {index}"));
         }
         let replicas: Vec<BrokerId> =
             assignment.broker_ids.iter().map(|id| BrokerId(id.0)).collect();
@@ -191,7 +192,7 @@ fn assigned(
     }
     let consecutive = by_index.keys().zip(0..).all(|(index, expected)| *index == expected);
     if !consecutive {
-        return invalid("partitions are numbered from 0 on, without gaps".to_owned());
+        return invalid("partitions must be numbered from 0, without gaps".to_owned());
     }
     Ok(by_index.into_values().collect())
 }

@@ -1,4 +1,4 @@
-//! Refusals as Kafka 4.3.0 words them: each text below is what it answered to the same request.
+//! Tests of CreateTopics errors, based on Kafka 4.3.0's responses to the same requests.
 
 use kafka_protocol::messages::BrokerId as WireBroker;
 use kafka_protocol::messages::CreateTopicsRequest;
@@ -55,12 +55,12 @@ fn assert_refused(topic: CreatableTopic, code: i16, message: &str) {
 
 #[test]
 fn numbers_are_refused_with_a_reason() {
-    assert_refused(topic("t", 1, 2), 38, "2 replicas need as many brokers, and there are 1");
-    let factor = "a topic needs at least 1 replica (-1: the default)";
+    assert_refused(topic("t", 1, 2), 38, "replication factor 2 exceeds the broker count of 1");
+    let factor = "replication factor must be at least 1 (-1: the default)";
     assert_refused(topic("t", 1, 0), 38, factor);
     assert_refused(topic("t", 1, -2), 38, factor);
     assert_refused(topic("t", 0, 0), 38, factor);
-    let partitions = "a topic needs at least 1 partition (-1: the default)";
+    let partitions = "partition count must be at least 1 (-1: the default)";
     assert_refused(topic("t", 0, 1), 37, partitions);
     assert_refused(topic("t", -2, 1), 37, partitions);
     assert_refused(topic("t", 100_000, 1), 44, "too many partitions for one request");
@@ -86,7 +86,7 @@ fn names_are_refused_with_a_reason() {
     assert_refused(
         topic("__cluster_metadata", 1, 1),
         42,
-        "__cluster_metadata belongs to the brokers",
+        "__cluster_metadata is reserved for internal use",
     );
 }
 
@@ -100,10 +100,10 @@ fn existing_colliding_and_duplicate_names_are_refused() {
     let (image, answers) =
         run(&cluster(1), vec![topic("d", 2, 1), topic("d", 1, 1), topic("e", 1, 1)]);
     assert_eq!(answers[0].0, 0);
-    assert_eq!(answers[1], (42, "the topic is named twice".to_owned()));
+    assert_eq!(answers[1], (42, "the topic appears twice in the request".to_owned()));
     assert!(image.topic("d").is_none() && image.topic("e").is_some());
 
-    // two that collide with each other in one request are both created, as Kafka does
+    // As in Kafka, two topics in one request that collide with each other are both created.
     let (image, _) = run(&cluster(1), vec![topic("c.x", 1, 1), topic("c_x", 1, 1)]);
     assert_eq!(image.topic_count(), 2);
 }
@@ -113,36 +113,40 @@ fn assignments_are_refused_with_a_reason() {
     assert_refused(
         assigned(&[(0, &[1]), (2, &[1])]),
         39,
-        "partitions are numbered from 0 on, without gaps",
+        "partitions must be numbered from 0, without gaps",
     );
-    assert_refused(assigned(&[(-1, &[1])]), 39, "partitions are numbered from 0 on, without gaps");
+    assert_refused(assigned(&[(-1, &[1])]), 39, "partitions must be numbered from 0, without gaps");
     assert_refused(
         assigned(&[(0, &[1]), (0, &[1])]),
         39,
-        "brokers are given twice for partition 0",
+        "duplicate replica assignment for partition 0",
     );
-    assert_refused(assigned(&[(0, &[99])]), 39, "there is no broker 99");
+    assert_refused(assigned(&[(0, &[99])]), 39, "broker 99 is not registered");
     assert_refused(assigned(&[(0, &[])]), 39, "a partition needs at least one broker");
-    assert_refused(assigned(&[(0, &[1, 1])]), 39, "a partition cannot lie on broker 1 twice");
+    assert_refused(
+        assigned(&[(0, &[1, 1])]),
+        39,
+        "broker 1 appears twice in the replica assignment",
+    );
     let mut both = assigned(&[(0, &[1])]);
     both.replication_factor = 1;
     assert_refused(
         both,
         42,
-        "brokers are given for each partition, so the replication factor has to be -1",
+        "the replication factor must be -1 when replicas are assigned manually",
     );
     let mut both = assigned(&[(0, &[1])]);
     both.num_partitions = 1;
     assert_refused(
         both,
         42,
-        "brokers are given for each partition, so the number of partitions has to be -1",
+        "the number of partitions must be -1 when replicas are assigned manually",
     );
 }
 
 #[test]
 fn settings_are_refused_with_a_reason() {
-    assert_refused(with_config("retention.ms", None), 40, "settings without a value: retention.ms");
+    assert_refused(with_config("retention.ms", None), 40, "configs without a value: retention.ms");
     assert_refused(with_config("foo.bar", Some("1")), 40, "Unknown topic config name: foo.bar");
 }
 

@@ -1,4 +1,4 @@
-//! What a decision is made from, and what it consists of.
+//! The input and the result of a controller decision.
 
 use super::image::MetadataImage;
 use super::placement::Dice;
@@ -6,28 +6,28 @@ use super::record::MetadataRecord;
 use super::rules::{ConfigRules, TopicDefaults};
 use crate::base::BrokerId;
 
-/// The most partitions one request may create (`ReplicationControlManager`).
+/// The maximum number of partitions one request may create (`ReplicationControlManager`).
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 
-/// All that decisions look at.
+/// All inputs of a decision, apart from the request.
 pub struct World<'a> {
-    /// The state that the decision's records will follow.
+    /// The image to which the decision's records will be applied.
     pub image: &'a MetadataImage,
-    /// The broker that decides.
+    /// The broker that handles the request.
     pub broker: BrokerId,
-    /// The definitions of settings.
+    /// The config definitions.
     pub rules: &'a dyn ConfigRules,
-    /// What topics get when a request does not say.
+    /// The defaults for values that a request omits.
     pub defaults: TopicDefaults,
-    /// Where ids and chance come from.
+    /// The source of topic ids and random numbers.
     pub dice: &'a mut dyn Dice,
 }
 
-/// Records to be written together, and the answer to give once they are.
+/// Records to write atomically, and the response to send once they are written.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision<T> {
-    /// What to write; empty when nothing changes.
+    /// The records to write; empty if nothing changes.
     pub records: Vec<MetadataRecord>,
-    /// What the asker hears when it is written.
+    /// The response to send after the records are written.
     pub response: T,
 }

@@ -1,4 +1,4 @@
-//! Decides DeleteTopics: by name up to version 5, by name or id from version 6.
+//! Handles DeleteTopics: by name up to version 5, by name or id from version 6.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,27 +64,27 @@ fn gather(request: &DeleteTopicsRequest) -> Asked {
     for topic in &request.topics {
         match (&topic.name, topic.topic_id.is_nil()) {
             (None, true) => {
-                asked.invalid(None, TopicId::nil(), "a topic is given by its name or its id");
+                asked.invalid(None, TopicId::nil(), "specify a topic name or a topic id");
             }
             (None, false) => asked.id(topic.topic_id),
             (Some(name), true) => asked.name(name),
             (Some(name), false) => asked.invalid(
                 Some(name),
                 topic.topic_id,
-                "a topic is given by its name or its id, not by both",
+                "specify a topic name or a topic id, not both",
             ),
         }
     }
     for name in asked.names_twice.clone() {
-        asked.invalid(Some(&name), TopicId::nil(), "the topic is named twice");
+        asked.invalid(Some(&name), TopicId::nil(), "the topic appears twice in the request");
     }
     for id in asked.ids_twice.clone() {
-        asked.invalid(None, id, "the id is given twice");
+        asked.invalid(None, id, "the topic id appears twice in the request");
     }
     asked
 }
 
-/// Decides `request`.
+/// Handles `request`, producing a removal record for each topic that can be deleted.
 #[must_use]
 pub fn delete_topics(
     image: &MetadataImage,
@@ -115,7 +115,11 @@ pub fn delete_topics(
         if supplied || asked.ids_twice.contains(&topic.id) {
             doomed.remove(&topic.id);
             asked.ids_twice.insert(topic.id);
-            asked.invalid(Some(&name), topic.id, "the topic is given by its name and by its id");
+            asked.invalid(
+                Some(&name),
+                topic.id,
+                "the topic appears in the request both by name and by id",
+            );
         }
     }
     let mut records = Vec::new();
@@ -126,10 +130,10 @@ pub fn delete_topics(
     Decision { records, response: DeleteTopicsResponse::default().with_responses(asked.results) }
 }
 
-/// The answer when `delete.topic.enable` is false: every topic of the request is refused.
+/// The response when `delete.topic.enable` is false: every topic in the request is rejected.
 #[must_use]
 pub fn deletion_disabled(request: &DeleteTopicsRequest, version: i16) -> DeleteTopicsResponse {
-    // the code is newer than the first versions (KIP-322 came with version 3)
+    // TOPIC_DELETION_DISABLED only exists from version 3 on (KIP-322).
     let refusal = Refusal::bare(match version {
         ..3 => ResponseError::InvalidRequest,
         _ => ResponseError::TopicDeletionDisabled,

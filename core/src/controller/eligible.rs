@@ -1,22 +1,22 @@
-//! Who may lead though it is not in sync (KIP-966): replicas that left when those in sync had
-//! become too few for anything more to be committed. They have all that is.
+//! Eligible leader replicas (ELR, KIP-966): replicas that left the ISR as or after it fell below
+//! `min.insync.replicas`. Nothing could be committed since, so they have all committed records.
 //!
-//! Where a record lists the in-sync replicas, these follow behind a mark; on disk they have a field
-//! of their own, as in Kafka.
+//! In an in-memory record the ELR follows the ISR in the same list, after a separator. On disk it
+//! has its own field, as in Kafka.
 
 use super::image::{MetadataImage, PartitionImage};
 use crate::base::{BrokerId, TopicId};
 
-/// Stands between the in-sync replicas and the eligible ones.
+/// Separates the ISR from the ELR in a record's list.
 const MARK: BrokerId = BrokerId(-1);
 
-/// Both as a record lists them.
+/// Joins the ISR and the ELR into a record's list.
 pub(super) fn join(in_sync: &[BrokerId], eligible: &[BrokerId]) -> Vec<BrokerId> {
     let mark = (!eligible.is_empty()).then_some(&MARK);
     in_sync.iter().chain(mark).chain(eligible).copied().collect()
 }
 
-/// The in-sync replicas and the eligible ones of a record.
+/// Splits a record's list into the ISR and the ELR.
 pub(super) fn split(listed: &[BrokerId]) -> (&[BrokerId], &[BrokerId]) {
     let at = listed.iter().position(|id| *id == MARK).unwrap_or(listed.len());
     let (in_sync, eligible) = listed.split_at(at);
@@ -24,32 +24,33 @@ pub(super) fn split(listed: &[BrokerId]) -> (&[BrokerId], &[BrokerId]) {
 }
 
 impl MetadataImage {
-    /// Replicas of a partition that are not in sync and have all that is committed.
+    /// The partition's ELR: replicas outside the ISR that have all committed records.
     #[must_use]
     pub fn eligible(&self, topic: TopicId, partition: i32) -> &[BrokerId] {
         self.eligible.get(&(topic, partition)).map_or(&[], Vec::as_slice)
     }
 
-    /// A setting of a topic, or the one for all.
+    /// Returns a topic's setting, falling back to the cluster-wide default.
     fn topic_setting<T: std::str::FromStr>(&self, topic: TopicId, key: &str) -> Option<T> {
         let own = self.topic_by_id(topic).map(|topic| self.topic_config(&topic.name));
         let own = own.and_then(|settings| settings.get(key)?.trim().parse().ok());
         own.or_else(|| self.cluster_config()?.get(key)?.trim().parse().ok())
     }
 
-    /// How many replicas must be in sync for a record to be committed.
+    /// The minimum ISR size needed to commit a record.
     fn least_in_sync(&self, topic: TopicId, partition: &PartitionImage) -> usize {
         let least = self.topic_setting(topic, "min.insync.replicas");
         least.unwrap_or(1).min(partition.replicas.len())
     }
 
-    /// Whether a replica may lead that lacks records, if no other lives: they are lost then.
+    /// Whether an out-of-sync replica may be elected when no other is alive, at the cost of data
+    /// loss.
     pub(super) fn lets_laggards_lead(&self, topic: TopicId) -> bool {
         self.topic_setting(topic, "unclean.leader.election.enable").unwrap_or(false)
     }
 
-    /// What a record lists when `in_sync` are in sync from now on, and `lost` are brokers that do
-    /// not have any more what they had; none if nothing changes.
+    /// Returns the joined ISR and ELR to record when the ISR becomes `isr`, or `None` if neither
+    /// changes. Brokers in `lost` have lost data and are excluded from the ELR.
     pub(super) fn in_sync_change(
         &self,
         (topic, index): (TopicId, i32),

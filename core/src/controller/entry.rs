@@ -1,10 +1,9 @@
 //! Entries of the metadata log as record batches in KRaft's layout.
 //!
-//! One entry is one batch with one record: its offset is the entry's index in the consensus log,
-//! its leader epoch the entry's term. What the controller wrote is a data batch whose value holds
-//! framed metadata records; a new leader and a change of voters are control batches (KIP-595,
-//! KIP-853).
-//! A snapshot is such batches between a header and a footer (KIP-630).
+//! Each entry is one batch with one record: its offset is the Raft log index, its leader epoch the
+//! Raft term. Controller output is a data batch whose value holds framed metadata records; leader
+//! changes and voter changes are control batches (KIP-595, KIP-853). A snapshot is a sequence of
+//! such batches between a header and a footer (KIP-630).
 
 use std::fmt;
 
@@ -25,75 +24,75 @@ const SNAPSHOT_HEADER: i16 = 3;
 const SNAPSHOT_FOOTER: i16 = 4;
 const KRAFT_VOTERS: i16 = 6;
 
-/// A record header of ours beside Kafka's voters record: the sets of voters as the consensus knows
-/// them, which are two while voters change, and the nodes that only listen.
+/// An Ottla-specific header on Kafka's voters record. It holds the Raft membership: the voter sets
+/// (two during a voter change) and the observers.
 const MEMBERSHIP: &str = "ottla.membership";
 
-/// The most bytes one entry may decompress to.
+/// The maximum decompressed size of an entry, in bytes.
 const ENTRY_LIMIT: usize = 64 << 20;
 
-/// Metadata records of a snapshot that share a batch.
+/// The number of metadata records per batch in a snapshot.
 const RECORDS_PER_BATCH: usize = 1024;
 
-/// What one entry of the metadata log says.
+/// The content of one entry of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LogEntry {
-    /// State changes, visible together.
+    /// State changes that become visible atomically.
     Records(Vec<MetadataRecord>),
-    /// A new leader has begun.
+    /// A new quorum leader was elected.
     LeaderChange {
         /// The leader.
         leader: BrokerId,
-        /// Who could vote.
+        /// The voters at the time of the election.
         voters: Vec<BrokerId>,
     },
-    /// Who may vote has changed.
+    /// The quorum membership changed.
     Membership(Membership),
 }
 
-/// Who takes part in the consensus.
+/// The membership of the metadata quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// The sets of voters, each of which must agree; more than one only while voters change.
+    /// The voter sets, each of which must agree; more than one only during a voter change.
     pub voters: Vec<Vec<BrokerId>>,
-    /// All that get the log, voters among them.
+    /// All nodes that replicate the log, including the voters.
     pub nodes: Vec<BrokerId>,
 }
 
 /// A snapshot of the metadata log.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SnapshotContent {
-    /// Where the membership was written, if it was.
+    /// The offset and epoch of the last membership entry, if there is one.
     pub membership_at: Option<(Offset, LeaderEpoch)>,
-    /// Who took part.
+    /// The quorum membership as of the snapshot.
     pub membership: Membership,
     /// Records that build the image.
     pub records: Vec<MetadataRecord>,
 }
 
-/// Why bytes are not an entry of the metadata log.
+/// Why an entry of the metadata log cannot be decoded.
 #[derive(Debug)]
 pub enum EntryError {
-    /// The batch is damaged.
+    /// The batch is corrupt.
     Batch(RecordError),
-    /// The batch has no record, or more than its kind may have.
+    /// The batch has no record, or more than its type allows.
     RecordCount(usize),
-    /// A metadata record is damaged.
+    /// A metadata record is corrupt.
     Codec(CodecError),
-    /// A control record of a type that does not belong here.
+    /// A control record has an unexpected type.
     UnknownControl(i16),
-    /// The snapshot has no footer: it was not written to its end.
+    /// The snapshot has no footer, so it is incomplete.
     NoFooter,
 }
 
 impl fmt::Display for EntryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Batch(error) => write!(f, "damaged batch in the metadata log: {error}"),
+            Self::Batch(error) => write!(f, "corrupt batch in the metadata log: {error}"),
             Self::RecordCount(n) => write!(f, "metadata batch with {n} records"),
             Self::Codec(error) => error.fmt(f),
             Self::UnknownControl(kind) => write!(f, "unexpected control record of type {kind}"),
-            Self::NoFooter => f.write_str("metadata snapshot without its footer"),
+            Self::NoFooter => f.write_str("metadata snapshot has no footer"),
         }
     }
 }
@@ -112,7 +111,7 @@ impl From<CodecError> for EntryError {
     }
 }
 
-/// The batch of `entry`.
+/// Encodes `entry` as a record batch.
 #[must_use]
 pub fn encode_entry(entry: &LogEntry, offset: Offset, epoch: LeaderEpoch, wall_ms: i64) -> Bytes {
     let batch = match entry {
@@ -245,7 +244,7 @@ fn read_membership(headers: &[crate::record::Header]) -> Result<MembershipAt, En
     Ok((Membership { voters, nodes }, (at.0 != Offset::NONE).then_some(at)))
 }
 
-/// The bytes of a snapshot file whose last entry is at `last`, of `epoch`.
+/// Encodes a snapshot file whose last entry is of `epoch`.
 #[must_use]
 pub fn encode_snapshot(content: &SnapshotContent, epoch: LeaderEpoch, wall_ms: i64) -> Vec<u8> {
     let mut out = Vec::new();
@@ -275,7 +274,7 @@ pub fn encode_snapshot(content: &SnapshotContent, epoch: LeaderEpoch, wall_ms: i
     out
 }
 
-/// Reads a snapshot file; an error if any part of it is damaged or missing.
+/// Decodes a snapshot file; fails if any part is corrupt or missing.
 pub fn decode_snapshot(bytes: &[u8]) -> Result<SnapshotContent, EntryError> {
     let mut content = SnapshotContent::default();
     let mut ended = false;

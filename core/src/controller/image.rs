@@ -1,4 +1,4 @@
-//! The cluster's state at one offset of the metadata log: immutable, shared, swapped whole.
+//! The cluster state at one offset of the metadata log: immutable, shared and replaced atomically.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use super::shared_map::SharedMap;
 use crate::base::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId, TopicName};
 use uuid::Uuid;
 
-/// Everything the metadata log says, up to one offset.
+/// The state built from the metadata log up to one offset.
 ///
-/// Reading it takes no lock: holders keep the `Arc` they got. A copy shares topics, settings and
-/// brokers with its original, so that a change costs what it touches.
+/// Reads take no lock: each reader keeps its own `Arc`. A clone shares topics, settings and brokers
+/// with the original, so a change only copies what it touches.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetadataImage {
     pub(super) offset: Offset,
@@ -28,36 +28,36 @@ pub struct MetadataImage {
     pub(super) eligible: Arc<BTreeMap<(TopicId, i32), Vec<BrokerId>>>,
 }
 
-/// Who a client quota is for: entity type and name, sorted by type; no name is the default.
+/// The entity of a client quota: pairs of type and name, sorted by type. No name means the default.
 pub type QuotaEntity = Vec<(String, Option<String>)>;
 
-/// One topic.
+/// The metadata of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicImage {
-    /// Its name.
+    /// The topic name.
     pub name: TopicName,
-    /// Its id.
+    /// The topic id.
     pub id: TopicId,
-    /// Its partitions; the index is the partition's number.
+    /// The partitions, indexed by partition number.
     pub partitions: Vec<PartitionImage>,
 }
 
-/// One partition.
+/// The metadata of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionImage {
     /// The leader, -1 for none.
     pub leader: BrokerId,
-    /// Grows with each change of leader.
+    /// The leader epoch, incremented on each leader change.
     pub leader_epoch: LeaderEpoch,
-    /// Grows with each change.
+    /// The partition epoch, incremented on every change.
     pub partition_epoch: i32,
-    /// Brokers that hold it, preferred leader first.
+    /// The assigned replicas, preferred leader first.
     pub replicas: Vec<BrokerId>,
-    /// Those in sync.
+    /// The in-sync replicas (ISR).
     pub isr: Vec<BrokerId>,
-    /// Replicas on their way out.
+    /// The replicas that an ongoing reassignment removes.
     pub removing_replicas: Vec<BrokerId>,
-    /// Replicas on their way in.
+    /// The replicas that an ongoing reassignment adds.
     pub adding_replicas: Vec<BrokerId>,
     /// 1 while recovering from an unclean election.
     pub leader_recovery_state: i8,
@@ -76,23 +76,23 @@ impl PartitionImage {
 /// One registered broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerImage {
-    /// Its id.
+    /// The broker id.
     pub id: BrokerId,
-    /// Grows with each registration.
+    /// The broker epoch, which increases with each registration.
     pub epoch: i64,
-    /// Differs for each start of the process.
+    /// A unique id for each start of the broker process.
     pub incarnation_id: Uuid,
-    /// Where it listens, as advertised.
+    /// The advertised listeners.
     pub endpoints: Vec<BrokerEndpoint>,
-    /// Feature ranges it understands.
+    /// The supported feature version ranges.
     pub features: Vec<(String, i16, i16)>,
-    /// The rack it stands in.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// Whether it may not lead.
+    /// Whether the broker is fenced and so cannot lead.
     pub fenced: bool,
-    /// Whether it is about to leave.
+    /// Whether the broker is in controlled shutdown.
     pub in_controlled_shutdown: bool,
-    /// The ids of its usable log directories.
+    /// The ids of the broker's usable log directories.
     pub log_dirs: Vec<Uuid>,
 }
 
@@ -103,14 +103,14 @@ impl BrokerImage {
         self.endpoints.iter().find(|e| e.name == listener)
     }
 
-    /// Whether new replicas may be placed here.
+    /// Whether new replicas may be placed on this broker.
     #[must_use]
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
 }
 
-/// What kind of thing a setting belongs to, with Kafka's numbers (`ConfigResource.Type`).
+/// The type of resource that a setting belongs to, with Kafka's codes (`ConfigResource.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ResourceType {
     /// A topic (2).
@@ -126,7 +126,7 @@ pub enum ResourceType {
 }
 
 impl ResourceType {
-    /// Kafka's number.
+    /// Kafka's code for this type.
     #[must_use]
     pub fn code(self) -> i8 {
         match self {
@@ -138,7 +138,7 @@ impl ResourceType {
         }
     }
 
-    /// The type with Kafka's number `code`.
+    /// Returns the type for Kafka's `code`.
     #[must_use]
     pub fn from_code(code: i8) -> Option<Self> {
         Some(match code {
@@ -152,35 +152,35 @@ impl ResourceType {
     }
 }
 
-/// Something that has settings.
+/// A resource that has settings, such as a topic or a broker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
-    /// Its kind.
+    /// The resource type.
     pub kind: ResourceType,
-    /// Its name; empty means the cluster-wide default.
+    /// The resource name; empty means the cluster-wide default.
     pub name: String,
 }
 
 impl ConfigResource {
-    /// The topic `name`.
+    /// The resource for topic `name`.
     #[must_use]
     pub fn topic(name: &str) -> Self {
         Self { kind: ResourceType::Topic, name: name.to_owned() }
     }
 
-    /// The broker `id`.
+    /// The resource for broker `id`.
     #[must_use]
     pub fn broker(id: BrokerId) -> Self {
         Self { kind: ResourceType::Broker, name: id.to_string() }
     }
 
-    /// All brokers.
+    /// The resource for the cluster-wide broker defaults.
     #[must_use]
     pub fn all_brokers() -> Self {
         Self { kind: ResourceType::Broker, name: String::new() }
     }
 
-    /// The group `name`.
+    /// The resource for group `name`.
     #[must_use]
     pub fn group(name: &str) -> Self {
         Self { kind: ResourceType::Group, name: name.to_owned() }
@@ -194,13 +194,13 @@ impl MetadataImage {
         self.offset
     }
 
-    /// The controller's epoch that wrote that entry.
+    /// The controller epoch in which the last entry was written.
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// The same image, as of `offset` and `epoch`.
+    /// Returns this image with its position set to `offset` and `epoch`.
     #[must_use]
     pub fn at(mut self, offset: Offset, epoch: LeaderEpoch) -> Self {
         self.offset = offset;
@@ -237,19 +237,20 @@ impl MetadataImage {
         self.topics_by_name.iter().map(|(_, topic)| topic)
     }
 
-    /// How many topics there are.
+    /// The number of topics.
     #[must_use]
     pub fn topic_count(&self) -> usize {
         self.topics_by_name.len()
     }
 
-    /// How many partitions all topics have together.
+    /// The total number of partitions in all topics.
     #[must_use]
     pub fn partition_count(&self) -> usize {
         self.partition_count
     }
 
-    /// A topic whose metric name `name` would share: `.` and `_` are the same there.
+    /// Returns a topic whose metric name would collide with `name`: metrics treat `.` and `_`
+    /// alike.
     #[must_use]
     pub fn colliding_topic(&self, name: &str) -> Option<&TopicName> {
         let key = collision_key(name)?;
@@ -262,7 +263,7 @@ impl MetadataImage {
         self.configs.get(resource)
     }
 
-    /// The settings of all brokers together, if there are any.
+    /// The cluster-wide dynamic broker defaults, if there are any.
     pub(super) fn cluster_config(&self) -> Option<&Arc<BTreeMap<String, String>>> {
         self.config(&ConfigResource { kind: ResourceType::Broker, name: String::new() })
     }
@@ -309,14 +310,14 @@ impl MetadataImage {
         &self.quotas
     }
 
-    /// The first producer id nobody has been given.
+    /// The next unallocated producer id.
     #[must_use]
     pub fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
     }
 }
 
-/// The name under which topics collide, if `name` can collide at all (`Topic.hasCollisionChars`).
+/// The key on which topic names collide, if `name` can collide at all (`Topic.hasCollisionChars`).
 pub(super) fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

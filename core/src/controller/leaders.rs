@@ -1,4 +1,4 @@
-//! Decides who leads partitions, and who is in sync, when brokers go, lag and come back.
+//! Leader election and ISR changes when brokers are fenced, lag or return.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use super::moves::finish_move;
 use super::record::{BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord};
 use crate::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
 
-/// Brokers have gone, or are about to: what they led goes to others in sync, and nobody waits for
-/// them any more. The last one in sync stays that, so that nothing is lost when it comes back.
+/// Fences brokers that are down or shutting down: moves their leaderships to other ISR members and
+/// removes them from the ISRs. The last ISR member stays, so that no data is lost when it returns.
 #[must_use]
 pub fn brokers_gone(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRecord> {
     let fenced = gone.iter().filter_map(|id| image.broker(*id)).filter(|broker| !broker.fenced);
@@ -34,8 +34,8 @@ pub fn brokers_gone(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRec
     records
 }
 
-/// A broker has lost with the power what it had not synced: others that have everything are in sync
-/// and lead instead of it. What nobody else has stays with it.
+/// Handles a broker that lost unflushed data in a power loss: it loses leadership and leaves the
+/// ISR and ELR wherever another replica has all committed records. It keeps the other partitions.
 #[must_use]
 pub fn power_lost(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
@@ -52,9 +52,9 @@ pub fn power_lost(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord
     records
 }
 
-/// Log directories of a broker are `gone` for good; all that it had if none are named. Others lead
-/// instead of it, and it is in sync nowhere before it has copied everything. What it alone had
-/// whole is lost: another replica leads with what that has, though it may lack the end.
+/// Handles the permanent loss of the log directories `gone` of a broker (`None`: all of them). The
+/// broker loses leadership and stays out of the ISR until it has caught up. Where it had the only
+/// complete replica, another replica is elected, although it may lack the log tail.
 #[must_use]
 pub fn logs_lost(
     image: &MetadataImage,
@@ -83,14 +83,14 @@ pub fn logs_lost(
     records
 }
 
-/// Whether the replica of a broker lay in one of these log directories; any if none are named.
+/// Whether the broker's replica was in one of the directories `gone`; `None` matches all.
 fn lay_in(partition: &PartitionImage, broker: BrokerId, gone: Option<&BTreeSet<Uuid>>) -> bool {
     let at = partition.replicas.iter().position(|id| *id == broker);
     let directory = at.and_then(|at| partition.directories.get(at)).copied();
     gone.is_none_or(|gone| gone.contains(&directory.unwrap_or_default()))
 }
 
-/// The partitions that have no replica beside one that is [lost](logs_lost).
+/// Returns the partitions whose only replica is [lost](logs_lost).
 #[must_use]
 pub fn only_copies(
     image: &MetadataImage,
@@ -107,8 +107,8 @@ pub fn only_copies(
     found
 }
 
-/// A broker leaves the partitions of which one of the `running` brokers is in sync, as though it
-/// had gone. It keeps the others: who else has them may never come back.
+/// Moves leadership and ISR membership away from `broker` for partitions that have one of the
+/// `running` brokers in their ISR. It keeps the rest, whose other replicas may never return.
 #[must_use]
 pub fn hand_over(
     image: &MetadataImage,
@@ -125,9 +125,9 @@ pub fn hand_over(
     records
 }
 
-/// What it means for a partition that `gone` do not have it now, and that `lost` do not have any
-/// more what they had. Another in sync leads, or one that has everything all the same. Where nobody
-/// is left, those that had it last are waited for.
+/// Returns the partition change that removes the brokers `gone` from leadership and the ISR, and
+/// the brokers `lost`, which have lost data, from the ELR. The new leader comes from the ISR, or
+/// else the ELR. If there is none, the partition waits for the last complete replicas to return.
 pub(super) fn without(
     image: &MetadataImage,
     (topic, index): (TopicId, i32),
@@ -163,8 +163,8 @@ pub(super) fn without(
     changes.then_some(MetadataRecord::PartitionChange(record))
 }
 
-/// Leaders go back to where their partitions were placed first, as far as that is in sync. Where
-/// nobody leads and settings have come to allow it, a replica does that lacks something.
+/// Moves leadership back to the preferred replica wherever it is in the ISR. Also runs an unclean
+/// election for leaderless partitions whose settings allow it.
 #[must_use]
 pub fn prefer_leaders(image: &MetadataImage) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
@@ -190,26 +190,26 @@ pub fn prefer_leaders(image: &MetadataImage) -> Vec<MetadataRecord> {
     records
 }
 
-/// What the leader of a partition wants its in-sync replicas to be.
+/// A partition leader's request to change the ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InSyncChange {
-    /// The topic.
+    /// The topic id.
     pub topic_id: TopicId,
     /// The partition's index.
     pub partition: i32,
-    /// The epoch in which it leads.
+    /// The leader epoch of the requesting leader.
     pub leader_epoch: LeaderEpoch,
-    /// What they were when it decided.
+    /// The ISR on which the leader based its request.
     pub from: Vec<BrokerId>,
-    /// What they shall be.
+    /// The proposed ISR.
     pub to: Vec<BrokerId>,
-    /// The broker epoch with which the one that joins has fetched (KIP-903). If it has registered
-    /// again since, it may have come back with less.
+    /// The broker epoch with which the joining replica fetched (KIP-903). If that broker has
+    /// registered again since, it may have lost data.
     pub joining_epoch: Option<i64>,
 }
 
-/// `leader` wants other in-sync replicas for partitions that it leads. What has changed meanwhile
-/// is left as it is: it will hear of it.
+/// Applies the ISR changes that `leader` requests. Stale requests are ignored: the leader learns
+/// the current state from the metadata.
 #[must_use]
 pub fn change_in_sync(
     image: &MetadataImage,
@@ -245,7 +245,7 @@ pub fn change_in_sync(
     records
 }
 
-/// Calls `f` with each partition, in the order of their names.
+/// Calls `f` for each partition, ordered by topic name.
 pub(super) fn for_each_partition(
     image: &MetadataImage,
     mut f: impl FnMut(TopicId, i32, &PartitionImage),

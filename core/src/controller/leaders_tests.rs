@@ -1,4 +1,4 @@
-//! Leaders and in-sync replicas when brokers die, lag and return.
+//! Tests of leaders and ISRs when brokers die, lag and return.
 
 use uuid::Uuid;
 
@@ -20,7 +20,7 @@ fn after(image: &MetadataImage, records: &[MetadataRecord]) -> MetadataImage {
     image.apply(records).unwrap().0
 }
 
-/// Brokers 1 to 3; each leads a partition of three replicas, all in sync, and 3 has one alone.
+/// Brokers 1 to 3 each lead a partition with a full ISR of three; 3 also has a single-replica one.
 fn three() -> MetadataImage {
     let partition =
         |index, replicas: &[i32]| MetadataRecord::Partition(placed(TOPIC, index, replicas));
@@ -48,12 +48,12 @@ fn what_dead_brokers_led_goes_to_those_that_live() {
     let one = after(&image, &brokers_gone(&image, &[BrokerId(3)]));
     assert_eq!(leaders(&one), [(1, 0), (2, 0), (1, 1), (-1, 1)]);
     assert_eq!(in_sync(&one), [vec![1, 2], vec![2, 1], vec![1, 2], vec![3]]);
-    assert!(brokers_gone(&one, &[BrokerId(3)]).is_empty(), "once is enough");
+    assert!(brokers_gone(&one, &[BrokerId(3)]).is_empty(), "fencing is idempotent");
 
     let two = after(&image, &brokers_gone(&image, &[BrokerId(1), BrokerId(3)]));
     assert_eq!(leaders(&two), [(2, 1), (2, 0), (2, 1), (-1, 1)]);
 
-    // the last in sync is waited for, and begins alone
+    // The partition waits for its last ISR member, which then leads alone.
     let none = after(&two, &brokers_gone(&two, &[BrokerId(2)]));
     assert_eq!(in_sync(&none), [vec![2], vec![2], vec![2], vec![3]]);
     let first = RegisterBrokerRecord { broker_id: BrokerId(1), ..Default::default() };
@@ -96,7 +96,7 @@ fn only_the_leader_changes_who_is_in_sync_and_only_from_what_is_so() {
     let joins = change(&[1, 2], &[1, 2, 3]);
     assert!(
         change_in_sync(&image, BrokerId(1), std::slice::from_ref(&joins)).is_empty(),
-        "3 is not there"
+        "3 is fenced"
     );
     assert!(
         change_in_sync(&back, BrokerId(2), std::slice::from_ref(&joins)).is_empty(),
@@ -109,7 +109,7 @@ fn only_the_leader_changes_who_is_in_sync_and_only_from_what_is_so() {
     let again = after(&back, &[MetadataRecord::RegisterBroker(again)]);
     assert!(
         change_in_sync(&again, BrokerId(1), std::slice::from_ref(&joins)).is_empty(),
-        "3 has started again since it fetched"
+        "3 has restarted since it fetched"
     );
     let joined = after(&back, &change_in_sync(&back, BrokerId(1), &[joins]));
     assert_eq!((&in_sync(&joined)[0], leaders(&joined)[0]), (&vec![1, 2, 3], (1, 0)));
@@ -121,10 +121,10 @@ fn only_the_leader_changes_who_is_in_sync_and_only_from_what_is_so() {
 fn leaders_go_home_when_those_are_in_sync() {
     let image = three();
     let gone = after(&image, &brokers_gone(&image, &[BrokerId(3)]));
-    assert!(prefer_leaders(&gone).is_empty(), "3 is not there");
+    assert!(prefer_leaders(&gone).is_empty(), "3 is fenced");
     let back = RegisterBrokerRecord { broker_id: BrokerId(3), ..Default::default() };
     let back = after(&gone, &register_broker(&gone, back, true, 1));
-    assert!(prefer_leaders(&back).is_empty(), "3 is not in sync");
+    assert!(prefer_leaders(&back).is_empty(), "3 is not in the ISR");
     let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
     let (topic_id, partition, leader_epoch) = (TOPIC, 2, LeaderEpoch(1));
     let (from, to) = (ids(&[1, 2]), ids(&[1, 2, 3]));
@@ -141,7 +141,7 @@ fn leaders_go_home_when_those_are_in_sync() {
     assert_eq!(leaders(&home), [(1, 0), (2, 0), (3, 2), (3, 2)]);
 }
 
-/// With two needed for a commit, who leaves when they are too few still has all that is committed.
+/// With `min.insync.replicas=2`, a replica that leaves an ISR of two has all committed records.
 #[test]
 fn who_has_everything_may_lead_though_it_is_not_in_sync() {
     let least = MetadataRecord::Config(ConfigRecord {
@@ -159,26 +159,26 @@ fn who_has_everything_may_lead_though_it_is_not_in_sync() {
     let two = after(&one, &brokers_gone(&one, &[BrokerId(2)]));
     assert_eq!((in_sync(&two)[0].clone(), eligible(&two)), (vec![1], vec![2]));
 
-    // it is back, has not caught up, and the leader dies: nothing was committed meanwhile
+    // Broker 2 is back but not caught up when the leader dies; nothing was committed meanwhile.
     let back = RegisterBrokerRecord { broker_id: BrokerId(2), ..Default::default() };
     let back = after(&two, &register_broker(&two, back, false, 1));
     let led = after(&back, &brokers_gone(&back, &[BrokerId(1)]));
     assert_eq!(leaders(&led)[0].0, 2);
     assert_eq!((in_sync(&led)[0].clone(), eligible(&led)), (vec![2], vec![1]));
 
-    // the leader loses power: the other one has what it had not synced
+    // The leader loses power: the ELR member has the records that the leader had not flushed.
     let dark = after(&back, &power_lost(&back, BrokerId(1)));
     assert_eq!(leaders(&dark)[0].0, 2);
     assert_eq!((in_sync(&dark)[0].clone(), eligible(&dark)), (vec![2], vec![]));
-    // what nobody else has stays where it was
+    // A sole replica stays in the ISR.
     assert_eq!(in_sync(&after(&dark, &power_lost(&dark, BrokerId(3))))[3], [3]);
 
-    // unless it has no disk any more: whoever may lack the end is the best there is
+    // If the last ISR member loses its disk, a replica that may lack the log tail is elected.
     let emptied = after(&dark, &logs_lost(&dark, BrokerId(2), None));
     assert_eq!((leaders(&emptied)[0].0, in_sync(&emptied)[0].clone()), (1, vec![1]));
     assert_eq!(in_sync(&after(&dark, &logs_lost(&dark, BrokerId(3), None)))[3], [3]);
 
-    // enough are in sync again, and a snapshot tells the same
+    // The ELR is cleared once the ISR is large enough, and snapshots preserve both.
     let change = |to: &[i32]| InSyncChange {
         topic_id: TOPIC,
         partition: 0,

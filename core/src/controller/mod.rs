@@ -1,8 +1,8 @@
-//! The controller: metadata records, the image they build, placement and limits.
+//! The controller: metadata records, the metadata image, replica placement and limits.
 //!
-//! [`MetadataRecord`] is what is written down; [`MetadataImage::apply`] is the only code that turns
-//! records into state, live and at start. What a request may do is decided against an image, and a
-//! decision is a list of records.
+//! [`MetadataRecord`] is the persisted form; [`MetadataImage::apply`] is the only code that turns
+//! records into state, both live and on replay. Requests are validated against an image, and the
+//! resulting decision is a list of records.
 
 mod alter_configs;
 mod apply;

@@ -1,4 +1,4 @@
-//! Decides what people ask of single partitions: another leader, other brokers.
+//! Admin operations on single partitions: leader election and reassignment.
 
 use kafka_protocol::error::ResponseError;
 use uuid::Uuid;
@@ -19,15 +19,14 @@ fn find<'a>(
         Some(((topic.id, index), partition))
     });
     partition.ok_or_else(|| {
-        Refusal::new(ResponseError::UnknownTopicOrPartition, "there is no such partition")
+        Refusal::new(ResponseError::UnknownTopicOrPartition, "the partition does not exist")
     })
 }
 
-/// Lets the preferred broker lead a partition, or where nobody can, with `unclean`, one that lacks
-/// records.
+/// Elects the preferred leader or, with `unclean`, any live replica of a leaderless partition.
 ///
 /// # Errors
-/// Why nothing changes.
+/// Fails if the partition does not exist, needs no election, or has no available candidate.
 pub fn elect(
     image: &MetadataImage,
     topic: &str,
@@ -39,7 +38,7 @@ pub fn elect(
     let preferred = partition.replicas.first().copied().unwrap_or(BrokerId(-1));
     let done = if unclean { partition.has_leader() } else { partition.leader == preferred };
     if done {
-        return Err(Refusal::new(ResponseError::ElectionNotNeeded, "it has that leader already"));
+        return Err(Refusal::new(ResponseError::ElectionNotNeeded, "no leader election is needed"));
     }
     let may_lead = |id: &&BrokerId| image.is_alive(**id);
     if !unclean {
@@ -49,25 +48,25 @@ pub fn elect(
             Some(_) => Ok(MetadataRecord::PartitionChange(record)),
             None => Err(Refusal::new(
                 ResponseError::PreferredLeaderNotAvailable,
-                format!("broker {preferred} is down or not in sync"),
+                format!("preferred leader {preferred} is down or not in the ISR"),
             )),
         };
     }
     let Some(next) = partition.replicas.iter().find(may_lead) else {
-        let text = "every broker that has a replica is down";
+        let text = "all replicas are down";
         return Err(Refusal::new(ResponseError::EligibleLeadersNotAvailable, text));
     };
     record.leader = Some(*next);
-    // what the others have may be another history
+    // The other replicas may have diverged, so none of them enters the ELR.
     record.isr = image.in_sync_change(at, partition, &[*next], &partition.replicas);
     Ok(MetadataRecord::PartitionChange(record))
 }
 
-/// Begins to move a partition to the brokers `target`, the preferred leader first, or takes a move
-/// that is under way back. With `keeps_count` it stays on as many brokers as it was.
+/// Starts reassigning a partition to `target`, preferred leader first; `None` cancels an ongoing
+/// reassignment. With `keeps_count`, the replication factor must not change.
 ///
 /// # Errors
-/// Why it cannot be moved there.
+/// Fails if the partition does not exist, `target` is invalid, or cancelling is not possible.
 pub fn reassign(
     image: &MetadataImage,
     topic: &str,
@@ -83,28 +82,28 @@ pub fn reassign(
     let before = without(&partition.replicas, adding);
     let Some(target) = target else {
         if adding.is_empty() && removing.is_empty() {
-            let text = "the partition is not being moved";
+            let text = "no reassignment is in progress";
             return Err(Refusal::new(ResponseError::NoReassignmentInProgress, text));
         }
         return finish(image, at, partition, &before, &partition.isr).ok_or_else(|| {
-            let text = "none of the brokers it was on is in sync";
+            let text = "cannot cancel the reassignment: no original replica is in the ISR";
             Refusal::new(ResponseError::InvalidReplicaAssignment, text)
         });
     };
     let wrong = |text: String| Err(Refusal::new(ResponseError::InvalidReplicaAssignment, text));
     if target.is_empty() {
-        return wrong("a partition needs a broker".to_owned());
+        return wrong("a partition needs at least one broker".to_owned());
     }
     for (at, id) in target.iter().enumerate() {
         if image.broker(*id).is_none() {
-            return wrong(format!("there is no broker {id}"));
+            return wrong(format!("broker {id} is not registered"));
         }
         if target.iter().take(at).any(|other| other == id) {
-            return wrong(format!("broker {id} is named twice"));
+            return wrong(format!("broker {id} appears twice in the replica assignment"));
         }
     }
     if keeps_count && target.len() != before.len() {
-        let text = "it would have another number of replicas";
+        let text = "the reassignment would change the replication factor";
         return Err(Refusal::new(ResponseError::InvalidReplicationFactor, text));
     }
     if let Some(record) = finish(image, at, partition, target, &partition.isr) {
@@ -120,7 +119,7 @@ pub fn reassign(
     Ok(MetadataRecord::PartitionChange(record))
 }
 
-/// The end of a move, once `isr` are in sync: none as long as some of the new ones are not.
+/// Completes an ongoing reassignment if all adding replicas are in `isr`; otherwise returns `None`.
 pub(super) fn finish_move(
     image: &MetadataImage,
     at: (TopicId, i32),
@@ -135,7 +134,7 @@ pub(super) fn finish_move(
     finish(image, at, partition, &target, isr)
 }
 
-/// A partition is on the brokers `target` alone, if those that are new there are in sync.
+/// Sets the partition's replicas to `target`, provided that all new replicas are in `isr`.
 fn finish(
     image: &MetadataImage,
     at: (TopicId, i32),
@@ -163,7 +162,7 @@ fn finish(
     Some(MetadataRecord::PartitionChange(record))
 }
 
-/// Where the replicas lie, as far as it is known.
+/// The log directory of each of `replicas`; nil where it is unknown.
 fn directories(partition: &PartitionImage, replicas: &[BrokerId]) -> Vec<Uuid> {
     let known = |id: &BrokerId| {
         let at = partition.replicas.iter().position(|other| other == id)?;

@@ -1,4 +1,4 @@
-//! Partitions that are moved, and leaders that are chosen by hand.
+//! Tests of partition reassignment and manual leader election.
 
 use super::super::testing::{broker, placed};
 use super::super::{InSyncChange, PartitionRecord, TopicRecord, brokers_gone, change_in_sync};
@@ -61,10 +61,11 @@ fn a_partition_moves_when_its_new_brokers_have_everything() {
     );
     assert!(moved.adding_replicas.is_empty() && moved.removing_replicas.is_empty());
 
-    // taken back on the way
-    let back = partition(&after(&half, &reassign(&half, "t", 0, None, false).expect("under way")));
+    // Cancel the reassignment halfway.
+    let back =
+        partition(&after(&half, &reassign(&half, "t", 0, None, false).expect("in progress")));
     assert_eq!((back.replicas, back.isr, back.leader), (ids(&[1, 2]), ids(&[1, 2]), BrokerId(1)));
-    // fewer replicas, or another order, need no copy
+    // Removing or reordering replicas needs no data copy and completes at once.
     let fewer =
         partition(&after(&image, &reassign(&image, "t", 0, Some(&ids(&[2])), false).expect("ok")));
     assert_eq!((fewer.replicas, fewer.isr, fewer.leader), (ids(&[2]), ids(&[2]), BrokerId(2)));
@@ -95,9 +96,10 @@ fn leaders_are_chosen_by_hand() {
     assert_eq!(code(&gone, true), ResponseError::ElectionNotNeeded);
     let all = gone.apply(&brokers_gone(&gone, &ids(&[2]))).expect("fits").0;
     assert_eq!(code(&all, true), ResponseError::EligibleLeadersNotAvailable);
-    // 1 is back without what 2 wrote alone: only somebody who says so lets it lead
+    // Broker 1 is back but lacks what 2 wrote alone: only an explicit unclean election makes it
+    // lead.
     let back = after(&all, &broker(1, None));
     assert_eq!(partition(&back).leader, BrokerId(-1));
-    let led = partition(&after(&back, &elect(&back, "t", 0, true).expect("it is there")));
+    let led = partition(&after(&back, &elect(&back, "t", 0, true).expect("broker 1 is alive")));
     assert_eq!((led.leader, led.isr), (BrokerId(1), ids(&[1])));
 }

@@ -1,4 +1,4 @@
-//! Which topic names are allowed, and which topics belong to the broker.
+//! Topic name validation, and the names of the internal topics.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 
 use super::Refusal;
 
-/// The longest name a topic may have: `-` and a partition number must still fit in a file name.
+/// The maximum length of a topic name: `-` and a partition number must still fit in a file name.
 pub const MAX_TOPIC_NAME: usize = 249;
 
 /// The topic that holds committed offsets.
@@ -18,22 +18,22 @@ pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// The name of the metadata log; never a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
-/// Whether `name` is one of the broker's own topics.
+/// Whether `name` is an internal topic.
 #[must_use]
 pub fn is_internal_topic(name: &str) -> bool {
     matches!(name, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
 }
 
-/// What is wrong with a topic's name; displayed as Kafka's `Topic.validate` says it.
+/// Why a topic name is invalid; the cases are those of Kafka's `Topic.validate`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidTopicName {
-    /// It is empty.
+    /// The name is empty.
     Empty,
-    /// It is `.` or `..`.
+    /// The name is `.` or `..`.
     Dots(String),
-    /// It is longer than [`MAX_TOPIC_NAME`].
+    /// The name is longer than [`MAX_TOPIC_NAME`].
     TooLong(String),
-    /// It has a character that is neither an ASCII letter or digit nor `.`, `_` or `-`.
+    /// The name has a character other than an ASCII letter, a digit, `.`, `_` or `-`.
     IllegalCharacter(String),
 }
 
@@ -61,7 +61,7 @@ impl From<InvalidTopicName> for Refusal {
     }
 }
 
-/// Whether a topic may have this name.
+/// Checks that `name` is a valid topic name.
 pub fn validate_topic_name(name: &str) -> Result<(), InvalidTopicName> {
     let legal = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_' | b'-');
     if name.is_empty() {

@@ -1,11 +1,11 @@
-//! The way of a decision: decided on the newest state, written, committed, carried out, answered.
+//! The write pipeline of the controller: decide on the latest state, write, commit, apply, respond.
 //!
-//! One entry is written at a time. What is decided meanwhile is gathered and becomes the next
-//! entry, so that a burst of requests costs one sync. Decisions are made on the state that all
-//! entries before them will lead to; if one fails to be written, all behind it fail with it.
+//! One entry is in flight at a time. Decisions made meanwhile are batched into the next entry, so a
+//! burst of requests costs one fsync. Each decision is based on the state that all earlier entries
+//! will produce; if an entry fails to be written, all later ones fail too.
 //!
-//! Where several nodes decide, each on what it knows, an entry is written only if it follows the
-//! one that it was decided on. Who was too late decides anew.
+//! When several nodes make decisions, each on its own view, an entry is only written if it directly
+//! follows the entry it was based on. A node that loses the race decides again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use super::image::MetadataImage;
 use super::record::MetadataRecord;
 use crate::base::Offset;
 
-/// What the pipeline wants done. `W` is whoever waits for an answer.
+/// An action for the pipeline's owner to perform. `W` is a waiter for a response.
 #[derive(Debug, PartialEq)]
 pub enum PipelineOutput<W> {
     /// Write these records as one entry.
     Propose(Vec<MetadataRecord>),
-    /// Give the answer.
+    /// Send the waiter its response.
     Release(W),
-    /// Say that it failed.
+    /// Tell the waiter that the write failed.
     Fail(W),
 }
 
-/// Decisions on their way.
+/// Tracks decisions until they are committed and applied.
 #[derive(Debug)]
 pub struct Pipeline<W> {
     tip: Arc<MetadataImage>,
@@ -35,15 +35,15 @@ pub struct Pipeline<W> {
     in_flight: Option<Vec<W>>,
     committed: VecDeque<(Offset, Vec<W>)>,
     applied: Offset,
-    /// The entry that the next one must follow.
+    /// The offset of the entry that the next proposal must follow.
     base: Offset,
-    /// What others have written since, to be decided on when nothing is on its way.
+    /// A newer image from the log, adopted as the tip once no local decision is pending.
     newer: Option<Arc<MetadataImage>>,
     is_shared: bool,
 }
 
 impl<W> Pipeline<W> {
-    /// A pipeline that begins at `image`, which is carried out already.
+    /// Creates a pipeline that starts at `image`, which is already applied.
     #[must_use]
     pub fn new(image: Arc<MetadataImage>) -> Self {
         let applied = image.offset();
@@ -60,26 +60,26 @@ impl<W> Pipeline<W> {
         }
     }
 
-    /// As [`new`](Self::new), for one of several nodes that decide: what a decision without records
-    /// was made on is checked too, by an entry that is never written.
+    /// Like [`new`](Self::new), for one of several deciding nodes. A decision without records is
+    /// also checked for staleness, by proposing an empty entry that is never written.
     #[must_use]
     pub fn shared(image: Arc<MetadataImage>) -> Self {
         Self { is_shared: true, ..Self::new(image) }
     }
 
-    /// The entry that a proposal was decided on, and must follow.
+    /// The offset of the entry that a proposal is based on and must follow.
     #[must_use]
     pub fn base(&self) -> Offset {
         self.base
     }
 
-    /// The state to decide on.
+    /// The image to base new decisions on, including pending records.
     #[must_use]
     pub fn tip(&self) -> &Arc<MetadataImage> {
         &self.tip
     }
 
-    /// `records` were decided; `waiter` gets its answer when they are carried out. A decision
+    /// Submits the `records` of a decision; `waiter` is released once they are applied. A decision
     /// without records waits for the entries it was based on.
     pub fn decided(
         &mut self,
@@ -130,13 +130,13 @@ impl<W> Pipeline<W> {
         self.propose(out);
     }
 
-    /// An entry is committed here, whoever wrote it; `image` is the state after it.
+    /// Reports a committed entry, written by any node; `image` is the state after it.
     pub fn arrived(&mut self, image: &Arc<MetadataImage>) {
         self.newer = Some(Arc::clone(image));
         self.take_newer();
     }
 
-    /// Decisions are made on what others wrote as soon as none of its own is on its way.
+    /// Adopts the newer image as the tip, unless a local decision is pending.
     fn take_newer(&mut self) {
         if self.in_flight.is_some() || !self.gathering.is_empty() {
             return;
@@ -158,7 +158,7 @@ impl<W> Pipeline<W> {
         out.extend(in_flight.into_iter().chain(gathering).map(PipelineOutput::Fail));
     }
 
-    /// Everything up to `offset` is carried out on this broker.
+    /// Everything up to `offset` has been applied on this broker.
     pub fn applied(&mut self, offset: Offset, out: &mut Vec<PipelineOutput<W>>) {
         self.applied = self.applied.max(offset);
         self.release(out);

@@ -1,4 +1,4 @@
-//! Who is answered when, without a disk and without a clock.
+//! Tests of when the pipeline releases its waiters; no disk or clock is involved.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ fn a_burst_becomes_two_entries() {
     assert_eq!(out, [PipelineOutput::Propose(feature("a"))]);
     assert!(decide(&mut pipeline, feature("b"), "b").is_empty());
     assert!(decide(&mut pipeline, feature("c"), "c").is_empty());
-    assert_eq!(pipeline.tip().features().len(), 3, "decisions see those before them");
+    assert_eq!(pipeline.tip().features().len(), 3, "decisions see earlier decisions");
 
     let mut out = Vec::new();
     pipeline.committed(Offset(5), &mut out);
@@ -37,7 +37,7 @@ fn a_burst_becomes_two_entries() {
     pipeline.applied(Offset(5), &mut out);
     assert_eq!(out, [PipelineOutput::Release("a")]);
 
-    // carried out before the writer hears that it is committed
+    // The entry is applied before the proposer learns that it is committed.
     out.clear();
     pipeline.applied(Offset(6), &mut out);
     assert!(out.is_empty());
@@ -69,7 +69,11 @@ fn a_failure_takes_everything_behind_it_along() {
     pipeline.failed(Arc::clone(&image), &mut out);
     assert_eq!(out, [PipelineOutput::Fail("a"), PipelineOutput::Fail("b")]);
     assert_eq!(**pipeline.tip(), *image);
-    assert_eq!(decide(&mut pipeline, feature("c"), "c").len(), 1, "it goes on from there");
+    assert_eq!(
+        decide(&mut pipeline, feature("c"), "c").len(),
+        1,
+        "the pipeline continues after a failure"
+    );
 }
 
 #[test]
@@ -83,16 +87,16 @@ fn what_others_wrote_is_decided_on_when_nothing_is_on_its_way() {
     assert_eq!(pipeline.base(), Offset(3));
     let other = wrote(&start, "b", 4);
     pipeline.arrived(&other);
-    assert_eq!(pipeline.base(), Offset(3), "its own entry was decided on that");
+    assert_eq!(pipeline.base(), Offset(3), "the in-flight entry keeps its base");
 
-    // it came too late, and is decided anew
+    // The proposal lost the race and is decided again.
     let mut out = Vec::new();
     pipeline.failed(Arc::clone(&other), &mut out);
     assert_eq!(out, [PipelineOutput::Fail("a")]);
     assert_eq!(decide(&mut pipeline, feature("a"), "a"), [PipelineOutput::Propose(feature("a"))]);
     assert_eq!(pipeline.base(), Offset(4));
 
-    // its own entry comes back from the log, behind one that it does not know yet
+    // The node's own entry and a later one arrive from the log before the commit notice.
     let own = wrote(&other, "a", 5);
     let next = wrote(&own, "c", 6);
     pipeline.arrived(&own);
@@ -101,8 +105,8 @@ fn what_others_wrote_is_decided_on_when_nothing_is_on_its_way() {
     pipeline.committed(Offset(5), &mut out);
     assert_eq!((pipeline.base(), pipeline.tip().features().len()), (Offset(6), 3));
     pipeline.arrived(&own);
-    assert_eq!(pipeline.base(), Offset(6), "never back");
+    assert_eq!(pipeline.base(), Offset(6), "the base never moves back");
 
-    // a decision that changes nothing is checked all the same
+    // A decision without records is still checked for staleness.
     assert_eq!(decide(&mut pipeline, Vec::new(), "d"), [PipelineOutput::Propose(Vec::new())]);
 }

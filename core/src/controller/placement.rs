@@ -1,8 +1,8 @@
-//! Where new replicas go: striped over racks and brokers, as Kafka's `StripedReplicaPlacer`.
+//! Replica placement, striped over racks and brokers like Kafka's `StripedReplicaPlacer`.
 //!
-//! Racks are gone through in turn, and the brokers of each rack in turn, both starting at a random
-//! place. After as many partitions as there are usable brokers both orders are shuffled, so that
-//! the same sets of replicas do not come again and again. A fenced broker may follow, never lead.
+//! Racks, and the brokers within each rack, are used round-robin from a random start. After as many
+//! partitions as there are usable brokers, both orders are shuffled so that the same replica sets
+//! do not keep recurring. A fenced broker may be a follower, but never the leader.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ use super::Refusal;
 use super::image::MetadataImage;
 use crate::base::BrokerId;
 
-/// Where chance comes from: an input, so that a test can repeat it.
+/// A source of randomness, injected so that tests are reproducible.
 pub trait Dice {
-    /// A number from 0 to below `n`; 0 when `n` is 0.
+    /// Returns a random number in `0..n`, or 0 if `n` is 0.
     fn below(&mut self, n: usize) -> usize;
-    /// A topic id nobody has.
+    /// Returns a new, unique topic id.
     fn topic_id(&mut self) -> crate::base::TopicId;
 }
 
@@ -59,7 +59,7 @@ struct Rack {
     unfenced: Ring,
 }
 
-/// Hands out sets of replicas for the partitions of one request.
+/// Generates the replica sets for the partitions of one request.
 pub(super) struct Placer {
     racks: Vec<Rack>,
     total: usize,
@@ -75,7 +75,7 @@ fn shuffle<T>(items: &mut [T], dice: &mut dyn Dice) {
 }
 
 impl Placer {
-    /// A placer over the brokers of `image` that are not about to leave.
+    /// Creates a placer over the brokers of `image` that are not in controlled shutdown.
     pub(super) fn new(image: &MetadataImage, dice: &mut dyn Dice) -> Self {
         let mut by_name: BTreeMap<Option<String>, Rack> = BTreeMap::new();
         let (mut total, mut unfenced) = (0, 0);
@@ -102,9 +102,9 @@ impl Placer {
         if replicas == 0 {
             Err("a partition needs at least 1 replica".into())
         } else if self.unfenced == 0 {
-            Err("no broker is up".into())
+            Err("no unfenced broker is available".into())
         } else if replicas > self.total {
-            Err(format!("{replicas} replicas need as many brokers, and there are {}", self.total))
+            Err(format!("replication factor {replicas} exceeds the broker count of {}", self.total))
         } else {
             Ok(())
         }
@@ -133,7 +133,7 @@ impl Placer {
         Ok(out)
     }
 
-    /// `check` has passed: an unfenced broker exists, and enough brokers in all.
+    /// Picks the replicas. Requires that `check` passed: there are enough brokers, one unfenced.
     fn collect(&mut self, replicas: usize) -> Vec<BrokerId> {
         let n = self.racks.len();
         let mut out = Vec::with_capacity(replicas);
@@ -150,7 +150,7 @@ impl Placer {
         let mut index = self.offset;
         let mut idle = 0;
         while out.len() < replicas && idle <= n + 1 {
-            // the leader's rack has had its turn; from the second round on it is one of all
+            // Skip the leader's rack in the first round only.
             if first_rack == Some(index) {
                 first_rack = None;
             } else if let Some(rack) = self.racks.get_mut(index) {

@@ -1,43 +1,43 @@
-//! The records of the metadata log (KIP-631): what changed, as it is written down.
+//! The records of the metadata log (KIP-631).
 //!
-//! Every change of cluster state is one of these; [`super::MetadataImage::apply`] is the only code
-//! that acts on them. The byte layout is in `record_codec.rs`.
+//! Every change of cluster state is one of these records; [`super::MetadataImage::apply`] is the
+//! only code that applies them. The byte layout is in `record_codec.rs`.
 
 use crate::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
 use uuid::Uuid;
 
-/// One entry of the metadata log.
+/// A record of the metadata log. The numbers are Kafka's record types.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MetadataRecord {
     /// A broker has joined the cluster (0).
     RegisterBroker(RegisterBrokerRecord),
-    /// A topic exists from here on (2).
+    /// A topic was created (2).
     Topic(TopicRecord),
-    /// A partition exists from here on (3).
+    /// A partition was created (3).
     Partition(PartitionRecord),
     /// A setting of a resource was set or deleted (4).
     Config(ConfigRecord),
-    /// Something about a partition changed (5).
+    /// A partition changed (5).
     PartitionChange(PartitionChangeRecord),
-    /// A topic and all its partitions are gone (9).
+    /// A topic and all its partitions were deleted (9).
     RemoveTopic {
         /// The topic's id.
         topic_id: TopicId,
     },
     /// A feature's level for the whole cluster (12).
     FeatureLevel {
-        /// The feature's name, as `metadata.version`.
+        /// The feature name, such as `metadata.version`.
         name: String,
-        /// Its level; 0 means not supported.
+        /// The feature level; 0 means not supported.
         level: i16,
     },
     /// A client quota was set or removed (14).
     ClientQuota(ClientQuotaRecord),
-    /// A block of producer ids was handed out (15).
+    /// A block of producer ids was allocated (15).
     ProducerIds {
         /// The broker that got the block.
         broker_id: BrokerId,
-        /// Its epoch then.
+        /// The broker's epoch at the time of the allocation.
         broker_epoch: i64,
         /// The first id of the next block.
         next_producer_id: ProducerId,
@@ -53,33 +53,33 @@ pub enum MetadataRecord {
 pub struct RegisterBrokerRecord {
     /// The broker's id.
     pub broker_id: BrokerId,
-    /// Differs for each start of the process.
+    /// A unique id for each start of the broker process.
     pub incarnation_id: Uuid,
-    /// Grows with each registration.
+    /// The broker epoch, which increases with each registration.
     pub broker_epoch: i64,
-    /// Where it listens.
+    /// The broker's listeners.
     pub endpoints: Vec<BrokerEndpoint>,
-    /// Feature ranges it understands: name, lowest, highest.
+    /// The supported feature ranges: name, min version, max version.
     pub features: Vec<(String, i16, i16)>,
-    /// The rack it stands in.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// Whether it may not lead yet.
+    /// Whether the broker is fenced and so cannot lead yet.
     pub fenced: bool,
-    /// Whether it is about to leave.
+    /// Whether the broker is in controlled shutdown.
     pub in_controlled_shutdown: bool,
-    /// The ids of its usable log directories.
+    /// The ids of the broker's usable log directories.
     pub log_dirs: Vec<Uuid>,
 }
 
 impl RegisterBrokerRecord {
-    /// What takes a broker out of the cluster: the registration of nobody. On disk it is a record
-    /// of its own, as in Kafka.
+    /// Creates the record that unregisters a broker: an empty, fenced registration. On disk it is a
+    /// separate record type, as in Kafka.
     #[must_use]
     pub fn farewell(broker_id: BrokerId, broker_epoch: i64) -> Self {
         Self { broker_id, broker_epoch, fenced: true, ..Self::default() }
     }
 
-    /// Whether it takes the broker out.
+    /// Whether this record unregisters the broker.
     #[must_use]
     pub fn is_farewell(&self) -> bool {
         *self == Self::farewell(self.broker_id, self.broker_epoch)
@@ -95,62 +95,62 @@ pub struct BrokerEndpoint {
     pub host: String,
     /// The advertised port.
     pub port: u16,
-    /// Kafka's number of the security protocol: 0 is PLAINTEXT.
+    /// Kafka's id of the security protocol: 0 is PLAINTEXT.
     pub security_protocol: i16,
 }
 
 /// A topic's name and id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicRecord {
-    /// Its name.
+    /// The topic name.
     pub name: TopicName,
-    /// Its id, never used again.
+    /// The topic id, which is never reused.
     pub topic_id: TopicId,
 }
 
-/// A partition, all of it.
+/// The full state of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionRecord {
     /// The partition's index.
     pub partition_id: i32,
-    /// Its topic.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// Brokers that hold it, preferred leader first.
+    /// The assigned replicas, preferred leader first.
     pub replicas: Vec<BrokerId>,
-    /// Those in sync.
+    /// The ISR, followed by a separator and the ELR if that is not empty.
     pub isr: Vec<BrokerId>,
-    /// Replicas on their way out.
+    /// The replicas that an ongoing reassignment removes.
     pub removing_replicas: Vec<BrokerId>,
-    /// Replicas on their way in.
+    /// The replicas that an ongoing reassignment adds.
     pub adding_replicas: Vec<BrokerId>,
     /// The leader, -1 for none.
     pub leader: BrokerId,
     /// 1 while recovering from an unclean election.
     pub leader_recovery_state: i8,
-    /// Grows with each change of leader.
+    /// The leader epoch, incremented on each leader change.
     pub leader_epoch: LeaderEpoch,
-    /// Grows with each change.
+    /// The partition epoch, incremented on every change.
     pub partition_epoch: i32,
     /// The log directory of each replica, in the order of `replicas`.
     pub directories: Vec<Uuid>,
 }
 
-/// What changed about a partition; `None` means unchanged.
+/// A change to a partition; `None` means unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionChangeRecord {
     /// The partition's index.
     pub partition_id: i32,
-    /// Its topic.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// The new in-sync replicas.
+    /// The new ISR, followed by a separator and the ELR if that is not empty.
     pub isr: Option<Vec<BrokerId>>,
     /// The new leader, -1 for none. Setting it, even to the same broker, starts a new leader epoch.
     pub leader: Option<BrokerId>,
     /// The new replicas.
     pub replicas: Option<Vec<BrokerId>>,
-    /// The new replicas on their way out.
+    /// The new list of replicas that a reassignment removes.
     pub removing_replicas: Option<Vec<BrokerId>>,
-    /// The new replicas on their way in.
+    /// The new list of replicas that a reassignment adds.
     pub adding_replicas: Option<Vec<BrokerId>>,
     /// The new recovery state.
     pub leader_recovery_state: Option<i8>,
@@ -159,7 +159,7 @@ pub struct PartitionChangeRecord {
 }
 
 impl PartitionChangeRecord {
-    /// A change that changes nothing yet.
+    /// Creates an empty change for the partition.
     #[must_use]
     pub fn new(topic_id: TopicId, partition_id: i32) -> Self {
         Self {
@@ -179,13 +179,13 @@ impl PartitionChangeRecord {
 /// A setting of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigRecord {
-    /// Kafka's number of the resource's type (`ConfigResource.Type`).
+    /// Kafka's code for the resource type (`ConfigResource.Type`).
     pub resource_type: i8,
     /// The resource's name; empty is the cluster-wide default.
     pub resource_name: String,
     /// The setting's key.
     pub name: String,
-    /// Its value; `None` deletes it.
+    /// The setting's value; `None` deletes the setting.
     pub value: Option<String>,
 }
 
@@ -194,25 +194,25 @@ pub struct ConfigRecord {
 pub struct ClientQuotaRecord {
     /// Pairs of entity type (`user`, `client-id`, `ip`) and name; no name is the default entity.
     pub entity: Vec<(String, Option<String>)>,
-    /// The quota's key, as `producer_byte_rate`.
+    /// The quota key, such as `producer_byte_rate`.
     pub key: String,
-    /// Its value.
+    /// The quota value.
     pub value: f64,
-    /// Whether it is removed.
+    /// Whether the quota is removed.
     pub remove: bool,
 }
 
-/// What changed about a registered broker; `None` means unchanged.
+/// A change to a broker's registration; `None` means unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerRegistrationChangeRecord {
     /// The broker's id.
     pub broker_id: BrokerId,
     /// The epoch of the registration that is changed.
     pub broker_epoch: i64,
-    /// Whether it is fenced now.
+    /// Whether the broker is now fenced.
     pub fenced: Option<bool>,
-    /// Whether it is about to leave.
+    /// Whether the broker enters controlled shutdown.
     pub in_controlled_shutdown: bool,
-    /// Its usable log directories now.
+    /// The broker's new list of usable log directories.
     pub log_dirs: Option<Vec<Uuid>>,
 }

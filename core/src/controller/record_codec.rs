@@ -1,11 +1,11 @@
-//! Metadata records as bytes, framed as KRaft frames them.
+//! Serialization of metadata records, with KRaft's framing.
 //!
 //! ```text
 //! frame version (varint, 1) · record's api key (varint) · record's version (varint) · the record
 //! ```
 //!
-//! The value of one Kafka record may hold several frames: what was decided together is one entry of
-//! the log and becomes visible together.
+//! The value of one Kafka record may hold several frames: records that were decided together form
+//! one log entry and become visible atomically.
 
 use super::codec::{CodecError, Reader, Writer};
 use super::eligible;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 const FRAME_VERSION: u32 = 1;
 
-/// Appends the frames of `records` to one byte string.
+/// Encodes `records` as consecutive frames.
 #[must_use]
 pub fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
     let mut w = Writer::default();
@@ -29,7 +29,7 @@ pub fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
     w.into_bytes()
 }
 
-/// Reads frames until the bytes end.
+/// Decodes frames up to the end of `bytes`.
 pub fn decode_records(bytes: &[u8]) -> Result<Vec<MetadataRecord>, CodecError> {
     let mut r = Reader::new(bytes);
     let mut out = Vec::new();
@@ -247,7 +247,7 @@ fn decode_register_broker(version: u32, r: &mut Reader<'_>) -> Result<MetadataRe
     }))
 }
 
-/// Eligible replicas came with version 2.
+/// The record version to write: the ELR field requires version 2.
 fn version_with(eligible: &[BrokerId]) -> u32 {
     if eligible.is_empty() { 1 } else { 2 }
 }
@@ -413,7 +413,7 @@ fn decode_registration_change(r: &mut Reader<'_>) -> Result<MetadataRecord, Code
                 }
             }
             1 => record.in_controlled_shutdown = r.i8()? == 1,
-            // an empty list is Kafka's default and means no change
+            // An empty list is Kafka's default and means no change.
             2 => record.log_dirs = Some(r.list(Reader::uuid)?).filter(|dirs| !dirs.is_empty()),
             _ => {}
         }

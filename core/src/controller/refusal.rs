@@ -1,4 +1,4 @@
-//! What a client is told when the controller refuses.
+//! The error that a client receives when the controller rejects a request.
 
 use std::fmt;
 
@@ -6,18 +6,18 @@ use kafka_protocol::error::ResponseError;
 
 use crate::wire::LONGEST_TEXT;
 
-/// A refusal of one item of a request: Kafka's code, and Kafka's text.
+/// The rejection of one item of a request: a Kafka error code and a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// The code on the wire.
+    /// The error code.
     pub code: ResponseError,
-    /// The text on the wire; `None` where Kafka sends null.
+    /// The error message; `None` where Kafka sends null.
     pub message: Option<String>,
 }
 
 impl Refusal {
-    /// A refusal with a text. It may repeat what was asked, and is cut where an answer could not
-    /// hold it.
+    /// Creates an error with a message. The message may echo client input, so it is truncated to
+    /// fit in a response.
     #[must_use]
     pub fn new(code: ResponseError, message: impl Into<String>) -> Self {
         let mut message = message.into();
@@ -25,7 +25,7 @@ impl Refusal {
         Self { code, message: Some(message) }
     }
 
-    /// A refusal without a text.
+    /// Creates an error without a message.
     #[must_use]
     pub fn bare(code: ResponseError) -> Self {
         Self { code, message: None }
@@ -36,7 +36,7 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.message {
             Some(message) => f.write_str(message),
-            None => write!(f, "refused with {:?}", self.code),
+            None => write!(f, "rejected with {:?}", self.code),
         }
     }
 }

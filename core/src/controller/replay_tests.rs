@@ -1,4 +1,4 @@
-//! What is replayed equals what was live, whatever happened, and so does what a snapshot holds.
+//! Tests that log replay and snapshots reproduce the live state for any sequence of changes.
 
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -7,7 +7,7 @@ use super::testing::{broker, cluster};
 use super::*;
 use crate::base::{BrokerId, LeaderEpoch, ProducerId};
 
-/// One thing that happens; numbers are taken modulo what exists.
+/// One random change; numbers are taken modulo the count of existing items.
 #[derive(Clone, Debug)]
 enum Step {
     Create(u8, u8),
@@ -131,7 +131,7 @@ fn records(image: &MetadataImage, step: &Step, at: u128) -> Vec<MetadataRecord> 
     }
 }
 
-/// Lives through `steps`; returns the state and every record on the way.
+/// Runs `steps`; returns the final image and all records produced.
 fn live(steps: &[Step]) -> (MetadataImage, Vec<MetadataRecord>) {
     let mut image = cluster(3);
     let mut log = image.to_records();
@@ -289,5 +289,5 @@ fn the_delta_names_what_changed() {
     let (image, delta) = image.apply(std::slice::from_ref(&gone)).unwrap();
     assert_eq!(delta.deleted_topics.len(), 1);
     assert_eq!(delta.deleted_topics[0].partitions.len(), 2);
-    assert!(image.apply(&[gone]).is_err(), "a record that does not fit is an error");
+    assert!(image.apply(&[gone]).is_err(), "an inconsistent record is an error");
 }

@@ -1,14 +1,14 @@
-//! What the controller must know about settings; their definitions live outside this crate.
+//! The controller's interface to the config definitions, which live outside this crate.
 
 use std::collections::BTreeMap;
 
 use super::Refusal;
 use super::image::{ConfigResource, ResourceType};
 
-/// Settings' definitions, as the controller asks for them.
+/// The config definitions that the controller needs.
 pub trait ConfigRules {
-    /// Whether `settings`, all dynamic settings of `resource` after a change, are allowed.
-    /// `existing` is what they were before.
+    /// Validates `settings`, the complete dynamic settings of `resource` after a change. `existing`
+    /// holds the settings before the change.
     fn validate(
         &self,
         resource: &ConfigResource,
@@ -19,29 +19,29 @@ pub trait ConfigRules {
     /// Whether values can be appended to and subtracted from `key`.
     fn is_list(&self, kind: ResourceType, key: &str) -> bool;
 
-    /// The value of `key` where nobody set it.
+    /// The default value of `key`.
     fn default_value(&self, kind: ResourceType, key: &str) -> Option<String>;
 
-    /// What is in force for a topic with these overrides, for the answer to CreateTopics.
+    /// The effective config of a topic with these overrides, for the CreateTopics response.
     fn effective_topic_config(&self, overrides: &BTreeMap<String, String>) -> Vec<EffectiveConfig>;
 }
 
-/// One setting in force.
+/// The effective value of one setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EffectiveConfig {
-    /// Its key.
+    /// The setting's key.
     pub name: String,
-    /// Its value; `None` when it is sensitive.
+    /// The setting's value; `None` if it is sensitive.
     pub value: Option<String>,
-    /// Whether it cannot be changed.
+    /// Whether the setting is read-only.
     pub read_only: bool,
-    /// Kafka's number of the layer it came from (`ConfigEntry.ConfigSource`).
+    /// Kafka's code for the source of the value (`ConfigEntry.ConfigSource`).
     pub source: i8,
-    /// Whether its value is kept secret.
+    /// Whether the value is secret.
     pub sensitive: bool,
 }
 
-/// What topics and partitions get when a request does not say.
+/// The defaults for topic parameters that a request omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicDefaults {
     /// `num.partitions`.

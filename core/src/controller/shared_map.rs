@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 const SHARDS: usize = 256;
 
-/// Every request looks a topic up, so it is a quick one.
+/// A fast hasher, because every request looks up a topic.
 type Hasher = foldhash::quality::FixedState;
 
 #[expect(clippy::disallowed_types, reason = "this hasher gives the same order in each run")]
@@ -32,7 +32,7 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         (Hasher::default().hash_one(key) >> 32) as usize % SHARDS
     }
 
-    /// The value of `key`.
+    /// Returns the value of `key`.
     #[must_use]
     pub(super) fn get<Q>(&self, key: &Q) -> Option<&V>
     where
@@ -42,7 +42,7 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         self.shards.get(Self::shard(key))?.get(key)
     }
 
-    /// Sets `key` to `value`; returns what it was.
+    /// Sets `key` to `value`; returns the previous value.
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let shard = self.shards.get_mut(Self::shard(&key))?;
         let old = Arc::make_mut(shard).insert(key, value);
@@ -50,7 +50,7 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         old
     }
 
-    /// Takes `key` out; returns what it was.
+    /// Removes `key`; returns its value.
     pub(super) fn remove<Q>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -64,7 +64,7 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         Arc::make_mut(shard).remove(key)
     }
 
-    /// The value of `key`, to be changed in place.
+    /// Returns a mutable reference to the value of `key`.
     pub(super) fn get_mut<Q>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -82,7 +82,7 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         self.shards.iter().flat_map(|shard| shard.iter())
     }
 
-    /// How many entries there are.
+    /// The number of entries.
     #[must_use]
     pub(super) fn len(&self) -> usize {
         self.len

@@ -1,4 +1,4 @@
-//! An image as records: what a snapshot of the metadata log holds.
+//! Converts an image to the records of a metadata snapshot.
 
 use super::eligible;
 use super::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
@@ -9,8 +9,8 @@ use super::record::{
 use crate::base::{BrokerId, ProducerId};
 
 impl MetadataImage {
-    /// Records that build this image from nothing. Features come first, as KRaft demands of a
-    /// snapshot; the order is the same for equal images.
+    /// Returns the records that rebuild this image from scratch. Features come first, as KRaft
+    /// requires of a snapshot; equal images give the same order.
     #[must_use]
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         let mut out = Vec::new();
@@ -57,7 +57,7 @@ impl MetadataImage {
 }
 
 impl BrokerImage {
-    /// The record that makes it what it is.
+    /// Returns the registration record that reproduces this broker.
     #[must_use]
     pub fn registration(&self) -> RegisterBrokerRecord {
         RegisterBrokerRecord {

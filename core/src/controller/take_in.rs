@@ -1,4 +1,4 @@
-//! Makes topics again from their logs, for a metadata log that has lost them.
+//! Imports topics from their partition logs into a metadata log that has lost them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,33 +10,33 @@ use super::placement::Dice;
 use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
 use crate::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
 
-/// A topic whose logs were found.
+/// A topic whose partition logs were found on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakenTopic {
-    /// Its name.
+    /// The topic name.
     pub name: TopicName,
-    /// Its id, if a log says; another one is made up otherwise.
+    /// The topic id, if a log records it; otherwise a new id is generated.
     pub id: Option<TopicId>,
-    /// The last leader epoch of each partition that was found. Those in between are made anew.
+    /// The last leader epoch of each partition found. Missing partitions in between are recreated.
     pub partitions: BTreeMap<i32, LeaderEpoch>,
-    /// Its settings, if they are known.
+    /// The topic's settings, if they are known.
     pub configs: Option<BTreeMap<String, String>>,
 }
 
-/// What is taken in.
+/// The metadata to import.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TakenIn {
-    /// The topics.
+    /// The topics to import.
     pub topics: Vec<TakenTopic>,
-    /// What a lost metadata log said beside topics: quotas, and settings of other resources.
+    /// Non-topic records from the lost metadata log: quotas and the settings of other resources.
     pub others: Vec<MetadataRecord>,
-    /// The first producer id that nobody can have.
+    /// The first producer id that is certain to be unused.
     pub producer_id: ProducerId,
 }
 
 impl TakenIn {
-    /// What `broker` can still use of a metadata log that is not gone on with: the topics that it
-    /// has a part of, and what does not hang on other brokers or on features.
+    /// Collects what `broker` can reuse from an abandoned metadata log: the topics it has replicas
+    /// of, and the records that depend neither on other brokers nor on features.
     #[must_use]
     pub fn from_image(image: &MetadataImage, broker: BrokerId) -> Self {
         let hosted = |topic: &&Arc<TopicImage>| {
@@ -73,8 +73,8 @@ impl TakenIn {
     }
 }
 
-/// The records that make topics of what was found, all on `broker`. `configs_of` gives the settings
-/// of a topic that lost its own.
+/// Returns the records that create the imported topics, with all partitions on `broker`.
+/// `configs_of` supplies the settings of a topic whose own settings are lost.
 #[must_use]
 pub fn take_in(
     image: &MetadataImage,
@@ -119,7 +119,7 @@ pub fn take_in(
                 adding_replicas: Vec::new(),
                 leader: broker,
                 leader_recovery_state: 0,
-                // records of this epoch must not be taken for those of an earlier leader
+                // Bump the epoch so that new records are not mistaken for an earlier leader's.
                 leader_epoch: LeaderEpoch(before.0.saturating_add(1)),
                 partition_epoch: 0,
                 directories: vec![Uuid::nil()],
@@ -159,10 +159,10 @@ mod tests {
         assert_eq!(after.topic_config("t").get("retention.ms").unwrap(), "-1");
         assert_eq!(after.next_producer_id(), ProducerId(5_000));
 
-        // once more: nothing is left to do
+        // Importing again is a no-op.
         assert!(take_in(&after, BrokerId(1), &taken, &configs, dice).is_empty());
 
-        // and what a whole image holds comes back as it was
+        // Importing from a full image restores the same state.
         let again = TakenIn::from_image(&after, BrokerId(1));
         let records = take_in(&image, BrokerId(1), &again, &|_| Vec::new(), dice);
         let restored = image.apply(&records).unwrap().0;

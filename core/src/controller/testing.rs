@@ -1,4 +1,4 @@
-//! What the tests of this room share: a cluster of brokers, rules, and dice that repeat.
+//! Shared fixtures of the controller tests: a cluster, config rules and a deterministic RNG.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::*;
 use crate::base::{BrokerId, LeaderEpoch, TopicId};
 
-/// Counts ids up and always throws 0.
+/// A deterministic RNG: topic ids count up, and random numbers are always 0.
 #[derive(Default)]
 pub(super) struct FixedDice(u128);
 
@@ -23,7 +23,7 @@ impl Dice for FixedDice {
     }
 }
 
-/// A partition on these brokers, which are all in sync; the first one leads.
+/// A partition with all of `brokers` in the ISR and the first as leader.
 pub(crate) fn placed(topic_id: TopicId, partition_id: i32, brokers: &[i32]) -> PartitionRecord {
     let replicas: Vec<_> = brokers.iter().copied().map(BrokerId).collect();
     PartitionRecord {
@@ -41,7 +41,7 @@ pub(crate) fn placed(topic_id: TopicId, partition_id: i32, brokers: &[i32]) -> P
     }
 }
 
-/// Knows one list, `cleanup.policy`, and one number, `retention.ms`.
+/// Config rules with just one list, `cleanup.policy`, and one number, `retention.ms`.
 pub(super) struct FewRules;
 
 impl ConfigRules for FewRules {

@@ -1,4 +1,5 @@
-//! Growing and deleting topics, with the texts that Kafka 4.3.0 answered to the same requests.
+//! Tests of CreatePartitions and DeleteTopics, based on Kafka 4.3.0's responses to the same
+//! requests.
 
 use kafka_protocol::messages::BrokerId as WireBroker;
 use kafka_protocol::messages::create_partitions_request::{
@@ -59,14 +60,14 @@ fn grow(topic: &str, count: i32, brokers: Option<&[&[i32]]>) -> (i16, Option<Str
 fn growth_is_refused_with_a_reason() {
     type Brokers = Option<&'static [&'static [i32]]>;
     let cases: [(i32, Brokers, i16, &str); 8] = [
-        (3, None, 37, "the number of partitions of t is 3 already"),
-        (2, None, 37, "the number of partitions of t is 3 and cannot be lowered to 2"),
-        (-1, None, 37, "the number of partitions of t is 3 and cannot be lowered to -1"),
-        (6, Some(&[&[1]]), 39, "new partitions: 3, but brokers are given for 1"),
-        (4, Some(&[&[1], &[1]]), 39, "new partitions: 1, but brokers are given for 2"),
-        (4, Some(&[&[99]]), 39, "there is no broker 99"),
+        (3, None, 37, "topic t already has a partition count of 3"),
+        (2, None, 37, "cannot reduce the partition count of t from 3 to 2"),
+        (-1, None, 37, "cannot reduce the partition count of t from 3 to -1"),
+        (6, Some(&[&[1]]), 39, "new partitions: 3, but replica assignments: 1"),
+        (4, Some(&[&[1], &[1]]), 39, "new partitions: 1, but replica assignments: 2"),
+        (4, Some(&[&[99]]), 39, "broker 99 is not registered"),
         (4, Some(&[&[]]), 39, "a partition needs at least one broker"),
-        (4, Some(&[&[1, 1]]), 39, "a partition cannot lie on broker 1 twice"),
+        (4, Some(&[&[1, 1]]), 39, "broker 1 appears twice in the replica assignment"),
     ];
     for (count, brokers, code, message) in cases {
         assert_eq!(grow("t", count, brokers), (code, Some(message.to_owned())));
@@ -127,23 +128,23 @@ fn deletion_is_refused_with_a_reason() {
     let invalid = |name, id, text: &str| vec![(name, id, 42, Some(text.to_owned()))];
     assert_eq!(
         by_state(vec![state(None, nil)]),
-        invalid(None, nil, "a topic is given by its name or its id")
+        invalid(None, nil, "specify a topic name or a topic id")
     );
     assert_eq!(
         by_state(vec![state(Some("t"), ID)]),
-        invalid(t(), ID, "a topic is given by its name or its id, not by both")
+        invalid(t(), ID, "specify a topic name or a topic id, not both")
     );
     assert_eq!(
         by_state(vec![state(None, ID), state(None, ID)]),
-        invalid(None, ID, "the id is given twice")
+        invalid(None, ID, "the topic id appears twice in the request")
     );
     assert_eq!(
         by_state(vec![state(Some("t"), nil), state(Some("t"), nil)]),
-        invalid(t(), nil, "the topic is named twice")
+        invalid(t(), nil, "the topic appears twice in the request")
     );
     assert_eq!(
         by_state(vec![state(None, ID), state(Some("t"), nil)]),
-        invalid(t(), ID, "the topic is given by its name and by its id")
+        invalid(t(), ID, "the topic appears in the request both by name and by id")
     );
 }
 

@@ -6,21 +6,21 @@ use uuid::Uuid;
 use super::image::{MetadataImage, PartitionImage};
 use crate::base::BrokerId;
 
-/// All operations on a topic, as a bit field: what Kafka answers when there is no authorizer.
+/// The bit field of all topic operations, which Kafka reports when there is no authorizer.
 pub const ALL_TOPIC_OPERATIONS: i32 = 3576;
-/// All operations on the cluster.
+/// The bit field of all cluster operations.
 pub const ALL_CLUSTER_OPERATIONS: i32 = 8096;
-/// The operations were not asked for.
+/// The value reported when the client did not request authorized operations.
 pub const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 /// A partition as a client of one listener sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionView {
-    /// Why it cannot be used now.
+    /// Why the partition is unavailable, if it is.
     pub error: Option<ResponseError>,
-    /// Its leader, -1 for none that the client could reach.
+    /// The leader, or -1 if there is none that the client can reach.
     pub leader: BrokerId,
-    /// Replicas whose broker is gone or whose log directory is offline.
+    /// The replicas whose broker is unavailable or whose log directory is offline.
     pub offline_replicas: Vec<BrokerId>,
 }
 
@@ -44,8 +44,9 @@ impl MetadataImage {
         PartitionView { error, leader, offline_replicas: offline }
     }
 
-    /// As Kafka's `isReplicaOffline`: a broker that is fenced or has no such listener, or a
-    /// directory that is known and not among those that work. The nil id is "not assigned yet".
+    /// Like Kafka's `isReplicaOffline`: the broker is fenced or lacks the listener, or the
+    /// replica's directory is not among the usable ones. The nil directory id means "not assigned
+    /// yet".
     fn is_offline(&self, id: BrokerId, directory: Option<&Uuid>, listener: &str) -> bool {
         let Some(broker) = self.broker(id) else { return true };
         if broker.fenced || broker.endpoint(listener).is_none() {

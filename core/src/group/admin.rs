@@ -1,4 +1,4 @@
-//! What administrators ask: describe, list and delete groups.
+//! Admin requests: describe, list and delete groups.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use super::{
     Caller, GroupCoordinator, GroupId, GroupRecord, GroupState, Outputs, Response, Waiter,
 };
 
-/// From this version on a client is told that a group does not exist (KIP-1043).
+/// The first version that returns GROUP_ID_NOT_FOUND for an unknown group (KIP-1043).
 const KNOWS_GROUP_ID_NOT_FOUND: i16 = 6;
 
-/// The only type of group there is here, as Kafka prints it.
+/// Kafka's name for the only group type supported here.
 const CLASSIC: &str = "classic";
 
 impl GroupCoordinator {
-    /// DescribeGroups, for one group.
+    /// Handles DescribeGroups for one group.
     pub(super) fn describe(
         &self,
         caller: &Caller,
@@ -48,7 +48,7 @@ impl GroupCoordinator {
         reply(out, waiter, Response::Describe(answer));
     }
 
-    /// ListGroups: those of this coordinator that pass the filters.
+    /// Handles ListGroups: returns this coordinator's groups that match the filters.
     pub(super) fn list(
         &self,
         states: &[String],
@@ -71,7 +71,7 @@ impl GroupCoordinator {
         reply(out, waiter, Response::List(Ok(listed.collect())));
     }
 
-    /// DeleteGroups, of one group: with all its offsets.
+    /// Handles DeleteGroups for one group, including all its offsets.
     pub(super) fn delete(&mut self, id: &GroupId, waiter: Waiter, out: &mut Outputs) {
         let refusal = match self.groups.get(id).map(|group| group.state) {
             None | Some(GroupState::Dead) => Some(ResponseError::GroupIdNotFound),
@@ -85,7 +85,7 @@ impl GroupCoordinator {
         for (topic, partitions) in self.offsets.of_group(id).into_iter().flatten() {
             records.extend(partitions.keys().map(|partition| tombstone(id, topic, *partition)));
         }
-        tracing::debug!(group = %id, offsets = records.len(), "group is deleted");
+        tracing::debug!(group = %id, offsets = records.len(), "deleting group");
         records.push(GroupRecord::Group(Arc::clone(id), None));
         self.append(id, records, Then::Reply(waiter, Response::Delete(Ok(()))));
         self.appends.seal(id);

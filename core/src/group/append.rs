@@ -1,4 +1,4 @@
-//! What is on its way into the log, and what waits for it.
+//! The queue of writes to the offsets log, and the calls that wait for them.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -14,11 +14,11 @@ use super::{
 };
 use crate::base::{HashMap, HashSet, Offset, Tick};
 
-/// The most operations that may be queued or parked in one coordinator.
+/// The maximum number of queued operations and parked calls per coordinator.
 const MAX_WAITING: usize = 10_000;
 
-/// The most bytes of one record. No group of honest members comes near it, and a batch with one
-/// can be read again.
+/// The maximum record size in bytes. Far above any legitimate group, and small enough that a batch
+/// with such a record can be loaded again.
 pub(super) const LARGEST_RECORD: usize = 64 << 20;
 
 /// Why an append failed.
@@ -34,7 +34,7 @@ impl fmt::Display for AppendFailure {
 impl std::error::Error for AppendFailure {}
 
 impl AppendFailure {
-    /// What a group's client is told (Kafka: `appendGroupMetadataErrorToResponseError`).
+    /// The error code for the client (Kafka: `appendGroupMetadataErrorToResponseError`).
     pub(super) fn code(self) -> ResponseError {
         use ResponseError as E;
         match self.0 {
@@ -50,45 +50,45 @@ impl AppendFailure {
     }
 }
 
-/// What happens when an operation's records are in the log, or could not be put there.
+/// The action to run once an operation's records have been written, or have failed.
 #[derive(Clone, Debug)]
 pub(super) enum Then {
-    /// Nothing: nobody waits.
+    /// No action: there is no waiter.
     Nothing,
-    /// This answer goes out; where records are missing in the log it says so.
+    /// Send this response, with errors for any records that were not written.
     Reply(Waiter, Response),
-    /// The members of a generation get their assignments.
+    /// Send the members of a generation their assignments.
     Assign(Assigned),
-    /// A static member has its new id.
+    /// Complete the replacement of a static member's id.
     Replaced(membership::Replacement),
-    /// Offsets of deleted topics are gone; those that are not are tried again.
+    /// Retry the removal of these offsets of deleted topics if it failed.
     Forgotten(Vec<OffsetKey>),
 }
 
-/// An operation ended before all of its records were in the log. They go there in their order, so
-/// the first ones are there and the others are not.
+/// An operation failed before all its records were written. Records are written in order, so a
+/// prefix of them is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unstored {
-    /// How many are in the log.
+    /// The number of records written.
     pub(super) stored: usize,
-    /// Why the others are not.
+    /// Why the remaining records were not written.
     pub(super) why: AppendFailure,
 }
 
-/// What one call wants to have in the log about one group.
+/// The records that one call writes for one group.
 ///
-/// It may take several batches. Its answer is given once, when the fate of each record is known:
-/// after a batch that failed, nothing more of it is written.
+/// An operation may span several batches. It completes once, when the outcome of every record is
+/// known; after a failed batch, none of its remaining records are written.
 #[derive(Debug)]
 pub(super) struct Operation {
     group: GroupId,
-    /// In the append under way.
+    /// The records in the in-flight append.
     under_way: Vec<GroupRecord>,
-    /// To be written after that.
+    /// The records still to be written after the in-flight append.
     left: VecDeque<GroupRecord>,
-    /// What `left` takes in a batch, or a little less.
+    /// The encoded size of `left`, possibly slightly underestimated.
     size: usize,
-    /// How many records are in the log.
+    /// The number of records already written.
     stored: usize,
     failure: Option<AppendFailure>,
     then: Then,
@@ -107,7 +107,7 @@ impl Operation {
         }
     }
 
-    /// Moves records into a batch as long as there is room, and one in any case.
+    /// Moves records into `batch` while they fit in `capacity`, but always at least one.
     fn fill(&mut self, room: &mut usize, batch: &mut Vec<EncodedRecord>) {
         while let Some(record) = self.left.pop_front() {
             let size = match record.encode() {
@@ -117,7 +117,7 @@ impl Operation {
                         group,
                         size,
                         limit = LARGEST_RECORD,
-                        "group is too large to store"
+                        "group record is too large to store"
                     );
                     return self.give_up(ResponseError::MessageTooLarge);
                 }
@@ -130,7 +130,7 @@ impl Operation {
                     size
                 }
                 Err(error) => {
-                    tracing::warn!(group = %self.group, %error, "group cannot be stored");
+                    tracing::warn!(group = %self.group, %error, "cannot encode group record");
                     return self.give_up(ResponseError::UnknownServerError);
                 }
             };
@@ -140,13 +140,14 @@ impl Operation {
         }
     }
 
-    /// What is not under way yet is never written.
+    /// Fails the operation and drops the records that are not in flight yet.
     fn give_up(&mut self, why: ResponseError) {
         self.left.clear();
         self.failure = Some(AppendFailure(why));
     }
 
-    /// The batch with some of its records is in the log, or is not: gives back those that are.
+    /// Handles the result of the in-flight batch; returns this operation's records that were
+    /// written.
     fn batch_over(&mut self, result: Result<(), AppendFailure>) -> Vec<GroupRecord> {
         let records = std::mem::take(&mut self.under_way);
         match result {
@@ -167,12 +168,12 @@ impl Operation {
     }
 }
 
-/// The operations on their way, oldest first, and the calls that wait for them.
+/// The pending operations, oldest first, and the calls parked behind them.
 #[derive(Debug, Default)]
 pub(super) struct Appends {
     queue: VecDeque<Operation>,
     in_flight: Option<Vec<Operation>>,
-    /// How many operations each group has queued or under way.
+    /// The number of queued or in-flight operations per group.
     busy: HashMap<GroupId, usize>,
     deleting: HashSet<GroupId>,
     parked: HashMap<GroupId, VecDeque<Call>>,
@@ -180,14 +181,15 @@ pub(super) struct Appends {
 }
 
 impl Appends {
-    /// Whether a call may run now. `Err(None)`: it is parked; `Err(Some)`: there is no room.
+    /// Returns the call if it may run now. `Err(None)`: it was parked. `Err(Some)`: the queue is
+    /// full.
     #[expect(clippy::result_large_err, reason = "a call is handed back, not an error")]
     pub(super) fn gate(&mut self, call: Call) -> Result<Call, Option<Call>> {
         let Some(group) = call.request.group() else { return Ok(call) };
         let behind_others = self.parked.contains_key(group) || self.deleting.contains(group);
         let too_early = call.request.needs_all_stored() && self.busy.contains_key(group);
         let full = self.queue.len() + self.parked_count >= MAX_WAITING;
-        // the coordinator's own calls are few, and nobody would make them again
+        // Internal calls bypass the limit: they are few, and nothing would retry them.
         if full && call.waiter != Waiter::NOBODY {
             return Err(Some(call));
         }
@@ -200,17 +202,17 @@ impl Appends {
         Err(None)
     }
 
-    /// Whether the group has records on their way.
+    /// Whether the group has queued or in-flight records.
     pub(super) fn is_busy(&self, group: &str) -> bool {
         self.busy.contains_key(group)
     }
 
-    /// How many operations wait to be written.
+    /// The number of queued operations.
     pub(super) fn queued(&self) -> usize {
         self.queue.len()
     }
 
-    /// From here until its records are in the log, nothing else happens to this group.
+    /// Parks all further calls for this group until its pending records are written.
     pub(super) fn seal(&mut self, group: &GroupId) {
         self.deleting.insert(Arc::clone(group));
     }
@@ -228,8 +230,7 @@ impl Appends {
         Some(calls)
     }
 
-    /// Fills a batch: with as many whole operations as have room in it, or with a part of the
-    /// first.
+    /// Fills a batch with as many whole operations as fit, or with a part of the first one.
     fn next_batch(&mut self, mut room: usize, batch: &mut Vec<EncodedRecord>) -> Vec<Operation> {
         let mut taken: Vec<Operation> = Vec::new();
         while self.queue.front().is_some_and(|next| taken.is_empty() || next.size <= room) {
@@ -246,10 +247,10 @@ impl Appends {
 }
 
 impl GroupCoordinator {
-    /// Queues the records of one operation; `then` happens when the fate of all of them is known.
+    /// Queues the records of one operation; `then` runs once the outcome of all of them is known.
     pub(super) fn append(&mut self, group: &GroupId, mut records: Vec<GroupRecord>, then: Then) {
         if records.iter().any(|record| matches!(record, GroupRecord::Group(..))) {
-            // a group is of one kind only: what another kind left of it goes first
+            // A group has a single type, so first delete any records it has of another type.
             let foreign = self.foreign.tombstones(group);
             records.splice(0..0, foreign);
         }
@@ -257,14 +258,18 @@ impl GroupCoordinator {
         self.appends.queue.push_back(Operation::new(group, records, then));
     }
 
-    /// Answers with the fate of the operation that was queued last, which nobody waits for yet.
+    /// Responds when the most recently queued operation completes. It must not have a waiter yet.
     pub(super) fn reply_with_last(&mut self, waiter: Waiter, answer: Response) {
         let last = self.appends.queue.back_mut().expect("an operation was just queued");
-        debug_assert!(matches!(last.then, Then::Nothing), "somebody waits: {:?}", last.then);
+        debug_assert!(
+            matches!(last.then, Then::Nothing),
+            "already has a completion: {:?}",
+            last.then
+        );
         last.then = Then::Reply(waiter, answer);
     }
 
-    /// Starts the next append if none is under way and something waits.
+    /// Starts the next append if none is in flight and records are queued.
     pub(super) fn pump(&mut self, now: Tick, out: &mut Outputs) {
         while self.appends.in_flight.is_none() {
             let mut batch = self.rewrite_part();
@@ -280,18 +285,17 @@ impl GroupCoordinator {
         }
     }
 
-    /// The append under way is over: its first offset and how many records it had, or why it
-    /// failed.
+    /// Handles the result of the in-flight append: its base offset and record count, or the error.
     pub fn on_appended(
         &mut self,
         now: Tick,
         result: Result<(Offset, i64), AppendFailure>,
         out: &mut Outputs,
     ) {
-        let done = self.appends.in_flight.take().expect("an append that is over was under way");
+        let done = self.appends.in_flight.take().expect("a completed append was in flight");
         self.rewrite_appended(&result, out);
         if let Err(failure) = result {
-            tracing::warn!(error = %failure, operations = done.len(), "groups were not stored");
+            tracing::warn!(error = %failure, operations = done.len(), "failed to write group records");
         }
         self.settle(now, done, result.map(|_| ()), out);
         self.maybe_rewrite(out);
@@ -310,7 +314,7 @@ impl GroupCoordinator {
                 self.apply(record);
             }
             if !operation.left.is_empty() {
-                // only the last of a batch may be torn; it goes on before any other begins
+                // Only a batch's last operation can be partial; it resumes before any other.
                 self.appends.queue.push_front(operation);
                 continue;
             }
@@ -348,13 +352,13 @@ impl GroupCoordinator {
         }
     }
 
-    /// The answer that was meant, turned into one that says what is not in the log.
+    /// Adds errors to the prepared response for the records that were not written.
     fn unstored(&self, group: &GroupId, response: Response, unstored: Unstored) -> Response {
         let error = unstored.why.code();
         match response {
             Response::Commit(mut commit) => {
                 let partitions = commit.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-                // each that was not refused before has its record, in this order
+                // Each partition without an earlier error has one record, in this order.
                 let written = partitions.filter(|partition| partition.error_code == 0);
                 for partition in written.skip(unstored.stored) {
                     partition.error_code = error.code();

@@ -1,4 +1,4 @@
-//! What a coordinator is asked, what it answers, and what it wants done.
+//! The inputs and outputs of a group coordinator: requests, responses and actions.
 
 use std::sync::Arc;
 
@@ -17,25 +17,25 @@ use uuid::Uuid;
 use super::{EncodedRecord, GroupId};
 use crate::base::{Offset, TopicName};
 
-/// Names the one who waits for an answer. Numbers are the caller's; 0 is nobody.
+/// Identifies a waiter for a response. The caller chooses the numbers; 0 means no waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Waiter(pub u64);
 
 impl Waiter {
-    /// Nobody waits.
+    /// No waiter: the response is discarded.
     pub const NOBODY: Self = Self(0);
 }
 
-/// Who calls.
+/// The client that sent a request.
 #[derive(Clone, Debug)]
 pub struct Caller {
     /// The client's `client.id`.
     pub client_id: Arc<str>,
-    /// Where it connected from, as Java prints an address: `/127.0.0.1`.
+    /// The client's address in Java's format: `/127.0.0.1`.
     pub client_host: Arc<str>,
-    /// The version of the request: some answers depend on it.
+    /// The request version, on which some responses depend.
     pub version: i16,
-    /// Fresh randomness, for the id of a member that has none.
+    /// A random UUID, used to generate a member id if one is needed.
     pub fresh_id: Uuid,
 }
 
@@ -48,15 +48,15 @@ pub enum Request {
     Sync(SyncGroupRequest),
     /// Heartbeat.
     Heartbeat(HeartbeatRequest),
-    /// LeaveGroup, the members of all versions in its list.
+    /// LeaveGroup, with the members in its list regardless of the request version.
     Leave(LeaveGroupRequest),
-    /// OffsetCommit, of partitions that exist.
+    /// OffsetCommit, for existing partitions only.
     Commit(OffsetCommitRequest),
-    /// OffsetFetch of one group; with `stable`, after everything queued is stored.
+    /// OffsetFetch for one group; with `stable`, it runs after all queued writes.
     Fetch {
         /// The group and its topics; none means all.
         group: OffsetFetchRequestGroup,
-        /// Wait for what is on its way into the log (`require.stable`).
+        /// Whether to wait for pending writes (`require.stable`).
         stable: bool,
     },
     /// DescribeGroups of one group.
@@ -70,14 +70,14 @@ pub enum Request {
     },
     /// DeleteGroups of one group.
     Delete(GroupId),
-    /// OffsetDelete, of partitions that exist.
+    /// OffsetDelete, for existing partitions only.
     DeleteOffsets(OffsetDeleteRequest),
-    /// Topics were deleted: the group's offsets for them go too.
+    /// Removes the group's offsets for these deleted topics.
     ForgetTopics(GroupId, Arc<[TopicName]>),
 }
 
 impl Request {
-    /// The group it concerns.
+    /// The group that the request is for.
     pub(super) fn group(&self) -> Option<&str> {
         match self {
             Self::Join(request) => Some(&request.group_id.0),
@@ -94,7 +94,7 @@ impl Request {
         }
     }
 
-    /// Whether it must see everything that is on its way into the log.
+    /// Whether the request must wait for the group's pending writes.
     pub(super) fn needs_all_stored(&self) -> bool {
         match self {
             Self::Fetch { stable, .. } => *stable,
@@ -109,7 +109,7 @@ impl Request {
         }
     }
 
-    /// The answer that refuses the request.
+    /// Builds the response that rejects the request with `error`.
     #[must_use]
     pub fn refusal(&self, error: ResponseError) -> Response {
         let code = error.code();
@@ -145,59 +145,59 @@ impl Request {
     }
 }
 
-/// One call: a request, who makes it, and who waits for the answer.
+/// A request together with its caller and its waiter.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Who calls.
+    /// The client that sent the request.
     pub caller: Caller,
-    /// What for.
+    /// The request.
     pub request: Request,
-    /// Who gets the answer.
+    /// The waiter that receives the response.
     pub waiter: Waiter,
 }
 
-/// An answer; the variant is that of the request.
+/// A coordinator's response; the variant matches the request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
-    /// To JoinGroup.
+    /// The JoinGroup response.
     Join(JoinGroupResponse),
-    /// To SyncGroup.
+    /// The SyncGroup response.
     Sync(SyncGroupResponse),
-    /// To Heartbeat.
+    /// The Heartbeat response.
     Heartbeat(HeartbeatResponse),
-    /// To LeaveGroup.
+    /// The LeaveGroup response.
     Leave(LeaveGroupResponse),
-    /// To OffsetCommit.
+    /// The OffsetCommit response.
     Commit(OffsetCommitResponse),
-    /// To OffsetFetch, for one group.
+    /// The OffsetFetch response for one group.
     Fetch(OffsetFetchResponseGroup),
-    /// To DescribeGroups, for one group.
+    /// The DescribeGroups response for one group.
     Describe(DescribedGroup),
-    /// To ListGroups: the groups of this coordinator.
+    /// The ListGroups response: the groups of this coordinator.
     List(Result<Vec<ListedGroup>, ResponseError>),
-    /// To DeleteGroups, for one group.
+    /// The DeleteGroups result for one group.
     Delete(Result<(), ResponseError>),
-    /// To OffsetDelete.
+    /// The OffsetDelete response.
     DeleteOffsets(OffsetDeleteResponse),
-    /// To what nobody waits for.
+    /// The response to an internal request, which has no waiter.
     Done,
 }
 
-/// What a coordinator wants done.
+/// An action for the coordinator's owner to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
-    /// Answer a waiter.
+    /// Send a response to a waiter.
     Reply(Waiter, Response),
-    /// Append these records as one batch, with `acks=all`, and say how it went.
+    /// Append these records as one batch with `acks=all`, and report the result.
     Append(Vec<EncodedRecord>),
-    /// Everything that counts is stored at or above this offset: the log may start there.
+    /// All live records are at or above this offset, so the log start offset may advance to it.
     TrimLog(Offset),
 }
 
-/// What a coordinator wants done, in order.
+/// The actions to perform, in order.
 pub type Outputs = Vec<Output>;
 
-/// Answers a waiter, if there is one.
+/// Sends a response to the waiter, if there is one.
 pub(super) fn reply(out: &mut Outputs, waiter: Waiter, response: Response) {
     if waiter != Waiter::NOBODY {
         out.push(Output::Reply(waiter, response));

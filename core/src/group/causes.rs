@@ -1,13 +1,13 @@
-//! Why a group rebalances, for the one line that the log has of it.
+//! Collects the reasons for a rebalance, for its single log line.
 
 use std::fmt;
 
 use super::{GroupCoordinator, GroupId};
 
-/// The most of a member's id, or of its reason, that is kept.
+/// The maximum number of characters kept of a member id or a reason.
 const MOST: usize = 200;
 
-/// What has happened to the members of a group since it was last at rest.
+/// The membership changes since the group's last completed rebalance.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Causes {
     first: Option<String>,
@@ -26,7 +26,7 @@ impl Causes {
 
 impl fmt::Display for Causes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let first = self.first.as_deref().unwrap_or("its coordinator was started");
+        let first = self.first.as_deref().unwrap_or("coordinator started");
         match self.others {
             0 => f.write_str(first),
             others => write!(f, "{first}, and {others} more"),
@@ -35,7 +35,7 @@ impl fmt::Display for Causes {
 }
 
 impl GroupCoordinator {
-    /// Something has happened to a member, for which its group will rebalance.
+    /// Records a member event that causes its group to rebalance.
     pub(super) fn happened(&mut self, id: &GroupId, member: &str, what: &str) {
         tracing::debug!(group = %id, member, "member {what}");
         if let Some(group) = self.groups.get_mut(id) {

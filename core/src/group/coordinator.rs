@@ -1,4 +1,4 @@
-//! The machine: calls, finished appends and time come in; [`super::Output`]s go out.
+//! The coordinator's state machine: calls, append results and time in, [`super::Output`]s out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::base::{Tick, TimerWheel, TopicName};
 
-/// The settings a coordinator follows; Kafka's names.
+/// The coordinator's settings, named after Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
     /// `group.min.session.timeout.ms`
@@ -37,12 +37,12 @@ pub struct GroupSettings {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`
     pub retention_check_interval_ms: u64,
-    /// The most bytes of records that calls put into one append. A single record may be larger, and
-    /// a part of a rewrite goes along: what the broker writes has no limits meant for clients.
+    /// The maximum bytes of call records per append. A single record may be larger, and a chunk of
+    /// a log rewrite may be added: client size limits do not apply to the broker's own writes.
     pub append_max_bytes: usize,
-    /// The log is rewritten once it holds more records than this...
+    /// The log is only rewritten once it holds more than this many records.
     pub rewrite_min_records: i64,
-    /// ...and more than this many for each that counts.
+    /// The log is only rewritten once it holds more than this many records per live record.
     pub rewrite_ratio: i64,
 }
 
@@ -64,20 +64,20 @@ impl Default for GroupSettings {
     }
 }
 
-/// What a timer was set for.
+/// The purpose of a timer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Timer {
-    /// A member has been silent for its session timeout.
+    /// A member's session timeout expired.
     Session(GroupId, MemberId),
-    /// The rebalance has waited for all members long enough.
+    /// The rebalance timeout expired before all members joined.
     Join(GroupId),
     /// The first rebalance of an empty group has waited for `delay_ms`; `remaining_ms` are left.
     InitialJoin { group: GroupId, delay_ms: u64, remaining_ms: u64 },
-    /// The members of a generation had time enough to ask for their assignment.
+    /// The time for the members of a generation to send SyncGroup expired.
     Sync(GroupId, i32),
     /// Look for expired offsets.
     Expiry,
-    /// Calls have waited for the log long enough.
+    /// The time that calls may wait for the log to load expired.
     Loading,
 }
 
@@ -93,7 +93,7 @@ pub struct GroupCoordinator {
     pub(super) early: Early,
     pub(super) foreign: Foreign,
     pub(super) newcomers: Newcomers,
-    /// Shared with the other coordinators of the broker.
+    /// The memory accounting for members, shared by all coordinators of the broker.
     pub(super) held: MemberMemory,
     /// Offsets of deleted topics that could not be removed.
     pub(super) unforgotten: Vec<(OffsetKey, CommittedOffset)>,
@@ -120,25 +120,25 @@ impl GroupCoordinator {
         }
     }
 
-    /// Counts what its members hold together with those of other coordinators.
+    /// Makes the coordinator account for its members' memory in the shared `held`.
     #[must_use]
     pub fn counting_in(mut self, held: MemberMemory) -> Self {
         self.held = held;
         self
     }
 
-    /// Puts new settings in force.
+    /// Replaces the settings.
     pub fn set_settings(&mut self, settings: GroupSettings) {
         self.settings = settings;
     }
 
-    /// Takes a record of the log into the state: the only place where what is stored changes.
+    /// Applies a log record. This is the only place where persistent state changes.
     pub fn apply(&mut self, record: GroupRecord) {
         self.foreign.replaced_by(&record);
         match record {
             GroupRecord::Offset(key, Some(offset)) => {
                 let group = &key.group;
-                // offsets without a group are those of a simple consumer, which is an empty group
+                // Offsets without a group belong to a simple consumer, modelled as an empty group.
                 if !self.groups.contains_key(group) {
                     self.groups.insert(Arc::clone(group), Group::new(Arc::clone(group)));
                 }
@@ -156,7 +156,7 @@ impl GroupCoordinator {
                 if let Some(group) = self.groups.remove(&id) {
                     self.cancel_timers(&group);
                 }
-                // the log may name the group's offsets after its tombstone when it was rewritten
+                // After a log rewrite, the group's offsets and its tombstone may be out of order.
                 if self.offsets.of_group(&id).is_some() {
                     self.groups.insert(Arc::clone(&id), Group::new(id));
                 }
@@ -165,7 +165,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// The log is read to its end, `first..end` are its offsets: members get a session from now.
+    /// Finishes loading; `log` is the offset range of the log. Member sessions start now.
     pub fn on_loaded(&mut self, now: Tick, log: std::ops::Range<i64>, out: &mut Outputs) {
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in &ids {
@@ -190,24 +190,24 @@ impl GroupCoordinator {
             self.restart_session(now, id, member);
         }
         if members.len() > self.settings.max_size {
-            tracing::info!(group = %id, size = members.len(), "group is over capacity");
+            tracing::info!(group = %id, size = members.len(), "group exceeds its maximum size");
             self.prepare_rebalance(now, id, out);
         }
     }
 
-    /// Whether the log has been read.
+    /// Whether the log has been loaded.
     #[must_use]
     pub fn is_loaded(&self) -> bool {
         self.loaded
     }
 
-    /// Takes a call.
+    /// Handles a call.
     pub fn on_call(&mut self, now: Tick, call: Call, out: &mut Outputs) {
         self.admit(now, call, out);
         self.pump(now, out);
     }
 
-    /// Lets a call in, or parks it until its group's records are in the log.
+    /// Runs a call, or parks it until its group's pending records are written.
     pub(super) fn admit(&mut self, now: Tick, call: Call, out: &mut Outputs) {
         if !self.loaded {
             return self.await_log(now, call, out);
@@ -236,9 +236,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Time has passed: fires every timer that is due, unless one before it took it back.
+    /// Fires every due timer, unless an earlier one cancelled it.
     pub fn on_time(&mut self, now: Tick, out: &mut Outputs) {
-        // those that are armed meanwhile have their turn the next time
+        // Bound the loop: timers armed by these handlers fire on the next call.
         for _ in 0..self.timers.len() {
             let Some(timer) = self.timers.next_due(now.monotonic_ms) else { break };
             match timer {
@@ -265,7 +265,7 @@ impl GroupCoordinator {
         self.timers.next_deadline()
     }
 
-    /// Topics were deleted: offsets committed for them go.
+    /// Removes the offsets committed for deleted topics.
     pub fn on_topics_deleted(&mut self, now: Tick, topics: &Arc<[TopicName]>, out: &mut Outputs) {
         if self.loaded {
             self.forget_in_all_groups(now, topics, out);
@@ -300,7 +300,7 @@ pub(super) fn refuse(out: &mut Outputs, call: &Call, error: ResponseError) {
     reply(out, call.waiter, call.request.refusal(error));
 }
 
-/// A copy of some text for a response.
+/// Copies a string for use in a response.
 pub(super) fn wire_text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }

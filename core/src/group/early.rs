@@ -1,9 +1,9 @@
-//! What comes while the log is still being read.
+//! Defers calls that arrive while the log is still loading.
 //!
-//! Kafka refuses it with `COORDINATOR_LOAD_IN_PROGRESS`, and a client that has just created the
-//! offsets topic with its first request meets that answer when the machine is slow. Some clients
-//! give up on it (KafkaJS restarts its whole consumer), and a log is mostly read in milliseconds:
-//! here calls wait for a while before they are refused.
+//! Kafka rejects them with `COORDINATOR_LOAD_IN_PROGRESS`, which on a slow machine hits a client
+//! whose first request has just created the offsets topic. Some clients treat that as fatal
+//! (KafkaJS restarts its whole consumer), and loading usually takes milliseconds, so calls wait for
+//! a while before they are rejected.
 
 use std::sync::Arc;
 
@@ -13,28 +13,28 @@ use super::coordinator::{Timer, refuse};
 use super::{Call, GroupCoordinator, Outputs};
 use crate::base::{Tick, TimerId, TopicName};
 
-/// How long the first call waits, and what comes after it at most; then all are refused until the
-/// log has been read. Below the session timeout of any member, so that a heartbeat may wait too.
+/// The maximum wait, counted from the first deferred call; after that, all calls are rejected until
+/// the log is loaded. Below any member's session timeout, so that heartbeats can wait too.
 const PATIENCE_MS: u64 = 3_000;
 
-/// The most calls that wait.
+/// The maximum number of deferred calls.
 const MAX_WAITING: usize = 10_000;
 
-/// The calls and events that wait for the log.
+/// The calls and events that wait for the log to load.
 #[derive(Debug, Default)]
 pub(super) struct Early {
     calls: Vec<Call>,
-    /// Bounded by the topics there were.
+    /// The topics deleted meanwhile; bounded by the number of topics that existed.
     deleted: Vec<Arc<[TopicName]>>,
     timer: Option<TimerId>,
     out_of_patience: bool,
-    /// The log could not be read when that was last tried.
+    /// Whether the last attempt to read the log failed.
     unreadable: bool,
 }
 
 impl Early {
-    /// What clients are told: one that loads will serve soon, and its members are taken at their
-    /// word meanwhile. Nobody knows that of one whose log cannot be read.
+    /// The error for rejected calls. A loading coordinator will serve soon, and its members are
+    /// trusted meanwhile; that cannot be assumed if its log is unreadable.
     fn refusal(&self) -> ResponseError {
         match self.unreadable {
             true => ResponseError::CoordinatorNotAvailable,
@@ -44,7 +44,7 @@ impl Early {
 }
 
 impl GroupCoordinator {
-    /// Parks a call that comes before the log has been read, or refuses it.
+    /// Defers or rejects a call that arrives before the log is loaded.
     pub(super) fn await_log(&mut self, now: Tick, call: Call, out: &mut Outputs) {
         if self.early.out_of_patience || self.early.calls.len() >= MAX_WAITING {
             return refuse(out, &call, self.early.refusal());
@@ -56,12 +56,12 @@ impl GroupCoordinator {
         }
     }
 
-    /// Topics were deleted before all offsets committed for them are known.
+    /// Defers a topic deletion until all committed offsets are loaded.
     pub(super) fn await_log_to_forget(&mut self, topics: &Arc<[TopicName]>) {
         self.early.deleted.push(Arc::clone(topics));
     }
 
-    /// Reading takes long: who waits is told.
+    /// Rejects the deferred calls because loading takes too long.
     pub(super) fn loading_takes_long(&mut self, out: &mut Outputs) {
         self.early.timer = None;
         self.early.out_of_patience = true;
@@ -71,12 +71,12 @@ impl GroupCoordinator {
         }
     }
 
-    /// A part of the log could be read, or could not.
+    /// Records whether the last read of the log succeeded.
     pub fn on_log_read(&mut self, readable: bool) {
         self.early.unreadable = !readable;
     }
 
-    /// The log has been read: what waited happens, in its order.
+    /// Runs the deferred deletions and calls, in order, once the log is loaded.
     pub(super) fn resume_early(&mut self, now: Tick, out: &mut Outputs) {
         let Early { calls, deleted, timer, .. } = std::mem::take(&mut self.early);
         if let Some(timer) = timer {

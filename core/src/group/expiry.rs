@@ -1,4 +1,4 @@
-//! Offsets that nobody needs any more: expired (KIP-211), or of deleted topics.
+//! Removes offsets that have expired (KIP-211) or belong to deleted topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ impl GroupCoordinator {
         self.forget_again();
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
-            // a group that is just being written to is looked at next time
+            // A group with pending writes is checked next time.
             if !self.appends.is_busy(&id) {
                 self.expire_group(now, &id);
             }
@@ -29,7 +29,7 @@ impl GroupCoordinator {
         let Some(group) = self.groups.get(id) else { return };
         let (mut records, all) = self.expired(now, group);
         let unused = group.is(GroupState::Empty) && group.pending_join.is_empty();
-        // members of another kind of group are not known here
+        // A group of an unsupported type may have members that are unknown here.
         let delete = all && unused && !self.foreign.has(id);
         if delete {
             records.push(GroupRecord::Group(Arc::clone(id), None));
@@ -38,14 +38,14 @@ impl GroupCoordinator {
             return;
         }
         tracing::info!(group = %id, offsets = records.len() - usize::from(delete), delete,
-            "expired offsets are removed");
+            "removing expired offsets");
         self.append(id, records, Then::Nothing);
         if delete {
             self.appends.seal(id);
         }
     }
 
-    /// Tombstones for the expired offsets, and whether nothing else is left.
+    /// Returns tombstones for the expired offsets, and whether all offsets expired.
     fn expired(&self, now: Tick, group: &Group) -> (Vec<GroupRecord>, bool) {
         let Some(topics) = self.offsets.of_group(&group.id) else { return (Vec::new(), true) };
         let Some(rule) = ExpiryRule::of(group) else { return (Vec::new(), false) };
@@ -65,7 +65,7 @@ impl GroupCoordinator {
         (records, all)
     }
 
-    /// Topics were deleted: their offsets go, whatever the group does.
+    /// Removes the group's offsets for deleted topics, regardless of the group state.
     pub(super) fn forget_topics(&mut self, id: &GroupId, topics: &[TopicName]) {
         let Some(offsets) = self.offsets.of_group(id) else { return };
         let gone = topics.iter().filter_map(|topic| offsets.get_key_value(topic));
@@ -86,7 +86,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Offsets of deleted topics could not be removed, and nobody else would do it.
+    /// Schedules a retry for offsets of deleted topics whose removal failed.
     pub(super) fn forget_later(&mut self, keys: Vec<OffsetKey>) {
         let left = keys.into_iter().filter_map(|key| {
             let offset = self.offsets.get(&key)?.clone();
@@ -95,8 +95,8 @@ impl GroupCoordinator {
         self.unforgotten.extend(left);
     }
 
-    /// Tries again to remove them, but for those that were committed anew: a topic may have been
-    /// made again under its name.
+    /// Retries failed removals, except for offsets committed again since: the topic may have been
+    /// recreated under the same name.
     fn forget_again(&mut self) {
         let mut groups: BTreeMap<GroupId, Vec<OffsetKey>> = BTreeMap::new();
         for (key, offset) in std::mem::take(&mut self.unforgotten) {
@@ -112,11 +112,11 @@ impl GroupCoordinator {
     }
 }
 
-/// From when on the retention of a group's offsets counts.
+/// When the retention period of a group's offsets starts.
 enum ExpiryRule {
-    /// From when the group lost its last member; if that is not known, from the commit.
+    /// When the group became empty; if that time is unknown, at the commit.
     Emptied(Option<i64>),
-    /// From the commit: simple consumers, and topics a living group no longer reads.
+    /// At the commit: for simple consumers, and for topics an active group no longer subscribes to.
     Committed,
 }
 
@@ -133,7 +133,7 @@ impl ExpiryRule {
     }
 
     fn is_expired(&self, offset: &CommittedOffset, now_ms: i64, retention_ms: i64) -> bool {
-        // a time of expiry that old clients gave counts on its own
+        // An explicit expiry time from an old client overrides the retention.
         if let Some(expires) = offset.expire_timestamp {
             return now_ms >= expires;
         }

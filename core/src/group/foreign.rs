@@ -1,6 +1,6 @@
-//! Records of groups that this coordinator does not serve: consumer groups of KIP-848, share and
-//! streams groups, and whatever a later Kafka adds. A directory that a Kafka has written may hold
-//! them, and a Kafka may want them again, so they are kept as they are.
+//! Records of group types that this coordinator does not support: KIP-848 consumer groups, share
+//! and streams groups, and future types. A directory written by Kafka may contain them and Kafka
+//! may need them again, so they are preserved unchanged.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,10 +10,10 @@ use bytes::Bytes;
 
 use super::{EncodedRecord, GroupId, GroupRecord};
 
-/// Where a record stands: its group, if the key names one, and the key.
+/// A record's sort key: its group, if the key names one, and the raw key.
 pub(super) type ForeignKey = (Option<GroupId>, Bytes);
 
-/// The last value of each key.
+/// The latest value of each unsupported record, by key.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Foreign(BTreeMap<ForeignKey, Bytes>);
 
@@ -22,7 +22,7 @@ impl Foreign {
         self.0.len()
     }
 
-    /// Takes a record in; one without a value takes its key away.
+    /// Stores a record; a tombstone removes its key.
     pub(super) fn put(&mut self, record: EncodedRecord) {
         let key = (record.group(), record.key);
         match record.value {
@@ -31,7 +31,7 @@ impl Foreign {
         };
     }
 
-    /// A record that is understood takes the place of one with the same key that was not.
+    /// Drops the unsupported record, if any, that has the same key as the supported `record`.
     pub(super) fn replaced_by(&mut self, record: &GroupRecord) {
         if !self.0.is_empty()
             && let Some(key) = record.key()
@@ -45,7 +45,7 @@ impl Foreign {
         self.of_group(group).next().is_some()
     }
 
-    /// What removes all records of a group.
+    /// Returns tombstones for all records of a group.
     pub(super) fn tombstones(&self, group: &GroupId) -> Vec<GroupRecord> {
         let keys = self.of_group(group).cloned();
         keys.map(|key| GroupRecord::Unknown(EncodedRecord { key, value: None })).collect()
@@ -58,7 +58,7 @@ impl Foreign {
         all.map(|(key, _)| key).take_while(move |key| key.0 == wanted).map(|(_, key)| key)
     }
 
-    /// Every record behind `after`, in the order of the keys.
+    /// Iterates over the records after the key `after`, in key order.
     pub(super) fn after(
         &self,
         after: Option<&ForeignKey>,

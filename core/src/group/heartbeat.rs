@@ -1,4 +1,4 @@
-//! Sessions: a member that is silent for its session timeout is out.
+//! Member sessions: a member that sends no heartbeat within its session timeout is removed.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{GroupCoordinator, GroupId, GroupState, MemberId, Outputs, Response, 
 use crate::base::Tick;
 
 impl GroupCoordinator {
-    /// Heartbeat.
+    /// Handles Heartbeat.
     pub(super) fn heartbeat(
         &mut self,
         now: Tick,
@@ -46,7 +46,7 @@ impl GroupCoordinator {
                 self.restart_session(now, &id, &request.member_id);
                 Err(ResponseError::RebalanceInProgress)
             }
-            // consumers send heartbeats from the answer to their join on
+            // Consumers start sending heartbeats as soon as they get the JoinGroup response.
             GroupState::CompletingRebalance | GroupState::Stable => {
                 self.restart_session(now, &id, &request.member_id);
                 Ok(())
@@ -54,7 +54,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Gives a member its whole session again.
+    /// Restarts a member's session timeout.
     pub(super) fn restart_session(&mut self, now: Tick, id: &GroupId, member: &str) {
         let state = self.groups.get(id).and_then(|group| group.members.get(member));
         if let Some(timeout) = state.map(|member| member.session_timeout_ms) {
@@ -73,7 +73,7 @@ impl GroupCoordinator {
         member.timer = Some(self.timers.insert(deadline, timer));
     }
 
-    /// A session is over.
+    /// Handles the expiry of a member's session.
     pub(super) fn session_expired(
         &mut self,
         now: Tick,
@@ -83,7 +83,7 @@ impl GroupCoordinator {
     ) {
         let Some(group) = self.groups.get_mut(id) else { return };
         if group.pending_join.remove(member).is_some() {
-            tracing::debug!(group = %id, member = %member, "member never came back with its id");
+            tracing::debug!(group = %id, member = %member, "pending member did not rejoin with its id");
             if group.is(GroupState::PreparingRebalance) && group.has_all_joined() {
                 self.complete_join(now, id, out);
             }
@@ -94,7 +94,7 @@ impl GroupCoordinator {
         if state.has_satisfied_heartbeat() {
             return;
         }
-        self.happened(id, member, "sent no heartbeat in time");
+        self.happened(id, member, "hit its session timeout");
         self.remove_member(id, member, out);
         let Some(group) = self.groups.get(id) else { return };
         match group.state {
@@ -108,7 +108,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Takes a member out; a join it waits for fails, so that a living client tries again.
+    /// Removes a member and fails its pending join, so that a live client retries.
     pub(super) fn remove_member(&mut self, id: &GroupId, member: &str, out: &mut Outputs) {
         let Some(removed) = self.drop_member(id, member) else { return };
         if let Some(waiter) = removed.awaiting_join {

@@ -1,7 +1,7 @@
-//! What members hold in memory, counted over all groups of a broker, and given back when they go.
+//! Accounts for the memory used by the members of all groups on a broker.
 //!
-//! Kafka sets no limit: it keeps whatever a member says of itself until its session is over, which
-//! may take half an hour. Here there is one, far above what honest members bring.
+//! Kafka has no such limit: it keeps a member's metadata until the session expires, which may take
+//! half an hour. The limit here is far above what legitimate members need.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,46 +10,46 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use super::GroupId;
 use crate::base::Tick;
 
-/// The most that all members of a broker's groups may hold: a million of ordinary ones.
+/// The maximum bytes for all group members on a broker: enough for a million typical members.
 const MOST: usize = 512 << 20;
 
-/// Members that hold more than this get no more than half of it together, so that a few large ones
-/// do not keep the many small ones out.
+/// Members above this size are only admitted up to half the limit, so that a few large members
+/// cannot lock out many small ones.
 pub(super) const LARGE: usize = 16 << 10;
 
-/// Counts what members hold. Clones count together.
+/// Tracks the memory used by members. Clones share the counter.
 #[derive(Clone, Debug, Default)]
 pub struct MemberMemory {
     held: Arc<AtomicUsize>,
-    /// When it was last said that there is no room.
+    /// The minute in which the limit was last logged.
     said: Arc<AtomicU64>,
 }
 
 impl MemberMemory {
-    /// Whether somebody who holds `before` may hold `after`.
+    /// Whether a member may grow from `before` to `after` bytes.
     pub(super) fn allows(&self, before: usize, after: usize) -> bool {
         let limit = if after > LARGE { MOST / 2 } else { MOST };
         let grown = after.saturating_sub(before);
         grown == 0 || self.held.load(Ordering::Relaxed).saturating_add(grown) <= limit
     }
 
-    /// Says that a member is refused, once in a minute.
+    /// Logs that a member was rejected, at most once a minute.
     pub(super) fn say_full(&self, now: Tick, group: &GroupId, size: usize) {
         let minute = now.monotonic_ms / 60_000 + 1;
         if self.said.swap(minute, Ordering::Relaxed) != minute {
             let held = self.held.load(Ordering::Relaxed);
-            tracing::warn!(group = %group, size, held, "a member brings more than can be held");
+            tracing::warn!(group = %group, size, held, "rejecting group member: member memory limit exceeded");
         }
     }
 
-    /// Notes that somebody holds so many bytes, until the share is dropped.
+    /// Accounts for `bytes` until the returned reservation is dropped.
     pub(super) fn take(&self, bytes: usize) -> Share {
         self.held.fetch_add(bytes, Ordering::Relaxed);
         Share { of: Some(self.clone()), bytes }
     }
 }
 
-/// What one member holds.
+/// The memory accounted to one member.
 #[derive(Default)]
 pub(super) struct Share {
     of: Option<MemberMemory>,
@@ -63,7 +63,7 @@ impl Share {
 }
 
 impl Clone for Share {
-    /// The copy is counted, too.
+    /// The clone reserves the same amount again.
     fn clone(&self) -> Self {
         self.of.as_ref().map_or_else(Self::default, |of| of.take(self.bytes))
     }

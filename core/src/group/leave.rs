@@ -1,4 +1,4 @@
-//! Leaving a group: by oneself, or by an administrator's word (KIP-345: by static name).
+//! Leaving a group, at the member's own request or an administrator's (KIP-345: by instance id).
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{GroupCoordinator, GroupId, GroupState, Outputs, Response, Waiter};
 use crate::base::Tick;
 
 impl GroupCoordinator {
-    /// LeaveGroup.
+    /// Handles LeaveGroup.
     pub(super) fn leave(
         &mut self,
         now: Tick,
@@ -44,7 +44,7 @@ impl GroupCoordinator {
         }
         let answer = Response::Leave(LeaveGroupResponse::default().with_members(answers));
         match self.appends.queued() > queued {
-            // the last member left: that is said when it is stored
+            // The last member left: respond once the empty group is stored.
             true => self.reply_with_last(waiter, answer),
             false => reply(out, waiter, answer),
         }
@@ -69,7 +69,7 @@ impl GroupCoordinator {
         let group = self.groups.get(id).ok_or(ResponseError::UnknownMemberId)?;
         let instance = leaving.group_instance_id.as_deref();
         let member = match leaving.member_id.as_str() {
-            // an administrator knows static members by their name only
+            // An administrator identifies a static member by its instance id only.
             "" => {
                 let owner = instance.and_then(|instance| group.static_members.get(instance));
                 Arc::clone(owner.ok_or(ResponseError::UnknownMemberId)?)
@@ -81,7 +81,7 @@ impl GroupCoordinator {
                 Arc::from(member)
             }
         };
-        let reason = leaving.reason.as_deref().unwrap_or("it gave no reason");
+        let reason = leaving.reason.as_deref().unwrap_or("no reason given");
         self.happened(id, &member, &format!("left: {reason}"));
         self.remove_member(id, &member, out);
         Ok(())

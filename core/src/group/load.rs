@@ -1,8 +1,8 @@
-//! Reading the log: every batch, in order, into the state. Later records of a key win, which
+//! Loads the offsets log by replaying every batch in order. The last record for a key wins, which
 //! compacts the log in memory.
 //!
-//! What cannot be read is left out, a record or a batch at a time, and named: the groups beside it
-//! live on. A coordinator that gave up on its log would take all of them away for good.
+//! Unreadable records and batches are skipped and reported, so that the other groups survive.
+//! Failing the whole load would make all of them permanently unavailable.
 
 use std::fmt;
 
@@ -12,14 +12,14 @@ use super::{GroupCoordinator, GroupRecord, RecordError};
 use crate::base::Offset;
 use crate::record::{self, Batch, BatchIter, RecordIter, ValidationRules, verify_crc};
 
-/// Why something in the log is left out.
+/// Why part of the log was skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreadable {
-    /// The batch is damaged, or what is left of it.
+    /// The batch, or the rest of it, is corrupt.
     Batch(record::RecordError),
-    /// The record is none of the offsets topic.
+    /// The record is not a valid record of the offsets topic.
     Record(RecordError),
-    /// The record has no key, which says what it is about.
+    /// The record has no key, so its type is unknown.
     NoKey,
 }
 
@@ -35,12 +35,12 @@ impl fmt::Display for Unreadable {
 
 impl std::error::Error for Unreadable {}
 
-/// What was read of a part of the log.
+/// The result of loading a chunk of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedPart {
-    /// Where to read on; where the part began if not even one batch of it is whole.
+    /// The offset to continue from; unchanged if the chunk had no complete batch.
     pub next: Offset,
-    /// What was left out: a record, or the rest of the batch from this offset on.
+    /// The skipped data: a record, or the rest of a batch from this offset on.
     pub skipped: Vec<(Offset, Unreadable)>,
 }
 
@@ -51,14 +51,14 @@ impl GroupCoordinator {
         for batch in BatchIter::new(bytes) {
             let batch = match batch {
                 Ok(batch) => batch,
-                // a read ends where its budget ends
+                // A read may end in the middle of a batch, at its size limit.
                 Err(record::RecordError::Truncated { .. }) => break,
                 Err(error) => {
                     part.skipped.push((part.next, Unreadable::Batch(error)));
                     break;
                 }
             };
-            // a batch that claims to lie further back would be read again and again
+            // Always advance: a batch with a lower offset would otherwise be read forever.
             let next = batch.header.next_offset().max(part.next.plus(1));
             if !batch.header.is_control() {
                 self.load_batch(&batch, &mut part.skipped);
@@ -71,7 +71,7 @@ impl GroupCoordinator {
     fn load_batch(&mut self, batch: &Batch<'_>, skipped: &mut Vec<(Offset, Unreadable)>) {
         let mut at = batch.header.base_offset;
         let section = verify_crc(batch.bytes).and_then(|()| {
-            // whatever was taken can be read again
+            // Use the limit of the append path, so that every accepted batch can be loaded.
             let limit = ValidationRules::default().decompressed_limit;
             record::decompress(batch.header.compression()?, batch.payload(), limit)
         });
@@ -97,7 +97,7 @@ impl GroupCoordinator {
 fn read(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRecord, Unreadable> {
     let key = key.ok_or(Unreadable::NoKey)?;
     match GroupRecord::decode(key, value) {
-        // a later Kafka wrote it
+        // The record was written by a newer Kafka version.
         Err(RecordError::UnknownVersion(_)) => Ok(GroupRecord::unknown(key, value)),
         other => other.map_err(Unreadable::Record),
     }

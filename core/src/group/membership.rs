@@ -1,4 +1,4 @@
-//! Joining a group: new members, members that come back, static members that are replaced.
+//! JoinGroup: new members, rejoining members and the replacement of static members.
 
 use std::sync::Arc;
 
@@ -19,24 +19,24 @@ use super::{
 };
 use crate::base::{HashSet, Tick};
 
-/// How long the join of a member that does not know its id may take: it can send no heartbeats, and
-/// one that has gone must not stay forever (Kafka: `classicGroupNewMemberJoinTimeoutMs`).
+/// The join timeout for a member that does not know its id yet. It cannot send heartbeats, and must
+/// not stay forever if it is dead (Kafka: `classicGroupNewMemberJoinTimeoutMs`).
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1_000;
 
-/// The longest text the log can hold is 32,767 bytes; ids are made of a text and a UUID.
+/// The maximum string length. The log format allows 32,767 bytes, and ids append a UUID.
 const LONGEST_TEXT: usize = 32_000;
 
-/// So many characters of a client's name go into the ids of its members. Kafka takes all, and an id
-/// is in every request and record of a member.
+/// The maximum number of characters of a client id used in a member id. Kafka has no limit, but the
+/// member id is part of each of the member's requests and records.
 const LONGEST_NAME: usize = 255;
 
-/// From this version on a dynamic member must join with an id it was given (KIP-394).
+/// The first version in which a dynamic member must join with an assigned id (KIP-394).
 const NEEDS_MEMBER_ID: i16 = 4;
 
-/// From this version on a leader can be told that the assignment stays (KIP-814).
+/// The first version in which the leader can be told to skip the assignment (KIP-814).
 const CAN_SKIP_ASSIGNMENT: i16 = 9;
 
-/// One join, unpacked.
+/// A parsed JoinGroup request.
 pub(super) struct Joining {
     caller: Caller,
     group: GroupId,
@@ -44,12 +44,12 @@ pub(super) struct Joining {
     instance: Option<Arc<str>>,
     protocol_type: Arc<str>,
     protocols: Vec<Protocol>,
-    /// For a rebalance, for a session.
+    /// The rebalance timeout and the session timeout.
     timeouts: (i32, i32),
     waiter: Waiter,
 }
 
-/// A static member whose new id is on its way into the log.
+/// A static member replacement whose new member id is being written to the log.
 #[derive(Clone, Debug)]
 pub(super) struct Replacement {
     instance: Arc<str>,
@@ -62,7 +62,7 @@ pub(super) struct Replacement {
 }
 
 impl GroupCoordinator {
-    /// JoinGroup.
+    /// Handles JoinGroup.
     pub(super) fn join(
         &mut self,
         now: Tick,
@@ -100,7 +100,7 @@ impl GroupCoordinator {
             self.join_existing(now, joining, out);
         }
         if is_new && !self.appends.is_busy(&group) {
-            // the group exists from here on, as in Kafka, even if its member never comes back
+            // As in Kafka, the group exists from here on, even if the member never rejoins.
             let record = GroupRecord::Group(Arc::clone(&group), Some(GroupMetadata::empty(now)));
             self.append(&group, vec![record], Then::Nothing);
             if self.groups.get(&group).is_some_and(|group| !group.is_joined_by_anyone()) {
@@ -145,7 +145,7 @@ impl GroupCoordinator {
     fn join_existing(&mut self, now: Tick, joining: Joining, out: &mut Outputs) {
         let Some(group) = self.groups.get(&joining.group) else { return };
         if group.pending_join.contains_key(&joining.member) {
-            // a static member is never asked to come back with an id
+            // A static member is never asked to rejoin with an assigned id.
             return match joining.instance {
                 Some(_) => {
                     let error = ResponseError::UnknownServerError;
@@ -163,12 +163,12 @@ impl GroupCoordinator {
         let leads = group.is_leader(&joining.member);
         match group.state {
             GroupState::PreparingRebalance => self.update_member(now, joining, out),
-            // it may not have received the answer to its last join
+            // The member may have missed the response to its last join.
             GroupState::CompletingRebalance if unchanged => {
                 let answer = group.joined(&joining.member, leads);
                 reply(out, joining.waiter, Response::Join(answer));
             }
-            // a leader that joins again wants a new assignment
+            // Only followers get the current state: a rejoining leader triggers a rebalance.
             GroupState::Stable if unchanged && !leads => {
                 let answer = group.joined(&joining.member, false);
                 reply(out, joining.waiter, Response::Join(answer));
@@ -204,7 +204,7 @@ impl GroupCoordinator {
     fn update_member(&mut self, now: Tick, joining: Joining, out: &mut Outputs) {
         let Joining { group: id, member, protocols, timeouts, waiter, .. } = joining;
         if self.groups.get(&id).is_some_and(|group| !group.is(GroupState::PreparingRebalance)) {
-            self.happened(&id, &member, "joined again");
+            self.happened(&id, &member, "rejoined");
         }
         let Some(group) = self.groups.get_mut(&id) else { return };
         if let Some(stale) = group.update(&member, protocols, timeouts, Some(waiter)) {
@@ -214,7 +214,8 @@ impl GroupCoordinator {
         self.rebalance_or_complete(now, &id, out);
     }
 
-    /// A static member came back without its id: a new id takes the old one's place (KIP-345).
+    /// Handles a static member that rejoins without its member id: a new id replaces the old one
+    /// (KIP-345).
     fn replace_static(&mut self, now: Tick, joining: Joining, old_id: MemberId, out: &mut Outputs) {
         let id = Arc::clone(&joining.group);
         let new_id = Arc::clone(&joining.member);
@@ -232,7 +233,7 @@ impl GroupCoordinator {
         let Some(group) = self.groups.get_mut(&id) else { return };
         let state = group.state;
         tracing::debug!(group = %id, instance = %instance, old = %old_id, new = %new_id,
-            "static member is replaced");
+            "static member replaced");
         self.set_session(now, &id, &new_id, old_timeouts.1);
         match state {
             GroupState::Stable if same_protocol => {
@@ -251,7 +252,7 @@ impl GroupCoordinator {
                 self.append(&id, vec![record], Then::Replaced(change));
             }
             GroupState::Stable => self.rebalance_or_complete(now, &id, out),
-            // the leader may have the old id in its assignment already
+            // The leader may already have used the old id in its assignment.
             GroupState::CompletingRebalance => self.prepare_rebalance(now, &id, out),
             GroupState::PreparingRebalance | GroupState::Empty | GroupState::Dead => {
                 self.maybe_complete_join(now, &id, out);
@@ -259,7 +260,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// The new id of a static member is in the log, or could not be put there.
+    /// Completes a static member replacement once its write has succeeded or failed.
     pub(super) fn static_member_stored(
         &mut self,
         now: Tick,
@@ -276,7 +277,7 @@ impl GroupCoordinator {
             if skips {
                 answer.skip_assignment = leads;
             } else {
-                // an old client must not think that it leads: it would assign anew
+                // An old client must not see itself as the leader, or it would reassign.
                 answer.leader = wire_text(change.old_leader.as_deref().unwrap_or_default());
             }
             let waiter = group.take_join(&change.new_id).unwrap_or(Waiter::NOBODY);
@@ -293,7 +294,7 @@ impl GroupCoordinator {
         self.restart_session(now, id, &change.old_id);
     }
 
-    /// Counts what a member holds, now that it has changed.
+    /// Updates the memory accounting for a member that has changed.
     pub(super) fn count_member(&mut self, id: &GroupId, member: &str) {
         let member = self.groups.get_mut(id).and_then(|group| group.members.get_mut(member));
         if let Some(member) = member {
@@ -301,7 +302,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Takes a member out, known or pending, and stops its session.
+    /// Removes a full or pending member and cancels its session timer.
     pub(super) fn drop_member(&mut self, id: &GroupId, member: &str) -> Option<Member> {
         let group = self.groups.get_mut(id)?;
         let pending = group.pending_join.remove(member).flatten();
@@ -317,18 +318,18 @@ impl GroupCoordinator {
 impl Joining {
     fn new(caller: &Caller, request: JoinGroupRequest, waiter: Waiter) -> Self {
         let session = request.session_timeout_ms;
-        // version 0 has one timeout for both
+        // Version 0 has no rebalance timeout and uses the session timeout for both.
         let rebalance = match request.rebalance_timeout_ms {
             -1 => session,
             timeout => timeout,
         };
-        // a strategy that is named twice would count as the word of two members
+        // Drop duplicate protocols, which would count as the support of two members.
         let mut named = HashSet::default();
         let protocols =
             request.protocols.iter().filter(|protocol| named.insert(protocol.name.as_str()));
         let protocols = protocols.map(|protocol| Protocol {
             name: Arc::from(protocol.name.as_str()),
-            // copied: a member outlives the frame its join came in
+            // Copy the bytes: the member outlives the request frame.
             metadata: Bytes::copy_from_slice(&protocol.metadata),
         });
         Self {
@@ -350,7 +351,7 @@ impl Joining {
         Arc::from(format!("{name}-{}", self.caller.fresh_id))
     }
 
-    /// What its member will hold in memory.
+    /// The memory that the member will use, in bytes.
     fn size(&self) -> usize {
         let texts = [&self.member, &self.caller.client_id, &self.caller.client_host];
         let texts = texts.into_iter().chain(&self.instance).map(|text| text.len());
@@ -377,7 +378,7 @@ impl Joining {
 }
 
 impl Group {
-    /// Whether this is a member, and not one whose static name another has taken.
+    /// Checks that the member exists and that no other member has taken over its instance id.
     pub(super) fn check_member(
         &self,
         member: &str,
@@ -396,7 +397,7 @@ impl Group {
         }
     }
 
-    /// The answer to a join that succeeded in the current generation.
+    /// Builds the successful JoinGroup response for the current generation.
     pub(super) fn joined(&self, member: &str, with_members: bool) -> JoinGroupResponse {
         let members = self.members.values().filter(|_| with_members);
         let members = members.map(|member| {
@@ -414,8 +415,8 @@ impl Group {
             .with_members(members.collect())
     }
 
-    /// Gives a static member another id; whoever waits under the old one is fenced. Gives back the
-    /// member as it was.
+    /// Changes a static member's id and fences requests waiting under the old id. Returns the old
+    /// member.
     fn rename_static(
         &mut self,
         instance: &Arc<str>,
@@ -451,7 +452,7 @@ impl Group {
 }
 
 impl GroupMetadata {
-    /// A group that exists and has had no members yet.
+    /// The metadata of a new group that has had no members yet.
     fn empty(now: Tick) -> Self {
         Self {
             protocol_type: Arc::from(""),
@@ -464,7 +465,7 @@ impl GroupMetadata {
     }
 }
 
-/// Whether what a member brings can be held, and stored with what the others have.
+/// Whether the member fits in the memory limit, and in the group's record with the other members.
 fn has_room(held: &MemberMemory, group: &Group, joining: &Joining) -> bool {
     let of = |member: &Member| member.share.bytes();
     let (before, after) = (group.members.get(&joining.member).map_or(0, of), joining.size());
@@ -475,12 +476,12 @@ fn has_room(held: &MemberMemory, group: &Group, joining: &Joining) -> bool {
         })
 }
 
-/// Whether there is room for this member (Kafka: `acceptJoiningMember`).
+/// Whether the group size limit admits this member (Kafka: `acceptJoiningMember`).
 fn accepts(group: &Group, member: &str, max_size: usize) -> bool {
     let known = group.members.get(member);
     match group.state {
         GroupState::Empty | GroupState::Dead => true,
-        // counts who has joined, so that the last to come back are the ones without a place
+        // Count only members that have rejoined, so that the last to rejoin are the ones rejected.
         GroupState::PreparingRebalance => {
             known.is_some_and(|member| member.awaiting_join.is_some()) || group.joined < max_size
         }
@@ -490,7 +491,7 @@ fn accepts(group: &Group, member: &str, max_size: usize) -> bool {
     }
 }
 
-/// The answer to a join that did not succeed.
+/// Builds a JoinGroup error response.
 pub(super) fn join_error(member: &str, error: ResponseError) -> JoinGroupResponse {
     JoinGroupResponse::default()
         .with_error_code(error.code())

@@ -1,17 +1,17 @@
 //! Consumer groups: membership, rebalance, offsets and expiry.
 //!
-//! A [`GroupCoordinator`] is the machine behind one partition of `__consumer_offsets` (Kafka's
-//! `GroupCoordinatorShard`). Calls come in with a [`Waiter`]; answers, appends to the partition
+//! A [`GroupCoordinator`] is the state machine for one partition of `__consumer_offsets` (Kafka's
+//! `GroupCoordinatorShard`). Calls come in with a [`Waiter`]; responses, appends to the partition
 //! and timers go out as [`Output`]s.
 //!
-//! *What is stored* is changed by [`GroupCoordinator::apply`] only, after the record is in the log:
-//! while loading, and for each append that succeeded. At most one append is under way; what is
-//! decided meanwhile is queued and goes with the next, so that records are applied in the order of
-//! the log. A call that must see everything stored (deletions, a stable fetch) waits until its
-//! group has nothing queued, and everything waits while its group is being deleted.
+//! *Persistent state* is only changed by [`GroupCoordinator::apply`], once the record is in the
+//! log: during loading and after each successful append. At most one append is in flight; later
+//! records are queued for the next one, so they are applied in log order. A call that must see all
+//! writes (a deletion, a stable fetch) waits until its group has nothing queued, and every call
+//! waits while its group is being deleted.
 //!
-//! *What is not stored* (who is joining, who waits, heartbeats) changes at once, as in Kafka:
-//! a new coordinator starts from the last stored generation and its members.
+//! *Volatile state* (joining members, waiters, heartbeats) changes immediately, as in Kafka: a new
+//! coordinator starts from the last stored generation and its members.
 
 mod admin;
 mod append;

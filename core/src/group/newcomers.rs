@@ -1,6 +1,6 @@
-//! Members that were given an id and have to join with it (KIP-394). Most come back at once; those
-//! that never do are waited for, but only the latest of them. Groups that were only joined by
-//! somebody who was refused count with them.
+//! Pending members, which were assigned an id and must rejoin with it (KIP-394). Most rejoin at
+//! once; of those that never do, only the most recent are kept. Groups created by a rejected join
+//! count towards the same limit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use super::rebalance::millis;
 use super::{GroupCoordinator, GroupId, GroupState, MemberId, Outputs};
 use crate::base::Tick;
 
-/// The most that one coordinator waits for.
+/// The maximum number of pending members per coordinator.
 const MOST: usize = 10_000;
 
-/// The most bytes that their ids and the names of their groups may take.
+/// The maximum total size of their member ids and group ids, in bytes.
 const MOST_BYTES: usize = 16 << 20;
 
-/// Who was given an id, oldest first. Who has joined since still stands here: it costs little, and
-/// goes out with the others.
+/// The members that were assigned an id, oldest first. Members that have since joined stay in the
+/// queue: they cost little and are evicted in turn.
 #[derive(Debug, Default)]
 pub(super) struct Newcomers {
     queue: VecDeque<(GroupId, MemberId)>,
@@ -30,7 +30,7 @@ impl Newcomers {
         self.queue.push_back((Arc::clone(group), Arc::clone(member)));
     }
 
-    /// The oldest, if there are too many.
+    /// Pops the oldest entry if a limit is exceeded.
     fn excess(&mut self) -> Option<(GroupId, MemberId)> {
         if self.queue.len() <= MOST && self.bytes <= MOST_BYTES {
             return None;
@@ -42,7 +42,7 @@ impl Newcomers {
 }
 
 impl GroupCoordinator {
-    /// Waits for a member to come back with the id it was given.
+    /// Adds a pending member, which must rejoin with its assigned id.
     pub(super) fn expect(
         &mut self,
         now: Tick,
@@ -60,7 +60,7 @@ impl GroupCoordinator {
         self.forget_excess(now, out);
     }
 
-    /// A group was made for somebody who was refused.
+    /// Tracks a group that was created by a rejected join.
     pub(super) fn note_refused(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         self.newcomers.push(id, &MemberId::from(""));
         self.forget_excess(now, out);
@@ -72,7 +72,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Others came after it. If it does come back it is told to begin anew.
+    /// Evicts a pending member to make space for newer ones. If it does rejoin, it must start over.
     fn expect_no_more(&mut self, now: Tick, id: &GroupId, member: &MemberId, out: &mut Outputs) {
         let Some(group) = self.groups.get_mut(id) else { return };
         match group.pending_join.remove(member) {
@@ -80,15 +80,15 @@ impl GroupCoordinator {
                 if let Some(timer) = timer {
                     self.timers.cancel(timer);
                 }
-                tracing::debug!(group = %id, member = %member, "member is not waited for any more");
+                tracing::debug!(group = %id, member = %member, "pending member evicted");
             }
-            // A client without an id was refused, and so never waited for.
+            // The entry is for a rejected join, which never had a pending member.
             None if member.is_empty() => {}
             None => return,
         }
         match group.state {
             GroupState::PreparingRebalance => self.maybe_complete_join(now, id, out),
-            // The group was made for this member alone.
+            // The group was created only for this member.
             GroupState::Empty if !self.appends.is_busy(id) => self.expire_group(now, id),
             _ => {}
         }

@@ -30,14 +30,14 @@ use super::{
 };
 use crate::base::{Bug, Tick, TopicId, TopicName};
 
-/// From this version on a client is told when its group does not exist.
+/// The first version that returns GROUP_ID_NOT_FOUND for an unknown group.
 const KNOWS_GROUP_ID_NOT_FOUND: i16 = 9;
 
-/// The most that one commit may write. Every record names its group and topic anew, so a small
-/// request can ask for much; 100,000 partitions with long names are far below this.
+/// The maximum bytes that one commit may write. Every record repeats the group and topic names, so
+/// a small request can cause a large write; 100,000 partitions with long names are far below this.
 const LARGEST_COMMIT: usize = 256 << 20;
 
-/// The longest text of an offset that has a time of expiry, which an older format holds.
+/// The maximum metadata length of an offset with an expiry time, which uses an older format.
 const LONGEST_EXPIRING: usize = i16::MAX as usize;
 
 /// The offsets of one group, by topic and partition.
@@ -88,7 +88,7 @@ impl Offsets {
         concerned.map(|(group, _)| Arc::clone(group)).collect()
     }
 
-    /// Every offset behind `after` in the order of the keys.
+    /// Iterates over the offsets after the key `after`, in key order.
     pub(super) fn after(
         &self,
         after: Option<&OffsetKey>,
@@ -109,7 +109,7 @@ impl Offsets {
 }
 
 impl GroupCoordinator {
-    /// OffsetCommit.
+    /// Handles OffsetCommit.
     pub(super) fn commit(
         &mut self,
         now: Tick,
@@ -122,7 +122,7 @@ impl GroupCoordinator {
             return reply(out, waiter, Response::Commit(commit_refusal(request, error)));
         }
         let id: GroupId = Arc::from(request.group_id.as_str());
-        // a commit proves that the member lives
+        // A commit counts as a heartbeat.
         self.restart_session(now, &id, &request.member_id);
         let mut records = Vec::new();
         let mut answer = OffsetCommitResponse::default();
@@ -135,7 +135,7 @@ impl GroupCoordinator {
                 let index = partition.partition_index;
                 let part = OffsetCommitResponsePartition::default().with_partition_index(index);
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
-                // Kafka counts the UTF-16 units of a Java string
+                // Kafka measures the length in UTF-16 code units, as a Java string.
                 if metadata.encode_utf16().count() > self.settings.offset_metadata_max_bytes
                     || expires.is_some() && metadata.len() > LONGEST_EXPIRING
                 {
@@ -183,7 +183,7 @@ impl GroupCoordinator {
         }
         let Some(group) = self.groups.get(request.group_id.as_str()) else {
             return match (generation < 0, caller.version >= KNOWS_GROUP_ID_NOT_FOUND) {
-                // an admin client or a consumer that assigns itself: a simple group appears
+                // An admin client or a manually assigned consumer creates a simple group.
                 (true, _) => Ok(()),
                 (false, true) => Err(ResponseError::GroupIdNotFound),
                 (false, false) => Err(ResponseError::IllegalGeneration),
@@ -206,7 +206,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// OffsetFetch of one group.
+    /// Handles OffsetFetch for one group.
     pub(super) fn fetch(
         &self,
         request: &OffsetFetchRequestGroup,
@@ -246,7 +246,7 @@ impl GroupCoordinator {
         reply(out, waiter, Response::Fetch(answer));
     }
 
-    /// OffsetDelete.
+    /// Handles OffsetDelete.
     pub(super) fn delete_offsets(
         &mut self,
         request: &OffsetDeleteRequest,
@@ -294,7 +294,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Not every tombstone of a deletion is in the log: what is still there says so.
+    /// Sets `error` on the partitions whose offsets still exist after a partly failed deletion.
     pub(super) fn not_all_deleted(
         &self,
         group: &GroupId,
@@ -326,7 +326,7 @@ impl GroupCoordinator {
 }
 
 impl CommittedOffset {
-    /// Whether it was committed for the topic with this id, and not for an older one of its name.
+    /// Whether the offset was committed for this topic id, not for an older topic of the same name.
     fn is_of(&self, topic_id: TopicId) -> bool {
         self.topic_id.is_nil() || topic_id.is_nil() || self.topic_id == topic_id
     }
@@ -362,13 +362,13 @@ fn fetched(index: i32, offset: Option<&CommittedOffset>) -> OffsetFetchResponseP
     }
 }
 
-/// The record that removes one offset.
+/// Returns the tombstone for one offset.
 pub(super) fn tombstone(group: &GroupId, topic: &TopicName, partition: i32) -> GroupRecord {
     let (group, topic) = (Arc::clone(group), Arc::clone(topic));
     GroupRecord::Offset(OffsetKey { group, topic, partition }, None)
 }
 
-/// The answer that refuses every partition of a commit.
+/// Builds a response that rejects every partition of a commit.
 pub(super) fn commit_refusal(
     request: &OffsetCommitRequest,
     error: ResponseError,

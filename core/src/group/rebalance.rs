@@ -1,4 +1,4 @@
-//! The join barrier: a rebalance starts, waits for the members, and completes.
+//! The join phase of a rebalance: it starts, waits for the members, and completes.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use super::{GroupCoordinator, GroupId, GroupRecord, GroupState, MemberId, Output
 use crate::base::{Tick, TimerId};
 
 impl GroupCoordinator {
-    /// Something about the members changed: rebalance, or see whether that was the last to join.
+    /// After a membership change, starts a rebalance or checks whether the current join is
+    /// complete.
     pub(super) fn rebalance_or_complete(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         let Some(group) = self.groups.get(id) else { return };
         if group.can_rebalance() {
@@ -21,7 +22,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Starts a rebalance. The first of an empty group waits a while for more members to come.
+    /// Starts a rebalance. For an empty group, it first waits a while for more members to join.
     pub(super) fn prepare_rebalance(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         let Some(group) = self.groups.get_mut(id) else { return };
         if group.is(GroupState::CompletingRebalance) {
@@ -31,7 +32,7 @@ impl GroupCoordinator {
         let Some(group) = self.groups.get_mut(id) else { return };
         let initial = group.is(GroupState::Empty);
         group.transition_to(now, GroupState::PreparingRebalance);
-        tracing::debug!(group = %id, generation = group.generation, "rebalance starts");
+        tracing::debug!(group = %id, generation = group.generation, "preparing rebalance");
         if initial {
             let rebalance_ms = millis(group.rebalance_timeout_ms());
             let delay_ms = millis(self.settings.initial_rebalance_delay_ms);
@@ -65,7 +66,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The initial delay is over: once more if members came meanwhile and time is left, or go on.
+    /// Extends the initial delay if members joined during it and time remains; otherwise completes
+    /// the join phase.
     pub(super) fn initial_delay_over(
         &mut self,
         now: Tick,
@@ -84,7 +86,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Completes the join phase if everybody is there; not while the initial delay runs.
+    /// Completes the join phase if all members have joined, except during the initial delay.
     pub(super) fn maybe_complete_join(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         let Some(group) = self.groups.get(id) else { return };
         let ready = group.is(GroupState::PreparingRebalance)
@@ -95,7 +97,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Starts the next generation with those who joined; dynamic members who did not are out.
+    /// Starts the next generation and removes the dynamic members that did not rejoin.
     pub(super) fn complete_join(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         self.set_join_timer(id, None);
         let Some(group) = self.groups.get(id) else { return };
@@ -103,12 +105,12 @@ impl GroupCoordinator {
         let missing = missing.filter(|m| m.instance_id.is_none());
         let missing: Vec<MemberId> = missing.map(|m| Arc::clone(&m.id)).collect();
         for member in missing {
-            self.happened(id, &member, "did not join again in time");
+            self.happened(id, &member, "did not rejoin within the rebalance timeout");
             self.drop_member(id, &member);
         }
         let Some(group) = self.groups.get_mut(id) else { return };
         if !group.elect_joined_leader() && !group.members.is_empty() {
-            // only static members are left and none has joined: wait for their sessions to end
+            // Only static members remain and none has joined: wait for their sessions to expire.
             return self.wait_for_joins(now, id);
         }
         group.init_next_generation(now);
@@ -120,7 +122,7 @@ impl GroupCoordinator {
             return self.append(id, vec![record], Then::Nothing);
         }
         let (generation, size) = (group.generation, group.members.len());
-        tracing::debug!(group = %id, generation, size, "generation starts");
+        tracing::debug!(group = %id, generation, size, "new generation started");
         self.answer_joins(now, id, out);
         self.wait_for_syncs(now, id);
     }
@@ -143,7 +145,7 @@ impl GroupCoordinator {
     }
 }
 
-/// A timeout as the timers count it.
+/// Converts a timeout to unsigned milliseconds; negative values become 0.
 pub(super) fn millis(timeout_ms: i32) -> u64 {
     u64::try_from(timeout_ms).unwrap_or(0)
 }

@@ -1,10 +1,10 @@
-//! The log is kept short: when it has grown far beyond what counts, what counts is written again at
-//! its end, and the log starts there.
+//! Compacts the offsets log: when it has grown far beyond its live records, they are appended again
+//! and the log start offset moves up to them.
 //!
-//! Safe at every point: before the last part is in the log, the old start still stands, and what
-//! was written again says no more than what is there already. Only then the start moves up. Parts
-//! are taken while nothing is under way and go in front of what is queued, so that a part never
-//! undoes a record that stands behind it.
+//! This is crash-safe at every point. The log start offset only moves once the last part is
+//! written, and until then the rewritten records merely repeat existing state. Each part is built
+//! while no append is in flight and goes ahead of the queued records, so it never overwrites a
+//! newer record.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -16,29 +16,29 @@ use super::{
 };
 use crate::base::Offset;
 
-/// How far a rewrite has come.
+/// The progress of a rewrite.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
-    /// There is none.
+    /// No rewrite is running.
     Idle,
-    /// Groups behind this one are to be written.
+    /// The groups after this id remain to be written.
     Groups(Option<GroupId>),
-    /// Offsets behind this one are to be written.
+    /// The offsets after this key remain to be written.
     Offsets(Option<OffsetKey>),
-    /// Records of other kinds behind this one are to be written.
+    /// The records of unsupported group types after this key remain to be written.
     Foreign(Option<ForeignKey>),
-    /// The last part is under way.
+    /// The last part is in flight.
     Last,
 }
 
-/// The extent of the log, and a rewrite that may be going on.
+/// The offset range of the log, and the state of any running rewrite.
 #[derive(Debug)]
 pub(super) struct Rewrite {
     log: Range<i64>,
     stage: Stage,
-    /// A part is in the append under way.
+    /// Whether the in-flight append contains a part of the rewrite.
     in_flight: bool,
-    /// Where the first part went.
+    /// The base offset of the first part.
     first: Option<Offset>,
 }
 
@@ -55,13 +55,13 @@ impl Rewrite {
 }
 
 impl GroupCoordinator {
-    /// How many records it takes to say what counts.
+    /// The number of records needed to represent the current state.
     fn live_records(&self) -> usize {
         let groups = self.groups.values().filter(|group| group.stored().is_some());
         groups.count() + self.offsets.len() + self.foreign.len()
     }
 
-    /// Starts a rewrite when the log has grown far beyond what counts.
+    /// Starts a rewrite if the log has grown far beyond its live records.
     pub(super) fn maybe_rewrite(&mut self, out: &mut Outputs) {
         let length = self.rewrite.log.end.saturating_sub(self.rewrite.log.start);
         if self.rewrite.stage != Stage::Idle || length <= self.settings.rewrite_min_records {
@@ -72,13 +72,13 @@ impl GroupCoordinator {
             self.rewrite.log.start = self.rewrite.log.end;
             out.push(Output::TrimLog(Offset(self.rewrite.log.end)));
         } else if length / self.settings.rewrite_ratio.max(1) > live {
-            tracing::debug!(records = length, live, "offsets log is rewritten");
+            tracing::debug!(records = length, live, "rewriting the offsets log");
             self.rewrite.stage = Stage::Groups(None);
             self.rewrite.first = None;
         }
     }
 
-    /// The next part of a rewrite, at most half a batch.
+    /// Builds the next part of a rewrite, at most half a batch.
     pub(super) fn rewrite_part(&mut self) -> Vec<EncodedRecord> {
         let mut room = self.settings.append_max_bytes / 2;
         let mut part = Vec::new();
@@ -94,7 +94,7 @@ impl GroupCoordinator {
         }
         self.rewrite.in_flight = !part.is_empty();
         self.rewrite.stage = match (stage, part.is_empty()) {
-            // what was left to write is gone by now: the next append tries again
+            // The remaining records were deleted meanwhile; the next append tries again.
             (Stage::Last, true) => Stage::Idle,
             (stage, _) => stage,
         };
@@ -154,7 +154,8 @@ impl GroupCoordinator {
         Stage::Last
     }
 
-    /// The append under way is over; if it had a part of a rewrite, that goes on, ends or fails.
+    /// Handles a completed append. If it held a part, the rewrite continues, finishes or is
+    /// aborted.
     pub(super) fn rewrite_appended(
         &mut self,
         result: &Result<(Offset, i64), AppendFailure>,
@@ -180,8 +181,8 @@ impl GroupCoordinator {
     }
 }
 
-/// Adds a record if there is room for it, or nothing else in the part. One that cannot be encoded
-/// was never stored.
+/// Adds a record if it fits or the part is empty. A record that cannot be encoded was never stored,
+/// so it is skipped.
 fn push(record: &GroupRecord, room: &mut usize, part: &mut Vec<EncodedRecord>) -> bool {
     let Ok(encoded) = record.encode() else { return true };
     let size = encoded.size();

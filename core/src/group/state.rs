@@ -14,10 +14,10 @@ use crate::base::{HashMap, Tick, TimerId, TopicName};
 /// The protocol type of consumers; only these have subscriptions the broker can read.
 pub(super) const CONSUMER_PROTOCOL: &str = "consumer";
 
-/// Where a group stands in the join and sync cycle.
+/// The state of a group in the rebalance cycle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum GroupState {
-    /// It has no members; it may have offsets.
+    /// The group has no members, but may have offsets.
     #[default]
     Empty,
     /// Waiting for all members to join.
@@ -26,7 +26,7 @@ pub enum GroupState {
     CompletingRebalance,
     /// Every member has its assignment.
     Stable,
-    /// There is no such group.
+    /// The group does not exist.
     Dead,
 }
 
@@ -50,12 +50,12 @@ impl fmt::Display for GroupState {
     }
 }
 
-/// One assignment strategy a member supports, with its metadata for it.
+/// An assignment protocol that a member supports, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Protocol {
-    /// The strategy's name.
+    /// The protocol name.
     pub(super) name: Arc<str>,
-    /// What the member tells the leader; for consumers, the subscription.
+    /// The metadata passed to the group leader; for consumers, the subscription.
     pub(super) metadata: Bytes,
 }
 
@@ -74,20 +74,21 @@ pub(super) struct Member {
     pub(super) client_host: Arc<str>,
     pub(super) rebalance_timeout_ms: i32,
     pub(super) session_timeout_ms: i32,
-    /// In the member's order of preference.
+    /// The supported protocols, in the member's order of preference.
     pub(super) protocols: Vec<Protocol>,
     pub(super) assignment: Bytes,
     pub(super) awaiting_join: Option<Waiter>,
     pub(super) awaiting_sync: Option<Waiter>,
-    /// It has never completed a join: it does not know its id, so it may expire while parked.
+    /// Whether the member has yet to complete a join. It does not know its id, so it may expire
+    /// while parked.
     pub(super) is_new: bool,
     pub(super) timer: Option<TimerId>,
-    /// What it holds in memory, as it was counted last.
+    /// The memory last accounted to this member.
     pub(super) share: Share,
 }
 
 impl Member {
-    /// What it holds in memory.
+    /// The member's memory use in bytes.
     pub(super) fn size(&self) -> usize {
         let texts = [&self.id, &self.client_id, &self.client_host];
         let texts = texts.into_iter().chain(&self.instance_id).map(|text| text.len());
@@ -95,13 +96,14 @@ impl Member {
         size_of::<Self>() + texts.chain(protocols).sum::<usize>() + self.assignment.len()
     }
 
-    /// Its metadata for `protocol`.
+    /// The member's metadata for `protocol`.
     pub(super) fn metadata(&self, protocol: Option<&str>) -> Bytes {
         let found = self.protocols.iter().find(|p| Some(&*p.name) == protocol);
         found.map_or_else(Bytes::new, |p| p.metadata.clone())
     }
 
-    /// A member that waits for the rest of the group is not expected to send heartbeats.
+    /// Whether the member is waiting for a JoinGroup or SyncGroup response, and so needs no
+    /// heartbeats.
     pub(super) fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
@@ -141,7 +143,7 @@ impl Member {
     }
 }
 
-/// A group: what its members are doing now, and the generation last stored.
+/// A group's live state, and its last stored generation.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub(super) id: GroupId,
@@ -154,16 +156,16 @@ pub(super) struct Group {
     pub(super) leader: Option<MemberId>,
     pub(super) members: BTreeMap<MemberId, Member>,
     pub(super) static_members: BTreeMap<Arc<str>, MemberId>,
-    /// Ids given out by MEMBER_ID_REQUIRED (KIP-394) that have not joined yet.
+    /// Member ids assigned with MEMBER_ID_REQUIRED (KIP-394) that have not joined yet.
     pub(super) pending_join: BTreeMap<MemberId, Option<TimerId>>,
-    /// Members that have joined this generation but not asked for their assignment.
+    /// Members that have joined this generation but not yet sent SyncGroup.
     pub(super) pending_sync: BTreeSet<MemberId>,
     pub(super) joined: usize,
     pub(super) new_member_added: bool,
     pub(super) subscribed_topics: Option<BTreeSet<TopicName>>,
     pub(super) join_timer: Option<TimerId>,
     pub(super) sync_timer: Option<TimerId>,
-    /// What the next rebalance comes of.
+    /// The reasons for the next rebalance.
     pub(super) causes: Causes,
     /// The generation last appended to the log: changed by [`Group::store`] only.
     stored: Option<GroupMetadata>,
@@ -196,7 +198,7 @@ impl Group {
         }
     }
 
-    /// The group as a new coordinator finds it: what was last stored, and nobody waiting.
+    /// Builds the group from its stored metadata, with no waiters, as a new coordinator does.
     pub(super) fn load(id: GroupId, stored: Option<GroupMetadata>) -> Self {
         let mut group = Self::new(id);
         if let Some(from) = &stored {
@@ -218,7 +220,7 @@ impl Group {
         group
     }
 
-    /// What the log says of the group.
+    /// The group's metadata as last written to the log.
     pub(super) fn stored(&self) -> Option<&GroupMetadata> {
         self.stored.as_ref()
     }
@@ -227,7 +229,7 @@ impl Group {
         self.stored = Some(metadata);
     }
 
-    /// The record that stores this generation, with the assignments the leader sent.
+    /// Builds the stored form of this generation, with the assignments that the leader sent.
     pub(super) fn to_stored(&self, assignments: &HashMap<MemberId, Bytes>) -> GroupMetadata {
         let members = self.members.values().map(|member| {
             let assignment = assignments.get(&member.id).cloned().unwrap_or_default();
@@ -247,7 +249,7 @@ impl Group {
         self.members.values().map(|m| (Arc::clone(&m.id), m.assignment.clone())).collect()
     }
 
-    /// Whether it has members, or waits for some to come back.
+    /// Whether the group has members or pending members.
     pub(super) fn is_joined_by_anyone(&self) -> bool {
         !self.members.is_empty() || !self.pending_join.is_empty()
     }
@@ -273,7 +275,7 @@ impl Group {
         self.members.len() == self.joined && self.pending_join.is_empty()
     }
 
-    /// The longest rebalance timeout of its members.
+    /// The longest rebalance timeout of any member.
     pub(super) fn rebalance_timeout_ms(&self) -> i32 {
         self.members.values().map(|m| m.rebalance_timeout_ms).max().unwrap_or(0).max(0)
     }
@@ -282,8 +284,8 @@ impl Group {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL)
     }
 
-    /// Whether its members may be reading `topic`; of a consumer group whose subscriptions cannot
-    /// be read, every topic is assumed.
+    /// Whether any member may be subscribed to `topic`. A consumer group with unparsable
+    /// subscriptions counts as subscribed to every topic.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         let known = self.subscribed_topics.as_ref();
         known.map_or_else(|| self.is_consumer_group(), |topics| topics.contains(topic))
@@ -318,7 +320,7 @@ impl Group {
         self.members.insert(Arc::clone(&member.id), member);
     }
 
-    /// Takes a member out; another one leads if it was the leader.
+    /// Removes a member; if it was the leader, another member takes over.
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
         let removed = self.members.remove(id);
         if let Some(member) = &removed {
@@ -335,8 +337,7 @@ impl Group {
         removed
     }
 
-    /// Puts a member's new protocols, timeouts and waiter in place; gives back the waiter whose
-    /// place was taken.
+    /// Updates a member's protocols, timeouts and join waiter. Returns the replaced waiter.
     pub(super) fn update(
         &mut self,
         id: &str,
@@ -357,7 +358,7 @@ impl Group {
         replaced
     }
 
-    /// The waiter of a member's join, no longer waiting.
+    /// Takes the waiter of a member's pending join.
     pub(super) fn take_join(&mut self, id: &str) -> Option<Waiter> {
         let waiter = self.members.get_mut(id)?.awaiting_join.take();
         self.joined -= usize::from(waiter.is_some());
@@ -385,7 +386,7 @@ impl Group {
         self.supporters.get(protocol).is_some_and(|count| *count == self.members.len())
     }
 
-    /// Whether a member with these protocols could agree with all others.
+    /// Whether a member with these protocols is compatible with all other members.
     pub(super) fn supports<'a>(
         &self,
         protocol_type: &str,
@@ -408,7 +409,7 @@ impl Group {
         votes.into_iter().max_by_key(|(_, count)| *count).map(|(name, _)| Arc::clone(name))
     }
 
-    /// Starts the next generation with whoever is in the group now.
+    /// Starts the next generation with the current members.
     pub(super) fn init_next_generation(&mut self, now: Tick) {
         self.generation = self.generation.wrapping_add(1);
         self.protocol = self.select_protocol();
@@ -419,7 +420,8 @@ impl Group {
         self.pending_sync.clear();
     }
 
-    /// A leader that has joined: the old one, or else the first that has. False when none has.
+    /// Keeps the leader if it has rejoined, or else elects the first member that has. Returns false
+    /// if none has rejoined.
     pub(super) fn elect_joined_leader(&mut self) -> bool {
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id));
         if leader.is_some_and(|member| member.awaiting_join.is_some()) {

@@ -1,4 +1,4 @@
-//! The one thing the broker reads in what consumers tell each other: the topics they subscribe to.
+//! Parses the subscribed topics, the only part of the consumer protocol that the broker reads.
 
 use bytes::{Buf, Bytes};
 
@@ -10,7 +10,7 @@ pub(super) fn topics(metadata: &Bytes) -> Option<Vec<TopicName>> {
     let mut rest: &[u8] = metadata;
     rest.try_get_i16().ok()?;
     let count = usize::try_from(rest.try_get_i32().ok()?).ok()?;
-    // every name takes two bytes at least
+    // Each name takes at least two bytes, which bounds the allocation.
     let mut topics = Vec::with_capacity(count.min(rest.len() / 2));
     for _ in 0..count {
         let length = usize::try_from(rest.try_get_i16().ok()?).ok()?;

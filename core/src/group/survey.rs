@@ -1,4 +1,4 @@
-//! A look at all groups, for those who watch the broker: a few at a time.
+//! A paged scan of all groups, for monitoring.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -6,22 +6,22 @@ use std::sync::Arc;
 use super::{GroupCoordinator, GroupId, GroupState};
 use crate::base::{Offset, TopicName};
 
-/// A group as one sees it from outside.
+/// A summary of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupView {
-    /// Its name.
+    /// The group id.
     pub id: GroupId,
-    /// Its state.
+    /// The group state.
     pub state: GroupState,
-    /// How many members it has.
+    /// The number of members.
     pub members: usize,
-    /// What it has committed: topic, partition, and the next offset it will read.
+    /// The committed offsets: topic, partition and the next offset to read.
     pub offsets: Vec<(TopicName, i32, Offset)>,
 }
 
 impl GroupCoordinator {
-    /// The groups behind `after` in the order of their names, until there are `most` groups and
-    /// offsets; none if there are no more, or the log has not been read yet.
+    /// Returns the groups after `after` in id order, until `limit` groups and offsets are
+    /// collected. Empty if there are no more groups or the log is not loaded yet.
     #[must_use]
     pub fn survey(&self, after: Option<&GroupId>, most: usize) -> Vec<GroupView> {
         if !self.is_loaded() {

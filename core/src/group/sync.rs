@@ -1,4 +1,4 @@
-//! The sync barrier: the leader's assignment is stored, then everybody gets theirs.
+//! The sync phase of a rebalance: the leader's assignment is stored, then sent to the members.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use super::{
 };
 use crate::base::{HashMap, Tick};
 
-/// From this version on a member says which protocol it means (KIP-559).
+/// The first version in which SyncGroup names the protocol (KIP-559).
 const NAMES_PROTOCOL: i16 = 5;
 
-/// An assignment on its way into the log.
+/// An assignment that is being written to the log.
 #[derive(Clone, Debug)]
 pub(super) struct Assigned {
     generation: i32,
@@ -28,7 +28,7 @@ pub(super) struct Assigned {
 }
 
 impl GroupCoordinator {
-    /// SyncGroup.
+    /// Handles SyncGroup.
     pub(super) fn sync(
         &mut self,
         now: Tick,
@@ -117,7 +117,7 @@ impl GroupCoordinator {
         }
         let sent = request.assignments.into_iter();
         let mut assignments: HashMap<MemberId, Bytes> = sent
-            // copied: an assignment outlives the frame it came in
+            // Copy the bytes: the assignment outlives the request frame.
             .map(|a| (Arc::from(a.member_id.as_str()), Bytes::copy_from_slice(&a.assignment)))
             .collect();
         assignments.retain(|member, _| group.members.contains_key(member));
@@ -126,7 +126,7 @@ impl GroupCoordinator {
         self.append(id, vec![record], Then::Assign(assigned));
     }
 
-    /// The assignment is in the log, or could not be put there. By now the group may be elsewhere.
+    /// Handles the result of writing an assignment. The group may have moved on meanwhile.
     pub(super) fn assigned(
         &mut self,
         now: Tick,
@@ -151,11 +151,11 @@ impl GroupCoordinator {
         group.transition_to(now, GroupState::Stable);
         let (generation, members) = (group.generation, group.members.len());
         let after = std::mem::take(&mut group.causes).to_string();
-        tracing::info!(group = %id, generation, members, after, "group has rebalanced");
+        tracing::info!(group = %id, generation, members, after, "group rebalance completed");
         self.answer_syncs(now, id, None, out);
     }
 
-    /// Takes all assignments back; whoever waits for one is told why.
+    /// Clears all assignments and fails the pending SyncGroup requests with `error`.
     pub(super) fn reset_assignments(
         &mut self,
         now: Tick,
@@ -187,12 +187,13 @@ impl GroupCoordinator {
                 Some(error) => refuse(out, waiter, error),
                 None => reply(out, waiter, Response::Sync(group.assignment_of(&member))),
             }
-            // its session did not run while it waited
+            // The member's session timeout did not apply while it waited.
             self.restart_session(now, id, &member);
         }
     }
 
-    /// From the answers to the joins on, members have the rebalance timeout to ask for theirs.
+    /// Starts the sync timer: after the JoinGroup responses, members have the rebalance timeout to
+    /// send SyncGroup.
     pub(super) fn wait_for_syncs(&mut self, now: Tick, id: &GroupId) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let deadline = now.monotonic_ms.saturating_add(millis(group.rebalance_timeout_ms()));
@@ -218,7 +219,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Members that joined but never asked for their assignment are out.
+    /// Removes the members that joined but never sent SyncGroup.
     pub(super) fn sync_expired(
         &mut self,
         now: Tick,
@@ -236,7 +237,7 @@ impl GroupCoordinator {
         }
         group.sync_timer = None;
         for member in std::mem::take(&mut group.pending_sync) {
-            self.happened(id, &member, "did not ask for its partitions in time");
+            self.happened(id, &member, "did not send SyncGroup within the rebalance timeout");
             self.drop_member(id, &member);
         }
         self.prepare_rebalance(now, id, out);

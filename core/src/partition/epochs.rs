@@ -1,17 +1,17 @@
-//! At which offset each leader epoch began: Kafka's `LeaderEpochFileCache` (KIP-101, KIP-279).
+//! The start offset of each leader epoch, like Kafka's `LeaderEpochFileCache` (KIP-101, KIP-279).
 
 use crate::base::{LeaderEpoch, Offset};
 
 /// One leader epoch and the first offset written in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// The epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Offset of the first record written in it.
+    /// The offset of the first record written in this epoch.
     pub start_offset: Offset,
 }
 
-/// The leader epochs of one partition, oldest first; both columns grow strictly.
+/// The leader epochs of one partition, oldest first. Epochs and start offsets strictly increase.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEpochCache {
     entries: Vec<EpochEntry>,
@@ -30,7 +30,8 @@ impl LeaderEpochCache {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// Notes that `epoch` begins at `start_offset`; true if that is news, to be written down.
+    /// Records that `epoch` starts at `start_offset`. Returns true if the cache changed and must be
+    /// persisted.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         if epoch.0 < 0 || start_offset.0 < 0 {
             return false;
@@ -50,15 +51,15 @@ impl LeaderEpochCache {
         true
     }
 
-    /// Which epoch holds `offset`.
+    /// Returns the epoch that contains `offset`.
     #[must_use]
     pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
         after.checked_sub(1).and_then(|i| self.entries.get(i)).map(|entry| entry.epoch)
     }
 
-    /// The largest epoch not above `requested`, and where it ends (KIP-279); none if the epoch is
-    /// newer than anything known here.
+    /// Returns the largest epoch not above `requested` and its end offset (KIP-279); `None` if
+    /// `requested` is newer than all known epochs.
     #[must_use]
     pub fn end_offset_for(
         &self,
@@ -77,14 +78,14 @@ impl LeaderEpochCache {
         Some((floor.map_or(requested, |entry| entry.epoch), next.start_offset))
     }
 
-    /// Forgets epochs that begin at or behind `end_offset`; true if anything changed.
+    /// Removes the epochs that start at or after `end_offset`; returns true if anything changed.
     pub fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start_offset < end_offset);
         before != self.entries.len()
     }
 
-    /// Forgets what lies before `start_offset`; the epoch in force there begins there from now on.
+    /// Removes the epochs before `start_offset`; the epoch that contains it then starts there.
     pub fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
         let keep = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(first) = keep.checked_sub(1) else { return false };

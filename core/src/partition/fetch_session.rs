@@ -1,37 +1,37 @@
-//! One incremental fetch session (KIP-227): the partitions a client reads, kept between requests.
+//! An incremental fetch session (KIP-227): a client's partitions, cached between requests.
 
 use std::collections::BTreeMap;
 
 use crate::base::{HashMap, Hashes, LeaderEpoch, Offset, TopicId, TopicName};
 
-/// A topic as a request names it: by name up to version 12 of Fetch, by id from 13 on.
+/// A topic reference in a Fetch request: by name up to version 12, by id from version 13.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum TopicRef {
-    /// By name.
+    /// The topic name.
     Name(TopicName),
-    /// By id (KIP-516).
+    /// The topic id (KIP-516).
     Id(TopicId),
 }
 
 /// One partition of a fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchRequestPartition {
-    /// The topic.
+    /// The topic name or id.
     pub topic: TopicRef,
     /// The partition's index.
     pub partition: i32,
-    /// First offset wanted.
+    /// The first offset to fetch.
     pub fetch_offset: Offset,
     /// `max.partition.fetch.bytes`.
     pub max_bytes: i32,
-    /// The leader epoch the client believes in; -1 if it does not say.
+    /// The leader epoch known to the client; -1 if not specified.
     pub current_leader_epoch: LeaderEpoch,
-    /// The epoch of the last record the client has; -1 if it does not say.
+    /// The epoch of the client's last fetched record; -1 if not specified.
     pub last_fetched_epoch: LeaderEpoch,
 }
 
-/// The partitions of a request, each once: where one is named again, the last word counts, in the
-/// first one's place (`FetchRequest.fetchData`).
+/// Removes duplicate partitions from a request. The last entry wins, at the position of the first
+/// (`FetchRequest.fetchData`).
 #[must_use]
 pub fn each_once(partitions: Vec<FetchRequestPartition>) -> Vec<FetchRequestPartition> {
     if partitions.len() < 2 {
@@ -51,25 +51,25 @@ pub fn each_once(partitions: Vec<FetchRequestPartition>) -> Vec<FetchRequestPart
     once
 }
 
-/// What a fetch found in one partition, as far as the session cares.
+/// The parts of a partition's fetch result that the session tracks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchedState {
-    /// The answer is an error.
+    /// Whether the response is an error.
     pub failed: bool,
-    /// The answer has records.
+    /// Whether the response has records.
     pub has_records: bool,
-    /// The answer names a diverging epoch.
+    /// Whether the response has a diverging epoch.
     pub diverging: bool,
-    /// The answer's high watermark.
+    /// The high watermark in the response.
     pub high_watermark: Offset,
-    /// The answer's log start offset.
+    /// The log start offset in the response.
     pub log_start: Offset,
 }
 
-/// A partition a session remembers.
+/// A partition cached in a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionPartition {
-    /// As the client last asked for it.
+    /// The client's latest fetch parameters for this partition.
     pub request: FetchRequestPartition,
     told_high_watermark: Offset,
     told_log_start: Offset,
@@ -80,7 +80,7 @@ impl SessionPartition {
         Self { request, told_high_watermark: Offset::NONE, told_log_start: Offset::NONE }
     }
 
-    /// Must the client be told? Remembers what it is told.
+    /// Returns whether the response must include this partition, and records the offsets sent.
     fn tell(&mut self, found: &FetchedState) -> bool {
         let mut news = found.has_records || found.diverging;
         if self.told_high_watermark != found.high_watermark {
@@ -92,7 +92,7 @@ impl SessionPartition {
             news = true;
         }
         if found.failed {
-            // told again when the error is over, whatever the offsets are by then
+            // Include the partition again after the error clears, even with unchanged offsets.
             self.told_high_watermark = Offset::NONE;
             news = true;
         }
@@ -102,17 +102,17 @@ impl SessionPartition {
 
 type Key = (TopicRef, i32);
 
-/// The state of one session. Partitions keep the client's order; one that had records moves to
-/// the end, so that every partition gets its share of `max.bytes`.
+/// The state of one session. Partitions keep the client's order, but one that returned records
+/// moves to the end, so that every partition gets its share of `max.bytes`.
 #[derive(Debug)]
 pub struct FetchSession {
-    /// By what topics are named in it.
+    /// Whether the session identifies topics by id instead of by name.
     pub uses_topic_ids: bool,
-    /// It belongs to a replica, not to a client.
+    /// Whether the session belongs to a follower instead of a client.
     pub privileged: bool,
-    /// When it was made.
+    /// When the session was created.
     pub created_ms: u64,
-    /// When it was last used.
+    /// When the session was last used.
     pub last_used_ms: u64,
     /// The epoch the next request must have.
     pub epoch: i32,
@@ -122,7 +122,7 @@ pub struct FetchSession {
 }
 
 impl FetchSession {
-    /// An empty session made at `now_ms`.
+    /// Creates an empty session at `now_ms`.
     #[must_use]
     pub fn new(now_ms: u64, uses_topic_ids: bool, privileged: bool) -> Self {
         Self {
@@ -137,24 +137,24 @@ impl FetchSession {
         }
     }
 
-    /// How many partitions it has.
+    /// The number of partitions in the session.
     #[must_use]
     pub fn len(&self) -> usize {
         self.order.len()
     }
 
-    /// True if it has no partition.
+    /// Whether the session has no partitions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
 
-    /// Its partitions, in the order they are served.
+    /// The session's partitions, in the order they are served.
     pub fn partitions(&self) -> impl Iterator<Item = &FetchRequestPartition> {
         self.order.values().map(|partition| &partition.request)
     }
 
-    /// Adds a partition or changes what is asked of it.
+    /// Adds a partition or updates its fetch parameters.
     pub fn set(&mut self, request: FetchRequestPartition) {
         let key = (request.topic.clone(), request.partition);
         let known = self.ranks.get(&key).and_then(|rank| self.order.get_mut(rank));
@@ -168,15 +168,15 @@ impl FetchSession {
         }
     }
 
-    /// Takes a partition out.
+    /// Removes a partition.
     pub fn forget(&mut self, topic: TopicRef, partition: i32) {
         if let Some(rank) = self.ranks.remove(&(topic, partition)) {
             self.order.remove(&rank);
         }
     }
 
-    /// Must the client be told what was found in a partition? Remembers that it was, and moves a
-    /// partition with records to the end.
+    /// Returns whether the response must include this partition, and records the offsets sent. A
+    /// partition with records moves to the end.
     pub fn tell(&mut self, topic: &TopicRef, partition: i32, found: &FetchedState) -> bool {
         let key = (topic.clone(), partition);
         let Some(rank) = self.ranks.get(&key).copied() else { return true };

@@ -1,22 +1,23 @@
-//! What a leader remembers of a broker that follows it, from one fetch to the next.
+//! The leader's state for one follower broker, kept between its fetches.
 //!
-//! Consumers' sessions (KIP-227) leave out of a request what has not changed, and read all the same
-//! what they have. A follower has thousands of partitions of which few get records at a time: here
-//! a partition is read when its follower names it, and then not before it has news.
+//! A consumer's session (KIP-227) omits unchanged partitions from the request, but still reads all
+//! of them. A follower has thousands of partitions, of which few get records at a time, so here a
+//! partition is only read when the follower's request lists it or when it has new data.
 
 use std::collections::BTreeSet;
 
 use super::fetch_session::{FetchRequestPartition, FetchedState, TopicRef};
 use crate::base::{HashMap, Offset};
 
-/// How a partition stands with its follower.
+/// The fetch state of one partition for this follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// It is to be read.
+    /// The partition must be read.
     Due,
-    /// The follower has all there was. A watcher tells of more.
+    /// The follower is caught up; a watcher reports new data.
     Watched,
-    /// The follower was given records, or a reason to look at what it has: it names it again.
+    /// The follower was sent records, an error or a diverging epoch, and will list the partition
+    /// again.
     Given,
 }
 
@@ -24,43 +25,43 @@ enum State {
 struct Place {
     asked: FetchRequestPartition,
     state: State,
-    /// Counts its watchers: what one before the last tells is old.
+    /// The generation of the current watcher; notifications from older watchers are stale.
     watcher: u32,
-    /// Where the leader's log begins and ends, as of the last read.
+    /// The leader's log start offset and log end offset, as of the last read.
     log: (Offset, Offset),
-    /// The high watermark and the log's start that the follower was told last.
+    /// The high watermark and log start offset last sent to the follower.
     told: (Offset, Offset),
 }
 
-/// What is done with what was read.
+/// What to do with the result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The follower is told.
+    /// Include the result in the response.
     Tell,
-    /// There is nothing to tell: this watcher is to wait for more.
+    /// There is nothing to send: register a watcher with this generation.
     Watch(u32),
 }
 
-/// The partitions that one broker follows here.
+/// The partitions that one follower broker fetches from this broker.
 #[derive(Debug, Default)]
 pub struct FollowerSession {
-    /// By number; none where one was forgotten.
+    /// The partitions by slot number; `None` marks a free slot.
     places: Vec<Option<Place>>,
     free: Vec<u32>,
     numbers: HashMap<(TopicRef, i32), u32>,
     due: BTreeSet<u32>,
-    /// Those of which the follower may not know yet what is committed.
+    /// The slots whose latest high watermark the follower may not know yet.
     unsettled: BTreeSet<u32>,
 }
 
 impl FollowerSession {
-    /// The follower names a partition: for the first time, or as it has changed there.
+    /// Adds or updates a partition that the follower's request lists, and marks it due.
     pub fn name(&mut self, asked: FetchRequestPartition) {
         let key = (asked.topic.clone(), asked.partition);
         let number = self.numbers.get(&key).copied().unwrap_or_else(|| {
             let number = self.free.pop().unwrap_or_else(|| {
                 self.places.push(None);
-                u32::try_from(self.places.len() - 1).expect("memory ends before that")
+                u32::try_from(self.places.len() - 1).expect("fewer than 2^32 partitions")
             });
             self.numbers.insert(key, number);
             number
@@ -77,7 +78,7 @@ impl FollowerSession {
         self.due.insert(number);
     }
 
-    /// The follower does not follow a partition any more.
+    /// Removes a partition that the follower no longer replicates.
     pub fn forget(&mut self, topic: TopicRef, partition: i32) {
         let Some(number) = self.numbers.remove(&(topic, partition)) else { return };
         if let Some(place) = self.places.get_mut(number as usize) {
@@ -88,7 +89,7 @@ impl FollowerSession {
         self.unsettled.remove(&number);
     }
 
-    /// A partition has news, as one of its watchers says.
+    /// Marks a partition due when its current watcher reports new data.
     pub fn on_news(&mut self, number: u32, watcher: u32) {
         let Some(place) = self.place(number) else { return };
         if place.state == State::Watched && place.watcher == watcher {
@@ -97,21 +98,21 @@ impl FollowerSession {
         }
     }
 
-    /// What is to be read now, by number.
+    /// Takes the partitions that are due to be read, with their slot numbers.
     pub fn take_due(&mut self) -> Vec<(u32, FetchRequestPartition)> {
         let due = std::mem::take(&mut self.due);
         let asked = |number: u32| self.places.get(number as usize)?.as_ref().map(|it| &it.asked);
         due.into_iter().filter_map(|number| Some((number, asked(number)?.clone()))).collect()
     }
 
-    /// A partition was read, and its log ends at `end`.
+    /// Handles the result of reading a partition whose log end offset is `end`.
     pub fn on_found(&mut self, number: u32, found: &FetchedState, end: Offset) -> Option<Finding> {
         let place = self.place(number)?;
         place.log = (found.log_start, end);
         if found.failed || found.has_records || found.diverging {
             place.state = State::Given;
             place.told = (found.high_watermark, found.log_start);
-            // what is committed of it, the follower learns later
+            // The follower learns later how much of this is committed.
             self.unsettled.insert(number);
             return Some(Finding::Tell);
         }
@@ -122,7 +123,7 @@ impl FollowerSession {
         Some(Finding::Watch(watcher))
     }
 
-    /// What was found did not fit into the answer: it is read again with the next request.
+    /// Defers a result that did not fit in the response; it is read again on the next request.
     pub fn put_off(&mut self, number: u32) {
         if let Some(place) = self.place(number) {
             place.state = State::Due;
@@ -130,7 +131,7 @@ impl FollowerSession {
         }
     }
 
-    /// A partition is not to be read yet: a watcher with this number says when it is.
+    /// Delays reading a partition until the watcher with the returned generation fires.
     pub fn hold(&mut self, number: u32) -> Option<u32> {
         let place = self.place(number)?;
         place.state = State::Watched;
@@ -138,20 +139,20 @@ impl FollowerSession {
         Some(place.watcher)
     }
 
-    /// Whether something is to be read at once.
+    /// Whether any partition is due to be read.
     #[must_use]
     pub fn has_due(&self) -> bool {
         !self.due.is_empty()
     }
 
-    /// Whether there may be partitions of which the follower does not know how much is committed.
+    /// Whether the follower may have an outdated high watermark for any partition.
     #[must_use]
     pub fn is_unsettled(&self) -> bool {
         !self.unsettled.is_empty()
     }
 
-    /// The partitions of which the follower has all and does not know how much is committed, or
-    /// where the log begins now, each with both; `committed` says what is.
+    /// Returns the caught-up partitions whose high watermark or log start offset has changed since
+    /// it was last sent, each with both values. `committed` looks up the current high watermark.
     pub fn settle(
         &mut self,
         mut committed: impl FnMut(&FetchRequestPartition) -> Option<Offset>,

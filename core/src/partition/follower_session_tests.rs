@@ -1,4 +1,4 @@
-//! A follower's session: what is read when, and what is told.
+//! Tests of the follower session: which partitions are read when, and what is sent.
 
 use super::*;
 use crate::base::LeaderEpoch;
@@ -37,7 +37,7 @@ fn a_partition_at_rest_is_not_read() {
     assert_eq!(session.on_found(0, &found(false, 5), Offset(5)), Some(Finding::Watch(1)));
     assert_eq!(session.on_found(1, &found(true, 7), Offset(9)), Some(Finding::Tell));
     assert_eq!(due(&mut session), [(0_u32, 0_i64); 0]);
-    // the follower has what it was given
+    // The follower has appended the records and fetches from the new offset.
     session.name(asked(1, 9));
     assert_eq!(due(&mut session), [(1, 9)]);
     assert_eq!(session.on_found(1, &found(false, 7), Offset(9)), Some(Finding::Watch(1)));
@@ -74,7 +74,7 @@ fn a_follower_learns_what_is_committed_once() {
     assert_eq!(told(&mut session, 7), [7]);
     assert_eq!(told(&mut session, 7), [0_i64; 0]);
     assert_eq!(told(&mut session, 9), [9]);
-    assert!(session.unsettled.is_empty(), "it costs nothing more");
+    assert!(session.unsettled.is_empty(), "a caught-up partition is not tracked");
     assert_eq!(told(&mut session, 9), [0_i64; 0]);
 }
 
@@ -90,5 +90,5 @@ fn what_is_forgotten_or_does_not_fit_is_read_no_more_or_again() {
     assert_eq!(due(&mut session), [(1, 5)]);
     assert_eq!(session.on_found(0, &found(true, 5), Offset(9)), None);
     session.name(asked(0, 6));
-    assert_eq!(due(&mut session), [(0, 6)], "its place is used again");
+    assert_eq!(due(&mut session), [(0, 6)], "the slot is reused");
 }

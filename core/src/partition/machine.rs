@@ -1,30 +1,30 @@
-//! One partition's decisions: who leads, what is committed, who is answered when.
+//! The state machine of one partition: leadership, the high watermark and delayed responses.
 //!
-//! The machine holds no records. Its actor asks it before an append ([`PartitionMachine::admit`])
-//! or a read ([`PartitionMachine::plan_read`]), lets the storage actor do the work, and tells it
-//! the outcome ([`PartitionMachine::on_appended`]). Replies of type `A` and watchers of type `W`
-//! are parked here and come back as [`Output`]s, each exactly once.
+//! The machine holds no records. Its actor consults it before an append
+//! ([`PartitionMachine::admit`]) or a read ([`PartitionMachine::plan_read`]), lets the storage
+//! actor do the work, and reports the outcome ([`PartitionMachine::on_appended`]). Replies of type
+//! `A` and watchers of type `W` are parked here and come back as [`Output`]s, each exactly once.
 
 use super::purgatory::{Purgatory, RequestId};
 use super::refusal::Refusal;
 use super::role::Role;
 use crate::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 
-/// What an actor carries out for its partition machine.
+/// An action for the partition's actor to perform.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Output<A, W> {
-    /// Answer a parked produce.
+    /// Respond to a parked produce request.
     Acked {
-        /// The reply.
+        /// The reply handle.
         port: A,
-        /// Committed, or why not.
+        /// `Ok` if the records are committed, otherwise the error.
         result: Result<(), Refusal>,
     },
-    /// Tell a long poll about something.
+    /// Wake a long poll.
     Wake {
-        /// The long poll.
+        /// The watcher of the long poll.
         watcher: W,
-        /// What about.
+        /// Why the long poll is woken.
         reason: WakeReason,
     },
 }
@@ -32,43 +32,43 @@ pub enum Output<A, W> {
 /// Why a long poll is woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WakeReason {
-    /// That many more bytes can be read at the offset it watched; watch again from `from` if
-    /// that is not enough.
+    /// More data is readable at the watched offset; watch again from `from` if it is not enough.
     Data {
-        /// Bytes that became readable.
+        /// The number of bytes that became readable.
         bytes: u64,
-        /// The new limit of what can be read.
+        /// The new upper bound of readable offsets.
         from: Offset,
     },
-    /// The partition changed hands, or has more to read already: it should read again at once.
+    /// The partition's leadership or log changed, or it already has more data: read again now.
     Moved,
-    /// No more are parked here: the request hears nothing of this partition until it is over.
+    /// Too many watchers are parked, so the request gets no further notifications from this
+    /// partition.
     Crowded,
-    /// Its deadline has passed.
+    /// The long poll's deadline has passed.
     Expired,
 }
 
-/// Who leads a partition, as the metadata says.
+/// A partition's leader and replicas, according to the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader's id; -1 if there is none.
     pub leader: BrokerId,
-    /// Its epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// All replicas.
+    /// All assigned replicas.
     pub replicas: Vec<BrokerId>,
-    /// Those in sync.
+    /// The in-sync replicas (ISR).
     pub isr: Vec<BrokerId>,
 }
 
-/// The settings a partition machine obeys.
+/// The topic settings that a partition machine needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionRules {
     /// `min.insync.replicas`.
     pub min_insync_replicas: usize,
-    /// `cleanup.policy` contains `delete`.
+    /// Whether `cleanup.policy` contains `delete`.
     pub deletes: bool,
-    /// The topic is Kafka's own (`__consumer_offsets` …).
+    /// Whether the topic is internal, such as `__consumer_offsets`.
     pub internal: bool,
 }
 
@@ -78,54 +78,54 @@ impl Default for PartitionRules {
     }
 }
 
-/// Where a log begins and ends.
+/// The offset bounds of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogBounds {
-    /// First offset that can be read.
+    /// The log start offset: the first offset that can be read.
     pub log_start: Offset,
-    /// The next offset to be written.
+    /// The log end offset: the next offset to be written.
     pub log_end: Offset,
-    /// What was committed, as far as the checkpoint tells.
+    /// The high watermark; on opening, the value from the checkpoint.
     pub high_watermark: Offset,
 }
 
 impl LogBounds {
-    /// What holds of them whatever happens.
+    /// Asserts the invariant: log start offset, high watermark and log end offset are in order.
     pub(super) fn check(self) {
         let Self { log_start, high_watermark, log_end } = self;
         assert!(
             log_start <= high_watermark && high_watermark <= log_end,
-            "a log from {log_start} to {log_end} is committed up to {high_watermark}"
+            "high watermark {high_watermark} is outside the log ({log_start} to {log_end})"
         );
     }
 }
 
-/// What an append did, as far as the machine cares.
+/// The parts of an append's result that the machine needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendEffect {
-    /// The next offset to be written.
+    /// The log end offset after the append.
     pub log_end: Offset,
-    /// First offset that can be read.
+    /// The log start offset after the append.
     pub log_start: Offset,
     /// Bytes written; 0 for a duplicate.
     pub bytes: u64,
 }
 
-/// A read as a client asks for it.
+/// A client's read request for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
-    /// First offset wanted.
+    /// The first offset to fetch.
     pub fetch_offset: Offset,
-    /// The leader epoch the client believes in; -1 if it does not say.
+    /// The leader epoch known to the client; -1 if not specified.
     pub current_leader_epoch: LeaderEpoch,
-    /// The epoch of the last record the client has; -1 if it does not say.
+    /// The epoch of the client's last fetched record; -1 if not specified.
     pub last_fetched_epoch: LeaderEpoch,
-    /// How far to read.
+    /// The isolation level, which bounds the read.
     pub isolation: Isolation,
 }
 
 impl ReadRequest {
-    /// That of a reader that says nothing of epochs.
+    /// Creates a request without leader epochs.
     #[must_use]
     pub fn at(fetch_offset: Offset, isolation: Isolation) -> Self {
         let none = LeaderEpoch::NONE;
@@ -133,7 +133,7 @@ impl ReadRequest {
     }
 }
 
-/// How far a reader may see.
+/// The upper bound of what a reader may see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
     /// Up to the high watermark.
@@ -141,30 +141,30 @@ pub enum Isolation {
     ReadUncommitted,
     /// Up to the last stable offset.
     ReadCommitted,
-    /// Up to the end of the log: replicas, and this broker's own coordinators.
+    /// Up to the log end offset: for followers and this broker's own coordinators.
     LogEnd,
 }
 
 impl Isolation {
-    /// From the wire: 1 is `read_committed`.
+    /// Converts the protocol's isolation level: 1 is `read_committed`.
     #[must_use]
     pub fn from_wire(level: i8) -> Self {
         if level == 1 { Self::ReadCommitted } else { Self::ReadUncommitted }
     }
 }
 
-/// What may be read.
+/// The bounds of an admitted read, and the offsets for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadPlan {
     /// The first offset that may not be read.
     pub limit: Offset,
-    /// For the answer.
+    /// The high watermark for the response.
     pub high_watermark: Offset,
-    /// For the answer.
+    /// The last stable offset for the response.
     pub last_stable_offset: Offset,
-    /// For the answer.
+    /// The log start offset for the response.
     pub log_start: Offset,
-    /// There is something to look up; if false the answer is empty.
+    /// Whether the log must be consulted; if false, the response is empty.
     pub lookup: bool,
 }
 
@@ -175,23 +175,23 @@ pub(super) enum LogState {
     Failed,
 }
 
-/// The decisions of one partition.
+/// The state machine of one partition.
 pub struct PartitionMachine<A, W> {
     pub(super) local: BrokerId,
     pub(super) leadership: Leadership,
     pub(super) role: Role,
     rules: PartitionRules,
     pub(super) log: LogState,
-    /// Whether another broker may lead by now.
+    /// Whether the metadata lease has expired, so that another broker may be the leader by now.
     pub(super) in_doubt: bool,
     pub(super) bounds: LogBounds,
     pub(super) purgatory: Purgatory<A, W>,
-    /// Followers that wait for the log to grow, whatever is committed.
+    /// Follower fetches that wait for the log end offset to advance, not the high watermark.
     followers: Purgatory<A, W>,
 }
 
 impl<A, W> PartitionMachine<A, W> {
-    /// A partition on broker `local` whose log is not open yet.
+    /// Creates the machine for a partition on broker `local` whose log is not open yet.
     #[must_use]
     pub fn new(
         local: BrokerId,
@@ -212,19 +212,19 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Where the log begins and ends, and what is committed.
+    /// The log start offset, log end offset and high watermark.
     #[must_use]
     pub fn bounds(&self) -> LogBounds {
         self.bounds
     }
 
-    /// The leader epoch in force.
+    /// The current leader epoch.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leadership.epoch
     }
 
-    /// True once the log is open and this broker leads.
+    /// Whether the log is open and this broker is the leader.
     #[must_use]
     pub fn serves(&self) -> bool {
         self.log == LogState::Ready && self.leads()
@@ -237,7 +237,7 @@ impl<A, W> PartitionMachine<A, W> {
         deadlines.into_iter().flatten().min()
     }
 
-    /// How many acks and watchers are parked.
+    /// The numbers of parked acks and watchers.
     #[must_use]
     pub fn parked(&self) -> (usize, usize) {
         let (acks, watchers) = self.purgatory.len();
@@ -249,11 +249,11 @@ impl<A, W> PartitionMachine<A, W> {
     }
 
     fn last_stable_offset(&self) -> Offset {
-        // no transactions yet: nothing below the high watermark is undecided
+        // Transactions are not supported yet, so this equals the high watermark.
         self.bounds.high_watermark
     }
 
-    /// The log is open.
+    /// Handles the log being opened.
     pub fn on_attached(&mut self, bounds: LogBounds, out: &mut Vec<Output<A, W>>) {
         self.log = LogState::Ready;
         let committed = bounds.high_watermark.max(self.bounds.high_watermark);
@@ -265,7 +265,7 @@ impl<A, W> PartitionMachine<A, W> {
         self.advance_high_watermark(out);
     }
 
-    /// The log is gone for now: its storage actor died and opens it anew.
+    /// Handles the log becoming temporarily unavailable: its storage actor died and will reopen it.
     pub fn on_detached(&mut self, out: &mut Vec<Output<A, W>>) {
         self.log = LogState::Opening;
         if let Some(leading) = self.role.leading() {
@@ -274,13 +274,13 @@ impl<A, W> PartitionMachine<A, W> {
         self.release_all(self.not_leader(), out);
     }
 
-    /// The log cannot be opened or its directory is offline.
+    /// Handles a log that cannot be opened or whose directory is offline.
     pub fn on_log_failed(&mut self, out: &mut Vec<Output<A, W>>) {
         self.log = LogState::Failed;
         self.release_all(Refusal::StorageError, out);
     }
 
-    /// The metadata names a leader. An epoch older than the known one is stale and ignored.
+    /// Applies the leadership from the metadata. An update with an older epoch is ignored as stale.
     pub fn on_leadership(&mut self, leadership: Leadership, out: &mut Vec<Output<A, W>>) {
         if leadership.epoch < self.leadership.epoch {
             return;
@@ -302,7 +302,8 @@ impl<A, W> PartitionMachine<A, W> {
         self.advance_high_watermark(out);
     }
 
-    /// Followers are in sync only with what was there when this broker began to lead.
+    /// Records the log end offset at which this broker became leader; followers must reach it to
+    /// join the ISR.
     fn begin_leading(&mut self) {
         let (end, is_ready) = (self.bounds.log_end, self.log == LogState::Ready);
         if let Some(leading) = self.role.leading().filter(|_| is_ready) {
@@ -310,23 +311,24 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// The settings changed.
+    /// Applies changed settings.
     pub fn on_rules(&mut self, rules: PartitionRules) {
         self.rules = rules;
     }
 
-    /// The log now begins at `log_start`: retention, or deleted records.
+    /// Advances the log start offset, after retention or DeleteRecords.
     pub fn on_log_start(&mut self, log_start: Offset, out: &mut Vec<Output<A, W>>) {
         self.bounds.log_start = self.bounds.log_start.max(log_start);
         self.bounds.high_watermark = self.bounds.high_watermark.max(log_start);
         self.bounds.check();
-        // who waits below the new start must learn that its offset is out of range
+        // Watchers below the new start must learn that their offset is out of range.
         wake(&mut self.purgatory, log_start, WakeReason::Moved, out);
-        // a follower's log begins where this one does
+        // Followers must learn the new log start offset.
         wake(&mut self.followers, Offset(i64::MAX), WakeReason::Moved, out);
     }
 
-    /// KIP-320: is the client's view of the leader the one in force?
+    /// Checks that this broker is the leader and that the client's leader epoch is current
+    /// (KIP-320).
     ///
     /// # Errors
     /// When the epochs differ, when another broker leads, or when the log is not open.
@@ -350,10 +352,10 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// May a client write here? Kafka's own topics belong to the broker.
+    /// Checks that clients may write to this partition: only the broker writes to internal topics.
     ///
     /// # Errors
-    /// When it is one of them.
+    /// When the topic is internal.
     pub fn admit_client(&self) -> Result<(), Refusal> {
         match self.rules.internal {
             true => Err(Refusal::InternalTopic),
@@ -361,10 +363,10 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// May an append with these `acks` begin? Returns the epoch to stamp.
+    /// Checks that an append with these `acks` may start. Returns the leader epoch for its batches.
     ///
     /// # Errors
-    /// As [`Self::check_leader`], or when too few replicas are in sync.
+    /// As [`Self::check_leader`], or when the ISR is too small.
     pub fn admit(&self, acks: i16) -> Result<LeaderEpoch, Refusal> {
         if !(-1..=1).contains(&acks) {
             return Err(Refusal::InvalidRequiredAcks);
@@ -379,8 +381,8 @@ impl<A, W> PartitionMachine<A, W> {
         Ok(self.leadership.epoch)
     }
 
-    /// Records were written. With acks=all the reply comes as [`Output::Acked`], now or later;
-    /// otherwise pass no reply.
+    /// Handles a completed append. With acks=all, the reply in `ack` comes back as
+    /// [`Output::Acked`], now or later; otherwise pass `None`.
     pub fn on_appended(
         &mut self,
         effect: AppendEffect,
@@ -402,20 +404,20 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// What may be read at an offset.
+    /// Validates a read and returns its bounds.
     ///
     /// # Errors
-    /// As [`Self::check_leader`], or when the offset lies outside the log.
+    /// As [`Self::check_leader`], or when the offset is out of range.
     pub fn plan_read(&self, request: &ReadRequest) -> Result<ReadPlan, Refusal> {
         self.check_leader(request.current_leader_epoch)?;
         self.plan(request)
     }
 
-    /// As [`Self::plan_read`], also where another broker leads: a copy has what is committed, as
-    /// far as it knows (KIP-392).
+    /// Like [`Self::plan_read`], but also allowed on a follower, up to its own high watermark
+    /// (KIP-392).
     ///
     /// # Errors
-    /// As [`Self::plan_read`]; also while nobody tells this broker what is committed.
+    /// As [`Self::plan_read`]; also when this follower has no leader or its lease has expired.
     pub fn plan_read_of_copy(&self, request: &ReadRequest) -> Result<ReadPlan, Refusal> {
         if !self.is_copy() {
             return self.plan_read(request);
@@ -424,14 +426,15 @@ impl<A, W> PartitionMachine<A, W> {
         self.plan(request)
     }
 
-    /// Whether consumers may read here what another broker leads.
+    /// Whether this broker is a follower that may serve consumers.
     fn is_copy(&self) -> bool {
         self.log == LogState::Ready && matches!(self.role, Role::Following) && !self.in_doubt
     }
 
     fn plan(&self, request: &ReadRequest) -> Result<ReadPlan, Refusal> {
         let from = request.fetch_offset;
-        // whose history ends later may have another one: that is told first, by the log
+        // With a last fetched epoch, an offset past the end may mean divergence; the log checks
+        // that first.
         let is_behind = from > self.bounds.log_end && request.last_fetched_epoch.0 < 0;
         if from < self.bounds.log_start || is_behind {
             let log_start = self.bounds.log_start;
@@ -457,8 +460,7 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Wakes the watcher `w` of `request` when something can be read at an offset, which has been
-    /// read up to `seen`.
+    /// Wakes the watcher `w` of `request` once records at or after `seen` become readable.
     pub fn on_watch(
         &mut self,
         seen: Offset,
@@ -472,7 +474,8 @@ impl<A, W> PartitionMachine<A, W> {
         watch(&mut self.purgatory, has_more, (seen, deadline_ms, request), w, out);
     }
 
-    /// As [`Self::on_watch`], for a follower: it waits for the log to grow, whatever is committed.
+    /// Like [`Self::on_watch`], for a follower: waits for the log end offset to advance, not the
+    /// high watermark.
     pub fn on_watch_end(
         &mut self,
         seen: Offset,
@@ -485,15 +488,16 @@ impl<A, W> PartitionMachine<A, W> {
         watch(&mut self.followers, has_more, (seen, deadline_ms, request), w, out);
     }
 
-    /// A request is over: its watcher is given back, if it is still parked.
+    /// Removes and returns the watcher of a finished request, if it is still parked.
     pub fn on_request_over(&mut self, request: RequestId) -> Option<W> {
         self.purgatory.take_watcher(request).or_else(|| self.followers.take_watcher(request))
     }
 
-    /// Up to where DeleteRecords may delete: -1 means the high watermark.
+    /// Returns the offset up to which DeleteRecords may delete; -1 means the high watermark.
     ///
     /// # Errors
-    /// As [`Self::check_leader`]; when the policy keeps records; when the offset is not committed.
+    /// As [`Self::check_leader`]; when the cleanup policy forbids deletion; when the offset is
+    /// above the high watermark.
     pub fn plan_delete(&self, offset: Offset) -> Result<Offset, Refusal> {
         if self.rules.internal {
             return Err(Refusal::InternalTopic);
@@ -505,10 +509,11 @@ impl<A, W> PartitionMachine<A, W> {
         self.plan_trim(offset)
     }
 
-    /// Up to where the partition's own coordinator may delete: -1 means the high watermark.
+    /// Returns the offset up to which the partition's coordinator may delete; -1 means the high
+    /// watermark.
     ///
     /// # Errors
-    /// As [`Self::check_leader`]; when the offset is not committed.
+    /// As [`Self::check_leader`]; when the offset is above the high watermark.
     pub fn plan_trim(&self, offset: Offset) -> Result<Offset, Refusal> {
         self.check_leader(LeaderEpoch::NONE)?;
         let high_watermark = self.bounds.high_watermark;
@@ -520,7 +525,7 @@ impl<A, W> PartitionMachine<A, W> {
         Ok(target)
     }
 
-    /// Time has passed.
+    /// Expires the parked acks and watchers whose deadline has passed.
     pub fn on_tick(&mut self, now: Tick, out: &mut Vec<Output<A, W>>) {
         let (mut acks, mut watchers) = (Vec::new(), Vec::new());
         for parked in [&mut self.purgatory, &mut self.followers] {
@@ -532,7 +537,7 @@ impl<A, W> PartitionMachine<A, W> {
         out.extend(watchers.into_iter().map(old));
     }
 
-    /// A follower has everything below `log_end`.
+    /// Updates a follower's log end offset, which may advance the high watermark.
     pub fn on_follower(&mut self, id: BrokerId, log_end: Offset, out: &mut Vec<Output<A, W>>) {
         let is_follower = self.leadership.replicas.contains(&id) && id != self.local;
         if let Some(leading) = self.role.leading().filter(|_| is_follower) {
@@ -549,7 +554,7 @@ impl<A, W> PartitionMachine<A, W> {
         self.leadership.isr.len()
     }
 
-    /// Kafka's `effectiveMinIsr`: one replica cannot be asked for more than itself.
+    /// Like Kafka's `effectiveMinIsr`: `min.insync.replicas`, capped at the replication factor.
     pub(super) fn min_in_sync(&self) -> usize {
         self.rules.min_insync_replicas.min(self.leadership.replicas.len())
     }
@@ -562,8 +567,9 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// The high watermark is what every in-sync replica has; it never goes back, and stands still
-    /// while too few are in sync: any replica that has all below it may lead later (KIP-966).
+    /// Advances the high watermark to the lowest log end offset in the ISR. It never moves back,
+    /// and stays put while the ISR is below the minimum, so any replica that has reached it may
+    /// lead later (KIP-966).
     pub(super) fn advance_high_watermark(&mut self, out: &mut Vec<Output<A, W>>) {
         let may_advance = self.log == LogState::Ready && self.in_sync() >= self.min_in_sync();
         let Some(leading) = self.role.leading().filter(|_| may_advance) else { return };
@@ -574,7 +580,7 @@ impl<A, W> PartitionMachine<A, W> {
         }
         self.bounds.high_watermark = committed;
         self.bounds.check();
-        // what was written before the log was opened is not counted, but can be read now
+        // Bytes written before the log was opened are not tracked, so report at least 1.
         let bytes = leading.commit(committed).max(1);
         while let Some(port) = self.purgatory.pop_acked(committed) {
             out.push(Output::Acked { port, result: self.committed() });
@@ -593,7 +599,7 @@ impl<A, W> PartitionMachine<A, W> {
     }
 }
 
-/// Wakes those that have read less than `end`.
+/// Wakes the watchers whose offset is below `end`.
 pub(super) fn wake<A, W>(
     parked: &mut Purgatory<A, W>,
     end: Offset,
@@ -605,7 +611,8 @@ pub(super) fn wake<A, W>(
     }
 }
 
-/// Parks a watcher by what it has seen, its deadline and its request, unless there is more already.
+/// Parks a watcher with its offset, deadline and request, or wakes it at once if there is more
+/// data.
 fn watch<A, W>(
     parked: &mut Purgatory<A, W>,
     has_more: bool,

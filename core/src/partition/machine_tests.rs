@@ -86,7 +86,7 @@ fn epochs_are_checked_before_leadership() {
     machine.on_leadership(moved, &mut Vec::new());
     let elsewhere = Refusal::NotLeader { leader: BrokerId(2), epoch: LeaderEpoch(6) };
     assert_eq!(machine.plan_read(&read(12, 6)).err(), Some(elsewhere));
-    // stale metadata does not bring the leadership back
+    // Stale metadata does not restore the leadership.
     machine.on_leadership(leadership(5, &[1, 2]), &mut Vec::new());
     assert_eq!(machine.admit(1).err(), Some(elsewhere));
 }
@@ -99,7 +99,7 @@ fn reads_stay_inside_the_log_and_below_the_high_watermark() {
     let plan = machine.plan_read(&read(12, -1)).expect("inside");
     assert!(plan.lookup);
     assert_eq!(plan.limit, Offset(15));
-    // between the high watermark and the end: nothing to read, no error
+    // A read between the high watermark and the log end offset is empty, not an error.
     assert!(!machine.plan_read(&read(18, -1)).expect("inside").lookup);
     let own = ReadRequest { isolation: Isolation::LogEnd, ..read(18, -1) };
     assert_eq!(machine.plan_read(&own).expect("inside").limit, Offset(20));
@@ -136,7 +136,7 @@ fn a_watcher_goes_with_its_request() {
         assert_eq!(machine.on_request_over(RequestId(request)), Some(1));
         assert_eq!(machine.on_request_over(RequestId(request)), None);
     }
-    // one that watches twice is woken once
+    // A request that watches twice is woken once.
     machine.on_watch(Offset(20), 500, RequestId(7), 1, &mut out);
     machine.on_watch(Offset(20), 500, RequestId(7), 2, &mut out);
     assert_eq!((machine.parked(), out.len()), ((0, 1), 0));
@@ -207,7 +207,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..120)
 }
 
-/// Plays a schedule and checks after each step what must always hold.
+/// Runs a random schedule and checks the invariants after each step.
 struct Play {
     machine: Machine,
     now: Tick,
@@ -267,7 +267,7 @@ impl Play {
 }
 
 proptest! {
-    /// The high watermark never goes back, and everyone parked is answered exactly once.
+    /// The high watermark never moves back, and every parked request completes exactly once.
     #[test]
     fn random_schedules(steps in steps()) {
         let machine = opened(&[1, 2], 1);

@@ -1,10 +1,10 @@
-//! One partition: what may be appended, what may be read, who waits for what.
+//! The logic of one partition: admission of appends, visibility of reads, and delayed requests.
 //!
-//! * [`PartitionMachine`]: leadership, high watermark, parked replies and long polls.
+//! * [`PartitionMachine`]: leadership, high watermark, delayed produce responses and long polls.
 //! * [`ProducerStates`]: idempotent producers, with Kafka's snapshot file.
-//! * [`LeaderEpochCache`]: at which offset each leader epoch began.
-//! * [`FetchSessions`]: what incremental fetches leave unsaid (KIP-227).
-//! * [`FollowerSession`]: the same for a broker that follows this one.
+//! * [`LeaderEpochCache`]: the start offset of each leader epoch.
+//! * [`FetchSessions`]: incremental fetch sessions (KIP-227).
+//! * [`FollowerSession`]: the fetch session of a follower broker.
 
 #![deny(clippy::indexing_slicing)]
 

@@ -1,4 +1,4 @@
-//! Kafka's `<offset>.snapshot` file: the producers of a partition as they were at an offset.
+//! Kafka's `<offset>.snapshot` file: the producer state of a partition at an offset.
 //!
 //! ```text
 //! 0        2        6        10
@@ -9,10 +9,10 @@
 //!        · timestamp i64 · coordinator epoch i32 · first offset of the open transaction i64
 //! ```
 //!
-//! Big endian; the CRC is CRC-32C over everything behind it; version is 1. Kafka writes one entry
-//! for each producer, with its newest batch. A producer that has written lately has an entry here
-//! for each batch that is remembered, oldest first: it may send any of them again when its broker
-//! is back. Kafka reads the last one of them, which is its own.
+//! Big endian; the CRC is CRC-32C over all bytes after it; the version is 1. Kafka writes one entry
+//! per producer, with its newest batch. Here a recently active producer gets one entry per retained
+//! batch, oldest first, because it may retry any of them after a broker restart. Kafka keeps the
+//! last entry, which is the one it would have written.
 
 use std::fmt;
 
@@ -24,30 +24,30 @@ use crate::base::{Offset, ProducerEpoch, ProducerId};
 const VERSION: i16 = 1;
 const HEADER: usize = 10;
 const ENTRY: usize = 46;
-/// Where the bytes begin that the CRC covers.
+/// The position at which the bytes covered by the CRC start.
 const CRC_START: usize = 6;
 
-/// So long after a batch its producer may still send it again, as none has had its answer: beyond
-/// `delivery.timeout.ms` of any that is set with sense.
+/// How long a producer may keep retrying an unacknowledged batch; above any sensible
+/// `delivery.timeout.ms`.
 const AGAIN_MS: i64 = 600_000;
 
 /// Why a snapshot file cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotError {
-    /// The file ends too early or has bytes too many.
+    /// The file is too short or too long.
     Length {
-        /// Bytes the header promises.
+        /// The size according to the header, in bytes.
         expected: u64,
-        /// Bytes there are.
+        /// The actual size in bytes.
         found: u64,
     },
-    /// A version this software does not know.
+    /// The version is unknown.
     Version(i16),
     /// The contents do not match their checksum.
     Crc {
-        /// What the file says.
+        /// The CRC stored in the file.
         stored: u32,
-        /// What the bytes give.
+        /// The CRC computed from the contents.
         computed: u32,
     },
 }
@@ -68,7 +68,7 @@ impl fmt::Display for SnapshotError {
 
 impl std::error::Error for SnapshotError {}
 
-/// The bytes of a snapshot of `states`.
+/// Encodes `states` as a snapshot file.
 #[must_use]
 pub fn encode_snapshot(states: &ProducerStates) -> Vec<u8> {
     let mut entries: Vec<_> = states.iter().collect();
@@ -117,10 +117,10 @@ fn put_entry(
     out.put_i64(state.current_txn_first_offset.map_or(-1, |offset| offset.0));
 }
 
-/// Reads the entries of a snapshot file: [`ProducerStates::restore`] takes them in their order.
+/// Decodes the entries of a snapshot file, to be passed to [`ProducerStates::restore`] in order.
 ///
 /// # Errors
-/// When the file is damaged or of another version.
+/// When the file is corrupt or has another version.
 pub fn decode_snapshot(bytes: &[u8]) -> Result<Vec<(ProducerId, ProducerState)>, SnapshotError> {
     let length = |expected: usize| SnapshotError::Length {
         expected: expected as u64,
@@ -171,7 +171,7 @@ fn decode_entry(rest: &mut &[u8]) -> (ProducerId, ProducerState) {
 }
 
 fn crc32c(bytes: &[u8]) -> u32 {
-    // a 32-bit checksum in the low half of the answer
+    // The 32-bit checksum is in the low half of the result.
     u32::try_from(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes)).unwrap_or(0)
 }
 

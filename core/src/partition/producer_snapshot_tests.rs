@@ -39,7 +39,7 @@ fn all_batches_that_a_recent_producer_may_send_again_are_known_after_it() {
     let before = states(&[(1, 0, 0, 0, 4), (1, 0, 5, 5, 0), (2, 0, 0, 6, 0), (1, 0, 6, 7, 1)]);
     let bytes = encode_snapshot(&before);
     assert_eq!(bytes.len(), 10 + 4 * 46);
-    // Kafka takes the last entry of a producer, which has its newest batch
+    // Kafka keeps a producer's last entry, which holds its newest batch.
     assert_eq!(bytes[10 + 2 * 46 + 10..][..4], 7_i32.to_be_bytes());
     let read = decode_snapshot(&bytes).expect("just written");
     let mut after = ProducerStates::new(i64::MAX);
@@ -78,6 +78,6 @@ fn damage_is_seen_wherever_it_is() {
         let mut damaged = bytes.clone();
         damaged[at] ^= 0x10;
         assert!(decode_snapshot(&damaged).is_err(), "byte {at}");
-        assert!(decode_snapshot(&bytes[..at]).is_err(), "cut at {at}");
+        assert!(decode_snapshot(&bytes[..at]).is_err(), "truncated at {at}");
     }
 }

@@ -1,27 +1,27 @@
-//! What a partition remembers of idempotent producers (KIP-98, KIP-360).
+//! A partition's state for idempotent producers (KIP-98, KIP-360).
 //!
-//! Kafka's `ProducerStateManager`: for each producer id the epoch and the last five batches, so
-//! that a retried batch is answered with the offset it already has, a gap in the sequence is
-//! refused, and a producer fenced by a newer epoch cannot write. [`ProducerStates::apply`] is the
-//! only way the state changes, on the live path and in recovery.
+//! Like Kafka's `ProducerStateManager`, it keeps the epoch and the last five batches of each
+//! producer id. A retried batch gets its original offset, a sequence gap is rejected, and a
+//! producer fenced by a newer epoch cannot write. [`ProducerStates::apply`] is the only way the
+//! state changes, on the live path and in recovery.
 
 use std::collections::hash_map::Entry as MapEntry;
 use std::fmt;
 
 use crate::base::{Bug, HashMap, Offset, ProducerEpoch, ProducerId};
 
-/// How many batches of one producer are remembered (`ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).
+/// The number of batches retained per producer (`ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).
 pub const BATCHES_TO_RETAIN: usize = 5;
 
-/// How many producers one partition remembers before the longest silent ones are forgotten.
+/// The number of producers per partition above which the longest idle ones are evicted.
 pub const DEFAULT_MAX_PRODUCERS: usize = 200_000;
 
-/// What the sequence check needs to know of one batch.
+/// The fields of a batch that the sequence check needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerBatch {
-    /// Who wrote it.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// The writer's epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
     /// Sequence of the first record.
     pub base_sequence: i32,
@@ -29,11 +29,11 @@ pub struct ProducerBatch {
     pub base_offset: Offset,
     /// Last offset minus first offset.
     pub offset_delta: i32,
-    /// The batch's largest timestamp; silence is measured from here.
+    /// The batch's largest timestamp, from which producer expiry is measured.
     pub max_timestamp: i64,
-    /// The batch is part of a transaction.
+    /// Whether the batch is part of a transaction.
     pub transactional: bool,
-    /// The batch is a transaction marker.
+    /// Whether the batch is a transaction marker.
     pub control: bool,
 }
 
@@ -51,7 +51,7 @@ impl ProducerBatch {
     }
 }
 
-/// One remembered batch.
+/// The metadata retained for one batch, to detect duplicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BatchMetadata {
     /// Sequence of the batch's last record.
@@ -78,7 +78,7 @@ impl BatchMetadata {
     }
 }
 
-/// What is known of one producer.
+/// The state of one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerState {
     epoch: ProducerEpoch,
@@ -86,14 +86,14 @@ pub struct ProducerState {
     pub coordinator_epoch: i32,
     /// When the producer last wrote, by its own timestamps.
     pub last_timestamp: i64,
-    /// Where the open transaction began.
+    /// The first offset of the open transaction.
     pub current_txn_first_offset: Option<Offset>,
     batches: [BatchMetadata; BATCHES_TO_RETAIN],
     held: u8,
 }
 
 impl ProducerState {
-    /// A producer of which nothing is known yet.
+    /// Creates the state of an unknown producer.
     #[must_use]
     pub fn empty() -> Self {
         Self {
@@ -106,7 +106,7 @@ impl ProducerState {
         }
     }
 
-    /// A producer as a snapshot describes it.
+    /// Creates a producer's state from a snapshot entry.
     #[must_use]
     pub fn restored(
         epoch: ProducerEpoch,
@@ -123,7 +123,7 @@ impl ProducerState {
         state
     }
 
-    /// Becomes `newer`, which a snapshot has behind it, and goes on remembering the batches before.
+    /// Merges in `newer`, a later snapshot entry, keeping the earlier batches of the same epoch.
     fn continue_with(&mut self, newer: Self) {
         let mut older = std::mem::replace(self, newer);
         if older.epoch == self.epoch {
@@ -132,19 +132,19 @@ impl ProducerState {
         }
     }
 
-    /// The producer's current epoch, -1 if nothing is known.
+    /// The producer's current epoch, -1 if unknown.
     #[must_use]
     pub fn epoch(&self) -> ProducerEpoch {
         self.epoch
     }
 
-    /// The remembered batches, oldest first.
+    /// The retained batches, oldest first.
     #[must_use]
     pub fn batches(&self) -> &[BatchMetadata] {
         self.batches.get(..usize::from(self.held)).unwrap_or_default()
     }
 
-    /// The newest remembered batch.
+    /// The newest retained batch.
     #[must_use]
     pub fn last_batch(&self) -> Option<&BatchMetadata> {
         self.batches().last()
@@ -174,7 +174,7 @@ impl ProducerState {
         }
     }
 
-    /// Forgets the batches that begin at or behind an offset.
+    /// Removes the batches that start at or after `from`.
     fn forget_from(&mut self, from: Offset) {
         while let Some(last) = self.last_batch()
             && last.first_offset() >= from
@@ -186,7 +186,7 @@ impl ProducerState {
         }
     }
 
-    /// The same batch, if it was already written in this epoch.
+    /// Returns the retained batch of this epoch that `batch` duplicates, if any.
     fn duplicate_of(&self, batch: &ProducerBatch) -> Option<BatchMetadata> {
         if self.epoch != batch.producer_epoch {
             return None;
@@ -216,7 +216,7 @@ impl ProducerState {
         self.last_timestamp = batch.max_timestamp;
     }
 
-    /// Kafka's `ProducerAppendInfo`: may this batch follow what is known?
+    /// Validates the batch's epoch and sequence, like Kafka's `ProducerAppendInfo`.
     fn check(&self, known_before: bool, batch: &ProducerBatch) -> Result<(), SequenceError> {
         if batch.producer_epoch < self.epoch {
             return Err(SequenceError::InvalidProducerEpoch {
@@ -234,8 +234,8 @@ impl ProducerState {
             incoming: batch.base_sequence,
         });
         if batch.producer_epoch != self.epoch {
-            // a new epoch starts at 0, unless nothing at all is known of the producer: its records
-            // may have been deleted by retention, so any sequence is taken (Kafka 2.5 and later)
+            // A new epoch starts at sequence 0. An unknown producer may start anywhere, because
+            // retention may have deleted its records (Kafka 2.5 and later).
             let known = self.epoch != ProducerEpoch::NONE;
             return if batch.base_sequence != 0 && known { out_of_order } else { Ok(()) };
         }
@@ -246,34 +246,34 @@ impl ProducerState {
     }
 }
 
-/// What the sequence check says of an append.
+/// The result of the sequence check for an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SequenceVerdict {
-    /// Not seen before: write it.
+    /// The batch is new and must be written.
     Fresh,
-    /// Already written: answer with where it is.
+    /// The batch was already written: respond with its original offset.
     Duplicate(BatchMetadata),
 }
 
-/// Why an idempotent producer's batch is refused.
+/// Why an idempotent producer's batch is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SequenceError {
-    /// The batch does not follow the last one of its producer.
+    /// The batch's sequence does not follow the producer's last batch.
     OutOfOrder {
-        /// Who wrote it.
+        /// The producer id.
         producer_id: ProducerId,
         /// Sequence of the last record written.
         last_sequence: i32,
-        /// First sequence of the refused batch.
+        /// The first sequence of the rejected batch.
         incoming: i32,
     },
-    /// A newer incarnation of the producer has written.
+    /// The producer was fenced by a newer epoch.
     InvalidProducerEpoch {
-        /// Who wrote it.
+        /// The producer id.
         producer_id: ProducerId,
-        /// The epoch in force.
+        /// The current producer epoch.
         current: ProducerEpoch,
-        /// The refused batch's epoch.
+        /// The rejected batch's epoch.
         incoming: ProducerEpoch,
     },
 }
@@ -296,11 +296,11 @@ impl fmt::Display for SequenceError {
 
 impl std::error::Error for SequenceError {}
 
-/// What was known of producers before a new one, or a new epoch, was about to be written.
+/// The previous state of producers that a pending write adds or moves to a new epoch, for rollback.
 #[derive(Debug, Default)]
 pub(crate) struct Before(Vec<(ProducerId, Option<ProducerState>)>);
 
-/// The producers one partition knows.
+/// The state of all producers of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerStates {
     producers: HashMap<ProducerId, ProducerState>,
@@ -309,43 +309,43 @@ pub struct ProducerStates {
 }
 
 impl ProducerStates {
-    /// Knows nobody yet; forgets a producer silent for `expiration_ms`
+    /// Creates an empty state; producers expire after `expiration_ms` without a write
     /// (`producer.id.expiration.ms`).
     #[must_use]
     pub fn new(expiration_ms: i64) -> Self {
         Self::bounded(expiration_ms, DEFAULT_MAX_PRODUCERS)
     }
 
-    /// As [`Self::new`], remembering at most `max_producers`.
+    /// Like [`Self::new`], but keeps at most `max_producers`.
     #[must_use]
     pub fn bounded(expiration_ms: i64, max_producers: usize) -> Self {
         Self { producers: HashMap::default(), expiration_ms, max_producers: max_producers.max(1) }
     }
 
-    /// How many producers are known.
+    /// The number of known producers.
     #[must_use]
     pub fn len(&self) -> usize {
         self.producers.len()
     }
 
-    /// True if no producer is known.
+    /// Whether no producer is known.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty()
     }
 
-    /// What is known of one producer.
+    /// The state of one producer.
     #[must_use]
     pub fn get(&self, producer: ProducerId) -> Option<&ProducerState> {
         self.producers.get(&producer)
     }
 
-    /// Every known producer, in no order.
+    /// All known producers, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
         self.producers.iter().map(|(id, state)| (*id, state))
     }
 
-    /// May these batches, one client append, follow what is known? Changes nothing.
+    /// Validates the batches of one client append against the producer state, without changing it.
     ///
     /// # Errors
     /// When a batch is out of sequence or fenced.
@@ -372,13 +372,13 @@ impl ProducerStates {
         Ok(SequenceVerdict::Fresh)
     }
 
-    /// Remembers a batch that is in the log: called after each append, and for each batch met in
+    /// Records a batch that is in the log. Called after each append, and for each batch in
     /// recovery.
     pub fn apply(&mut self, batch: &ProducerBatch) {
         self.apply_noting(batch, None);
     }
 
-    /// Remembers a batch that is about to be written, so that [`Self::take_back`] can forget it.
+    /// Records a batch that is about to be written, so that [`Self::roll_back`] can undo it.
     pub(crate) fn apply_ahead(&mut self, batch: &ProducerBatch, before: &mut Before) {
         self.apply_noting(batch, Some(before));
     }
@@ -395,7 +395,7 @@ impl ProducerStates {
                 {
                     before.0.push((id, Some(known.get().clone())));
                 }
-                // a replayed log may hold an older epoch behind a newer one; the newer one stands
+                // A replayed log may have an older epoch after a newer one; the newer one wins.
                 if batch.producer_epoch >= known.get().epoch {
                     known.get_mut().apply(batch);
                 }
@@ -412,9 +412,9 @@ impl ProducerStates {
         }
     }
 
-    /// Forgets what these producers were about to write from offset `from` on. Of a producer with
-    /// [`BATCHES_TO_RETAIN`] batches the oldest may be missing then: it was answered before the
-    /// producer sent that many more.
+    /// Undoes the pending batches of these producers from offset `from` on. A producer with
+    /// [`BATCHES_TO_RETAIN`] batches may lose the oldest one, which is harmless: it was
+    /// acknowledged before the producer sent that many more.
     pub(crate) fn take_back(
         &mut self,
         before: Before,
@@ -434,8 +434,8 @@ impl ProducerStates {
         }
     }
 
-    /// A batch was refused for a reason that may pass. If it was the first of its producer or its
-    /// epoch, those that were sent behind it must not be taken before it.
+    /// Records that a batch was rejected with a transient error. If it was the first of its
+    /// producer or epoch, the batches pipelined after it must not be accepted ahead of it.
     pub(crate) fn refused(&mut self, batch: &ProducerBatch) {
         if batch.producer_id.0 < 0 || batch.base_sequence != 0 {
             return;
@@ -447,8 +447,8 @@ impl ProducerStates {
         }
     }
 
-    /// Takes one entry of a snapshot, unless its producer has been silent too long by `now_ms`. A
-    /// producer may have several, the newest one last.
+    /// Restores one snapshot entry, unless its producer has expired by `now_ms`. A producer may
+    /// have several entries, newest last.
     pub fn restore(&mut self, id: ProducerId, state: ProducerState, now_ms: i64) {
         if id.0 >= 0 && !self.expired(&state, now_ms) && !Bug::ForgottenProducers.is_planted() {
             let known = self.producers.entry(id).or_insert_with(ProducerState::empty);
@@ -457,7 +457,7 @@ impl ProducerStates {
         }
     }
 
-    /// Forgets producers silent for longer than the expiry; returns how many.
+    /// Removes expired producers and returns their number.
     pub fn remove_expired(&mut self, now_ms: i64) -> usize {
         let before = self.producers.len();
         let expiration_ms = self.expiration_ms;
@@ -470,7 +470,7 @@ impl ProducerStates {
         self.expiration_ms = expiration_ms;
     }
 
-    /// Forgets everything, to be rebuilt from a snapshot and the log.
+    /// Clears the state, so that it can be rebuilt from a snapshot and the log.
     pub fn clear(&mut self) {
         self.producers.clear();
     }
@@ -479,8 +479,8 @@ impl ProducerStates {
         is_expired(state, now_ms, self.expiration_ms)
     }
 
-    /// Over the bound, forgets the eighth that wrote longest ago. By offset and not by clock, so
-    /// that recovery forgets the same ones.
+    /// When over the limit, evicts the least recently active eighth of the producers. Ranks by
+    /// offset, not by time, so that recovery evicts the same ones.
     fn shed(&mut self) {
         if self.producers.len() <= self.max_producers {
             return;

@@ -51,7 +51,7 @@ fn the_last_five_batches_are_known_again() {
         assert_eq!(seen.first_offset(), Offset(i64::from(i) * 2));
     }
     assert!(states.check(&[batch(1, 0, 2, 999, 2)]).is_err());
-    // the same first sequence with another length is not the same batch
+    // The same first sequence with a different length is not a duplicate.
     assert!(states.check(&[batch(1, 0, 12, 999, 1)]).is_err());
 }
 
@@ -129,7 +129,7 @@ fn several_batches_in_one_append_follow_each_other() {
 }
 
 proptest! {
-    /// Whatever a producer retries, each batch is in the log once and keeps its offset.
+    /// However a producer retries, each batch is written once and keeps its offset.
     #[test]
     fn retries_never_double(steps in proptest::collection::vec((0usize..6, 1i32..4), 1..80)) {
         let mut states = ProducerStates::new(DAY);
@@ -151,7 +151,7 @@ proptest! {
                 Ok(SequenceVerdict::Duplicate(seen)) => {
                     prop_assert_eq!(seen.first_offset(), sent.base_offset);
                 }
-                Err(_) => prop_assert!(false, "a batch no further back than five is known"),
+                Err(_) => prop_assert!(false, "the last five batches are recognized"),
             }
         }
         let mut recovered = ProducerStates::new(DAY);

@@ -1,18 +1,18 @@
-//! Who waits for a partition: acks=all replies and long polls, keyed by offset and deadline.
+//! A partition's delayed operations: acks=all replies and long polls, by offset and deadline.
 //!
-//! Everything parked here is handed out exactly once: released by an offset, by its deadline, when
-//! its request is over, or when the partition changes hands. One timer wheel serves all of them.
+//! Every parked item is returned exactly once: when its offset is reached, its deadline passes, its
+//! request finishes, or leadership changes. One timer wheel serves all of them.
 
 use std::collections::BTreeMap;
 
 use crate::base::{HashMap, Offset, TimerId, TimerWheel};
 
-/// How many replies and how many long polls one partition parks at most. A connection has one long
-/// poll at a time, which watches a partition once: there are more connections than this nowhere.
+/// The maximum number of parked replies, and of long polls, per partition. A connection has one
+/// long poll at a time, which watches a partition once, and no broker has this many connections.
 pub const DEFAULT_MAX_WAITERS: usize = 1_000_000;
 
-/// Names the request behind a watcher: by it the watcher is taken out. Two requests that are under
-/// way at the same time have different ids.
+/// Identifies the request that a watcher belongs to, for removing the watcher. Concurrent requests
+/// have distinct ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RequestId(pub u64);
 
@@ -29,7 +29,7 @@ struct Parked<T> {
     timer: TimerId,
 }
 
-/// A watcher and the request it watches for.
+/// A watcher and the request it belongs to.
 struct Watching<W> {
     request: RequestId,
     item: W,
@@ -39,7 +39,7 @@ struct Watching<W> {
 pub struct Purgatory<A, W> {
     acks: BTreeMap<Key, Parked<A>>,
     watchers: BTreeMap<Key, Parked<Watching<W>>>,
-    /// Where the watcher of a request is.
+    /// The key of each request's watcher.
     requests: HashMap<RequestId, Key>,
     timers: TimerWheel<Due>,
     next_id: u64,
@@ -47,7 +47,7 @@ pub struct Purgatory<A, W> {
 }
 
 impl<A, W> Purgatory<A, W> {
-    /// Nothing parked; at most `max_waiters` of each kind.
+    /// Creates an empty purgatory for at most `max_waiters` of each kind.
     #[must_use]
     pub fn new(max_waiters: usize) -> Self {
         Self {
@@ -68,7 +68,7 @@ impl<A, W> Purgatory<A, W> {
     /// Parks a reply until the high watermark reaches `required`.
     ///
     /// # Errors
-    /// Gives the reply back when no more fit.
+    /// Returns the reply if the limit is reached.
     pub fn park_ack(&mut self, required: Offset, deadline_ms: u64, item: A) -> Result<(), A> {
         if self.acks.len() >= self.max_waiters {
             return Err(item);
@@ -79,11 +79,10 @@ impl<A, W> Purgatory<A, W> {
         Ok(())
     }
 
-    /// Parks the watcher of a request until something can be read at `offset`. A request has one
-    /// watcher: the one it had before goes.
+    /// Parks a request's watcher until `offset` becomes readable, replacing its previous watcher.
     ///
     /// # Errors
-    /// Gives the watcher back when no more fit.
+    /// Returns the watcher if the limit is reached.
     pub fn park_watcher(
         &mut self,
         offset: Offset,
@@ -102,17 +101,17 @@ impl<A, W> Purgatory<A, W> {
         Ok(())
     }
 
-    /// Takes out the watcher of a request that is over, if it is still here.
+    /// Removes the watcher of a finished request, if it is still parked.
     pub fn take_watcher(&mut self, request: RequestId) -> Option<W> {
         let key = self.requests.remove(&request)?;
         let parked = self.watchers.remove(&key);
-        debug_assert!(parked.is_some(), "every request that is known has its watcher here");
+        debug_assert!(parked.is_some(), "every known request has a parked watcher");
         let parked = parked?;
         self.timers.cancel(parked.timer);
         Some(parked.item.item)
     }
 
-    /// The next reply whose offset the high watermark has reached.
+    /// Pops the next reply whose offset the high watermark has reached.
     pub fn pop_acked(&mut self, high_watermark: Offset) -> Option<A> {
         let first = self.acks.first_entry()?;
         if first.key().0 > high_watermark {
@@ -123,7 +122,7 @@ impl<A, W> Purgatory<A, W> {
         Some(parked.item)
     }
 
-    /// The next watcher that has something to read below `limit`, and the offset it watches.
+    /// Pops the next watcher whose offset is below `limit`, and returns it with that offset.
     pub fn pop_watcher(&mut self, limit: Offset) -> Option<(Offset, W)> {
         let first = self.watchers.first_entry()?;
         if first.key().0 >= limit {
@@ -136,17 +135,18 @@ impl<A, W> Purgatory<A, W> {
         Some((offset, parked.item.item))
     }
 
-    /// Takes out what is overdue: replies into `acks`, watchers into `watchers`.
+    /// Moves expired replies into `acks` and expired watchers into `watchers`.
     pub fn expire(&mut self, now_ms: u64, acks: &mut Vec<A>, watchers: &mut Vec<W>) {
         while let Some(key) = self.timers.next_due(now_ms) {
-            // whoever is taken out has its timer cancelled
+            // Removing an item cancels its timer, so a fired timer always has an item.
             match key {
                 Due::Ack(key) => {
-                    let parked = self.acks.remove(&key).expect("its timer fires: it is parked");
+                    let parked = self.acks.remove(&key).expect("a fired timer has a parked ack");
                     acks.push(parked.item);
                 }
                 Due::Watch(key) => {
-                    let parked = self.watchers.remove(&key).expect("its timer fires: it is parked");
+                    let parked =
+                        self.watchers.remove(&key).expect("a fired timer has a parked watcher");
                     self.requests.remove(&parked.item.request);
                     watchers.push(parked.item.item);
                 }
@@ -160,13 +160,13 @@ impl<A, W> Purgatory<A, W> {
         self.timers.next_deadline()
     }
 
-    /// How many replies and watchers are parked.
+    /// The numbers of parked replies and watchers.
     #[must_use]
     pub fn len(&self) -> (usize, usize) {
         (self.acks.len(), self.watchers.len())
     }
 
-    /// True if nothing is parked.
+    /// Whether nothing is parked.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.acks.is_empty() && self.watchers.is_empty()

@@ -1,4 +1,4 @@
-//! Why a partition will not do what it was asked, and Kafka's code for it.
+//! The errors with which a partition rejects a request, and their Kafka error codes.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 
 use crate::base::{BrokerId, LeaderEpoch, Offset};
 
-/// Why a partition refuses a request.
+/// Why a partition rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// This broker does not host the partition.
@@ -15,59 +15,59 @@ pub enum Refusal {
     UnknownTopicId,
     /// Another broker leads the partition, or none does, or this one is still opening its log.
     NotLeader {
-        /// Who leads, as far as known; -1 if nobody.
+        /// The last known leader; -1 if there is none.
         leader: BrokerId,
-        /// In which epoch.
+        /// The last known leader epoch.
         epoch: LeaderEpoch,
     },
-    /// The client's leader epoch is older than the one in force (KIP-320).
+    /// The client's leader epoch is older than the current one (KIP-320).
     FencedLeaderEpoch {
-        /// The epoch in force.
+        /// The current leader epoch.
         current: LeaderEpoch,
     },
     /// The client knows a newer leader epoch than this broker (KIP-320).
     UnknownLeaderEpoch {
-        /// The epoch in force here.
+        /// This broker's current leader epoch.
         current: LeaderEpoch,
     },
-    /// The offset lies outside the log.
+    /// The offset is outside the log.
     OffsetOutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         requested: Offset,
-        /// First offset of the log.
+        /// The log start offset.
         log_start: Offset,
     },
-    /// The records there are damaged on disk; those behind them can be read.
+    /// The records at the offset are corrupt on disk; later records can be read.
     Damaged {
         /// The first offset that cannot be read.
         from: Offset,
-        /// The first offset behind the damage.
+        /// The first offset after the corrupt range.
         next: Offset,
     },
     /// The log directory of the partition is offline.
     StorageError,
-    /// `acks` is none of -1, 0 and 1.
+    /// `acks` is not -1, 0 or 1.
     InvalidRequiredAcks,
-    /// Too few replicas are in sync to take an append with acks=all.
+    /// The ISR is too small to accept an append with acks=all.
     NotEnoughReplicas,
-    /// The records were written, but too few replicas are in sync by now.
+    /// The records were written, but the ISR has since become too small.
     NotEnoughReplicasAfterAppend,
-    /// The replicas did not follow in time.
+    /// The records were not replicated in time.
     TimedOut,
-    /// `cleanup.policy` does not let records be deleted.
+    /// `cleanup.policy` does not allow deleting records.
     PolicyViolation,
-    /// Not allowed on an internal topic.
+    /// The operation is not allowed on an internal topic.
     InternalTopic,
-    /// The partition is being handed more than it can hold.
+    /// The partition has too many pending requests.
     Busy,
 }
 
 impl Refusal {
-    /// Whoever asked is to look up who leads.
+    /// The leader is unknown, so the client must refresh its metadata.
     pub const LEADER_UNKNOWN: Self =
         Self::NotLeader { leader: BrokerId(-1), epoch: LeaderEpoch::NONE };
 
-    /// Kafka's code.
+    /// The Kafka error code.
     #[must_use]
     pub fn code(self) -> ResponseError {
         match self {
@@ -82,14 +82,14 @@ impl Refusal {
             Self::InvalidRequiredAcks => ResponseError::InvalidRequiredAcks,
             Self::NotEnoughReplicas => ResponseError::NotEnoughReplicas,
             Self::NotEnoughReplicasAfterAppend => ResponseError::NotEnoughReplicasAfterAppend,
-            // Kafka has no code for a full queue; a time-out is what clients retry
+            // Kafka has no code for a full queue; clients retry on a timeout.
             Self::TimedOut | Self::Busy => ResponseError::RequestTimedOut,
             Self::PolicyViolation => ResponseError::PolicyViolation,
             Self::InternalTopic => ResponseError::InvalidTopicException,
         }
     }
 
-    /// The leader and epoch to tell a client that came to the wrong broker (KIP-951).
+    /// The leader and epoch to report to a client that contacted the wrong broker (KIP-951).
     #[must_use]
     pub fn current_leader(self) -> Option<(BrokerId, LeaderEpoch)> {
         match self {
@@ -114,21 +114,23 @@ impl fmt::Display for Refusal {
                 write!(f, "leader epoch is newer than the one known here, {current}")
             }
             Self::OffsetOutOfRange { requested, log_start } => {
-                write!(f, "offset {requested} is outside the log, which starts at {log_start}")
+                write!(f, "offset {requested} is out of range: the log start offset is {log_start}")
             }
             Self::Damaged { from, next } => {
-                write!(f, "offsets {from} to {} are damaged on disk: read on at {next}", next.0 - 1)
+                write!(f, "offsets {from} to {} are corrupt on disk: resume at {next}", next.0 - 1)
             }
             Self::StorageError => f.write_str("the log directory is offline"),
             Self::InvalidRequiredAcks => f.write_str("acks must be -1, 0 or 1"),
-            Self::NotEnoughReplicas => f.write_str("too few replicas are in sync"),
-            Self::NotEnoughReplicasAfterAppend => {
-                f.write_str("records written, but too few replicas are in sync")
+            Self::NotEnoughReplicas => {
+                f.write_str("too few in-sync replicas: the ISR is below min.insync.replicas")
             }
-            Self::TimedOut => f.write_str("the replicas did not follow in time"),
-            Self::PolicyViolation => f.write_str("the cleanup policy keeps records"),
+            Self::NotEnoughReplicasAfterAppend => {
+                f.write_str("records written, but the ISR is below min.insync.replicas")
+            }
+            Self::TimedOut => f.write_str("timed out waiting for replication"),
+            Self::PolicyViolation => f.write_str("cleanup.policy does not allow deleting records"),
             Self::InternalTopic => f.write_str("not allowed on an internal topic"),
-            Self::Busy => f.write_str("too many requests wait on the partition"),
+            Self::Busy => f.write_str("too many pending requests for the partition"),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Partitions with several replicas: what a leader learns from its followers' fetches, and what a
-//! follower learns from its leader.
+//! Replication: the leader tracks its followers and proposes ISR changes; a follower tracks its
+//! leader's high watermark.
 
 use super::Leadership;
 use super::machine::{LogState, Output, PartitionMachine, WakeReason, wake};
@@ -7,20 +7,20 @@ use super::refusal::Refusal;
 use super::role::Role;
 use crate::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 
-/// A change of the in-sync replicas that a leader wants.
+/// An ISR change that the leader proposes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InSync {
-    /// What they are.
+    /// The current ISR.
     pub from: Vec<BrokerId>,
-    /// What they shall be.
+    /// The proposed ISR.
     pub to: Vec<BrokerId>,
 }
 
 impl<A, W> PartitionMachine<A, W> {
-    /// May this broker follow the leader of `epoch`?
+    /// Checks that this broker is a follower in leader epoch `epoch`.
     ///
     /// # Errors
-    /// When it does not, or its log is not open.
+    /// When it is not, or its log is not open.
     pub fn check_following(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
         match (&self.role, self.log) {
             (_, LogState::Failed) => Err(Refusal::StorageError),
@@ -29,8 +29,8 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Whether this broker follows, and leads from now on. While steps of the former leader are on
-    /// their way to the log, where it ends is only known behind them: it is to be asked for anew.
+    /// Whether `leadership` promotes this follower to leader. Replicated writes or truncations may
+    /// still be in flight, so the log end offset must be read again after them.
     #[must_use]
     pub fn is_promoted_by(&self, leadership: &Leadership) -> bool {
         matches!(self.role, Role::Following)
@@ -39,8 +39,8 @@ impl<A, W> PartitionMachine<A, W> {
             && leadership.epoch >= self.leadership.epoch
     }
 
-    /// The log of a follower has grown or was cut, and `committed` is what its leader says of the
-    /// high watermark.
+    /// Updates a follower's bounds after an append or truncation; `committed` is the leader's high
+    /// watermark.
     pub fn on_followed(
         &mut self,
         (log_start, log_end): (Offset, Offset),
@@ -54,15 +54,16 @@ impl<A, W> PartitionMachine<A, W> {
         self.bounds.high_watermark = committed.clamp(log_start, log_end);
         self.bounds.check();
         if self.bounds.high_watermark != before {
-            // consumers may read here; how much there is for them, they look up
+            // Consumers may fetch from this follower; they check how much is readable.
             wake(&mut self.purgatory, self.bounds.high_watermark, WakeReason::Moved, out);
         }
     }
 
-    /// The metadata is not known to be today's, or is again. While another broker may lead, nothing
-    /// is taken here that could be lost, and nobody waits for followers that may have gone to it.
+    /// The metadata lease has expired or been renewed. While another broker may be the leader,
+    /// appends are rejected because they could be lost, and parked requests are released because
+    /// the followers may have switched leaders.
     pub fn on_doubt(&mut self, in_doubt: bool, out: &mut Vec<Output<A, W>>) {
-        // the last one in sync is the only one that may lead
+        // A leader that is the only ISR member cannot be replaced, so it carries on.
         let others_count = !self.leads() || self.in_sync() > 1;
         self.in_doubt = in_doubt && others_count;
         if self.in_doubt {
@@ -70,11 +71,11 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Whether a reader may be told where the log ends. A new leader does not know yet how much of
-    /// what it has is committed, and what was read before must not seem to be gone (KIP-207).
+    /// Checks that the latest offset may be reported. A new leader's high watermark may lag behind
+    /// the old leader's, and offsets must not appear to go backwards (KIP-207).
     ///
     /// # Errors
-    /// Not yet.
+    /// When the high watermark has not yet reached the offset at which this broker became leader.
     pub fn check_end(&self) -> Result<(), Refusal> {
         let began_at = match &self.role {
             Role::Leading(leading) => leading.led_from(),
@@ -90,12 +91,12 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// The follower `id` has just asked for more. If it is not in sync and has what it takes to be:
-    /// the in-sync replicas to propose. What is known of others may be from before they died, and
-    /// they may come back with less.
+    /// Returns an ISR expansion to propose if follower `id`, which has just fetched, has caught up.
+    /// Only this follower is considered: the offsets of others may predate a crash in which they
+    /// lost data.
     ///
-    /// From then on its progress counts, as the controller may have agreed before this broker hears
-    /// of it. None while a proposal is under way.
+    /// From then on the follower counts towards the high watermark, as the controller may commit
+    /// the change before this broker learns of it. Returns `None` while a proposal is in flight.
     pub fn propose_in_sync(&mut self, id: BrokerId) -> Option<InSync> {
         let committed = self.bounds.high_watermark;
         let Role::Leading(leading) = &mut self.role else { return None };
@@ -108,7 +109,7 @@ impl<A, W> PartitionMachine<A, W> {
         Some(InSync { from, to })
     }
 
-    /// A follower asks for what is behind `log_end`, so it has everything before that.
+    /// Handles a follower's fetch at `log_end`, which shows that it has all earlier records.
     pub fn on_follower_asks(
         &mut self,
         now: Tick,
@@ -125,8 +126,8 @@ impl<A, W> PartitionMachine<A, W> {
         self.on_follower(id, log_end, out);
     }
 
-    /// Some in sync have lagged for more than `most_ms`: the in-sync replicas to propose, so that
-    /// nobody waits for them. None while a proposal is under way.
+    /// Returns an ISR shrink to propose if any followers have lagged for more than `max_lag_ms`, so
+    /// that they stop delaying commits. Returns `None` while a proposal is in flight.
     pub fn propose_without_lagging(&mut self, now: Tick, most_ms: u64) -> Option<InSync> {
         let from = self.leadership.isr.clone();
         let (local, end) = (self.leadership.leader, self.bounds.log_end);
@@ -141,8 +142,9 @@ impl<A, W> PartitionMachine<A, W> {
         Some(InSync { from, to })
     }
 
-    /// The follower `id` has stopped fetching. If records wait for it, and the others are enough to
-    /// commit them: the in-sync replicas to propose. None while a proposal is under way.
+    /// Returns an ISR shrink to propose for follower `id`, which has stopped fetching, if it delays
+    /// commits and the rest of the ISR is large enough. Returns `None` while a proposal is in
+    /// flight.
     pub fn propose_without_absent(&mut self, id: BrokerId) -> Option<InSync> {
         let is_spare = self.leadership.isr.contains(&id) && self.in_sync() > self.min_in_sync();
         let leading = self.role.leading().filter(|leading| !leading.has_proposed())?;
@@ -155,8 +157,8 @@ impl<A, W> PartitionMachine<A, W> {
         Some(InSync { from, to })
     }
 
-    /// The controller has answered what was proposed in `epoch`. If it agreed, the new leadership
-    /// is known here already.
+    /// Handles the controller's response to an ISR proposal made in `epoch`. If it was accepted,
+    /// the new leadership has already been applied here.
     pub fn on_proposal_answered(&mut self, epoch: LeaderEpoch, out: &mut Vec<Output<A, W>>) {
         if epoch == self.leadership.epoch
             && let Some(leading) = self.role.leading()

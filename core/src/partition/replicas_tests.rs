@@ -1,4 +1,4 @@
-//! A leader and its followers: who is in sync, and what is committed meanwhile.
+//! Tests of ISR changes and the high watermark on a leader and its followers.
 
 use super::super::{
     AppendEffect, Isolation, Leadership, LogBounds, Output, PartitionMachine, PartitionRules,
@@ -45,18 +45,18 @@ fn a_follower_joins_when_it_has_what_was_there_at_the_start() {
     assert_eq!(
         proposed(&mut machine, IDS[2]),
         None,
-        "it lacks a record that a leader before has given"
+        "the follower lacks a record from an earlier epoch"
     );
     machine.on_follower(IDS[2], Offset(10), out);
     assert_eq!(proposed(&mut machine, IDS[2]), Some(IDS.to_vec()));
     assert_eq!(proposed(&mut machine, IDS[2]), None, "one at a time");
 
-    // the controller may have agreed already: nothing is committed without the new member
+    // The controller may have accepted already, so commits wait for the new ISR member.
     append(&mut machine, 12);
     machine.on_follower(IDS[1], Offset(12), out);
     assert_eq!(machine.bounds().high_watermark, Offset(10));
     machine.on_proposal_answered(LeaderEpoch(2), out);
-    assert_eq!(machine.bounds().high_watermark, Offset(10), "an answer to an earlier leader");
+    assert_eq!(machine.bounds().high_watermark, Offset(10), "a response for an earlier epoch");
     machine.on_proposal_answered(LeaderEpoch(3), out);
     assert_eq!(machine.bounds().high_watermark, Offset(12));
 }
@@ -97,7 +97,7 @@ fn a_follower_takes_the_high_watermark_of_its_leader() {
     machine.on_followed((Offset(0), Offset(12)), Offset(20), &mut out);
     assert_eq!(machine.bounds().high_watermark, Offset(12));
     machine.on_followed((Offset(0), Offset(8)), Offset(4), &mut out);
-    assert_eq!(machine.bounds().high_watermark, Offset(8), "what was cut is not committed");
+    assert_eq!(machine.bounds().high_watermark, Offset(8), "truncation lowers the high watermark");
     machine.on_leadership(leadership(1, 4, &IDS), &mut Vec::new());
     assert!(machine.check_following(LeaderEpoch(4)).is_err());
     assert!(machine.serves());
@@ -106,14 +106,14 @@ fn a_follower_takes_the_high_watermark_of_its_leader() {
 #[test]
 fn a_follower_that_is_to_lead_looks_at_its_log_anew() {
     let mut machine = opened(leadership(2, 3, &IDS), 1);
-    assert!(!machine.is_promoted_by(&leadership(3, 4, &IDS)), "another one leads");
-    assert!(!machine.is_promoted_by(&leadership(1, 2, &IDS)), "this is old");
+    assert!(!machine.is_promoted_by(&leadership(3, 4, &IDS)), "another broker leads");
+    assert!(!machine.is_promoted_by(&leadership(1, 2, &IDS)), "stale epoch");
     let promoted = leadership(1, 4, &IDS[..1]);
     assert!(machine.is_promoted_by(&promoted));
     let out = &mut Vec::new();
     machine.on_detached(out);
     machine.on_leadership(promoted.clone(), out);
-    assert_eq!(machine.bounds().high_watermark, Offset(5), "the end may be cut meanwhile");
+    assert_eq!(machine.bounds().high_watermark, Offset(5), "the log may still be truncated");
     let (log_start, high_watermark, log_end) = (Offset(0), Offset(5), Offset(7));
     machine.on_attached(LogBounds { log_start, log_end, high_watermark }, out);
     assert!(machine.serves() && !machine.is_promoted_by(&promoted));
@@ -130,11 +130,11 @@ fn consumers_read_of_a_copy_what_is_committed() {
         isolation: Isolation::ReadUncommitted,
     };
     assert!(machine.plan_read(&asks(0)).is_err(), "another broker leads");
-    let plan = machine.plan_read_of_copy(&asks(0)).expect("a copy is here");
+    let plan = machine.plan_read_of_copy(&asks(0)).expect("a follower serves reads");
     assert_eq!((plan.limit, plan.lookup), (Offset(5), true));
-    assert!(machine.plan_read_of_copy(&asks(11)).is_err(), "the leader may have it");
+    assert!(machine.plan_read_of_copy(&asks(11)).is_err(), "the offset is past the follower's end");
 
-    // who has all of it waits until the leader has said that more is committed
+    // A caught-up consumer waits until the leader reports a higher high watermark.
     let mut out = Vec::new();
     machine.on_watch(Offset(5), 9_000, RequestId(1), 7, &mut out);
     assert_eq!(out, []);
@@ -142,7 +142,7 @@ fn consumers_read_of_a_copy_what_is_committed() {
     assert_eq!(out, [Output::Wake { watcher: 7, reason: WakeReason::Moved }]);
 
     machine.on_doubt(true, &mut out);
-    assert!(machine.plan_read_of_copy(&asks(0)).is_err(), "nobody tells what is committed");
+    assert!(machine.plan_read_of_copy(&asks(0)).is_err(), "the lease has expired");
 }
 
 #[test]
@@ -150,14 +150,18 @@ fn a_follower_that_lags_leaves_after_a_while() {
     let at = Tick::at;
     let mut machine = opened(leadership(1, 3, &IDS), 1);
     let out = &mut Vec::new();
-    assert_eq!(machine.propose_without_lagging(at(1_000), 500), None, "time for those never heard");
+    assert_eq!(
+        machine.propose_without_lagging(at(1_000), 500),
+        None,
+        "new followers get a grace period"
+    );
     machine.on_follower_asks(at(1_400), IDS[1], Offset(10), out);
-    // the third is always a little behind, but has what there was when it asked before
+    // Broker 3 is always slightly behind, but reaches the log end offset of its previous fetch.
     machine.on_follower_asks(at(1_400), IDS[2], Offset(8), out);
     append(&mut machine, 12);
     machine.on_follower_asks(at(1_700), IDS[2], Offset(10), out);
     assert_eq!(machine.propose_without_lagging(at(1_800), 500), None);
-    let change = machine.propose_without_lagging(at(1_901), 500).expect("the second lags");
+    let change = machine.propose_without_lagging(at(1_901), 500).expect("the followers lag");
     assert_eq!((change.from, change.to), (IDS.to_vec(), vec![IDS[0]]));
     assert_eq!(machine.propose_without_lagging(at(9_000), 500), None, "one at a time");
 }
@@ -168,7 +172,7 @@ fn what_is_known_of_a_follower_that_died_does_not_count() {
     let out = &mut Vec::new();
     machine.on_follower(IDS[1], Offset(10), out);
     machine.on_follower(IDS[2], Offset(10), out);
-    // both have gone, and one is back
+    // Both followers were fenced, and one has returned.
     machine.on_leadership(leadership(1, 3, &IDS[..1]), out);
     machine.on_follower(IDS[1], Offset(10), out);
     assert_eq!(proposed(&mut machine, IDS[1]), Some(IDS[..2].to_vec()));
@@ -188,7 +192,7 @@ fn who_may_have_lost_the_lead_takes_nothing_until_it_knows() {
     }
     machine.on_doubt(false, &mut out);
     assert_eq!(machine.admit(-1), Ok(LeaderEpoch(3)));
-    // nobody else may lead what only this broker has
+    // No other broker can lead while this one is the only ISR member.
     machine.on_leadership(leadership(1, 3, &IDS[..1]), &mut out);
     machine.on_doubt(true, &mut out);
     assert_eq!(machine.admit(1), Ok(LeaderEpoch(3)));
@@ -201,7 +205,7 @@ fn the_end_is_told_once_a_new_leader_knows_what_is_committed() {
     machine.on_follower(IDS[1], Offset(10), &mut Vec::new());
     assert_eq!(machine.check_end(), Ok(()));
     append(&mut machine, 12);
-    assert_eq!(machine.check_end(), Ok(()), "what is new was never told");
+    assert_eq!(machine.check_end(), Ok(()), "later appends do not matter");
     assert_eq!(opened(leadership(1, 3, &IDS[..1]), 1).check_end(), Ok(()));
 }
 
@@ -209,9 +213,13 @@ fn the_end_is_told_once_a_new_leader_knows_what_is_committed() {
 fn a_follower_that_stopped_fetching_leaves_if_that_lets_records_be_committed() {
     for (least, left) in [(2, Some(IDS[..2].to_vec())), (3, None)] {
         let mut machine = opened(leadership(1, 3, &IDS), least);
-        assert_eq!(machine.propose_without_absent(IDS[2]), None, "it has yet to find this leader");
+        assert_eq!(
+            machine.propose_without_absent(IDS[2]),
+            None,
+            "the follower has not fetched yet"
+        );
         machine.on_follower_asks(Tick::at(1_000), IDS[2], Offset(10), &mut Vec::new());
-        assert_eq!(machine.propose_without_absent(IDS[2]), None, "nothing waits for it");
+        assert_eq!(machine.propose_without_absent(IDS[2]), None, "the follower delays no commit");
         append(&mut machine, 12);
         assert_eq!(machine.propose_without_absent(IDS[2]).map(|change| change.to), left);
     }

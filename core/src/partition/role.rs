@@ -1,50 +1,50 @@
-//! What a broker is to a partition, and what it knows only as that.
+//! A broker's role for a partition, and the state that only the leader keeps.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Leadership;
 use crate::base::{BrokerId, Offset};
 
-/// Appends above the high watermark whose bytes are known one by one.
+/// The maximum number of appends above the high watermark whose sizes are tracked individually.
 const MOST_UNCOMMITTED: usize = 1_024;
 
-/// What this broker is to a partition.
+/// This broker's role for a partition.
 #[derive(Debug)]
 pub(super) enum Role {
-    /// It takes appends and answers readers.
+    /// The broker is the leader: it accepts appends and serves reads.
     Leading(Leading),
-    /// It has a copy of what another one leads.
+    /// The broker is a follower that replicates from the leader.
     Following,
-    /// Nobody leads, or it has no copy to be.
+    /// The partition has no leader, or this broker is not one of its replicas.
     Idle,
 }
 
-/// What only the leader knows.
+/// The state that only the leader keeps.
 #[derive(Debug, Default)]
 pub(super) struct Leading {
-    /// What the followers have; empty while a partition has one replica.
+    /// The progress of each follower; empty if the partition has one replica.
     followers: BTreeMap<BrokerId, Follower>,
-    /// Where appends above the high watermark end, and their bytes.
+    /// The end offset and size in bytes of each append above the high watermark.
     uncommitted: VecDeque<(Offset, u64)>,
-    /// Where the log ended when this broker began to lead.
+    /// The log end offset at the time this broker became leader.
     began_at: Option<Offset>,
-    /// The controller was asked for other in-sync replicas, these among them that were not before.
+    /// Set while an ISR change is in flight; holds the replicas that it adds.
     proposed: Option<Vec<BrokerId>>,
 }
 
-/// What a leader knows of a follower.
+/// The leader's view of one follower.
 #[derive(Clone, Copy, Debug, Default)]
 struct Follower {
-    /// It has everything before this.
+    /// The follower's log end offset.
     end: Offset,
-    /// When it asked last, and where the log ended then.
+    /// The time of the follower's last fetch, and the leader's log end offset at that time.
     asked: (u64, Offset),
-    /// When it had last all that there was.
+    /// When the follower was last caught up with the leader.
     caught_up_ms: u64,
 }
 
 impl Role {
-    /// What `local` becomes when the metadata names this leader.
+    /// Returns the role of broker `local` under `leadership`.
     pub(super) fn of(local: BrokerId, leadership: &Leadership) -> Self {
         if leadership.leader == local {
             Self::Leading(Leading::default())
@@ -55,7 +55,7 @@ impl Role {
         }
     }
 
-    /// What it knows as the leader, if it is that.
+    /// The leader state, if this broker is the leader.
     pub(super) fn leading(&mut self) -> Option<&mut Leading> {
         match self {
             Self::Leading(leading) => Some(leading),
@@ -65,23 +65,24 @@ impl Role {
 }
 
 impl Leading {
-    /// Records were written up to `end`.
+    /// Records an append of `bytes` that ends at `end`.
     pub(super) fn appended(&mut self, end: Offset, bytes: u64) {
         let mut written = (end, bytes);
         if self.uncommitted.len() >= MOST_UNCOMMITTED {
-            // a follower is far behind: who waits for it will be told of both at once
+            // A follower is far behind: merge the last two entries to bound the queue.
             written.1 += self.uncommitted.pop_back().map_or(0, |(_, bytes)| bytes);
         }
         self.uncommitted.push_back(written);
     }
 
-    /// A follower has everything below `end`.
+    /// Sets a follower's log end offset.
     pub(super) fn has(&mut self, follower: BrokerId, end: Offset) {
         self.followers.entry(follower).or_default().end = end;
     }
 
-    /// A follower asks for what is behind `end`, of a log that ends at `log_end`. It has caught up
-    /// with where the log ended when it asked before, if it has that by now.
+    /// Records a follower's fetch at `end` while the leader's log ends at `log_end`. If it has
+    /// reached the leader's log end offset of its previous fetch, it was caught up at the time of
+    /// that fetch.
     pub(super) fn asks(&mut self, now_ms: u64, follower: BrokerId, end: Offset, log_end: Offset) {
         let known = self.followers.entry(follower).or_default();
         if end >= log_end {
@@ -92,8 +93,8 @@ impl Leading {
         known.asked = (now_ms, log_end);
     }
 
-    /// Those of `in_sync` that have not had all of a log that ends at `log_end` for `most_ms`. One
-    /// that was never heard is given that time from now on.
+    /// Returns the members of `isr` that have not been caught up for more than `max_lag_ms`. For a
+    /// follower that has never fetched, that period starts now.
     pub(super) fn lagging(
         &mut self,
         in_sync: impl Iterator<Item = BrokerId>,
@@ -102,7 +103,7 @@ impl Leading {
     ) -> Vec<BrokerId> {
         let mut lags = |id: &BrokerId| {
             let known = self.followers.entry(*id).or_default();
-            // who has all does not ask again before there is more
+            // A caught-up follower omits idle partitions from its fetch; it is not lagging.
             if known.caught_up_ms == 0 || known.end >= log_end {
                 known.caught_up_ms = now_ms;
             }
@@ -111,28 +112,28 @@ impl Leading {
         in_sync.filter(|id| lags(id)).collect()
     }
 
-    /// Whether a follower has fetched from this leader, and lacks something before `log_end`.
+    /// Whether a follower has fetched from this leader and is still behind `log_end`.
     pub(super) fn waits_for(&self, id: BrokerId, log_end: Offset) -> bool {
         self.followers.get(&id).is_some_and(|known| known.asked.0 > 0 && known.end < log_end)
     }
 
-    /// Forgets followers that are no replicas any more.
+    /// Drops the state of followers that are no longer replicas.
     pub(super) fn keep(&mut self, replicas: &[BrokerId]) {
         self.followers.retain(|id, _| replicas.contains(id));
     }
 
-    /// The log ends here, and this broker leads from now on, unless it did already.
+    /// Records the log end offset at which this broker became leader, unless it is already set.
     pub(super) fn began_at(&mut self, end: Offset) {
         self.began_at.get_or_insert(end);
     }
 
-    /// Where the log ended when this broker began to lead.
+    /// The log end offset at the time this broker became leader.
     pub(super) fn led_from(&self) -> Option<Offset> {
         self.began_at
     }
 
-    /// Whether a follower could be in sync and is not: it has all that is committed, and all that
-    /// was there when this broker began to lead.
+    /// Whether a follower outside the ISR may join it: it has reached both the high watermark and
+    /// the offset at which this broker became leader.
     pub(super) fn is_ready(
         &self,
         id: BrokerId,
@@ -145,19 +146,18 @@ impl Leading {
             && self.followers.get(&id).is_some_and(|known| known.end >= needed)
     }
 
-    /// Whether the controller was asked and has not answered.
+    /// Whether an ISR change is in flight.
     pub(super) fn has_proposed(&self) -> bool {
         self.proposed.is_some()
     }
 
-    /// The controller is asked for other in-sync replicas, `joining` among them; none once it has
-    /// answered.
+    /// Marks an ISR change that adds `joining` as in flight; `None` clears it after the response.
     pub(super) fn proposes(&mut self, joining: Option<Vec<BrokerId>>) {
         self.proposed = joining;
     }
 
-    /// What all of these followers have, and those that are about to be in sync, of a log that ends
-    /// at `end`.
+    /// The lowest log end offset among the leader (`end`), `followers` and any replicas joining the
+    /// ISR.
     pub(super) fn common<'a>(
         &'a self,
         followers: impl Iterator<Item = &'a BrokerId>,
@@ -169,7 +169,8 @@ impl Leading {
         reached.fold(end, Offset::min)
     }
 
-    /// Everything below `end` is committed: how many bytes more that is, as far as it is known.
+    /// Marks everything below `end` as committed; returns the newly committed bytes that were
+    /// tracked.
     pub(super) fn commit(&mut self, end: Offset) -> u64 {
         let mut bytes = 0;
         while let Some((_, more)) = self.uncommitted.pop_front_if(|(to, _)| *to <= end) {

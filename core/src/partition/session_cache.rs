@@ -1,4 +1,4 @@
-//! The broker's incremental fetch sessions and who must make room (KIP-227).
+//! The broker's cache of incremental fetch sessions, and its eviction policy (KIP-227).
 
 use std::fmt;
 
@@ -11,25 +11,25 @@ use crate::base::HashMap;
 const NO_SESSION: i32 = 0;
 /// The epoch that opens a session.
 const INITIAL_EPOCH: i32 = 0;
-/// The epoch that wants none.
+/// The epoch that requests no session, or closes one.
 const FINAL_EPOCH: i32 = -1;
-/// How long a session is safe from others
+/// How long a session is protected from eviction
 /// (`FetchSession.MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
 const EVICTION_MS: u64 = 120_000;
-/// The partitions that all sessions remember together, some 250 bytes each. Who finds no room
-/// fetches without a session, and names its partitions every time.
+/// The maximum number of partitions cached by all sessions, at about 250 bytes each. Beyond it,
+/// clients fetch without a session and list all their partitions in every request.
 const MOST_PARTITIONS: usize = 1_000_000;
 
-/// What kind of fetch a request is.
+/// The kind of a fetch request with respect to sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionKind {
-    /// No session, and none wanted.
+    /// A full fetch without a session.
     Sessionless,
-    /// Everything is said, and a session is wanted.
+    /// A full fetch that asks for a new session.
     Full,
-    /// Only changes are said.
+    /// An incremental fetch, which lists only the changes.
     Incremental {
-        /// The session.
+        /// The session id.
         id: i32,
         /// The request's epoch.
         epoch: i32,
@@ -39,16 +39,16 @@ pub enum SessionKind {
 /// Why a request cannot use the session it names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionError {
-    /// No such session: evicted, or the broker was restarted.
+    /// The session does not exist: it was evicted, or the broker restarted.
     NotFound,
-    /// A request was lost or doubled.
+    /// The epoch is unexpected: a request was lost or duplicated.
     InvalidEpoch,
-    /// The session names topics by id and the request by name, or the other way round.
+    /// The session identifies topics by id and the request by name, or vice versa.
     TopicId,
 }
 
 impl SessionError {
-    /// Kafka's code.
+    /// The Kafka error code.
     #[must_use]
     pub fn code(self) -> ResponseError {
         match self {
@@ -62,9 +62,9 @@ impl SessionError {
 impl fmt::Display for SessionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NotFound => "no such fetch session",
-            Self::InvalidEpoch => "fetch session epoch is not the one expected",
-            Self::TopicId => "fetch session names topics another way",
+            Self::NotFound => "fetch session not found",
+            Self::InvalidEpoch => "invalid fetch session epoch",
+            Self::TopicId => "fetch session mixes topic ids and topic names",
         })
     }
 }
@@ -74,39 +74,39 @@ impl std::error::Error for SessionError {}
 /// The session fields of a fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionRequest {
-    /// Which session; 0 for none.
+    /// The session id; 0 for none.
     pub id: i32,
-    /// Which request within it.
+    /// The session epoch, which numbers the requests within the session.
     pub epoch: i32,
-    /// Topics are named by id.
+    /// Whether topics are identified by id.
     pub uses_topic_ids: bool,
-    /// It comes from a replica.
+    /// Whether the request comes from a follower.
     pub privileged: bool,
     /// The partitions of the request.
     pub partitions: Vec<FetchRequestPartition>,
-    /// Partitions to be taken out of the session.
+    /// The partitions to remove from the session.
     pub forgotten: Vec<(TopicRef, i32)>,
 }
 
-/// What to fetch for a request.
+/// A fetch request resolved against its session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchContext {
-    /// What kind of fetch it is.
+    /// The kind of fetch.
     pub kind: SessionKind,
-    /// Topics are named by id.
+    /// Whether topics are identified by id.
     pub uses_topic_ids: bool,
-    /// It comes from a replica.
+    /// Whether the request comes from a follower.
     pub privileged: bool,
-    /// What to read, in order.
+    /// The partitions to read, in order.
     pub partitions: Vec<FetchRequestPartition>,
 }
 
-/// What to put into the answer.
+/// The session's contribution to a fetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchConclusion {
-    /// The answer's session id.
+    /// The session id for the response.
     pub session_id: i32,
-    /// For each partition of the context: does the answer name it?
+    /// For each partition of the context, whether the response includes it.
     pub told: Vec<bool>,
 }
 
@@ -114,38 +114,38 @@ pub struct FetchConclusion {
 #[derive(Debug)]
 pub struct FetchSessions {
     sessions: HashMap<i32, FetchSession>,
-    /// The partitions of all of them.
+    /// The total number of partitions in this shard's sessions.
     partitions: usize,
     slots: usize,
-    /// Ids of this shard leave this remainder when divided by `shards`.
+    /// The shard index: this shard's session ids have this remainder modulo `shards`.
     shard: i32,
     shards: i32,
 }
 
 impl FetchSessions {
-    /// Shard `shard` of `shards`, with room for `slots` sessions
+    /// Creates shard `shard` of `shards`, with capacity for `slots` sessions
     /// (`max.incremental.fetch.session.cache.slots` divided among the shards).
     #[must_use]
     pub fn new(slots: usize, shard: i32, shards: i32) -> Self {
         Self { sessions: HashMap::default(), partitions: 0, slots, shard, shards: shards.max(1) }
     }
 
-    /// How many sessions there are.
+    /// The number of sessions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// True if there is no session.
+    /// Whether there are no sessions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
-    /// What does a request want to read?
+    /// Resolves a request against its session and returns the partitions to read.
     ///
     /// # Errors
-    /// When it names a session it cannot use.
+    /// When the request names a session that it cannot use.
     pub fn begin(
         &mut self,
         now_ms: u64,
@@ -156,7 +156,7 @@ impl FetchSessions {
         let context =
             |kind, partitions| FetchContext { kind, uses_topic_ids, privileged, partitions };
         if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
-            // a full request closes the session it names
+            // A full request closes the session it names.
             if id != NO_SESSION {
                 self.remove(id);
             }
@@ -184,7 +184,7 @@ impl FetchSessions {
             return Ok(context(SessionKind::Sessionless, partitions));
         }
         if self.partitions > self.most_partitions() {
-            // the client names everything again, and is served without a session
+            // The client falls back to a full fetch and is served without a session.
             self.remove(id);
             return Err(SessionError::NotFound);
         }
@@ -195,11 +195,11 @@ impl FetchSessions {
         Ok(context(kind, session.partitions().cloned().collect()))
     }
 
-    /// What of the findings goes into the answer; `found` is in the context's order. A full fetch
-    /// gets a session if there is room; `random` gives numbers to make its id from.
+    /// Decides which results go into the response; `found` is in the context's order. A full fetch
+    /// gets a session if there is capacity, with an id drawn from `random`.
     ///
     /// # Errors
-    /// When another request moved the session on meanwhile.
+    /// When another request has advanced the session epoch meanwhile.
     pub fn conclude(
         &mut self,
         now_ms: u64,
@@ -246,7 +246,7 @@ impl FetchSessions {
         let mut session = FetchSession::new(now_ms, context.uses_topic_ids, context.privileged);
         for (asked, found) in context.partitions.iter().zip(found) {
             session.set(asked.clone());
-            // remembers what this answer says; the order stays the client's
+            // Record the offsets sent, without changing the client's partition order.
             let told = FetchedState { has_records: false, ..*found };
             session.tell(&asked.topic, asked.partition, &told);
         }
@@ -258,11 +258,14 @@ impl FetchSessions {
     fn remove(&mut self, id: i32) -> bool {
         let removed = self.sessions.remove(&id);
         self.partitions -= removed.as_ref().map_or(0, FetchSession::len);
-        debug_assert!(!self.sessions.is_empty() || self.partitions == 0, "none has no partitions");
+        debug_assert!(
+            !self.sessions.is_empty() || self.partitions == 0,
+            "no sessions, no partitions"
+        );
         removed.is_some()
     }
 
-    /// This shard's part of what all remember.
+    /// This shard's share of the partition limit.
     fn most_partitions(&self) -> usize {
         MOST_PARTITIONS / usize::try_from(self.shards).unwrap_or(1)
     }
@@ -276,8 +279,8 @@ impl FetchSessions {
         })
     }
 
-    /// Makes room for a session of `size` partitions: the one unused for longest if it is stale,
-    /// else the smallest that has had its time and is smaller.
+    /// Evicts a session to admit one of `size` partitions: the least recently used if it is stale,
+    /// otherwise the smallest one that is no longer protected and is smaller than the new one.
     fn evict(&mut self, now_ms: u64, privileged: bool, size: usize) -> bool {
         let stale = self
             .sessions

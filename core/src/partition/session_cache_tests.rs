@@ -61,14 +61,14 @@ fn an_incremental_fetch_tells_only_news() {
     let states = [found(5, true), found(0, false), found(1, false)];
     let told = cache.conclude(1, &context, &states, numbers()).expect("concluded");
     assert_eq!(told, FetchConclusion { session_id: id, told: vec![true, false, true] });
-    // what had records goes last
+    // A partition that returned records moves to the end.
     let context = cache.begin(2, request(id, 2, vec![part("a", 0, 5)])).expect("session");
     assert_eq!(context.partitions, [part("a", 1, 0), part("b", 0, 0), part("a", 0, 5)]);
     let failed = FetchedState { failed: true, ..found(1, false) };
     let states = [found(0, false), failed, found(5, false)];
     let told = cache.conclude(2, &context, &states, numbers()).expect("concluded");
     assert_eq!(told.told, [false, true, false]);
-    // after an error the partition is told of again
+    // After an error, the partition is included in the response again.
     let context = cache.begin(3, request(id, 3, Vec::new())).expect("session");
     let states = [found(0, false), found(1, false), found(5, false)];
     let told = cache.conclude(3, &context, &states, numbers()).expect("concluded");
@@ -108,15 +108,15 @@ fn a_full_cache_gives_no_session_until_one_may_go() {
     let mut cache = FetchSessions::new(2, 0, 1);
     let small = open(&mut cache, 0, vec![part("a", 0, 0)]);
     let large = open(&mut cache, 1, vec![part("a", 0, 0), part("a", 1, 0)]);
-    // both are young
+    // Both sessions are too new to be evicted.
     let two = vec![part("b", 0, 0), part("b", 1, 0)];
     assert_eq!(open(&mut cache, 10, two.clone()), 0);
-    // both in use and past their protection: the smaller one makes room for a larger
+    // Both are active but no longer protected: the smaller is evicted for a larger one.
     cache.begin(110_000, request(small, 1, Vec::new())).expect("session");
     cache.begin(110_000, request(large, 1, Vec::new())).expect("session");
     assert!(open(&mut cache, 121_000, two) > 0);
     assert!(cache.begin(121_001, request(small, 2, Vec::new())).is_err());
-    // one that is not used at all makes room for anybody
+    // A stale session is evicted for a session of any size.
     assert!(open(&mut cache, 240_000, vec![part("c", 0, 0)]) > 0);
     assert_eq!(cache.len(), 2);
     assert!(cache.begin(240_001, request(large, 2, Vec::new())).is_err());
@@ -155,11 +155,11 @@ fn sessions_remember_a_bounded_number_of_partitions() {
     let first = open(&mut cache, 0, many(6));
     assert!(first > 0);
     assert_eq!(open(&mut cache, 1, many(5)), 0);
-    // one that grows beyond what is left is closed
+    // A session that outgrows the remaining capacity is closed.
     let second = open(&mut cache, 1, many(4));
     let grown = cache.begin(2, request(second, 1, many(5)));
     assert_eq!((grown, cache.len()), (Err(SessionError::NotFound), 1));
-    // and one that nobody has used for long makes room
+    // A stale session is evicted to free its partitions.
     assert!(open(&mut cache, EVICTION_MS + 1, many(5)) > 0);
     assert_eq!(cache.len(), 1);
 }

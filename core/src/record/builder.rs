@@ -1,4 +1,4 @@
-//! Writing a batch from records.
+//! Builds a record batch from individual records.
 
 use bytes::Bytes;
 
@@ -8,19 +8,19 @@ use super::{
 };
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-/// The least room that is made for records.
+/// The minimum buffer capacity reserved for records, in bytes.
 const LEAST_ROOM: usize = 256;
 
 /// Collects records and writes them as one batch of message format 2.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
-    /// Room for the header, and the records behind it; nothing as long as there is no record.
+    /// Space for the header, followed by the records; empty until the first record is added.
     buffer: Vec<u8>,
-    /// Records that are still to come, as far as that is known.
+    /// The expected number of records, a hint for the buffer size.
     expected: usize,
     oldest_timestamp: i64,
     keyless: bool,
-    /// Every record is at the offset behind the one before.
+    /// Whether the records have consecutive offsets.
     contiguous: bool,
     count: i32,
     last_offset_delta: i32,
@@ -40,7 +40,7 @@ impl Default for BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// A batch without records, from no particular producer.
+    /// Creates an empty batch without a producer id.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -61,7 +61,7 @@ impl BatchBuilder {
         }
     }
 
-    /// Makes the batch an idempotent producer's.
+    /// Sets the id, epoch and base sequence of an idempotent producer.
     #[must_use]
     pub fn producer(mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: i32) -> Self {
         self.producer_id = id;
@@ -84,7 +84,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Says who set the timestamps.
+    /// Sets the timestamp type.
     #[must_use]
     pub fn timestamp_type(mut self, kind: TimestampType) -> Self {
         match kind {
@@ -94,14 +94,14 @@ impl BatchBuilder {
         self
     }
 
-    /// The codec's level; without it, the codec's default.
+    /// Sets the compression level; otherwise the codec's default is used.
     #[must_use]
     pub fn compression_level(mut self, level: i32) -> Self {
         self.level = Some(level);
         self
     }
 
-    /// Makes room for so many records like the first one, when that comes.
+    /// Hints at the record count, so that the buffer can be sized from the first record.
     #[must_use]
     pub fn expecting(mut self, records: usize) -> Self {
         self.expected = records;
@@ -121,7 +121,7 @@ impl BatchBuilder {
         self.push_at(delta, timestamp, key, value, headers)
     }
 
-    /// Adds a record `offset_delta` behind the base offset, leaving a hole if need be.
+    /// Adds a record at `offset_delta` from the base offset, leaving a gap if necessary.
     pub fn push_at<'h>(
         &mut self,
         offset_delta: i32,
@@ -168,9 +168,9 @@ impl BatchBuilder {
         self
     }
 
-    /// Room for the header and the records that are expected, each of `body` bytes and its length.
+    /// Reserves space for the header and the expected records, each `body` bytes plus its length.
     fn make_room(&mut self, body: usize) {
-        /// The most that a guess may take.
+        /// The maximum size to reserve on an estimate.
         const MOST: usize = 1 << 20;
         let each = body + varint::size_signed(length(body)) + 1;
         let guess = each.saturating_mul(self.expected.max(1)).min(MOST.max(each));
@@ -182,7 +182,7 @@ impl BatchBuilder {
         self.buffer.get(BatchHeader::SIZE..).unwrap_or_default()
     }
 
-    /// Moves the timestamps of all records so that the newest is of `newest`.
+    /// Shifts all record timestamps so that the largest becomes `newest`.
     pub fn move_times(&mut self, newest: i64) {
         if self.count == 0 {
             return;
@@ -193,25 +193,25 @@ impl BatchBuilder {
         self.max_timestamp = newest;
     }
 
-    /// How many records are in.
+    /// The number of records.
     #[must_use]
     pub fn len(&self) -> usize {
         usize::try_from(self.count).unwrap_or(0)
     }
 
-    /// Whether no record is in.
+    /// Whether the batch has no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Bytes of the batch if it is written without compression.
+    /// The uncompressed size of the batch in bytes.
     #[must_use]
     pub fn size_in_bytes(&self) -> usize {
         BatchHeader::SIZE + self.records().len()
     }
 
-    /// Writes the batch. Should the codec fail, the records are written plain.
+    /// Encodes the batch. If compression fails, the records are written uncompressed.
     #[must_use]
     pub fn build(
         &self,
@@ -235,8 +235,8 @@ impl BatchBuilder {
         Bytes::from(out)
     }
 
-    /// The batch as one that need not be looked at again, since it was made here. Records that are
-    /// not packed stay where they are.
+    /// Finishes the batch as a trusted one that needs no parsing on append. Uncompressed records
+    /// are not copied.
     #[must_use]
     pub fn finish(mut self, compression: Compression) -> BuiltBatch {
         self.buffer.resize(self.buffer.len().max(BatchHeader::SIZE), 0);
@@ -267,7 +267,7 @@ impl BatchBuilder {
         }
     }
 
-    /// The header without its checksum, of the first batch of a log.
+    /// Builds the header with base offset 0 and no checksum yet.
     fn header(&self, payload: usize, codec: Compression) -> BatchHeader {
         BatchHeader {
             base_offset: Offset::ZERO,

@@ -1,4 +1,4 @@
-//! Batches that this process has written itself, and what else may come to be appended.
+//! Trusted batches built by this process, and the other forms of input to an append.
 
 use bytes::Bytes;
 
@@ -8,42 +8,42 @@ use super::{
     BatchHeader, Compression, InvalidRecords, TimestampType, Validated, ValidationRules, validate,
 };
 
-/// A batch that a [`BatchBuilder`](super::BatchBuilder) of this process has finished.
+/// A batch finished by a [`BatchBuilder`](super::BatchBuilder) in this process.
 ///
-/// Nothing else can make one, so that its checksum is right and its records are well formed:
-/// neither is looked at again when it is appended. Clones share the records.
+/// There is no other way to construct one, so its checksum is valid and its records are well
+/// formed, and neither is checked again on append. Clones share the records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BuiltBatch {
     pub(super) header: BatchHeader,
-    /// The records behind the header.
+    /// The records that follow the header.
     pub(super) payload: Bytes,
     pub(super) oldest_timestamp: i64,
-    /// Some record has no key.
+    /// Whether any record has no key.
     pub(super) keyless: bool,
-    /// The records count their offsets 0, 1, 2….
+    /// Whether the offset deltas are 0, 1, 2 and so on.
     pub(super) contiguous: bool,
 }
 
 impl BuiltBatch {
-    /// Bytes of the batch, header included.
+    /// The size of the batch in bytes, including the header.
     #[must_use]
     pub fn size(&self) -> usize {
         BatchHeader::SIZE + self.payload.len()
     }
 
-    /// How many records it holds.
+    /// The number of records.
     #[must_use]
     pub fn len(&self) -> usize {
         usize::try_from(self.header.records_count).unwrap_or(0)
     }
 
-    /// Whether it holds no record.
+    /// Whether the batch has no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The same records with timestamps that are moved so that the newest is of `newest`.
+    /// Shifts all record timestamps so that the largest becomes `newest`.
     #[must_use]
     pub fn with_newest(mut self, newest: i64) -> Self {
         let header = &mut self.header;
@@ -57,26 +57,26 @@ impl BuiltBatch {
         self
     }
 
-    /// The whole batch in one piece, copied.
+    /// Copies the whole batch into one contiguous buffer.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         self.header.with_payload(&self.payload)
     }
 }
 
-/// What is to be appended.
+/// The input to an append.
 #[derive(Clone, Debug)]
 pub enum Records {
-    /// Bytes of somebody else, in which everything is checked.
+    /// Untrusted bytes that need full validation.
     Foreign(Bytes),
-    /// A batch that was made here.
+    /// A trusted batch built by this process.
     Built(BuiltBatch),
-    /// What a client sent, checked already, and what came of it.
+    /// The result of validating a client's records ahead of the append.
     Checked(Box<Result<Validated, InvalidRecords>>),
 }
 
 impl Records {
-    /// Bytes of it.
+    /// The size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
@@ -86,7 +86,7 @@ impl Records {
         }
     }
 
-    /// Bytes that a check goes over, at most: a few may unpack to many.
+    /// An upper bound of the bytes that validation processes, after decompression.
     #[must_use]
     pub fn bytes_to_check(&self) -> usize {
         let Self::Foreign(bytes) = self else { return 0 };
@@ -98,7 +98,7 @@ impl Records {
         }
     }
 
-    /// Checks what a client sent, as appending it would: elsewhere, and ahead of it.
+    /// Validates a client's records ahead of the append, with the same checks.
     #[must_use]
     pub fn checked(self, rules: &ValidationRules, now_wall_ms: i64) -> Self {
         match self {

@@ -1,4 +1,4 @@
-//! A batch that was made here fares exactly as its bytes would.
+//! Tests that a built batch is validated exactly like its encoded bytes.
 
 use proptest::prelude::*;
 

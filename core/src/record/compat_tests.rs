@@ -1,4 +1,4 @@
-//! Batches that Kafka's Java client wrote, and the message library as a second opinion.
+//! Compatibility tests with batches from Kafka's Java client and the `kafka-protocol` crate.
 //!
 //! Each fixture holds the same three records, written by `MemoryRecordsBuilder` of Kafka 4.3.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
@@ -24,7 +24,7 @@ const JAVA: [(Compression, &[u8]); 4] = [
 ];
 
 fn java_value() -> Vec<u8> {
-    // the Java expression (i*i >> 7) % 23 + 'a', where i*i wraps and % keeps the sign
+    // Mirrors Java's `(i*i >> 7) % 23 + 'a'`, where `i*i` wraps and `%` keeps the sign.
     (0..70_000i32).map(|i| ((i.wrapping_mul(i) >> 7) % 23 + 97).to_le_bytes()[0]).collect()
 }
 
@@ -61,7 +61,7 @@ fn the_frames_that_are_written_are_javas_kind() {
     let snappy = compress(Compression::Snappy, None, &section).unwrap();
     assert_eq!(snappy[..16], *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01");
     let lz4 = compress(Compression::Lz4, None, &section).unwrap();
-    // magic, version 01 with independent blocks and no checksums, blocks of 64 KiB, its checksum
+    // Magic; version 01, independent blocks, no checksums; 64 KiB blocks; header checksum.
     assert_eq!(lz4[..7], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82]);
     let (_, java) = JAVA[2];
     assert_eq!(java[61..68], lz4[..7]);

@@ -2,16 +2,16 @@
 
 use super::{BatchHeader, RecordError};
 
-/// Where the bytes that the checksum covers begin: the attributes.
+/// The position at which the bytes covered by the checksum start: the attributes field.
 pub(super) const CRC_START: usize = 21;
 
-/// The CRC-32C of `bytes`, with the processor's carry-less multiplication where there is one.
+/// The CRC-32C of `bytes`, using the CPU's carry-less multiplication where available.
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
-/// The checksum that belongs into the batch that starts at `batch`, over its bytes as they are.
+/// Computes the checksum of the batch at the start of `batch`.
 pub fn batch_crc(batch: &[u8]) -> Result<u32, RecordError> {
     let header = BatchHeader::parse(batch)?;
     let size = header.size_in_bytes();
@@ -21,7 +21,7 @@ pub fn batch_crc(batch: &[u8]) -> Result<u32, RecordError> {
     }
 }
 
-/// The checksum of a batch that lies in two pieces: its 61 bytes of header, and what is behind.
+/// Computes the checksum of a batch held in two parts: its 61-byte header and its payload.
 pub(super) fn crc_of_parts(header: &[u8; BatchHeader::SIZE], payload: &[u8]) -> u32 {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
     digest.update(header.get(CRC_START..).unwrap_or_default());
@@ -29,7 +29,7 @@ pub(super) fn crc_of_parts(header: &[u8; BatchHeader::SIZE], payload: &[u8]) -> 
     u32::try_from(digest.finalize()).unwrap_or(0)
 }
 
-/// Checks that the batch at the start of `batch` has the bytes its producer sent.
+/// Verifies the stored checksum of the batch at the start of `batch`.
 pub fn verify_crc(batch: &[u8]) -> Result<(), RecordError> {
     let stored = BatchHeader::parse(batch)?.crc;
     let computed = batch_crc(batch)?;

@@ -1,4 +1,4 @@
-//! What can be wrong with a record batch.
+//! Errors in reading a record batch.
 
 use std::fmt;
 
@@ -6,51 +6,51 @@ use kafka_protocol::error::ResponseError;
 
 use super::Compression;
 
-/// Why bytes are not a readable record batch.
+/// Why a record batch cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordError {
     /// The buffer ends before the batch does.
     Truncated {
-        /// Bytes the batch needs.
+        /// The number of bytes that the batch needs.
         needed: usize,
-        /// Bytes there are.
+        /// The number of bytes available.
         available: usize,
     },
     /// The length field is smaller than the fixed header.
     BatchLength(i32),
     /// A message format other than 2.
     Magic(i8),
-    /// The bytes are not the ones the producer sent.
+    /// The checksum does not match the batch's bytes.
     Crc {
         /// The checksum in the batch.
         stored: u32,
         /// The checksum of the bytes.
         computed: u32,
     },
-    /// Attribute bits that name no codec.
+    /// The attribute bits specify an unknown codec.
     UnknownCompression(u8),
     /// The compressed bytes do not decode.
     Codec(Compression),
-    /// LZ4 blocks that need those before them: Java's readers take independent ones only.
+    /// The LZ4 blocks depend on earlier blocks; Java's readers only accept independent blocks.
     LinkedBlocks,
-    /// A Zstandard frame that needs a window of so many bytes: Java's readers set aside 128 MiB.
+    /// A Zstandard frame needs a window of this many bytes; Java's readers allow 128 MiB.
     Window(u64),
-    /// Decompressing would give more bytes than allowed.
+    /// The decompressed size would exceed the limit.
     DecompressedTooLarge {
-        /// Bytes allowed.
+        /// The limit in bytes.
         limit: usize,
     },
     /// A varint that runs over its width or over the end of the record.
     Varint,
     /// A length in a record that is negative or longer than the record.
     RecordLength(i64),
-    /// Bytes left inside a record after its last field.
+    /// A record has this many bytes left after its last field.
     RecordTrailing(usize),
-    /// The number of records in the header is not the number of records.
+    /// The record count in the header does not match the actual records.
     RecordsCount {
-        /// What the header says.
+        /// The count in the header.
         header: i32,
-        /// What the records say.
+        /// The number of records found.
         found: i32,
     },
 }
@@ -59,32 +59,36 @@ impl fmt::Display for RecordError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { needed, available } => {
-                write!(f, "batch needs {needed} bytes, {available} are there")
+                write!(f, "batch is truncated: it needs {needed} bytes, but has {available}")
             }
             Self::BatchLength(length) => write!(f, "batch length {length} is too small"),
             Self::Magic(magic) => write!(f, "message format {magic} is not supported"),
             Self::Crc { stored, computed } => {
-                write!(f, "batch has checksum {stored:#010x}, its bytes have {computed:#010x}")
+                write!(
+                    f,
+                    "batch checksum mismatch: stored CRC {stored:#010x}, computed \
+                     {computed:#010x}"
+                )
             }
-            Self::UnknownCompression(id) => write!(f, "compression type {id} is not known"),
-            Self::Codec(codec) => write!(f, "{} data does not decode", codec.name()),
+            Self::UnknownCompression(id) => write!(f, "unknown compression type {id}"),
+            Self::Codec(codec) => write!(f, "cannot decompress {} data", codec.name()),
             Self::LinkedBlocks => f.write_str(
                 "lz4 blocks are linked, which Kafka's consumers cannot read; the producer has to \
                  write independent blocks",
             ),
             Self::Window(bytes) => write!(
                 f,
-                "zstd data needs a window of {bytes} bytes, and Kafka's consumers have 134217728; \
-                 the producer has to set a smaller one"
+                "zstd data needs a window of {bytes} bytes, but Kafka's consumers allow \
+                 134217728; the producer has to set a smaller one"
             ),
             Self::DecompressedTooLarge { limit } => {
-                write!(f, "records take more than {limit} bytes when decompressed")
+                write!(f, "decompressed records exceed the limit of {limit} bytes")
             }
-            Self::Varint => f.write_str("varint does not end"),
-            Self::RecordLength(length) => write!(f, "length {length} in a record is impossible"),
-            Self::RecordTrailing(left) => write!(f, "record has {left} bytes behind its end"),
+            Self::Varint => f.write_str("malformed varint"),
+            Self::RecordLength(length) => write!(f, "invalid length {length} in a record"),
+            Self::RecordTrailing(left) => write!(f, "record has {left} trailing bytes"),
             Self::RecordsCount { header, found } => {
-                write!(f, "batch announces {header} records, {found} are there")
+                write!(f, "batch header declares {header} records, but {found} were found")
             }
         }
     }
@@ -93,7 +97,7 @@ impl fmt::Display for RecordError {
 impl std::error::Error for RecordError {}
 
 impl RecordError {
-    /// The code a client sees.
+    /// The error code returned to the client.
     #[must_use]
     pub fn response_error(&self) -> ResponseError {
         match self {

@@ -16,24 +16,24 @@ pub(super) const CONTROL: i16 = 0x20;
 /// Attribute bit 6: the base timestamp is the delete horizon (KIP-534).
 const DELETE_HORIZON: i16 = 0x40;
 
-/// Who set the timestamps of a batch (`message.timestamp.type`).
+/// The source of a batch's timestamps (`message.timestamp.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer.
+    /// The producer set the timestamps.
     #[default]
     CreateTime,
-    /// The broker, when it appended the batch.
+    /// The broker set the timestamp when it appended the batch.
     LogAppendTime,
 }
 
 /// The fixed 61 bytes at the front of a batch of message format 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// Offset of the first record, also when compaction has removed that record.
+    /// The offset of the first record, even if compaction has removed that record.
     pub base_offset: Offset,
-    /// Bytes of the batch behind this field.
+    /// The size in bytes of the batch after this field.
     pub batch_length: i32,
-    /// The leader that appended the batch.
+    /// The epoch of the leader that appended the batch.
     pub partition_leader_epoch: LeaderEpoch,
     /// Message format; always 2.
     pub magic: i8,
@@ -41,23 +41,23 @@ pub struct BatchHeader {
     pub crc: u32,
     /// Codec, timestamp type and flags.
     pub attributes: i16,
-    /// Offset of the last record, counted from the base offset.
+    /// The offset of the last record, relative to the base offset.
     pub last_offset_delta: i32,
-    /// Timestamp from which the records count theirs, or the delete horizon.
+    /// The base for the records' timestamp deltas, or the delete horizon.
     pub base_timestamp: i64,
     /// The largest timestamp of the records, or the time of the append.
     pub max_timestamp: i64,
-    /// The idempotent producer, or -1.
+    /// The id of the idempotent producer, or -1.
     pub producer_id: ProducerId,
     /// The producer's epoch, or -1.
     pub producer_epoch: ProducerEpoch,
     /// Sequence number of the first record, or -1.
     pub base_sequence: i32,
-    /// How many records follow.
+    /// The number of records.
     pub records_count: i32,
 }
 
-/// Reads big-endian numbers off the front of a slice.
+/// Reads big-endian integers from the front of a slice.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
@@ -81,16 +81,16 @@ impl Fields<'_> {
 }
 
 impl BatchHeader {
-    /// Bytes of the header: where the records begin.
+    /// The size of the header in bytes; the records follow it.
     pub const SIZE: usize = 61;
-    /// Bytes before those that `batch_length` counts.
+    /// The leading bytes that `batch_length` does not count: the base offset and the length itself.
     pub const LOG_OVERHEAD: usize = 12;
     /// The message format this header describes.
     pub const MAGIC: i8 = 2;
 
-    /// Reads the header at the front of `bytes`; the records need not be there yet.
+    /// Parses the header at the start of `bytes`; the records need not be present.
     pub fn parse(bytes: &[u8]) -> Result<Self, RecordError> {
-        // magic sits at the same place in every format, so an old message is told from a broken one
+        // The magic byte is at the same position in all formats: report old formats as such.
         if let Some(magic) = bytes.get(16).map(|byte| byte.cast_signed())
             && magic != Self::MAGIC
         {
@@ -123,7 +123,7 @@ impl BatchHeader {
         })
     }
 
-    /// The whole batch in one piece, copied.
+    /// Copies this header and `payload` into one contiguous buffer.
     #[must_use]
     pub(super) fn with_payload(&self, payload: &[u8]) -> Bytes {
         let mut bytes = BytesMut::with_capacity(Self::SIZE + payload.len());
@@ -132,7 +132,7 @@ impl BatchHeader {
         bytes.freeze()
     }
 
-    /// Writes the header in front of a batch's records.
+    /// Encodes the header.
     #[must_use]
     pub fn encode(&self) -> [u8; Self::SIZE] {
         let mut out = [0; Self::SIZE];
@@ -159,7 +159,7 @@ impl BatchHeader {
         out
     }
 
-    /// Bytes of the whole batch, this header included.
+    /// The size of the whole batch in bytes, including this header.
     #[must_use]
     pub fn size_in_bytes(&self) -> usize {
         Self::LOG_OVERHEAD + usize::try_from(self.batch_length).unwrap_or(0)
@@ -171,7 +171,7 @@ impl BatchHeader {
         self.base_offset.plus(i64::from(self.last_offset_delta))
     }
 
-    /// Offset that the next batch of a gapless log starts with.
+    /// The offset after the last record, at which the next batch of a gapless log starts.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         self.last_offset().plus(1)
@@ -185,7 +185,7 @@ impl BatchHeader {
         }
         let sum = i64::from(self.base_sequence) + i64::from(self.last_offset_delta);
         i32::try_from(sum).unwrap_or_else(|_| {
-            // DefaultRecordBatch.incrementSequence: past the largest, count on from zero
+            // Wrap to zero after `i32::MAX`, like DefaultRecordBatch.incrementSequence.
             i32::try_from(sum - i64::from(i32::MAX) - 1).unwrap_or(0)
         })
     }
@@ -196,7 +196,7 @@ impl BatchHeader {
         Compression::from_id(id).ok_or(RecordError::UnknownCompression(id))
     }
 
-    /// Who set the timestamps.
+    /// The timestamp type.
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes & LOG_APPEND_TIME == 0 {
@@ -224,7 +224,7 @@ impl BatchHeader {
         self.producer_id.0 > ProducerId::NONE.0
     }
 
-    /// Until when tombstones and markers of this batch must be kept (KIP-534), once known.
+    /// The time until which this batch's tombstones and markers must be kept (KIP-534), if set.
     #[must_use]
     pub fn delete_horizon_ms(&self) -> Option<i64> {
         (self.attributes & DELETE_HORIZON != 0).then_some(self.base_timestamp)

@@ -1,4 +1,4 @@
-//! Header fields against a batch that the message library wrote.
+//! Tests of parsing and encoding batch headers.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};

@@ -1,4 +1,4 @@
-//! Why records are refused, with Kafka's codes.
+//! The reasons for rejecting produced records, and their Kafka error codes.
 
 use std::fmt;
 
@@ -7,45 +7,45 @@ use kafka_protocol::error::ResponseError;
 use super::RecordError;
 use crate::base::{Offset, TopicPartition};
 
-/// What is wrong with one record of a batch; answered as `record_errors` from Produce 8 on
-/// (KIP-467).
+/// An error in one record of a batch, returned in `record_errors` from Produce version 8 (KIP-467).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidRecord {
-    /// A compacted topic needs keys.
+    /// The record has no key, which a compacted topic requires.
     NoKey {
-        /// The record's place in the batch, from 0.
+        /// The record's index in the batch, from 0.
         index: i32,
     },
-    /// Outside `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`.
+    /// The timestamp violates `message.timestamp.before.max.ms` or
+    /// `message.timestamp.after.max.ms`.
     Timestamp {
-        /// The record's place in the batch, from 0.
+        /// The record's index in the batch, from 0.
         index: i32,
-        /// Its offset as the producer counts.
+        /// The record's offset as set by the producer.
         offset: i64,
-        /// Its timestamp.
+        /// The record's timestamp.
         timestamp: i64,
-        /// The earliest allowed.
+        /// The earliest allowed timestamp.
         earliest: i64,
-        /// The latest allowed.
+        /// The latest allowed timestamp.
         latest: i64,
     },
     /// Only the broker may set the timestamp type LogAppendTime.
     TimestampType {
-        /// The record's place in the batch, from 0.
+        /// The record's index in the batch, from 0.
         index: i32,
-        /// Its offset as the producer counts.
+        /// The record's offset as set by the producer.
         offset: i64,
-        /// Its timestamp.
+        /// The record's timestamp.
         timestamp: i64,
-        /// Bytes of its key.
+        /// The key size in bytes.
         key: usize,
-        /// Bytes of its value.
+        /// The value size in bytes.
         value: usize,
     },
 }
 
 impl InvalidRecord {
-    /// The record's place in the batch, from 0.
+    /// The record's index in the batch, from 0.
     #[must_use]
     pub fn batch_index(&self) -> i32 {
         match self {
@@ -55,7 +55,7 @@ impl InvalidRecord {
         }
     }
 
-    /// What is wrong with it, for its producer.
+    /// The error message for the producer.
     #[must_use]
     pub fn message(&self, partition: &TopicPartition) -> String {
         match self {
@@ -76,10 +76,11 @@ impl InvalidRecord {
     }
 }
 
-/// The records of a batch that are refused: how many, and the first of them by name.
+/// The rejected records of a batch: their total count, and details of the first ones.
 ///
-/// A few bytes may hold millions of records, so an answer names as many as the batch has bytes for,
-/// packed as it came: all of a batch that is not packed.
+/// A small compressed batch may hold millions of records, so the number of errors in a response is
+/// proportional to the batch's size on the wire. That normally covers all records of an
+/// uncompressed batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultyRecords {
     named: Vec<InvalidRecord>,
@@ -89,14 +90,14 @@ pub struct FaultyRecords {
 }
 
 impl FaultyRecords {
-    /// Named even of the smallest batch.
+    /// The lower bound of the limit on reported records.
     const LEAST: usize = 64;
-    /// Named even of the largest batch.
+    /// The upper bound of the limit on reported records.
     const MOST: usize = 10_000;
-    /// Bytes of a record that is not packed, and hardly any fewer.
+    /// The approximate minimum size of an uncompressed record, in bytes.
     const RECORD: usize = 8;
 
-    /// None yet, of a batch of so many bytes.
+    /// Creates an empty list for a batch of `size` bytes.
     pub(super) fn of_batch(size: usize) -> Self {
         let most = (size / Self::RECORD).clamp(Self::LEAST, Self::MOST);
         Self { named: Vec::new(), most, total: 0, by_time: false }
@@ -110,62 +111,62 @@ impl FaultyRecords {
         }
     }
 
-    /// How many there are.
+    /// The total number of rejected records.
     #[must_use]
     pub fn total(&self) -> usize {
         self.total
     }
 
-    /// Those that are named, the first ones of the batch.
+    /// The rejected records that are reported: the first ones in the batch.
     #[must_use]
     pub fn named(&self) -> &[InvalidRecord] {
         &self.named
     }
 }
 
-/// Why a produced batch is refused as a whole.
+/// Why a produced batch is rejected as a whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidRecords {
-    /// Not one batch.
+    /// There is no complete batch.
     NoBatch,
     /// More than one batch for a partition.
     ManyBatches,
     /// A message format other than 2.
     Magic(i8),
-    /// Not a batch, or not the bytes its producer sent.
+    /// The batch is malformed or fails its checksum.
     Corrupt(RecordError),
-    /// A client's batch starts at offset 0; the leader gives the real one.
+    /// The base offset is not 0, as it must be from a client; the leader assigns the real one.
     BaseOffset(Offset),
-    /// Larger than `max.message.bytes`.
+    /// The batch is larger than `max.message.bytes`.
     TooLarge {
-        /// Bytes of the batch.
+        /// The batch size in bytes.
         size: usize,
-        /// Bytes allowed.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// The last offset delta is negative, or no record is announced, or they do not agree.
+    /// The last offset delta is negative, the record count is not positive, or the two disagree.
     OffsetRange {
         /// The last offset delta.
         last_offset_delta: i32,
-        /// The announced number of records.
+        /// The record count in the header.
         count: i32,
     },
-    /// Control records are the broker's own.
+    /// A client sent control records, which only the broker may write.
     ControlBatch,
     /// A producer id without a sequence number.
     Sequence(i32),
-    /// The records do not read back.
+    /// The records cannot be parsed.
     Unreadable(RecordError),
-    /// The records do not decompress.
+    /// The records cannot be decompressed.
     Compressed(RecordError),
     /// Zstandard needs Produce version 7 (KIP-110).
     ZstdTooEarly,
-    /// Some records are refused, and the batch with them; never empty.
+    /// Some records are invalid, so the whole batch is rejected; the list is never empty.
     Records(FaultyRecords),
 }
 
 impl InvalidRecords {
-    /// The code the client sees, as Kafka 4.3 gives it.
+    /// The error code for the client, matching Kafka 4.3.
     #[must_use]
     pub fn response_error(&self) -> ResponseError {
         match self {
@@ -179,11 +180,11 @@ impl InvalidRecords {
             | Self::Unreadable(_) => ResponseError::InvalidRecord,
             Self::Corrupt(_) => ResponseError::CorruptMessage,
             Self::TooLarge { .. } => ResponseError::MessageTooLarge,
-            // a producer splits the batch on this code and tries the halves (KIP-126)
+            // On this code a producer splits the batch and retries (KIP-126).
             Self::Compressed(RecordError::DecompressedTooLarge { .. }) => {
                 ResponseError::MessageTooLarge
             }
-            // Kafka's decompression streams fail with a bare KafkaException, which has no code
+            // Kafka's decompression streams throw a plain KafkaException, which has no code.
             Self::Compressed(_) => ResponseError::UnknownServerError,
             Self::ZstdTooEarly => ResponseError::UnsupportedCompressionType,
             Self::Records(records) if records.by_time => ResponseError::InvalidTimestamp,
@@ -191,7 +192,7 @@ impl InvalidRecords {
         }
     }
 
-    /// The records that are to blame, for `record_errors`.
+    /// The invalid records, for `record_errors`.
     #[must_use]
     pub fn record_errors(&self) -> &[InvalidRecord] {
         match self {
@@ -200,8 +201,9 @@ impl InvalidRecords {
         }
     }
 
-    /// The response's `error_message`. Kafka sends one only along with `record_errors`; where the
-    /// producer's codec is set in a way that no consumer understands, its code alone says nothing.
+    /// The response's `error_message`. Kafka only sends one along with `record_errors`; Ottla also
+    /// sends one for codec settings that consumers cannot read, which the code alone does not
+    /// explain.
     #[must_use]
     pub fn message(&self, partition: &TopicPartition) -> Option<String> {
         let records = match self {
@@ -217,7 +219,7 @@ impl InvalidRecords {
         let first = records.named.first()?;
         let more = match records.total {
             1 => String::new(),
-            count => format!("; {} more are refused", count - 1),
+            count => format!("; {} more are rejected", count - 1),
         };
         Some(format!("record {}: {}{more}", first.batch_index(), first.message(partition)))
     }
@@ -235,15 +237,15 @@ impl fmt::Display for InvalidRecords {
                 write!(f, "batch of {size} bytes is larger than the {limit} allowed")
             }
             Self::OffsetRange { last_offset_delta, count } => {
-                write!(f, "last offset delta {last_offset_delta} does not fit {count} records")
+                write!(f, "last offset delta {last_offset_delta} does not match {count} records")
             }
             Self::ControlBatch => f.write_str("clients may not write control records"),
             Self::Sequence(sequence) => {
-                write!(f, "sequence number {sequence} with a producer id")
+                write!(f, "invalid sequence number {sequence} in a batch with a producer id")
             }
             Self::Unreadable(error) => write!(f, "unreadable records: {error}"),
             Self::Compressed(error) => write!(f, "unreadable compressed records: {error}"),
-            Self::ZstdTooEarly => f.write_str("zstd in a produce request before version 7"),
+            Self::ZstdTooEarly => f.write_str("zstd requires produce request version 7 or later"),
             Self::Records(records) => write!(f, "{} records are invalid", records.total),
         }
     }

@@ -1,28 +1,28 @@
-//! Walking the batches of a buffer.
+//! Iteration over the batches in a buffer.
 
 use super::{BatchHeader, RecordError};
 
 /// One complete batch of a buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch<'a> {
-    /// Its parsed header.
+    /// The parsed header.
     pub header: BatchHeader,
-    /// Where it starts in the buffer.
+    /// The position of the batch in the buffer.
     pub position: usize,
-    /// All its bytes, the header included.
+    /// The bytes of the batch, including the header.
     pub bytes: &'a [u8],
 }
 
 impl<'a> Batch<'a> {
-    /// The record section: everything behind the header, still compressed.
+    /// The record section: everything after the header, still compressed.
     #[must_use]
     pub fn payload(&self) -> &'a [u8] {
         self.bytes.get(BatchHeader::SIZE..).unwrap_or_default()
     }
 }
 
-/// Yields the batches of a buffer in order. A batch that is cut short or unreadable comes out as
-/// one error, after which there is nothing more; [`BatchIter::position`] then says where it begins.
+/// Yields the batches of a buffer in order. A truncated or unreadable batch yields one error and
+/// ends the iteration; [`BatchIter::position`] then returns its start.
 #[derive(Clone, Debug)]
 pub struct BatchIter<'a> {
     buffer: &'a [u8],
@@ -31,13 +31,13 @@ pub struct BatchIter<'a> {
 }
 
 impl<'a> BatchIter<'a> {
-    /// Walks `buffer` from its first byte.
+    /// Starts at the first byte of `buffer`.
     #[must_use]
     pub fn new(buffer: &'a [u8]) -> Self {
         Self { buffer, position: 0, failed: false }
     }
 
-    /// Bytes of complete batches seen so far.
+    /// The total size of the complete batches yielded so far.
     #[must_use]
     pub fn position(&self) -> usize {
         self.position

@@ -1,7 +1,8 @@
-//! Record batches (message format 2): views, checks, stamping, compression.
+//! Record batches (message format 2): parsing, validation, offset assignment and compression.
 //!
-//! A batch is looked at where it lies: [`BatchHeader`] reads the 61 fixed bytes, [`BatchIter`]
-//! walks the batches of a buffer, and the producer's CRC is checked once over the bytes behind it.
+//! Batches are read in place: [`BatchHeader`] parses the 61 fixed bytes, [`BatchIter`] iterates
+//! over the batches of a buffer, and the producer's CRC is verified once over the bytes that follow
+//! it.
 //!
 //! ```text
 //!  0 base offset (8)         stamped by the leader, outside the CRC
@@ -47,7 +48,7 @@ pub use validate::{
     TargetCompression, Validated, ValidationRules, validate, validate_built, validate_internal,
 };
 
-/// No timestamp: what Kafka writes as -1.
+/// No timestamp; -1 in Kafka's protocol.
 pub const NO_TIMESTAMP: i64 = -1;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! One record as it lies in a section, before anything is shared or copied.
+//! Zero-copy parsing of the records in a batch's record section.
 //!
-//! Every record of every batch passes here. All steps are inlined, so that the slices stay in
-//! registers and no record is built that nobody reads: left to itself, the compiler calls them.
+//! This is the hot path for every record. Inlining is forced, which the compiler would not do by
+//! itself, so that the slices stay in registers and unused records are never materialized.
 
 use super::{RecordError, varint};
 
@@ -16,7 +16,7 @@ pub(super) struct RawRecord<'a> {
     pub(super) headers: RawHeaders<'a>,
 }
 
-/// A record's headers: a count, and bytes that have been checked to hold as many.
+/// A record's headers: their count, and bytes already verified to hold that many.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RawHeaders<'a> {
     left: usize,
@@ -38,8 +38,8 @@ impl<'a> Iterator for RawHeaders<'a> {
 
 impl ExactSizeIterator for RawHeaders<'_> {}
 
-/// Takes one record off the front of a section, strictly: every length lies within the record, and
-/// the fields fill it.
+/// Parses one record from the front of a section. Parsing is strict: every length must be within
+/// the record, and the fields must fill it exactly.
 #[inline(always)]
 pub(super) fn take_record<'a>(section: &mut &'a [u8]) -> Result<RawRecord<'a>, RecordError> {
     let length = varint::take_i32(section)?;
@@ -93,14 +93,15 @@ fn take_headers<'a>(bytes: &mut &'a [u8]) -> Result<RawHeaders<'a>, RecordError>
 }
 
 fn behind_headers(mut bytes: &[u8], count: usize) -> Result<&[u8], RecordError> {
-    // a header takes two bytes or more, so the loop ends with the record
+    // Each header takes at least two bytes, so the record size bounds this loop.
     for _ in 0..count {
         take_header(&mut bytes)?;
     }
     Ok(bytes)
 }
 
-/// Walks the records of a section without sharing any: exactly `expected` of them, no bytes behind.
+/// Calls `each` for every record of a section, which must hold exactly `expected` records and no
+/// trailing bytes.
 pub(super) fn walk<'a>(
     mut section: &'a [u8],
     expected: i32,

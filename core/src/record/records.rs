@@ -7,9 +7,9 @@ use super::{Batch, Compression, RecordError, decompress, raw};
 /// One header of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Its key; producers write UTF-8.
+    /// The header key; producers write UTF-8.
     pub key: Bytes,
-    /// Its value, or none.
+    /// The header value, which may be null.
     pub value: Option<Bytes>,
 }
 
@@ -20,18 +20,18 @@ pub struct Record {
     pub attributes: i8,
     /// Milliseconds after the batch's base timestamp.
     pub timestamp_delta: i64,
-    /// Offsets after the batch's base offset.
+    /// The offset relative to the batch's base offset.
     pub offset_delta: i32,
-    /// The key, or none.
+    /// The key, which may be null.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone.
+    /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
     /// The headers in the producer's order.
     pub headers: Vec<Header>,
 }
 
-/// Reads a decompressed record section, one record at a time. It yields exactly as many records as
-/// the batch's header announces, or an error; bytes left behind the last one are an error too.
+/// Iterates over a decompressed record section. Yields exactly as many records as the batch header
+/// declares, or an error; trailing bytes are an error too.
 #[derive(Clone, Debug)]
 pub struct RecordIter {
     section: Bytes,
@@ -47,8 +47,8 @@ impl RecordIter {
         Self { section, expected: records_count, seen: 0, failed: false }
     }
 
-    /// Reads the records of a batch, unpacked into at most `limit` bytes. `buffer` is what the
-    /// batch was found in: plain records share it instead of being copied.
+    /// Iterates over a batch's records, decompressing to at most `limit` bytes. `buffer` is the
+    /// buffer that contains the batch; uncompressed records share it without copying.
     pub fn of_batch(buffer: &Bytes, batch: &Batch<'_>, limit: usize) -> Result<Self, RecordError> {
         let section = match batch.header.compression()? {
             Compression::None => buffer.slice_ref(batch.payload()),
@@ -89,7 +89,7 @@ impl Iterator for RecordIter {
     }
 }
 
-/// Shares the fields of the record at the front of `section`, and moves past it.
+/// Reads the record at the front of `section` without copying, and advances past it.
 fn read_record(section: &mut Bytes) -> Result<Record, RecordError> {
     let mut rest: &[u8] = section;
     let raw = raw::take_record(&mut rest)?;

@@ -1,9 +1,8 @@
-//! What may be appended: Kafka's `LogValidator` and the checks in front of it, as one pure
-//! function.
+//! Batch validation as one pure function: Kafka's `LogValidator` and the checks that precede it.
 //!
-//! A batch that is right keeps its records where they lie: its checksum is read once, its records
-//! are walked without sharing any, and only the header may change. It is written anew when the
-//! topic wants another codec, or when its records do not count their offsets 0, 1, 2….
+//! The records of a valid batch are not copied: the checksum is verified once, the records are
+//! parsed in place, and only the header may change. The batch is rebuilt if the topic requires
+//! another codec or the offset deltas are not 0, 1, 2 and so on.
 
 use bytes::Bytes;
 
@@ -20,17 +19,17 @@ use crate::base::{LeaderEpoch, Offset};
 /// The codec batches are stored in (`compression.type` of the topic).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TargetCompression {
-    /// Whatever the producer chose.
+    /// Keep the producer's codec.
     #[default]
     Producer,
-    /// This codec, at this level (none: the codec's default).
+    /// Use this codec and level (`None`: the codec's default).
     Codec(Compression, Option<i32>),
 }
 
-/// What a batch must be like to be appended.
+/// The rules that a batch must satisfy to be appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidationRules {
-    /// `max.message.bytes`: the largest batch, compressed as it is.
+    /// `max.message.bytes`: the maximum batch size, after compression.
     pub max_message_bytes: usize,
     /// The topic is compacted: every record needs a key.
     pub compacted: bool,
@@ -42,12 +41,12 @@ pub struct ValidationRules {
     pub timestamp_after_max_ms: i64,
     /// `compression.type`.
     pub compression: TargetCompression,
-    /// The most bytes that the records of a batch may take when unpacked.
+    /// The maximum decompressed size of a batch's records, in bytes.
     pub decompressed_limit: usize,
 }
 
 impl Default for ValidationRules {
-    /// Kafka's defaults; a batch of the largest size may unpack to 256 MiB.
+    /// Kafka's defaults, with a decompression limit of 256 MiB.
     fn default() -> Self {
         Self {
             max_message_bytes: 1_048_588,
@@ -61,41 +60,41 @@ impl Default for ValidationRules {
     }
 }
 
-/// A batch that may be appended: a header of its own, and the records as they came.
+/// A batch that passed validation: an owned header and the records as received.
 ///
-/// The records are shared with whatever brought them and are never touched: what the broker stamps
-/// lies in the header, which is written in front of them.
+/// The records share the request's buffer and are never modified: everything the broker assigns is
+/// in the header, which is written ahead of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Validated {
     /// The header after validation; its base offset is still the producer's.
     pub header: BatchHeader,
-    /// Everything behind the header.
+    /// The bytes after the header.
     pub payload: Bytes,
-    /// The time the broker stamped, or -1 where records keep the producer's.
+    /// The broker's append time, or -1 if the records keep the producer's timestamps.
     pub log_append_time: i64,
 }
 
 impl Validated {
-    /// Bytes of the batch, header included.
+    /// The size of the batch in bytes, including the header.
     #[must_use]
     pub fn size(&self) -> usize {
         BatchHeader::SIZE + self.payload.len()
     }
 
-    /// The whole batch in one piece, copied.
+    /// Copies the whole batch into one contiguous buffer.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         self.header.with_payload(&self.payload)
     }
 
-    /// Gives the batch its place in the log, which the checksum does not cover.
+    /// Sets the base offset and the leader epoch, which the checksum does not cover.
     pub fn stamp(&mut self, base_offset: Offset, leader_epoch: LeaderEpoch) {
         self.header.base_offset = base_offset;
         self.header.partition_leader_epoch = leader_epoch;
     }
 
-    /// What the time index remembers as the offset of the largest timestamp, counted from the base
-    /// offset: the last record's, because only the batch is known (`shallowOffsetOfMaxTimestamp`).
+    /// The offset delta that the time index stores for the largest timestamp. It is the last
+    /// record's, because the index only resolves batches (`shallowOffsetOfMaxTimestamp`).
     #[must_use]
     pub fn offset_delta_of_max_timestamp(&self) -> i32 {
         self.header.last_offset_delta
@@ -108,7 +107,7 @@ enum Origin {
     Internal,
 }
 
-/// Checks what a client produced to one partition.
+/// Validates the records that a client produced to one partition.
 pub fn validate(
     records: Bytes,
     rules: &ValidationRules,
@@ -117,10 +116,9 @@ pub fn validate(
     check(records, rules, Origin::Client, now_wall_ms)
 }
 
-/// Checks what a coordinator of this broker appends: it may write control records, and counts
-/// neither offsets nor sequence numbers from zero. How large a batch may be and how old its records
-/// are limits for clients, which somebody may set for the broker's own topics too: what the broker
-/// must write is never refused for them.
+/// Validates a batch from one of this broker's coordinators, which may contain control records and
+/// need not number offsets or sequences from zero. The size and timestamp limits are for clients
+/// and are ignored here, even if they are set on an internal topic.
 pub fn validate_internal(
     records: Bytes,
     rules: &ValidationRules,
@@ -135,9 +133,9 @@ pub fn validate_internal(
     check(records, &rules, Origin::Internal, now_wall_ms)
 }
 
-/// Checks a batch that was made in this process: what it is like is known, so that only the rules
-/// are left. One that a rule stands against, or that is not as most are, is checked in full, and
-/// refused in the same words.
+/// Validates a batch built in this process. It is known to be well formed, so only the rules are
+/// checked. A batch that may violate a rule, or is unusual, takes the full validation and so gets
+/// the same errors.
 pub fn validate_built(
     batch: BuiltBatch,
     rules: &ValidationRules,
@@ -151,7 +149,7 @@ pub fn validate_built(
     Ok(in_place(payload, header, rules, max_timestamp, now_wall_ms))
 }
 
-/// Whether all of the full check is sure to pass and to leave the records as they are.
+/// Whether the full validation is certain to pass and to leave the records unchanged.
 fn is_good(batch: &BuiltBatch, rules: &ValidationRules, now: i64) -> bool {
     let BuiltBatch { header, payload: _, oldest_timestamp, keyless, contiguous } = batch;
     let as_wanted = match rules.compression {
@@ -197,7 +195,7 @@ fn check(
         TargetCompression::Producer => (source, None),
         TargetCompression::Codec(codec, level) => (codec, level),
     };
-    // LogValidator never compresses control records that came plain
+    // Like LogValidator, never compress control records that arrived uncompressed.
     let plain_control = source == Compression::None && batch.header.is_control();
     if contiguous && (source == target || plain_control) {
         let (header, size) = (batch.header, batch.bytes.len());
@@ -215,8 +213,8 @@ fn check(
     Ok(in_place(payload, header, rules, max_timestamp, now))
 }
 
-/// The one batch there has to be. Bytes behind it that do not make a batch are dropped, as Kafka
-/// drops them.
+/// Returns the single batch that `records` must contain. As in Kafka, a trailing partial batch is
+/// ignored.
 fn only_batch(records: &[u8]) -> Result<Batch<'_>, InvalidRecords> {
     let (header, size) = match complete_batch(records)? {
         Some(size) => (BatchHeader::parse(records).map_err(batch_error)?, size),
@@ -236,10 +234,10 @@ fn batch_error(error: RecordError) -> InvalidRecords {
     }
 }
 
-/// The size of the batch at the front, `None` if it is cut short, as Kafka's
-/// `ByteBufferLogInputStream` finds it.
+/// The size of the first batch, or `None` if it is truncated, following Kafka's
+/// `ByteBufferLogInputStream`.
 fn complete_batch(records: &[u8]) -> Result<Option<usize>, InvalidRecords> {
-    /// Bytes of the smallest message of format 0, behind its length field.
+    /// The size of the smallest format 0 message, after its length field.
     const LEAST: i32 = 14;
     let Some(length) = records.get(8..).and_then(|rest| rest.first_chunk::<4>()) else {
         return Ok(None);
@@ -256,7 +254,7 @@ fn complete_batch(records: &[u8]) -> Result<Option<usize>, InvalidRecords> {
     Ok((size <= records.len()).then_some(size))
 }
 
-/// The checks that need the header alone, and the checksum.
+/// Validates the header fields and the checksum.
 fn check_batch(
     batch: &Batch<'_>,
     rules: &ValidationRules,
@@ -277,7 +275,7 @@ fn check_batch(
         return Err(InvalidRecords::Corrupt(error));
     }
     let (last, count) = (header.last_offset_delta, header.records_count);
-    // an internal batch may have holes, but no negative numbers either
+    // An internal batch may have offset gaps, but no negative values.
     let agree = i64::from(last) + 1 == i64::from(count) || !from_client;
     if last < 0 || count <= 0 || !agree {
         return Err(InvalidRecords::OffsetRange { last_offset_delta: last, count });
@@ -291,13 +289,13 @@ fn check_batch(
     Ok(())
 }
 
-/// What a walk over the records finds.
+/// The state and results of a validation pass over a batch's records.
 struct Survey<'r> {
     rules: &'r ValidationRules,
-    /// The earliest and the latest time that a record may have.
+    /// The earliest and the latest allowed record timestamp.
     allowed: (i64, i64),
     base_timestamp: i64,
-    /// The batch's own time, where the producer claims to be a broker.
+    /// The batch timestamp, if the producer set the timestamp type to LogAppendTime.
     append_time: Option<i64>,
     index: i32,
     contiguous: bool,
@@ -321,7 +319,7 @@ impl<'r> Survey<'r> {
             base_timestamp: header.base_timestamp,
             append_time,
             index: 0,
-            // holes at the end show in the header already
+            // A gap at the end is only visible in the header.
             contiguous: header.last_offset_delta == header.records_count - 1,
             max_timestamp: NO_TIMESTAMP,
             faulty: FaultyRecords::of_batch(batch.bytes.len()),
@@ -364,7 +362,7 @@ impl<'r> Survey<'r> {
     }
 }
 
-/// The records as they are; only their header may change.
+/// Keeps the records unchanged and only updates the header's timestamp fields and checksum.
 fn in_place(
     payload: Bytes,
     header: BatchHeader,
@@ -380,7 +378,7 @@ fn in_place(
             now
         }
         TimestampType::CreateTime => {
-            // a producer may have written anything here, and the time index relies on it
+            // Do not trust the producer's values: the time index relies on them.
             wanted.attributes &= !LOG_APPEND_TIME;
             wanted.max_timestamp = max_timestamp;
             NO_TIMESTAMP
@@ -392,7 +390,7 @@ fn in_place(
     Validated { header: wanted, payload, log_append_time }
 }
 
-/// The same records in a batch written anew: another codec, or offsets without holes.
+/// Rebuilds the batch with the target codec and consecutive offsets.
 fn rebuild(
     header: &BatchHeader,
     section: &[u8],

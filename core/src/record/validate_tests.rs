@@ -1,4 +1,4 @@
-//! One test a rule; codes and sentences as Kafka 4.3 gives them.
+//! One test per validation rule; the error codes match Kafka 4.3.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use bytes::Bytes;
@@ -28,7 +28,7 @@ fn built(builder: &BatchBuilder, codec: Compression) -> Bytes {
     builder.build(Offset::ZERO, LeaderEpoch::NONE, codec)
 }
 
-/// Changes bytes behind the checksum and makes it right again.
+/// Overwrites bytes at `at` and recomputes the checksum.
 fn patched(batch: &Bytes, at: usize, field: &[u8]) -> Bytes {
     let mut bytes = batch.to_vec();
     bytes[at..at + field.len()].copy_from_slice(field);
@@ -75,7 +75,7 @@ fn exactly_one_batch_is_taken() {
         refused(twice, &rules()),
         (ResponseError::InvalidRecord, InvalidRecords::ManyBatches)
     );
-    // a second batch that is cut short is dropped, as Kafka drops it
+    // As in Kafka, a truncated second batch is ignored.
     let tail = Bytes::from([&batch[..], &batch[..40]].concat());
     assert_eq!(validate(tail, &rules(), NOW).unwrap().to_bytes(), batch);
 }
@@ -225,7 +225,7 @@ fn an_answer_names_no_more_records_than_its_batch_has_bytes_for() {
     let compacted = ValidationRules { compacted: true, ..rules() };
     let (_, error) = refused(built(&late, Compression::Zstd), &compacted);
     let text = error.message(&TopicPartition::new("t", 0)).unwrap();
-    assert!(text.ends_with("; 49999 more are refused"), "{text}");
+    assert!(text.ends_with("; 49999 more are rejected"), "{text}");
 }
 
 #[test]
@@ -301,7 +301,7 @@ fn damaged() -> impl Strategy<Value = Bytes> {
     let cut = prop::option::weighted(0.2, any::<prop::sample::Index>());
     (codec, changes, cut, any::<bool>()).prop_map(|(codec, changes, cut, resealed)| {
         let mut bytes = built(&builder(), codec).to_vec();
-        // behind the length and the magic, so that most damage reaches the records
+        // Skip the length and the magic, so that most corruption reaches the records.
         for (at, value) in changes {
             let at = 17 + at.index(bytes.len() - 17);
             bytes[at] = value;
@@ -317,7 +317,7 @@ fn damaged() -> impl Strategy<Value = Bytes> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Whatever comes, nothing panics, and what is taken reads back, record by record.
+    /// No input causes a panic, and every accepted batch is readable, record by record.
     #[test]
     fn what_is_taken_reads_back(records in damaged(), to in prop::option::of(0usize..5)) {
         let compression = match to {
@@ -353,7 +353,7 @@ proptest! {
 #[test]
 fn records_are_never_copied() {
     let sent = built(&builder(), Compression::None);
-    // as they come off a socket: a part of a buffer that others hold as well
+    // As when read from a socket, the records are a slice of a shared buffer.
     let mut buffer = bytes::BytesMut::from(&b"some header"[..]);
     buffer.extend_from_slice(&sent);
     let buffer = buffer.freeze();

@@ -2,10 +2,10 @@
 
 use super::RecordError;
 
-/// Takes an unsigned varint of at most 32 bits off the front of `bytes`.
+/// Reads an unsigned varint of at most 32 bits from the front of `bytes`.
 #[inline(always)]
 pub(crate) fn take_unsigned(bytes: &mut &[u8]) -> Result<u32, RecordError> {
-    // nearly all are of one or two bytes
+    // Fast paths: nearly all varints have one or two bytes.
     match **bytes {
         [one, ref rest @ ..] if one < 0x80 => {
             *bytes = rest;
@@ -18,14 +18,14 @@ pub(crate) fn take_unsigned(bytes: &mut &[u8]) -> Result<u32, RecordError> {
         _ => {
             let (value, rest) = split_long(bytes, 5)?;
             *bytes = rest;
-            // the fifth byte has room for four bits only; Java drops the rest as well
+            // Only four bits of the fifth byte fit; Java drops the rest too.
             Ok(value as u32)
         }
     }
 }
 
-/// A varint of at most `most` bytes, and what is behind it. The slice is passed by value: a
-/// reference would force the caller's out of its registers.
+/// Reads a varint of at most `max_bytes` bytes and returns it with the remaining input. The slice
+/// is passed by value: a reference would force the caller's slice out of registers.
 fn split_long(mut bytes: &[u8], most: u32) -> Result<(u64, &[u8]), RecordError> {
     let mut value = 0u64;
     for shift in (0..7 * most).step_by(7) {
@@ -39,14 +39,14 @@ fn split_long(mut bytes: &[u8], most: u32) -> Result<(u64, &[u8]), RecordError> 
     Err(RecordError::Varint)
 }
 
-/// Takes a signed varint of at most 32 bits.
+/// Reads a signed varint of at most 32 bits.
 #[inline(always)]
 pub(crate) fn take_i32(bytes: &mut &[u8]) -> Result<i32, RecordError> {
     let raw = take_unsigned(bytes)?;
     Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
 }
 
-/// Takes a signed varint of at most 64 bits.
+/// Reads a signed varint of at most 64 bits.
 #[inline(always)]
 pub(crate) fn take_i64(bytes: &mut &[u8]) -> Result<i64, RecordError> {
     match **bytes {
@@ -62,7 +62,7 @@ pub(crate) fn take_i64(bytes: &mut &[u8]) -> Result<i64, RecordError> {
     }
 }
 
-/// Appends a signed varint; one of 32 bits looks the same as one of 64.
+/// Appends a signed varint; the encoding is the same for 32-bit and 64-bit values.
 pub(crate) fn put_signed(out: &mut Vec<u8>, value: i64) {
     put_u64(out, (value.wrapping_shl(1) ^ (value >> 63)).cast_unsigned());
 }
@@ -76,7 +76,7 @@ fn put_u64(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Bytes that [`put_signed`] writes.
+/// The number of bytes that [`put_signed`] writes.
 pub(crate) fn size_signed(value: i64) -> usize {
     size_u64((value.wrapping_shl(1) ^ (value >> 63)).cast_unsigned())
 }

@@ -1,4 +1,4 @@
-//! Varints of every length, there and back.
+//! Round-trip tests for varints of every length.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Which APIs exist, and which versions of them both Kafka 4.3 and the message library speak.
+//! The supported APIs, with the versions common to Kafka 4.3 and the `kafka-protocol` crate.
 
 use kafka_protocol::messages::ApiKey;
 
@@ -7,7 +7,7 @@ use kafka_protocol::messages::ApiKey;
 pub struct Api {
     /// The API key.
     pub key: ApiKey,
-    /// Kafka's name for it.
+    /// Kafka's name for the API.
     pub name: &'static str,
     /// The lowest version served.
     pub min: i16,
@@ -69,9 +69,9 @@ impl Api {
         TABLE.iter().find(|api| api.key == key)
     }
 
-    /// The lowest version that clients are told. For Produce it is 0, although versions 0 to 2 are
-    /// refused: librdkafka before 2.11.1 takes a broker that does not name them for one that knows
-    /// no gzip, snappy and LZ4, and silently sends everything uncompressed (KAFKA-18659).
+    /// The lowest advertised version. For Produce it is 0, although versions 0 to 2 are rejected:
+    /// otherwise librdkafka before 2.11.1 assumes that the broker lacks gzip, snappy and LZ4, and
+    /// silently sends everything uncompressed (KAFKA-18659).
     #[must_use]
     pub fn advertised_min(&self) -> i16 {
         if self.key == ApiKey::Produce { 0 } else { self.min }
@@ -83,14 +83,14 @@ impl Api {
         (self.min..=self.max).contains(&version)
     }
 
-    /// The version of the header in front of a request.
+    /// The request header version for this API version.
     #[must_use]
     pub fn request_header_version(&self, version: i16) -> i16 {
         self.key.request_header_version(version)
     }
 
-    /// The version of the header in front of a response. ApiVersions always answers with version
-    /// 0, so that a client can read the answer before it knows the broker (KIP-511).
+    /// The response header version for this API version. ApiVersions always uses header version 0,
+    /// so that a client can parse the response before it knows the broker's versions (KIP-511).
     #[must_use]
     pub fn response_header_version(&self, version: i16) -> i16 {
         self.key.response_header_version(version)

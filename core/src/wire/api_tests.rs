@@ -1,10 +1,10 @@
-//! The table against the message library and Kafka 4.3's own answer.
+//! Checks the API table against `kafka-protocol` and Kafka 4.3's ApiVersions response.
 
 use kafka_protocol::messages::ApiKey;
 
 use super::{Api, TABLE};
 
-/// What Kafka 4.3 answers to ApiVersions: key, lowest, highest.
+/// Kafka 4.3's ApiVersions response: key, min version, max version.
 const KAFKA_4_3: [(i16, i16, i16); 38] = [
     (0, 0, 13),
     (1, 4, 18),
@@ -46,7 +46,7 @@ const KAFKA_4_3: [(i16, i16, i16); 38] = [
     (81, 0, 0),
 ];
 
-/// Version 10 of these names topics by id alone; they may be served by name only.
+/// Version 10 of these APIs identifies topics only by id, so support may stop before it.
 const BY_NAME: [ApiKey; 2] = [ApiKey::OffsetCommit, ApiKey::OffsetFetch];
 
 #[test]

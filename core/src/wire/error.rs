@@ -1,31 +1,31 @@
-//! What can be wrong with a frame.
+//! Errors in decoding and encoding frames.
 
 use std::fmt;
 
-/// Why a frame is not a request, or a response not a frame.
+/// Why a request cannot be decoded or a response cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WireError {
     /// An API key that Kafka does not have.
     UnknownApi(i16),
-    /// The header in front of the request does not parse.
+    /// The request header is malformed.
     Header,
-    /// The request does not parse in its version.
+    /// The request body is malformed for its version.
     Body {
-        /// The version it was read in.
+        /// The request version.
         version: i16,
     },
-    /// A count or length that the frame cannot hold.
+    /// A count or length is too large for the frame.
     Count {
-        /// What the wire says.
+        /// The declared count or length.
         announced: i64,
-        /// Bytes behind it.
+        /// The number of bytes remaining in the frame.
         remaining: usize,
     },
-    /// A text of more than [`LONGEST_TEXT`](super::LONGEST_TEXT) bytes.
+    /// A string is longer than [`LONGEST_TEXT`](super::LONGEST_TEXT) bytes.
     Text,
     /// A response has a field set that its version does not have, or is too long.
     Response {
-        /// The version it was to be written in.
+        /// The response version.
         version: i16,
     },
 }
@@ -33,15 +33,15 @@ pub enum WireError {
 impl fmt::Display for WireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::UnknownApi(key) => write!(f, "api key {key} is not known"),
-            Self::Header => f.write_str("request header does not parse"),
-            Self::Body { version } => write!(f, "request does not parse in version {version}"),
+            Self::UnknownApi(key) => write!(f, "unknown api key {key}"),
+            Self::Header => f.write_str("malformed request header"),
+            Self::Body { version } => write!(f, "malformed request body for version {version}"),
             Self::Count { announced, remaining } => {
-                write!(f, "request announces {announced} where {remaining} bytes are left")
+                write!(f, "request declares a length of {announced}, but {remaining} bytes remain")
             }
-            Self::Text => f.write_str("request has a text of more than 32767 bytes"),
+            Self::Text => f.write_str("request has a string longer than 32767 bytes"),
             Self::Response { version } => {
-                write!(f, "response cannot be written in version {version}")
+                write!(f, "cannot encode the response in version {version}")
             }
         }
     }

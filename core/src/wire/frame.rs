@@ -1,4 +1,4 @@
-//! What stands in front of every request and response.
+//! Request headers and response framing.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
@@ -7,21 +7,21 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use super::WireError;
 use crate::base::fields::{FieldError, Reader};
 
-/// What stands in front of every request.
+/// The header of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// The kind of request.
+    /// The API of the request.
     pub api_key: ApiKey,
-    /// The version of its schema, which need not be one that is served.
+    /// The API version, which may be unsupported.
     pub version: i16,
-    /// Comes back in the response.
+    /// The correlation id, echoed in the response.
     pub correlation_id: i32,
-    /// What the client calls itself (`client.id`).
+    /// The client's `client.id`.
     pub client_id: Option<StrBytes>,
 }
 
-/// Takes the header off the front of a frame (without its length) and leaves the body. A version
-/// that is not served still gets its header read, because ApiVersions must answer it (KIP-511).
+/// Parses the header from the front of a frame (without its length prefix), leaving the body.
+/// Unsupported versions are parsed too, because ApiVersions must respond to them (KIP-511).
 pub fn decode_header(frame: &mut Bytes) -> Result<RequestHeader, WireError> {
     let key = frame.try_get_i16().map_err(|_| WireError::Header)?;
     let version = frame.try_get_i16().map_err(|_| WireError::Header)?;
@@ -45,7 +45,7 @@ fn take(frame: &mut Bytes, length: usize) -> Result<Bytes, WireError> {
     if length > frame.len() { Err(WireError::Header) } else { Ok(frame.split_to(length)) }
 }
 
-/// The header has no tagged fields that mean anything.
+/// Skips the header's tagged fields; none of them is used.
 fn skip_tags(frame: &mut Bytes) -> Result<(), WireError> {
     let mut fields = Reader::<FieldError>::new(frame);
     fields.no_tagged().map_err(|_| WireError::Header)?;

@@ -1,4 +1,4 @@
-//! Headers against the message library's own.
+//! Tests header decoding against the `kafka-protocol` encoder.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{
@@ -62,7 +62,7 @@ fn a_response_starts_with_its_length() {
     let mut frame = encode_response(1, 77, &body, 4).unwrap().freeze();
     assert_eq!(frame.get_i32() as usize, frame.len());
     assert_eq!(frame.get_i32(), 77);
-    // ApiVersions answers with header 0 in every version, so its body follows at once
+    // ApiVersions always uses response header 0, which has no tagged fields.
     let version = 3;
     let header = ApiKey::ApiVersions.response_header_version(version);
     let frame = encode_response(header, 5, &ApiVersionsResponse::default(), version).unwrap();

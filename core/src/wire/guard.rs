@@ -1,18 +1,19 @@
-//! A guard between the message library and the wire.
+//! Protects the `kafka-protocol` decoders from excessive element counts in untrusted input.
 //!
-//! The library's array decoders reserve room for as many elements as the wire announces, before
-//! they read one. The guard hands it the same bytes, but looks at every count first. A count is
-//! *large* when it is beyond [`largest_count`]; small ones reserve little and end with the bytes.
+//! The library preallocates an array for its declared count before reading any element. The guard
+//! passes it the same bytes, but inspects every count first. A count is *large* if it exceeds
+//! [`largest_count`]; a small count allocates little, and decoding fails when the input runs out.
 //!
-//! - **Flexible versions** write every count and length as an unsigned varint. A large one is
-//!   answered with 1, which means "empty" for an array, a string and bytes alike. If the library
-//!   then asks for no bytes, it was a length, and it gets the bytes that the wire announced; if it
-//!   asks for one byte, it was the size of a tagged field. Anything else was a count: refused.
-//! - **Classic versions** write counts as 32-bit integers, which look like any other number.
-//!   First the message is decoded with every large one replaced by -2, which no array and no bytes
-//!   accept; if that succeeds, they were all plain numbers, since a plain number never decides what
-//!   is read next, and a second decode gets the true ones. Long byte fields (which may be large
-//!   and right) are told apart in the way of the flexible versions, by answering 0.
+//! - **Flexible versions** encode every count and length as an unsigned varint. A large one is
+//!   replaced by 1, which means "empty" for arrays, strings and bytes alike. If the library then
+//!   reads zero bytes, it was a length, and the library gets the declared bytes; if it reads one
+//!   byte, it was the size of a tagged field. Anything else means it was a count, which is
+//!   rejected.
+//! - **Classic versions** encode counts as 32-bit integers, indistinguishable from other numbers. A
+//!   first pass replaces every large one by -2, which is invalid for arrays and bytes. If that pass
+//!   succeeds, they were all plain numbers, since a plain number never affects what is read next,
+//!   and a second pass decodes the real values. Long byte fields, whose lengths may be large and
+//!   valid, are detected as in flexible versions, by substituting 0.
 
 use bytes::{Buf, Bytes, TryGetError};
 use kafka_protocol::protocol::buf::{ByteBuf, NotEnoughBytesError};
@@ -21,36 +22,36 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 use super::WireError;
 use super::texts::{LONGEST_TEXT, long_byte_fields};
 
-/// Counts up to this many are never worth a second look.
+/// Counts up to this value are always accepted.
 const SMALL: usize = 4_096;
-/// More elements than any array of any request has.
+/// The maximum accepted count, above the size of any array in a legitimate request.
 const PLENTY: usize = 262_144;
 
-/// The largest count believed when `remaining` bytes follow.
+/// The largest count accepted when `remaining` bytes follow.
 fn largest_count(remaining: usize) -> usize {
     SMALL.max(remaining.min(PLENTY))
 }
 
-/// Decodes the body of a request; how it writes counts follows from its header. One with a text
-/// that is longer than [`LONGEST_TEXT`] is refused.
+/// Decodes a request body; the header version determines the encoding. A request with a string
+/// longer than [`LONGEST_TEXT`] is rejected.
 pub fn decode<T: Decodable + HeaderVersion + 'static>(
     body: &mut Bytes,
     version: i16,
 ) -> Result<T, WireError> {
-    // requests have header 2 from their first flexible version on (KIP-482)
+    // Requests use header version 2 from their first flexible version on (KIP-482).
     if T::header_version(version) < 2 {
         return decode_classic(body, version);
     }
     let (message, seen) = flexible(body, version)?;
-    // what is longer than a text may be is one, unless all of them are fields of bytes
+    // Any overlong field that is not a known bytes field must be a string.
     if seen.long > 0 && seen.long != long_byte_fields(&message) {
         return Err(WireError::Text);
     }
     Ok(message)
 }
 
-/// Decodes the body of a response, as a client does. A response's own header does not tell how
-/// counts are written (ApiVersions always has header 0), its request's does.
+/// Decodes a response body on the client side. The encoding follows from the request's header
+/// version, not the response's (ApiVersions always has response header 0).
 pub fn decode_response<R: Request>(
     body: &mut Bytes,
     version: i16,
@@ -103,27 +104,28 @@ fn flexible<T: Decodable>(body: &mut Bytes, version: i16) -> Result<(T, Seen), W
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
-    /// Look at varints; pass numbers through.
+    /// Inspect varints; pass fixed-width numbers through.
     Flexible,
-    /// Large numbers that cannot be lengths become -2, the others 0, to see what is asked next.
+    /// Replace large numbers by 0 if they could be lengths, otherwise by -2, and observe the next
+    /// read.
     Survey,
-    /// Large numbers that are no known length become -2.
+    /// Replace large numbers by -2, except for known lengths.
     Poisoning,
-    /// Large numbers have been proven plain: pass them through.
+    /// Pass large numbers through: they are proven not to be counts.
     Trusting,
 }
 
-/// What one pass over the bytes has shown.
+/// The findings of one decoding pass.
 struct Seen {
     read: usize,
     lengths: Vec<usize>,
     poisoned: bool,
     undecided: bool,
-    /// Texts and byte fields of flexible versions that no text may be as long as.
+    /// The number of string and bytes fields in a flexible version that exceed the string limit.
     long: usize,
 }
 
-/// A number that was answered with a stand-in; the next thing asked for tells what it was.
+/// A number that was replaced by a placeholder; the next read reveals what it was.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     position: usize,
@@ -136,9 +138,9 @@ struct Guard {
     total: usize,
     mode: Mode,
     pending: Option<Pending>,
-    /// Bytes of a varint that has been looked at and is being handed out.
+    /// The remaining bytes of an inspected varint that is being passed through.
     varint_left: usize,
-    /// The last varint that was handed out as it is.
+    /// The last varint that was passed through unchanged.
     varint: u64,
     long: usize,
     refused: Option<WireError>,
@@ -183,7 +185,7 @@ impl Guard {
         result.map(|message| (message, seen)).map_err(|_| failed)
     }
 
-    /// Something other than the pending number's bytes was asked for: it was no length.
+    /// Resolves the pending number as not a length, because the next read was not for its bytes.
     fn settle(&mut self) {
         let Some(pending) = self.pending.take() else { return };
         if self.mode == Mode::Survey {
@@ -202,7 +204,7 @@ impl Guard {
         TryGetError { requested: usize::MAX, available: self.bytes.len() }
     }
 
-    /// What to answer for a 32-bit number of a classic version.
+    /// Returns the value to give the library for a 32-bit number in a classic version.
     fn answer(&mut self, position: usize, number: i32) -> i32 {
         let remaining = self.bytes.len();
         let large = usize::try_from(number).ok().filter(|n| *n > largest_count(remaining));
@@ -227,7 +229,7 @@ impl Guard {
         }
     }
 
-    /// Looks at the varint that starts here; a large one is taken whole and answered with 1.
+    /// Inspects the varint at the current position; a large one is consumed and replaced by 1.
     fn varint(&mut self) -> Result<Option<u8>, TryGetError> {
         let mut value = 0u64;
         for (at, byte) in self.bytes.iter().take(5).enumerate() {
@@ -247,7 +249,7 @@ impl Guard {
             self.pending = Some(Pending { position, announced: value });
             return Ok(Some(1));
         }
-        // longer than any 32-bit number, or cut off
+        // The varint is truncated, or too long for 32 bits.
         self.refuse(value);
         Err(self.refusal())
     }
@@ -306,7 +308,7 @@ impl ByteBuf for Guard {
     fn try_get_bytes(&mut self, size: usize) -> Result<Bytes, NotEnoughBytesError> {
         let size = match self.pending.take() {
             None => {
-                // a text or bytes; the size of a tagged field is announced as it is
+                // Count strings and bytes only: a tagged field's size equals its varint.
                 if size > LONGEST_TEXT && self.varint != size as u64 {
                     self.note_long(size);
                 }
@@ -323,10 +325,10 @@ impl Guard {
         self.long += usize::from(length > LONGEST_TEXT);
     }
 
-    /// How many bytes the wire announced, when the library asks for what the stand-in said.
+    /// Returns the declared size, when the library reads the size that the placeholder implied.
     fn announced_size(&mut self, pending: Pending, asked: usize) -> usize {
         let announced = match (self.mode, asked) {
-            // a compact length counts one more than the bytes; a tagged field's size does not
+            // A compact length is the size plus one; a tagged field's size is exact.
             (Mode::Flexible, 0) => {
                 let length = pending.announced.saturating_sub(1);
                 self.note_long(usize::try_from(length).unwrap_or(usize::MAX));

@@ -1,4 +1,4 @@
-//! What the guard lets through, and what it keeps from the library.
+//! Tests of which inputs the guard accepts and rejects.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -23,7 +23,7 @@ fn text(s: &str) -> StrBytes {
     StrBytes::from_string(s.to_owned())
 }
 
-/// Encodes in every version and compares what comes back.
+/// Asserts that a message round-trips in every version.
 fn round_trip<T>(of: impl Fn(i16) -> T)
 where
     T: Encodable + Decodable + HeaderVersion + Message + PartialEq + std::fmt::Debug + 'static,
@@ -73,7 +73,7 @@ fn texts_that_older_versions_cannot_carry_are_refused() {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(long())));
         let request = MetadataRequest::default().with_topics(Some(vec![topic]));
         assert_eq!(read(&request, 9).map(drop), expected);
-        // beside fields of bytes, which may be as long as they like
+        // Strings are also checked next to bytes fields, which have no such limit.
         let metadata = Bytes::from(vec![1; 70_000]);
         let protocol = |name| {
             JoinGroupRequestProtocol::default().with_name(name).with_metadata(metadata.clone())
@@ -84,7 +84,7 @@ fn texts_that_older_versions_cannot_carry_are_refused() {
         assert_eq!(read(&join, 9).map(drop), expected);
         let join = join.with_protocols(Vec::new()).with_group_id(GroupId(long()));
         assert_eq!(read(&join, 9).map(drop), expected);
-        // a tagged field that nobody knows is no text
+        // An unknown tagged field does not count as a string.
         let tags = [(90, Bytes::from(vec![0; length]))].into_iter().collect();
         let unknown = MetadataRequest::default().with_unknown_tagged_fields(tags);
         assert_eq!(read(&unknown, 9).map(drop), Ok(()));
@@ -142,13 +142,13 @@ fn an_unknown_tagged_field_may_be_long() {
 
 #[test]
 fn absurd_counts_are_refused() {
-    // topics: 2,147,483,647 of them
+    // A topic count of 2,147,483,647.
     let mut classic = Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff]);
     assert_eq!(decode::<MetadataRequest>(&mut classic, 1), Err(WireError::Body { version: 1 }));
     let mut flexible = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0]);
     let error = decode::<MetadataRequest>(&mut flexible, 9).unwrap_err();
     assert!(matches!(error, WireError::Count { .. }), "{error}");
-    // a count that the frame could hold, but no request has
+    // A count that fits in the frame but exceeds any legitimate request.
     let mut padded = BytesMut::new();
     padded.put_i32(1_000_000);
     padded.put_bytes(0, 4_000_000);
@@ -161,7 +161,7 @@ fn absurd_counts_are_refused() {
 
 #[test]
 fn an_odd_boolean_cannot_shift_the_guard() {
-    // TopicProduceData and friends have none; CreateTopics ends in one, in front of the tags
+    // CreateTopics is used because it ends in a boolean, just before the tagged fields.
     let request = CreateTopicsRequest::default().with_validate_only(true);
     let mut bytes = BytesMut::new();
     request.encode(&mut bytes, 5).unwrap();
@@ -185,7 +185,7 @@ fn lengths_below_zero_and_broken_text_are_errors() {
 }
 
 proptest! {
-    /// The guard changes nothing about what small frames mean.
+    /// The guard does not change how small frames decode.
     #[test]
     fn agrees_with_the_library_on_noise(
         noise in prop::collection::vec(prop_oneof![0u8..4, any::<u8>()], 0..200),

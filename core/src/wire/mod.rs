@@ -1,8 +1,8 @@
-//! Bytes to requests and responses to bytes.
+//! Decoding of requests and encoding of responses.
 //!
-//! The message library decodes what it is given, but reserves room for as many array elements as
-//! the wire announces; [`decode`] puts a guard between it and the wire. Byte fields are shared with
-//! the frame, never copied, so the records of a Produce request stay where the socket left them.
+//! The `kafka-protocol` crate does the decoding, but preallocates arrays for whatever element count
+//! the input declares, so [`decode`] puts a guard in front of it. Byte fields share the frame's
+//! buffer, so the records of a Produce request are never copied.
 #![deny(clippy::indexing_slicing)]
 
 pub mod api;

@@ -1,8 +1,7 @@
-//! The hot produce request, read where it lies: one batch for one partition.
+//! A zero-copy fast path for the common produce request: one batch for one partition.
 //!
-//! Nothing is allocated: the records are a part of the frame, and the topic is a few of its bytes.
-//! A request that is anything else, or that does not parse, is left to the general codec, which
-//! then says what is wrong with it.
+//! Decoding does not allocate: the records and the topic name are slices of the frame. Any other or
+//! malformed request falls back to the general codec, which reports the error.
 
 use bytes::{BufMut, Bytes};
 use uuid::Uuid;
@@ -13,37 +12,37 @@ use super::LONGEST_TEXT;
 const FLEXIBLE: i16 = 9;
 /// From this version on topics are named by id.
 const TOPIC_IDS: i16 = 13;
-/// From this version on the answer holds the log's start.
+/// The first version whose response has the log start offset.
 const LOG_START: i16 = 5;
-/// From this version on the answer holds records at fault and a message.
+/// The first version whose response has record errors and an error message.
 const RECORD_ERRORS: i16 = 8;
 
-/// How a request names its topic.
+/// The topic reference in a produce request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProducedTopic {
-    /// By its name, in UTF-8.
+    /// The topic name, in UTF-8.
     Name(Bytes),
-    /// By its id.
+    /// The topic id.
     Id(Uuid),
 }
 
 /// A produce request with records for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SingleProduce {
-    /// 0, 1 or -1 for all in-sync replicas.
+    /// The required acks: 0, 1, or -1 for all in-sync replicas.
     pub acks: i16,
     /// How long acks=all may wait.
     pub timeout_ms: i32,
-    /// The topic.
+    /// The topic name or id.
     pub topic: ProducedTopic,
-    /// The partition of it.
+    /// The partition index.
     pub partition: i32,
     /// The records.
     pub records: Bytes,
 }
 
 impl ProducedTopic {
-    /// The topic's name, if that is how it is named.
+    /// The topic name, if the request identifies the topic by name.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
         match self {
@@ -53,8 +52,7 @@ impl ProducedTopic {
     }
 }
 
-/// Reads the body of a produce request that is for one partition; none if it is not, or not well
-/// formed.
+/// Decodes the body of a single-partition produce request; `None` for any other or malformed one.
 #[must_use]
 pub fn decode_single(body: &Bytes, version: i16) -> Option<SingleProduce> {
     if !(3..=TOPIC_IDS).contains(&version) {
@@ -69,7 +67,7 @@ pub fn decode_single(body: &Bytes, version: i16) -> Option<SingleProduce> {
         ProducedTopic::Id(Uuid::from_bytes(reader.fixed()?))
     } else {
         let name = reader.string()?;
-        // The first test is much quicker, and holds for every name that a topic can have.
+        // The ASCII check is much faster, and passes for every valid topic name.
         if !name.is_ascii() && std::str::from_utf8(name).is_err() {
             return None;
         }
@@ -79,7 +77,7 @@ pub fn decode_single(body: &Bytes, version: i16) -> Option<SingleProduce> {
     let partition = i32::from_be_bytes(reader.fixed()?);
     let length = reader.length()?;
     let records = body.slice_ref(reader.take(length)?);
-    // of the partition, the topic and the request
+    // The tagged fields of the partition, the topic and the request.
     for _ in 0..3 {
         reader.no_tags()?;
     }
@@ -114,7 +112,7 @@ impl<'a> Reader<'a> {
             let [byte] = self.fixed()?;
             value |= usize::from(byte & 0x7f) << shift;
             if byte < 0x80 {
-                // more than 32 bits are left to the general codec
+                // Leave values above 32 bits to the general codec.
                 return u32::try_from(value).ok().and(value.checked_sub(1));
             }
         }
@@ -123,7 +121,7 @@ impl<'a> Reader<'a> {
 
     fn string(&mut self) -> Option<&'a [u8]> {
         let length = if self.flexible {
-            // a longer one is refused by the general codec
+            // The general codec rejects longer strings.
             self.length().filter(|length| *length <= LONGEST_TEXT)?
         } else {
             usize::try_from(i16::from_be_bytes(self.fixed()?)).ok()?
@@ -131,14 +129,14 @@ impl<'a> Reader<'a> {
         self.take(length)
     }
 
-    /// A transaction is rare; whether it may write is not for this codec to say.
+    /// Accepts only a null transactional id: transactions are rare and left to the general codec.
     fn transactional_id(&mut self) -> Option<()> {
         let is_null =
             if self.flexible { self.fixed()? == [0] } else { self.fixed()? == [0xff, 0xff] };
         is_null.then_some(())
     }
 
-    /// An array of one.
+    /// Reads an array count, which must be 1.
     fn one(&mut self) -> Option<()> {
         (self.length()? == 1).then_some(())
     }
@@ -151,16 +149,16 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What an append to one partition came to.
+/// The result of an append to one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SingleProduced {
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
     /// Offset of the first record.
     pub base_offset: i64,
-    /// The broker's time, or -1.
+    /// The broker's append time, or -1.
     pub log_append_time: i64,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start: i64,
 }
 
@@ -190,7 +188,7 @@ pub fn encode_single(
         out.put_i64(produced.log_start);
     }
     if flexible {
-        // no records at fault, no message; tagged fields of the partition and the topic
+        // No record errors, no message, no tagged fields for the partition or the topic.
         out.put_slice(&[1, 0, 0, 0]);
     } else if version >= RECORD_ERRORS {
         out.put_i32(0);
@@ -208,7 +206,7 @@ pub fn encode_single(
     out.into()
 }
 
-/// Bytes of the answer: exactly as many, so that they become [`Bytes`] as they are.
+/// The exact size of the response, so that its buffer converts to [`Bytes`] without an allocation.
 fn answer_size(version: i16, topic: &ProducedTopic) -> usize {
     let flexible = version >= FLEXIBLE;
     let topic = match topic {
@@ -238,7 +236,7 @@ fn put_topic(out: &mut Vec<u8>, flexible: bool, topic: &ProducedTopic) {
     match topic {
         ProducedTopic::Id(id) => out.put_slice(id.as_bytes()),
         ProducedTopic::Name(name) => {
-            // it came with a length of this kind, and fits into one again
+            // The name was decoded with the same length type, so it fits.
             if flexible {
                 let mut length = name.len() + 1;
                 while length >= 0x80 {

@@ -1,4 +1,4 @@
-//! The codec of hot produce requests beside the message library's.
+//! Tests the produce fast path against the general `kafka-protocol` codec.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use bytes::BytesMut;
@@ -15,7 +15,7 @@ fn topic_name(name: &str) -> TopicName {
     StrBytes::from_string(name.to_owned()).into()
 }
 
-/// Mostly one.
+/// A list strategy that usually yields exactly one element.
 fn few<S: Strategy + Clone + 'static>(element: S) -> impl Strategy<Value = Vec<S::Value>> + Clone
 where
     S::Value: Clone,
@@ -59,7 +59,7 @@ prop_compose! {
     }
 }
 
-/// What the general codec's request says, if it is for one partition.
+/// Converts the general codec's request, if it is for a single partition.
 fn single(request: &ProduceRequest, version: i16) -> Option<SingleProduce> {
     let [topic] = &request.topic_data[..] else { return None };
     let [partition] = &topic.partition_data[..] else { return None };
@@ -95,7 +95,7 @@ proptest! {
         request.encode(&mut bytes, version).unwrap();
         let bytes = bytes.freeze();
         prop_assert_eq!(decode_single(&bytes, version), single(&request, version));
-        // cut short it is nobody's request
+        // A truncated request never decodes.
         let short = bytes.slice(..usize::from(cut) % bytes.len());
         prop_assert_eq!(decode_single(&short, version), None);
     }

@@ -1,7 +1,8 @@
-//! How long a text may be: what the oldest version of any API can carry, and all that Java reads.
+//! The string length limit: the most that classic API versions can encode and Java clients can
+//! read.
 //!
-//! Flexible versions could announce far more. Taken once, such a text would stand in the answers to
-//! everybody, and no client of Kafka's own would get past it.
+//! Flexible versions could carry far longer strings. Once accepted, such a string would appear in
+//! responses to every client, and Kafka's own clients could not parse them.
 
 use std::any::Any;
 
@@ -10,11 +11,11 @@ use kafka_protocol::messages::{
     EnvelopeRequest, JoinGroupRequest, ProduceRequest, SyncGroupRequest,
 };
 
-/// The longest text that a request, an answer or the metadata may hold, in bytes.
+/// The maximum length of a string in a request, a response or the metadata, in bytes.
 pub const LONGEST_TEXT: usize = i16::MAX as usize;
 
-/// How many fields of a request are bytes, no texts, and longer than a text may be. Of the requests
-/// that are served, these four have such fields.
+/// Counts the bytes fields of a request that exceed the string limit. Only these four of the
+/// supported requests have bytes fields that may be so long.
 pub(super) fn long_byte_fields(message: &dyn Any) -> usize {
     let long = |bytes: &&Bytes| bytes.len() > LONGEST_TEXT;
     if let Some(request) = message.downcast_ref::<ProduceRequest>() {

@@ -1,4 +1,4 @@
-//! From the bytes of a record to what it says.
+//! Decoding of `__consumer_offsets` records.
 
 use std::sync::Arc;
 
@@ -32,8 +32,7 @@ impl GroupRecord {
         }
     }
 
-    /// A record that is kept as it is. Copied, so that what is kept does not hold the batch it
-    /// came in.
+    /// Wraps a record of unknown type. The bytes are copied so that they do not pin their batch.
     pub(in crate::group) fn unknown(key: &Bytes, value: Option<&Bytes>) -> Self {
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         Self::Unknown(EncodedRecord { key: copy(key), value: value.map(copy) })
@@ -57,7 +56,7 @@ fn text(reader: &mut Reader<'_>) -> Result<Arc<str>, RecordError> {
     nullable_text(reader)?.ok_or_else(|| FieldError::UnexpectedNull.into())
 }
 
-/// Copied, so that what is kept does not hold the batch it came in.
+/// Reads a bytes field, copied so that it does not pin its batch.
 fn bytes(reader: &mut Reader<'_>) -> Result<Bytes, RecordError> {
     let length = reader.count()?;
     reader.take(length).map(Bytes::copy_from_slice)
@@ -121,7 +120,7 @@ fn member(reader: &mut Reader<'_>, version: i16) -> Result<MemberMetadata, Recor
         instance_id,
         client_id,
         client_host,
-        // before version 1 there was one timeout for both
+        // Before version 1, the session timeout was also the rebalance timeout.
         rebalance_timeout: if rebalance == -1 { session_timeout } else { rebalance },
         session_timeout,
         subscription,

@@ -1,4 +1,4 @@
-//! From what a record says to its bytes.
+//! Encoding of `__consumer_offsets` records.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::base::fields::Writer;
 const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
 const OFFSET_VALUE: i16 = 4;
-/// The last version that can hold a time of expiry.
+/// The last value version that has an expiry timestamp.
 const OFFSET_VALUE_EXPIRING: i16 = 1;
 const GROUP_VALUE: i16 = 3;
 
@@ -19,7 +19,7 @@ impl GroupRecord {
     /// Writes the record's key and value.
     ///
     /// # Errors
-    /// A text is too long for the format.
+    /// A string is too long for the format.
     pub fn encode(&self) -> Result<EncodedRecord, RecordError> {
         match self {
             Self::Offset(key, value) => Ok(EncodedRecord {
@@ -34,7 +34,7 @@ impl GroupRecord {
         }
     }
 
-    /// The key alone; none if the format cannot hold it.
+    /// Encodes only the key; `None` if it is too long for the format.
     pub(in crate::group) fn key(&self) -> Option<Bytes> {
         match self {
             Self::Offset(key, _) => offset_key(key).ok(),
@@ -44,7 +44,7 @@ impl GroupRecord {
     }
 }
 
-/// The version stands in front of every key and value.
+/// Writes the version that prefixes every key and value.
 fn begin(mut out: Writer, version: i16) -> Writer {
     out.i16(version);
     out
@@ -54,7 +54,7 @@ fn text(out: &mut Writer, text: &str) -> Result<(), RecordError> {
     nullable_text(out, Some(text))
 }
 
-/// A text; the classic encoding is the one with the lower limit, which holds for all.
+/// Writes a string. The classic encoding's lower length limit is enforced for both encodings.
 fn nullable_text(out: &mut Writer, text: Option<&str>) -> Result<(), RecordError> {
     let length = text.map_or(0, str::len);
     if length > i16::MAX as usize {

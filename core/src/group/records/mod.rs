@@ -10,9 +10,9 @@
 //! no value: a tombstone
 //! ```
 //!
-//! Strings have an i16 length and bytes an i32 length before the flexible versions. Written are
-//! the versions that Kafka 4.3 writes (`GroupCoordinatorRecordHelpers`): offsets in version 4, or
-//! in version 1 when the request gave them a retention time of their own, and groups in version 3.
+//! Before the flexible versions, strings have an i16 length and bytes an i32 length. The versions
+//! written match Kafka 4.3 (`GroupCoordinatorRecordHelpers`): version 4 for offsets, or version 1
+//! if the request set its own retention time, and version 3 for groups.
 
 mod decode;
 mod encode;
@@ -33,14 +33,14 @@ pub enum GroupRecord {
     Offset(OffsetKey, Option<CommittedOffset>),
     /// A group's generation was stored, or (without a value) the group was removed.
     Group(GroupId, Option<GroupMetadata>),
-    /// A record of a kind that this coordinator does not know, as it lies in the log.
+    /// A record of an unknown type, kept in its encoded form.
     Unknown(EncodedRecord),
 }
 
 impl GroupRecord {
-    /// What it adds to a batch, or a little more: known without encoding it.
+    /// An upper estimate of the record's size in a batch, computed without encoding it.
     pub(super) fn size(&self) -> usize {
-        /// The numbers of a key or a value, and the lengths of its texts.
+        /// An allowance for the numeric fields and length prefixes of a key or a value.
         const FIXED: usize = 64;
         RECORD_FRAMING
             + match self {
@@ -56,14 +56,14 @@ impl GroupRecord {
     }
 }
 
-/// What a committed offset belongs to.
+/// The key of a committed offset.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OffsetKey {
-    /// The group.
+    /// The group id.
     pub group: GroupId,
-    /// The topic.
+    /// The topic name.
     pub topic: TopicName,
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
 }
 
@@ -74,28 +74,28 @@ pub struct CommittedOffset {
     pub offset: i64,
     /// The leader epoch of the last record consumed, -1 if not known.
     pub leader_epoch: i32,
-    /// What the client wrote beside it.
+    /// The client's metadata string for this offset.
     pub metadata: Arc<str>,
-    /// When it was committed.
+    /// The commit time.
     pub commit_timestamp: i64,
-    /// When it expires, if the request said so (OffsetCommit 2–4).
+    /// The expiry time, if the request set one (OffsetCommit 2–4).
     pub expire_timestamp: Option<i64>,
     /// The topic's id, nil if the client named the topic only.
     pub topic_id: TopicId,
 }
 
-/// A group's generation as it is stored: what a new coordinator of the group starts from.
+/// A stored generation of a group, from which a new coordinator restores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMetadata {
-    /// The kind of group, `consumer` for consumers; empty for a group that never had members.
+    /// The protocol type: `consumer` for consumers, empty for a group that never had members.
     pub protocol_type: Arc<str>,
-    /// The generation.
+    /// The generation id.
     pub generation: i32,
     /// The protocol the members agreed on.
     pub protocol: Option<Arc<str>>,
     /// The leader's member id.
     pub leader: Option<MemberId>,
-    /// When the group came into the state it was stored in, -1 if not known.
+    /// When the group entered the stored state, -1 if unknown.
     pub state_timestamp: i64,
     /// The members.
     pub members: Vec<MemberMetadata>,
@@ -114,19 +114,19 @@ impl GroupMetadata {
 pub struct MemberMetadata {
     /// The member's id.
     pub member_id: MemberId,
-    /// The static member's name (KIP-345).
+    /// The `group.instance.id` of a static member (KIP-345).
     pub instance_id: Option<Arc<str>>,
     /// The client's `client.id`.
     pub client_id: Arc<str>,
-    /// Where the client connected from.
+    /// The client's address.
     pub client_host: Arc<str>,
-    /// How long a rebalance waits for it.
+    /// The member's rebalance timeout, in milliseconds.
     pub rebalance_timeout: i32,
-    /// How long it may be silent.
+    /// The member's session timeout, in milliseconds.
     pub session_timeout: i32,
-    /// Its metadata for the chosen protocol.
+    /// The member's metadata for the chosen protocol.
     pub subscription: Bytes,
-    /// What the leader assigned to it.
+    /// The member's assignment from the group leader.
     pub assignment: Bytes,
 }
 
@@ -138,23 +138,23 @@ impl MemberMetadata {
     }
 }
 
-/// A record as bytes, ready for a batch.
+/// An encoded record, ready to be added to a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedRecord {
     /// The key.
     pub key: Bytes,
-    /// The value; none is a tombstone.
+    /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
 }
 
 impl EncodedRecord {
-    /// What it adds to a batch, framing included (an upper bound).
+    /// An upper bound of the record's size in a batch, including framing.
     #[must_use]
     pub fn size(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len) + RECORD_FRAMING
     }
 
-    /// The group that the key names: in every kind of key it comes first, behind the version.
+    /// The group id in the key: in every key type it directly follows the version.
     pub(super) fn group(&self) -> Option<GroupId> {
         let mut reader = Reader::<FieldError>::classic(&self.key);
         reader.i16().ok()?;
@@ -162,32 +162,32 @@ impl EncodedRecord {
     }
 }
 
-/// The most bytes a record costs beside its key and value: six varints and its attributes.
+/// The maximum overhead of a record besides its key and value: six varints and the attributes.
 const RECORD_FRAMING: usize = 32;
 
 /// Why a record of `__consumer_offsets` cannot be read or written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordError {
-    /// It ends inside a field.
+    /// The record ends in the middle of a field.
     Truncated,
-    /// A length or count that cannot be.
+    /// A length or count is invalid.
     BadLength(i64),
-    /// Text that is not UTF-8.
+    /// A string is not valid UTF-8.
     NotUtf8,
-    /// A version of the value that nobody writes.
+    /// The value has an unknown version.
     UnknownVersion(i16),
-    /// Text longer than the format can hold.
+    /// A string is too long for the format.
     TooLong(usize),
 }
 
 impl fmt::Display for RecordError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Truncated => f.write_str("record of the offsets topic ends inside a field"),
-            Self::BadLength(length) => write!(f, "impossible length {length}"),
-            Self::NotUtf8 => f.write_str("text is not utf-8"),
+            Self::Truncated => f.write_str("record of the offsets topic is truncated"),
+            Self::BadLength(length) => write!(f, "invalid length {length}"),
+            Self::NotUtf8 => f.write_str("string is not valid utf-8"),
             Self::UnknownVersion(version) => write!(f, "unknown value version {version}"),
-            Self::TooLong(length) => write!(f, "text of {length} bytes is too long to store"),
+            Self::TooLong(length) => write!(f, "string of {length} bytes is too long to store"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Describe, list, delete.
+//! Tests of describing, listing and deleting groups.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! What was answered is what a new coordinator finds: "stored" if and only if it is there.
+//! Tests that responses match the log: a write is acknowledged if and only if a new coordinator
+//! finds it.
 
 use kafka_protocol::messages::OffsetDeleteRequest;
 use kafka_protocol::messages::offset_delete_request::{
@@ -8,16 +9,16 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// One thing that happens to a coordinator.
+/// One random event for a coordinator.
 #[derive(Clone, Debug)]
 enum Step {
-    /// A commit of so many partitions from this one on, with so much metadata each.
+    /// Commits `count` partitions from `first` on, each with `note` bytes of metadata.
     Commit { group: u8, first: i32, count: i32, note: usize },
-    /// Offsets of these partitions are deleted.
+    /// Deletes the offsets of these partitions.
     DeleteOffsets { group: u8, first: i32, count: i32 },
-    /// The group is deleted.
+    /// Deletes the group.
     Delete { group: u8 },
-    /// The append under way is over.
+    /// Completes the in-flight append.
     Append { fails: bool },
 }
 
@@ -50,11 +51,11 @@ fn name(group: u8) -> String {
     format!("g{group}")
 }
 
-/// What the answers say is stored.
+/// The stored state according to the responses.
 #[derive(Debug, Default)]
 struct Told {
     offsets: BTreeMap<(String, i32), i64>,
-    /// A deletion that was refused may have begun.
+    /// Offsets in an unknown state, because a failed deletion may have been partly written.
     doubtful: std::collections::BTreeSet<(String, i32)>,
 }
 
@@ -80,7 +81,7 @@ impl Told {
                 match result {
                     Ok(()) => self.offsets.retain(|key, _| !of_group(key)),
                     Err(ResponseError::GroupIdNotFound) => {
-                        assert!(!self.offsets.keys().any(of_group), "it has offsets");
+                        assert!(!self.offsets.keys().any(of_group), "the group has offsets");
                     }
                     Err(_) => {
                         self.doubtful.extend(self.offsets.keys().filter(|k| of_group(k)).cloned());
@@ -150,8 +151,8 @@ proptest! {
         }
         bench.hold = false;
         bench.finish_append(Ok(()));
-        // operations are written and answered in the order in which they came, but for deletions,
-        // which wait: the order of the answers is that of the log
+        // Operations are written and acknowledged in arrival order, except deletions, which wait.
+        // Either way, the response order is the log order.
         for waiter in std::mem::take(&mut bench.order) {
             let (step, at) = &asked[&waiter];
             told.hear(step, *at, &bench.answers[&waiter]);
@@ -171,7 +172,7 @@ fn a_commit_larger_than_a_batch_is_answered_partition_by_partition() {
     bench.finish_append(Ok(()));
     let stored = bench.log.len();
     assert!((1..100).contains(&stored), "{stored}");
-    assert!(bench.answers.is_empty(), "not before the fate of all is known");
+    assert!(bench.answers.is_empty(), "no response before the outcome is known");
     bench.finish_append(Err(ResponseError::NotEnoughReplicas));
     let Response::Commit(answer) = &bench.answers[&waiter] else { panic!() };
     let codes: Vec<i16> = answer.topics[0].partitions.iter().map(|p| p.error_code).collect();
@@ -179,7 +180,7 @@ fn a_commit_larger_than_a_batch_is_answered_partition_by_partition() {
     assert_eq!(codes, [vec![0; stored], vec![refused; 100 - stored]].concat());
     bench.finish_append(Ok(()));
     assert_eq!(bench.commit_code(behind), Some(0));
-    assert_eq!(bench.log.len(), stored + 1, "nothing more of it was written");
+    assert_eq!(bench.log.len(), stored + 1, "the rest of the commit was not written");
 }
 
 #[test]
@@ -232,7 +233,7 @@ fn offsets_of_a_deleted_topic_go_at_the_next_try() {
         bench.finish_append(Err(ResponseError::NotEnoughReplicas));
     }
     bench.hold = false;
-    // a topic was made anew under its name, and one group has read it
+    // The topic was recreated under the same name, and one group commits for it.
     bench.pass(1);
     bench.commit("", -1, "gone", 2);
     assert_eq!(bench.machine.offsets.len(), 2);

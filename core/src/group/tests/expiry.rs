@@ -1,4 +1,4 @@
-//! Offsets that expire (KIP-211) and offsets of deleted topics.
+//! Tests of offset expiry (KIP-211) and of offsets of deleted topics.
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn offsets_of_a_simple_consumer_expire_from_their_commit() {
     bench.pass(WEEK / 2 + 600_000);
     assert_eq!(bench.fetch_all(false).unwrap(), [("u".to_owned(), 0, 2)]);
     bench.pass(WEEK / 2);
-    assert_eq!(bench.state(), GroupState::Dead, "an empty group without offsets goes too");
+    assert_eq!(bench.state(), GroupState::Dead, "an empty group without offsets is deleted");
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn offsets_of_a_group_expire_from_when_it_was_left() {
     bench.commit(&a, 1, "not-read", 1);
     bench.pass(WEEK + 600_000);
     let left = bench.fetch_all(false).unwrap();
-    assert_eq!(left, [("t".to_owned(), 0, 1)], "only topics that nobody reads expire");
+    assert_eq!(left, [("t".to_owned(), 0, 1)], "only offsets of unsubscribed topics expire");
     bench.leave(&[(&a, None)]);
     bench.pass(WEEK - 1);
     assert_eq!(bench.fetch_all(false).unwrap().len(), 1);

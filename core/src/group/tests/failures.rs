@@ -1,4 +1,4 @@
-//! Appends that fail, and a coordinator that is not ready.
+//! Tests of failed appends, and of a coordinator that is still loading.
 
 use super::*;
 use crate::base::TopicName;
@@ -53,7 +53,7 @@ fn a_deletion_that_fails_leaves_the_group() {
     assert_eq!(bench.fetch_all(false).unwrap().len(), 1);
 }
 
-/// A coordinator that has not read its log yet.
+/// A coordinator that has not loaded its log yet.
 fn loading() -> Bench {
     let mut bench = Bench::new();
     bench.machine = GroupCoordinator::new(bench.machine.settings);
@@ -72,7 +72,7 @@ fn calls_wait_for_the_log_to_be_read() {
     let code = ResponseError::MemberIdRequired.code();
     assert_eq!(bench.joined(join).unwrap().error_code, code);
     assert_eq!((bench.commit_code(first), bench.commit_code(second)), (Some(0), Some(0)));
-    assert_eq!(bench.fetch_all(false).unwrap(), [("t".to_owned(), 0, 2)], "in their order");
+    assert_eq!(bench.fetch_all(false).unwrap(), [("t".to_owned(), 0, 2)], "applied in order");
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn a_log_that_takes_long_is_waited_for_once() {
     let early = bench.join(joining(""));
     bench.pass(3_000);
     assert_eq!(bench.joined(early).unwrap().error_code, code);
-    assert_eq!(bench.heartbeat("m", 1), code, "at once");
+    assert_eq!(bench.heartbeat("m", 1), code, "rejected at once");
     bench.read_log();
     assert_eq!(bench.heartbeat("m", 1), ResponseError::UnknownMemberId.code());
 }

@@ -1,4 +1,4 @@
-//! What members hold in memory has a limit, and ends with them.
+//! Tests that member memory is limited, and released when members leave.
 
 use super::*;
 
@@ -17,8 +17,8 @@ fn members_that_never_come_back_are_waited_for_in_numbers() {
     }
     let pending = bench.machine.groups.values().map(|group| group.pending_join.len());
     assert_eq!(pending.sum::<usize>(), 10_000);
-    assert_eq!(bench.machine.groups.len(), 10_000, "groups without anybody go, too");
-    // who comes back too late begins anew
+    assert_eq!(bench.machine.groups.len(), 10_000, "empty groups are removed too");
+    // An evicted pending member must start over.
     let id = first.unwrap();
     let late = bench.join(joining(&id).with_group_id(text("g0").into()));
     let code = ResponseError::UnknownMemberId.code();
@@ -54,8 +54,8 @@ fn large_members_do_not_keep_small_ones_out() {
     }
     assert_eq!(refused, 4, "256 MiB hold eight of 30 MiB");
     let small = bench.join(joining(""));
-    assert!(bench.joined(small).is_none(), "it waits for others");
-    // when their sessions are over there is room again
+    assert!(bench.joined(small).is_none(), "the small member is admitted");
+    // The memory is released when the sessions expire.
     bench.pass(700_000);
     let waiter = bench.join(large(99));
     assert!(bench.joined(waiter).is_none());

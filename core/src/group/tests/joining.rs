@@ -1,4 +1,4 @@
-//! Joining: ids, the initial delay, votes, capacity, sessions.
+//! Tests of JoinGroup: member ids, the initial delay, protocol selection, group size, sessions.
 
 use super::*;
 
@@ -145,7 +145,7 @@ fn members_that_do_not_rejoin_in_time_are_out() {
         assert_eq!(bench.heartbeat(&b, 1), ResponseError::RebalanceInProgress.code());
     }
     bench.pass(5_000);
-    let answer = bench.joined(wa).expect("the rebalance timeout is over");
+    let answer = bench.joined(wa).expect("the rebalance timeout expired");
     assert_eq!((answer.generation_id, answer.members.len()), (2, 1));
     assert_eq!(bench.heartbeat(&b, 1), ResponseError::UnknownMemberId.code());
 }

@@ -1,4 +1,4 @@
-//! A log with things in it that cannot be read.
+//! Tests of loading a log that has unreadable records.
 
 use super::*;
 use crate::base::LeaderEpoch;
@@ -24,7 +24,7 @@ fn what_cannot_be_read_takes_nothing_else_along() {
     let pair = |n: usize| (&*good[n].key, good[n].value.as_deref());
     let junk: (&[u8], Option<&[u8]>) = (b"\0\x01\0\x09short", Some(b"junk"));
     let mut log = batch(0, &[pair(0), junk, pair(1)]);
-    // a batch whose bytes are not those that were written
+    // A corrupt batch.
     let mut damaged = batch(3, &[pair(2)]);
     *damaged.last_mut().unwrap() ^= 0xff;
     log.extend(damaged);
@@ -47,7 +47,7 @@ fn a_batch_that_is_cut_short_is_read_later() {
     assert_eq!(part, LoadedPart { next: Offset(0), skipped: Vec::new() });
 }
 
-/// A record of a consumer group of KIP-848: kind of key, group, and a value.
+/// Builds a record of a KIP-848 consumer group from a key type, a group id and a value.
 fn foreign(kind: i16, group: &str, value: Option<&'static str>) -> EncodedRecord {
     let mut key = BytesMut::new();
     key.put_i16(kind);
@@ -75,7 +75,7 @@ fn records_of_other_kinds_of_groups_outlive_a_rewrite() {
     let left = &bench.log[usize::try_from(bench.start).unwrap()..];
     assert!(kept.iter().all(|record| left.contains(record)));
     assert!(!left.contains(&gone[0]));
-    // without offsets and groups of its own, too
+    // The records also survive when the coordinator has no offsets or groups of its own.
     bench.call("c", Request::Delete(Arc::from(GROUP)));
     let again = bench.reloaded();
     assert_eq!(again.machine.foreign.len(), 2);

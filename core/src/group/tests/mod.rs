@@ -1,4 +1,4 @@
-//! Rules of the group protocol, in virtual time.
+//! Tests of the group protocol, in virtual time.
 
 mod admin;
 mod answers;
@@ -40,7 +40,7 @@ use crate::base::{Offset, Tick};
 
 pub(super) const GROUP: &str = "g";
 
-/// A coordinator with its log, its clock and everything it answered.
+/// A test harness: a coordinator with its log, its clock and all its responses.
 pub(super) struct Bench {
     pub(super) machine: GroupCoordinator,
     pub(super) now: Tick,
@@ -49,7 +49,7 @@ pub(super) struct Bench {
     pub(super) under_way: Option<Vec<EncodedRecord>>,
     pub(super) hold: bool,
     pub(super) answers: BTreeMap<Waiter, Response>,
-    /// Who was answered, in that order.
+    /// The waiters in the order in which they got responses.
     pub(super) order: Vec<Waiter>,
     waiters: u64,
     pub(super) version: i16,
@@ -97,7 +97,7 @@ impl Bench {
         bench
     }
 
-    /// A new coordinator that has read the log of this one.
+    /// Creates a new coordinator that has loaded this one's log.
     pub(super) fn reloaded(&self) -> Self {
         let mut bench = Self::with(self.machine.settings);
         bench.machine = GroupCoordinator::new(self.machine.settings);
@@ -108,7 +108,7 @@ impl Bench {
         bench
     }
 
-    /// The coordinator reads its log to the end.
+    /// Loads the whole log into the coordinator.
     pub(super) fn read_log(&mut self) {
         for record in &self.log[usize::try_from(self.start).unwrap()..] {
             let record = GroupRecord::decode(&record.key, record.value.as_ref()).unwrap();
@@ -124,11 +124,11 @@ impl Bench {
         for output in out {
             match output {
                 Output::Reply(waiter, response) => {
-                    assert!(self.answers.insert(waiter, response).is_none(), "answered twice");
+                    assert!(self.answers.insert(waiter, response).is_none(), "responded twice");
                     self.order.push(waiter);
                 }
                 Output::Append(records) => {
-                    assert!(self.under_way.is_none(), "two appends under way");
+                    assert!(self.under_way.is_none(), "two appends in flight");
                     assert!(!records.is_empty());
                     self.under_way = Some(records);
                 }
@@ -247,7 +247,7 @@ impl Bench {
         }
     }
 
-    /// Asks for an id and joins with it; the join is parked.
+    /// Requests a member id and joins with it; the join is parked.
     pub(super) fn enter(&mut self) -> (String, Waiter) {
         let asked = self.join(joining(""));
         let answer = self.joined(asked).expect("an id");
@@ -257,7 +257,7 @@ impl Bench {
         (id, waiter)
     }
 
-    /// A stable group of one member in its first generation.
+    /// Creates a stable group of one member in its first generation.
     pub(super) fn stable_one(&mut self) -> String {
         let (id, waiter) = self.enter();
         self.pass(3_000);
@@ -268,7 +268,7 @@ impl Bench {
         id
     }
 
-    /// A stable group of two members; the first one leads.
+    /// Creates a stable group of two members, led by the first.
     pub(super) fn stable_two(&mut self) -> (String, String) {
         let (a, wa) = self.enter();
         let (b, wb) = self.enter();

@@ -1,4 +1,4 @@
-//! Offsets: who may commit, what is fetched, what may be deleted.
+//! Tests of committing, fetching and deleting offsets.
 
 use kafka_protocol::messages::OffsetDeleteRequest;
 use kafka_protocol::messages::offset_delete_request::{
@@ -38,8 +38,8 @@ fn a_commit_is_acknowledged_when_it_is_in_the_log() {
     assert_eq!(bench.commit_code(first), None);
     bench.finish_append(Ok(()));
     assert_eq!(bench.commit_code(first), Some(0));
-    assert_eq!(bench.commit_code(second), None, "it goes with the next append");
-    assert_eq!(bench.fetched(stable), None, "a stable fetch waits for all");
+    assert_eq!(bench.commit_code(second), None, "the second commit is in the next append");
+    assert_eq!(bench.fetched(stable), None, "a stable fetch waits for all writes");
     bench.finish_append(Ok(()));
     assert_eq!(bench.commit_code(second), Some(0));
     assert_eq!(bench.fetched(stable).unwrap(), [("t".to_owned(), 0, 6)]);

@@ -1,14 +1,14 @@
-//! Which partition a group belongs to.
+//! Tests of the mapping from groups to partitions.
 
 use super::*;
 
 #[test]
 fn as_java_hashes_strings() {
-    // values of Java's String.hashCode: "" 0, "a" 97, "group1" -1237460590
+    // Java's String.hashCode gives 0 for "", 97 for "a" and -1237460590 for "group1".
     assert_eq!(partition_for("", 50), 0);
     assert_eq!(partition_for("a", 50), 47);
     assert_eq!(partition_for("group1", 50), 40);
-    // "polygenelubricants" hashes to the smallest integer, whose absolute value is no integer
+    // This string hashes to `i32::MIN`, whose absolute value overflows.
     assert_eq!(partition_for("polygenelubricants", 50), 0);
     assert_eq!(partition_for("a", 0), 0);
 }

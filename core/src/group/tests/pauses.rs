@@ -1,4 +1,4 @@
-//! The machine stood still, and many deadlines are due at once.
+//! Tests of a process pause, after which many deadlines are due at once.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn members_that_wait_for_each_other_stay() {
     let dead = bench.stable_one();
     let honest: Vec<(String, Waiter)> = (0..3).map(|_| bench.enter()).collect();
     assert_eq!(bench.state(), GroupState::PreparingRebalance);
-    // both the session of the dead member and the rebalance are over by now
+    // Both the dead member's session timeout and the rebalance timeout have expired.
     bench.now = bench.now.plus_ms(70_000);
     let mut out = Outputs::new();
     bench.machine.on_time(bench.now, &mut out);

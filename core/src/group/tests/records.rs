@@ -1,4 +1,4 @@
-//! The layouts of `__consumer_offsets`.
+//! Tests of the record formats of `__consumer_offsets`.
 
 use proptest::prelude::*;
 

@@ -1,10 +1,10 @@
-//! What a new coordinator reads from the log is what the old one had stored.
+//! Tests that a new coordinator loads exactly the state that the old one stored.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// One thing that happens to a coordinator.
+/// One random event for a coordinator.
 #[derive(Clone, Debug)]
 enum Step {
     Ask { version: i16 },
@@ -116,7 +116,7 @@ fn act(bench: &mut Bench, step: Step) {
     }
 }
 
-/// What the coordinator holds as stored.
+/// The coordinator's persistent state.
 fn stored(bench: &Bench) -> (BTreeMap<GroupId, GroupMetadata>, super::super::offsets::Offsets) {
     let groups = bench.machine.groups.iter();
     let groups = groups.filter_map(|(id, group)| Some((Arc::clone(id), group.stored()?.clone())));
@@ -134,7 +134,7 @@ fn check(bench: &Bench) -> Result<(), TestCaseError> {
     prop_assert!(group.leader.as_ref().is_none_or(|leader| group.members.contains_key(leader)));
     prop_assert!(!group.is(GroupState::Empty) || group.members.is_empty());
     if group.is(GroupState::Stable) && bench.under_way.is_none() {
-        // a stable group is wholly in the log: who is in it, and what they were assigned
+        // The log has the full state of a stable group: its members and their assignments.
         let found = &again.machine.groups[GROUP];
         prop_assert_eq!(found.state, GroupState::Stable);
         prop_assert_eq!(found.generation, group.generation);
@@ -163,7 +163,7 @@ proptest! {
             act(&mut bench, step);
             check(&bench)?;
         }
-        // everybody gets an answer in the end
+        // Every call eventually gets a response.
         bench.hold = false;
         bench.finish_append(Ok(()));
         bench.pass(3_600_000);

@@ -1,4 +1,4 @@
-//! The log is kept short.
+//! Tests of rewriting the offsets log.
 
 use super::*;
 
@@ -38,7 +38,7 @@ fn a_crash_at_any_point_of_a_rewrite_loses_nothing() {
         bench.finish_append(Ok(()));
         let mut again = bench.reloaded();
         again.hold = true;
-        // what was appended is what a new coordinator sees
+        // A new coordinator sees exactly what was appended.
         assert_eq!(again.fetch_all(false), bench.fetch_all(false));
         assert_eq!(again.state(), bench.state());
     }

@@ -1,4 +1,4 @@
-//! The sync barrier.
+//! Tests of the sync phase.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Gzip: one or more members, and whatever stands behind them, as Java's reader takes it.
+//! Gzip: one or more members. Trailing bytes are ignored, as in Java's reader.
 
 use std::io::{Read, Write};
 
@@ -8,11 +8,11 @@ use flate2::write::GzEncoder;
 use super::{Compression, RecordError, within};
 
 const BROKEN: RecordError = RecordError::Codec(Compression::Gzip);
-/// Java looks for another member only where more than so many bytes are left: fewer hold none.
+/// Java only looks for another member if more than this many bytes remain; fewer cannot hold one.
 const NO_MEMBER: usize = 18;
 
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordError> {
-    // a first guess only, and bounded by bytes that are really there
+    // The initial capacity is a guess, bounded by the actual input size.
     let mut out = Vec::with_capacity(input.len().saturating_mul(2).min(limit));
     let mut decoder = GzDecoder::new(input);
     loop {
@@ -29,13 +29,13 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
     }
 }
 
-/// What the last member says of its length.
+/// The uncompressed size declared in the last member's trailer.
 pub(super) fn stated_size(input: &[u8]) -> usize {
     input.last_chunk::<4>().map_or(0, |size| u32::from_le_bytes(*size) as usize)
 }
 
 pub(super) fn compress(input: &[u8], level: Option<i32>) -> Result<Vec<u8>, RecordError> {
-    // -1 is Java's word for the default
+    // In Java, -1 selects the default level.
     let level = match level.map(u32::try_from) {
         Some(Ok(level)) => flate2::Compression::new(level.min(9)),
         _ => flate2::Compression::default(),

@@ -1,9 +1,9 @@
-//! LZ4 frames. Kafka's Java reader refuses linked blocks, so blocks of 64 KiB are independent, and
-//! there is no content checksum.
+//! LZ4 frames. Kafka's Java reader rejects linked blocks, so frames are written with independent 64
+//! KiB blocks and no content checksum.
 //!
-//! That reader takes one frame, whatever stands behind it, and does not compare what a frame says
-//! of its whole content, its length and checksum. What is stored must please it ([`check`]); what
-//! was stored before, or by others, is read here also where it does not.
+//! That reader decodes one frame, ignores trailing bytes, and verifies neither the content size nor
+//! the content checksum. New data must be readable by it ([`check`]); data that is already stored
+//! is decoded here even if it is not.
 
 use std::io::{self, Read, Write};
 
@@ -14,24 +14,24 @@ use super::{Compression, RecordError, within};
 const BROKEN: RecordError = RecordError::Codec(Compression::Lz4);
 
 const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
-/// Flags of a frame: blocks that need no other, a checksum behind each, the content's length.
+/// Frame flags: independent blocks, a checksum after each block, content size present.
 const INDEPENDENT: u8 = 1 << 5;
 const BLOCK_CHECKSUMS: u8 = 1 << 4;
 const CONTENT_SIZE: u8 = 1 << 3;
 
-/// Refuses what Java does not read, before anything is unpacked: other frames than LZ4's own,
-/// blocks that are linked, and a frame without an end.
+/// Rejects, before decompressing, what Java cannot read: non-standard frames, linked blocks, and a
+/// frame without an end mark.
 pub(super) fn check(input: &[u8]) -> Result<(), RecordError> {
     survey(input).map(drop)
 }
 
-/// As much as all blocks give if they are full.
+/// An upper bound of the decompressed size, assuming that all blocks are full.
 pub(super) fn unpacked_bound(input: &[u8]) -> usize {
-    // what is refused is not unpacked
+    // A rejected frame is never decompressed.
     survey(input).unwrap_or(0)
 }
 
-/// Walks the blocks of the frame; how many bytes they give at most.
+/// Scans the frame's blocks and returns an upper bound of their decompressed size.
 fn survey(input: &[u8]) -> Result<usize, RecordError> {
     let (magic, rest) = input.split_first_chunk::<4>().ok_or(BROKEN)?;
     let [flags, block_size] = *rest.first_chunk::<2>().ok_or(BROKEN)?;
@@ -43,26 +43,26 @@ fn survey(input: &[u8]) -> Result<usize, RecordError> {
     }
     // 64 KiB, 256 KiB, 1 MiB or 4 MiB
     let full = 1usize << (2 * (block_size >> 4 & 7) + 8);
-    // flags, block size, checksum of both
+    // Flags, block size, optional content size, header checksum.
     let header = if flags & CONTENT_SIZE == 0 { 3 } else { 11 };
     let checksum = if flags & BLOCK_CHECKSUMS == 0 { 0 } else { 4 };
     let mut blocks = rest.get(header..).ok_or(BROKEN)?;
     let mut bound = 0usize;
     loop {
         let (size, rest) = blocks.split_first_chunk::<4>().ok_or(BROKEN)?;
-        // the highest bit says that the block is not packed
+        // The highest bit marks an uncompressed block.
         let size = (u32::from_le_bytes(*size) & (u32::MAX >> 1)) as usize;
         if size == 0 {
             return Ok(bound);
         }
-        // no byte of a block gives more than 255
+        // Each input byte expands to at most 255 bytes.
         bound = bound.saturating_add(full.min(size.saturating_mul(255)));
         blocks = rest.get(size + checksum..).ok_or(BROKEN)?;
     }
 }
 
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordError> {
-    // a first guess only, and bounded by bytes that are really there
+    // The initial capacity is a guess, bounded by the actual input size.
     let mut out = Vec::with_capacity(input.len().saturating_mul(2).min(limit));
     let most = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
     match FrameDecoder::new(input).take(most).read_to_end(&mut out) {
@@ -71,7 +71,7 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
     }
 }
 
-/// Whether all blocks were read, and only what the frame says of their sum is wrong.
+/// Whether all blocks were decoded and only the content size or content checksum is wrong.
 fn is_of_content(error: &io::Error) -> bool {
     let error = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     matches!(error, Some(Error::ContentChecksumError | Error::ContentLengthError { .. }))

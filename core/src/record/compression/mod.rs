@@ -1,4 +1,4 @@
-//! The five codecs of a batch, each with a bound against bombs.
+//! The five batch codecs, each with a size limit against decompression bombs.
 
 mod gzip;
 mod lz4;
@@ -9,13 +9,13 @@ use bytes::Bytes;
 
 use super::RecordError;
 
-/// How the records of a batch are packed (`compression.type`).
+/// The compression codec of a batch (`compression.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
-    /// RFC 1952.
+    /// Gzip (RFC 1952).
     Gzip,
     /// Snappy in the Java library's framing.
     Snappy,
@@ -29,7 +29,7 @@ impl Compression {
     /// Every codec, in the order of their ids.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The codec that attribute bits `id` name.
+    /// Returns the codec for the attribute bits `id`.
     #[must_use]
     pub fn from_id(id: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|codec| codec.id() == id)
@@ -47,7 +47,7 @@ impl Compression {
         }
     }
 
-    /// The codec with a name as in `compression.type`; `uncompressed` is another word for `none`.
+    /// Returns the codec for a `compression.type` name; `uncompressed` is an alias of `none`.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         if name == "uncompressed" {
@@ -69,9 +69,9 @@ impl Compression {
     }
 }
 
-/// Unpacks a record section into at most `limit` bytes. Nothing is reserved on the word of the
-/// input: the output grows as it is written, or its length is checked against what the codec can
-/// reach.
+/// Decompresses a record section to at most `limit` bytes. Sizes declared by the input are not
+/// trusted: the output grows as it is written, or the size is checked against the codec's maximum
+/// ratio.
 pub fn decompress(codec: Compression, input: &[u8], limit: usize) -> Result<Bytes, RecordError> {
     match codec {
         Compression::None if input.len() > limit => {
@@ -85,8 +85,8 @@ pub fn decompress(codec: Compression, input: &[u8], limit: usize) -> Result<Byte
     }
 }
 
-/// Packs a record section. `level` is the codec's own scale (`compression.gzip.level` and so on);
-/// none means Kafka's default. Snappy has no levels, and LZ4 is always written at its fast level.
+/// Compresses a record section. `level` uses the codec's own scale (`compression.gzip.level` and so
+/// on); `None` means Kafka's default. Snappy has no levels, and LZ4 always uses its fast level.
 pub fn compress(
     codec: Compression,
     level: Option<i32>,
@@ -101,8 +101,8 @@ pub fn compress(
     }
 }
 
-/// Whether Java's readers can unpack a section, as far as can be told before it is unpacked. What
-/// they cannot read must not be stored: every consumer of the partition would stop there.
+/// Checks, without decompressing, that Java's readers can decompress a section. Data that they
+/// cannot read must not be stored: every consumer of the partition would get stuck on it.
 pub(super) fn check_packed(codec: Compression, input: &[u8]) -> Result<(), RecordError> {
     match codec {
         Compression::Lz4 => lz4::check(input),
@@ -111,8 +111,8 @@ pub(super) fn check_packed(codec: Compression, input: &[u8]) -> Result<(), Recor
     }
 }
 
-/// How many bytes a section gives at most when it is unpacked, as far as its blocks tell without
-/// being unpacked. A gzip member tells at its end, and may lie: it costs its time where it stands.
+/// An upper bound of a section's decompressed size, from its block headers. For gzip it is the size
+/// in the trailer, which may be false, in which case decompression takes longer than expected.
 pub(super) fn unpacked_bound(codec: Compression, input: &[u8]) -> usize {
     match codec {
         Compression::None => input.len(),
@@ -123,7 +123,7 @@ pub(super) fn unpacked_bound(codec: Compression, input: &[u8]) -> usize {
     }
 }
 
-/// What was read of a section, up to one byte past `limit`.
+/// Checks the output, which was read up to one byte past `limit`, against the limit.
 fn within(out: Vec<u8>, limit: usize) -> Result<Vec<u8>, RecordError> {
     if out.len() > limit { Err(RecordError::DecompressedTooLarge { limit }) } else { Ok(out) }
 }

@@ -11,9 +11,9 @@ use super::{Compression, RecordError};
 
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const HEADER: usize = 16;
-/// What Java's `SnappyOutputStream` puts into one chunk.
+/// The chunk size of Java's `SnappyOutputStream`.
 const CHUNK: usize = 32 * 1024;
-/// No snappy element of n bytes gives more than this times n.
+/// An upper bound of snappy's compression ratio.
 const LARGEST_RATIO: usize = 32;
 
 const BROKEN: RecordError = RecordError::Codec(Compression::Snappy);
@@ -24,7 +24,8 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
     Ok(out)
 }
 
-/// The sum of what the blocks announce, up to the first that is broken; none may give more.
+/// Sums the sizes that the blocks declare, up to the first corrupt one; no block may exceed its
+/// size.
 pub(super) fn unpacked_bound(input: &[u8]) -> usize {
     let mut bound = 0usize;
     let sum = |block: &[u8]| {
@@ -32,12 +33,12 @@ pub(super) fn unpacked_bound(input: &[u8]) -> usize {
         bound = bound.saturating_add(length);
         Ok(())
     };
-    // what is broken is found when it is unpacked
+    // Corruption is reported later, by decompression.
     _ = blocks(input, sum);
     bound
 }
 
-/// Hands over the raw blocks, one after the other.
+/// Calls `each` for every raw block in order.
 fn blocks(
     input: &[u8],
     mut each: impl FnMut(&[u8]) -> Result<(), RecordError>,
@@ -49,9 +50,9 @@ fn blocks(
         return each(input);
     }
     let mut rest = input;
-    // Java takes fewer bytes than a length for the end
+    // Like Java, treat a remainder shorter than a length field as the end.
     while rest.len() >= 4 {
-        // a writer that was closed and opened again leaves a header in the middle
+        // A stream that was closed and reopened has another header in the middle.
         if rest.starts_with(&MAGIC) {
             rest = rest.get(HEADER..).ok_or(BROKEN)?;
             continue;
@@ -65,7 +66,7 @@ fn blocks(
     Ok(())
 }
 
-/// Decodes one raw block behind what is there.
+/// Decompresses one raw block and appends it to `out`.
 fn append(out: &mut Vec<u8>, block: &[u8], limit: usize) -> Result<(), RecordError> {
     let length = snap::raw::decompress_len(block).map_err(|_| BROKEN)?;
     if length > limit.saturating_sub(out.len()) {

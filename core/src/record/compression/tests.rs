@@ -1,5 +1,5 @@
-//! Every codec there and back, what bombs get, and what Java's readers take. The cases of the last
-//! were put to Kafka 4.3.0.
+//! Tests of codec round trips, decompression bombs, and what Java's readers accept. The Java cases
+//! were verified against Kafka 4.3.0.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use std::io::Write;
@@ -37,7 +37,7 @@ fn names_and_ids_go_both_ways() {
 
 const DATA: &[u8] = b"one espresso, one espresso, one espresso";
 
-/// Whether a section may be stored; if so, it has to read back as well.
+/// Whether a section may be stored; if so, asserts that it decompresses to `content`.
 fn storable(codec: Compression, packed: &[u8], content: &[u8]) -> bool {
     let read = check_packed(codec, packed).and_then(|()| decompress(codec, packed, 1 << 20));
     read.inspect(|read| assert_eq!(&read[..], content, "{codec:?}")).is_ok()
@@ -54,7 +54,7 @@ fn lz4_frames_are_as_java_reads_them() {
     let frame = |mode| lz4(FrameInfo::new().block_mode(mode).content_checksum(true), DATA);
     let linked = frame(BlockMode::Linked);
     assert_eq!(check_packed(Compression::Lz4, &linked), Err(RecordError::LinkedBlocks));
-    // what was stored before can still be read
+    // Data that is already stored can still be read.
     assert_eq!(&decompress(Compression::Lz4, &linked, 1 << 20).unwrap()[..], DATA);
 
     let good = frame(BlockMode::Independent);
@@ -66,10 +66,10 @@ fn lz4_frames_are_as_java_reads_them() {
     let takes = |frame: &[u8]| storable(Compression::Lz4, frame, DATA);
     assert!(takes(&good));
     assert!(takes(&[&good[..], b"more"].concat()) && takes(&[&good[..], &good].concat()));
-    // nobody compares the checksum of the content
+    // The content checksum is not verified.
     assert!(takes(&but(good.len() - 1, 1)));
     assert!(!takes(&but(6, 1)), "the header's checksum");
-    assert!(!takes(&good[..good.len() - 8]), "no end");
+    assert!(!takes(&good[..good.len() - 8]), "no end mark");
     assert!(!takes(&[&[0x50, 0x2a, 0x4d, 0x18, 0, 0, 0, 0], &good[..]].concat()));
     let legacy = [&0x184c_2102_u32.to_le_bytes()[..], &good[4..]].concat();
     assert!(!takes(&legacy) && !takes(b""));
@@ -77,7 +77,7 @@ fn lz4_frames_are_as_java_reads_them() {
     assert!(takes(&lz4(sized, DATA)));
 }
 
-/// A frame with one block that is not packed, and a window of 2 to the power of `log`.
+/// Builds a frame with one uncompressed block and a window of 2 to the power of `log`.
 fn zstd_frame(log: u8, data: &[u8]) -> Vec<u8> {
     let block = u32::try_from(data.len()).unwrap() << 3 | 1;
     let head = [0x28, 0xb5, 0x2f, 0xfd, 0, (log - 10) << 3];

@@ -1,5 +1,5 @@
-//! Zstandard. Decoding goes straight into the output, because a streaming decoder would set aside
-//! the window that the frame asks for, up to 128 MiB for a frame of a dozen bytes.
+//! Zstandard. Decompression writes straight into the output, because a streaming decoder would
+//! allocate the window that the frame declares: up to 128 MiB for a frame of a dozen bytes.
 
 use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe;
@@ -8,19 +8,19 @@ use super::{Compression, RecordError};
 
 /// Kafka's default level.
 const DEFAULT_LEVEL: i32 = 3;
-/// The first guess at how far the input unpacks.
+/// The initial guess of the compression ratio.
 const FIRST_RATIO: usize = 8;
-/// The least room to start with.
+/// The minimum initial guess of the output size, in bytes.
 const FIRST_ROOM: usize = 16 * 1024;
 
 const BROKEN: RecordError = RecordError::Codec(Compression::Zstd);
 
 const MAGIC: u32 = 0xfd2f_b528;
-/// The largest window that a streaming decoder takes (`ZSTD_MAXWINDOWSIZE_DEFAULT`); Java's is one.
+/// The largest window that a streaming decoder such as Java's accepts
+/// (`ZSTD_MAXWINDOWSIZE_DEFAULT`).
 const LARGEST_WINDOW: u64 = (1 << 27) + 1;
 
-/// Refuses what Java does not read, before anything is unpacked: frames that ask for a larger
-/// window than it sets aside.
+/// Rejects, before decompressing, frames whose window is too large for Java's reader.
 pub(super) fn check(mut input: &[u8]) -> Result<(), RecordError> {
     while !input.is_empty() {
         match window(input) {
@@ -34,11 +34,11 @@ pub(super) fn check(mut input: &[u8]) -> Result<(), RecordError> {
     Ok(())
 }
 
-/// As much as the blocks of all frames give if they are full.
+/// An upper bound of the decompressed size of all frames, assuming full blocks.
 pub(super) fn unpacked_bound(mut input: &[u8]) -> usize {
     let mut bound = 0usize;
     while !input.is_empty() {
-        // what is broken is found when it is unpacked
+        // Corruption is reported later, by decompression.
         let Ok(size) = zstd_safe::find_frame_compressed_size(input) else { break };
         let Some((frame, rest)) = input.split_at_checked(size.max(1)) else { break };
         bound = bound.saturating_add(blocks_bound(frame).unwrap_or(0));
@@ -47,9 +47,9 @@ pub(super) fn unpacked_bound(mut input: &[u8]) -> usize {
     bound
 }
 
-/// Walks the blocks of one frame (RFC 8878, 3.1.1.2); none if it holds no data.
+/// Bounds one frame's size from its blocks (RFC 8878, 3.1.1.2); `None` if it is not a data frame.
 fn blocks_bound(frame: &[u8]) -> Option<usize> {
-    /// The most that a packed block gives.
+    /// The maximum decompressed size of a compressed block.
     const FULL: usize = 128 * 1024;
     let (magic, rest) = frame.split_first_chunk::<4>()?;
     if u32::from_le_bytes(*magic) != MAGIC {
@@ -73,7 +73,7 @@ fn blocks_bound(frame: &[u8]) -> Option<usize> {
         let size = (head >> 3) as usize;
         let (taken, given) = match head >> 1 & 3 {
             0 => (size, size),
-            // one byte that repeats
+            // An RLE block: one repeated byte.
             1 => (1, size),
             _ => (size, FULL),
         };
@@ -85,8 +85,7 @@ fn blocks_bound(frame: &[u8]) -> Option<usize> {
     }
 }
 
-/// Bytes that a decoder has to keep for the frame at the front (RFC 8878, 3.1.1.1); none if it
-/// holds no data.
+/// The window size of the first frame (RFC 8878, 3.1.1.1); `None` if it is not a data frame.
 fn window(frame: &[u8]) -> Option<u64> {
     let (magic, rest) = frame.split_first_chunk::<4>()?;
     let (descriptor, rest) = rest.split_first()?;
@@ -98,17 +97,17 @@ fn window(frame: &[u8]) -> Option<u64> {
         let base = 1u64 << (10 + (window >> 3));
         return Some(base + base / 8 * (window & 7));
     }
-    // a single segment: its window is all of its content
+    // In a single-segment frame, the window is the whole content.
     zstd_safe::get_frame_content_size(frame).ok().flatten()
 }
 
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordError> {
     if input.is_empty() {
-        // no frame, and no record
+        // Empty input has no frame and so no records.
         return Ok(Vec::new());
     }
     let guess = input.len().saturating_mul(FIRST_RATIO).max(FIRST_ROOM);
-    // one frame that says its size needs one attempt; the word is believed only below the guess
+    // A frame that declares its size needs one attempt; the size is only trusted up to the guess.
     let mut room = match zstd_safe::get_frame_content_size(input) {
         Ok(Some(size)) => usize::try_from(size).unwrap_or(usize::MAX).clamp(64, guess),
         Ok(None) => guess,
@@ -127,7 +126,7 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
     }
 }
 
-/// The library tells errors apart by their text alone.
+/// Whether the output buffer was too small. The library's errors only differ in their text.
 fn is_too_small(error: &std::io::Error) -> bool {
     // ZSTD_error_dstSize_tooSmall, negated as zstd returns errors
     const TOO_SMALL: usize = 0usize.wrapping_sub(70);
