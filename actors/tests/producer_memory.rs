@@ -1,6 +1,5 @@
-//! However small its records are, a producer that cannot send holds about as many bytes as
-//! `buffer.memory` says.
-#![expect(unsafe_code, reason = "a counting allocator has to be one")]
+//! A blocked producer uses about `buffer.memory` bytes, however small its records are.
+#![expect(unsafe_code, reason = "implementing a counting allocator requires unsafe")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -35,7 +34,7 @@ static ALLOCATOR: Counting = Counting;
 #[actix::test]
 async fn tiny_records_hold_what_the_buffer_allows() {
     const BUFFER: usize = 4 << 20;
-    // bound, and nobody accepts: the broker is there and never answers
+    // Bound but never accepting: the broker is reachable and never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mut config = ProducerConfig::new(&silent.local_addr().unwrap().to_string());
     config.buffer_memory = BUFFER;
@@ -50,19 +49,19 @@ async fn tiny_records_hold_what_the_buffer_allows() {
             Err(error) => break assert_eq!(error, ProduceError::BufferFull),
         }
         if deliveries.len() % 100 == 0 {
-            // the actor takes in what was handed over
+            // Let the actor drain the inbox.
             tokio::task::yield_now().await;
         }
     }
     let held = HELD.get() - before - ours;
     let each = held / deliveries.len();
     assert!(held > BUFFER / 2, "{each} bytes for each of {} records", deliveries.len());
-    // lists grow by doubling
+    // Allow for vectors that grow by doubling.
     assert!(held < BUFFER * 3 / 2, "{each} bytes for each of {} records", deliveries.len());
     producer.close(Duration::ZERO).await;
     for delivery in deliveries.drain(..) {
         assert_eq!(delivery.await.unwrap_err(), ProduceError::Closed);
     }
     let left = HELD.get().saturating_sub(before + ours);
-    assert!(left < BUFFER / 8, "{left} bytes stay");
+    assert!(left < BUFFER / 8, "{left} bytes are still allocated");
 }

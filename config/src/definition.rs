@@ -1,4 +1,5 @@
-//! What one key is: its type, default, rule, meaning, and whether Ottla acts on it.
+//! The definition of a key: its type, default, validation rule, description, and whether Ottla acts
+//! on it.
 
 use crate::error::SettingError;
 use crate::value::Value;
@@ -18,11 +19,11 @@ pub enum Kind {
     Long,
     /// A floating point number.
     Double,
-    /// Values separated by commas.
+    /// A comma-separated list.
     List,
     /// The name of a Java class.
     Class,
-    /// Text that is never shown.
+    /// Sensitive text that is never displayed.
     Password,
 }
 
@@ -43,7 +44,7 @@ impl Kind {
         }
     }
 
-    /// The number that stands for this type in DescribeConfigs responses (KIP-569).
+    /// The code of this type in DescribeConfigs responses (KIP-569).
     #[must_use]
     pub fn wire_code(self) -> i8 {
         match self {
@@ -60,66 +61,67 @@ impl Kind {
     }
 }
 
-/// What a value must satisfy beyond its type.
+/// The validation rule that a value must satisfy in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Rule {
-    /// Nothing.
+    /// No constraint.
     Any,
-    /// A number not below this one.
+    /// A number with this minimum.
     AtLeast(i64),
-    /// A number between the two, both included.
+    /// A number in this inclusive range.
     Between(i64, i64),
-    /// A floating point number between the two, both included.
+    /// A floating point number in this inclusive range.
     Fraction(f64, f64),
-    /// A number between the first two, or the third.
+    /// A number in the inclusive range of the first two values, or equal to the third.
     BetweenOr(i64, i64, i64),
     /// One of these words.
     OneOf(&'static [&'static str]),
-    /// One of these words, in any case.
+    /// One of these words, ignoring case.
     OneOfAnyCase(&'static [&'static str]),
     /// Text of at least one character.
     NonEmptyText,
-    /// A list of these words only (no words: any), none of them empty; it may be empty or not.
+    /// A list of non-empty items from these words (any item, if no words are given). The second
+    /// field says whether the list may be empty.
     Members(&'static [&'static str], MayBeEmpty),
-    /// `*`, nothing, or `partition:broker` pairs (KIP-73).
+    /// `*`, an empty list, or `partition:broker` pairs (KIP-73).
     ThrottledReplicas,
     /// `earliest`, `latest` or `by_duration:` with an ISO-8601 duration (KIP-932).
     ShareOffsetReset,
 }
 
-/// Whether a list may have no member.
+/// Whether a list may be empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MayBeEmpty {
-    /// It may.
+    /// An empty list is valid.
     Yes,
-    /// It may not.
+    /// At least one item is required.
     No,
 }
 
-/// How much a key matters, as Kafka's documentation sorts them.
+/// The importance of a key, as rated in Kafka's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Importance {
-    /// Look at it first.
+    /// Should be reviewed first.
     High,
-    /// Worth knowing.
+    /// Sometimes worth tuning.
     Medium,
-    /// Rarely touched.
+    /// Rarely changed.
     Low,
 }
 
-/// How a key may change while the broker runs (KIP-226).
+/// The dynamic update mode of a key (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// Only by a restart.
+    /// Changing the key requires a restart.
     ReadOnly,
-    /// For one broker at a time.
+    /// Can be updated for an individual broker.
     PerBroker,
-    /// For one broker or as the default of all.
+    /// Can be updated for one broker or as a cluster-wide default.
     ClusterWide,
 }
 
 impl Update {
-    /// The words of Kafka's documentation for this mode.
+    /// The name of this mode in Kafka's documentation.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -130,7 +132,7 @@ impl Update {
     }
 }
 
-/// What a key belongs to.
+/// The kind of resource that a key configures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Scope {
     /// A broker: property file, environment, `--override`, or a broker's dynamic settings.
@@ -143,74 +145,77 @@ pub enum Scope {
     Group,
     /// A user or client id (quotas).
     Client,
-    /// An address that clients connect from.
+    /// A client IP address.
     Ip,
     /// A client metrics subscription (KIP-714).
     ClientMetrics,
 }
 
-/// What Ottla does with a key.
+/// Ottla's level of support for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Ottla acts on it.
+    /// Ottla acts on the key.
     Honoured,
-    /// Kafka 4.3 knows it, Ottla reads and checks it, and this is what is said when it is set.
+    /// A Kafka 4.3 key that Ottla validates but does not act on. Holds the notice that is logged
+    /// when the key is set.
     Noted(&'static str),
-    /// Only older Kafka releases know it; it still means what the line says.
+    /// A key of older Kafka releases that has no effect. Holds the notice that is logged when the
+    /// key is set.
     Old(&'static str),
-    /// Only older Kafka releases know it; what it says is read as a key of today.
+    /// A key of older Kafka releases that is translated to a current key.
     Translated,
-    /// It is about ZooKeeper. All such keys together get one line.
+    /// A ZooKeeper key. All such keys share one notice.
     ZooKeeper,
 }
 
-/// One key.
+/// The definition of one configuration key.
 #[derive(Clone, Copy, Debug)]
 pub struct Definition {
     /// The property name.
     pub name: &'static str,
-    /// The type of its value.
+    /// The value type.
     pub kind: Kind,
-    /// The value when nothing sets it; `None` is Kafka's null.
+    /// The default value; `None` is Kafka's null.
     pub default: Option<&'static str>,
-    /// What a value must satisfy.
+    /// The validation rule.
     pub rule: Rule,
-    /// How much it matters.
+    /// The importance rating.
     pub importance: Importance,
-    /// How it may change while the broker runs.
+    /// The dynamic update mode.
     pub update: Update,
-    /// What it belongs to.
+    /// The kind of resource that the key configures.
     pub scope: Scope,
-    /// What Ottla does with it.
+    /// Whether Ottla acts on the key.
     pub standing: Standing,
-    /// What it is for.
+    /// The help text.
     pub doc: &'static str,
-    /// Kafka keeps it out of its documentation and its descriptions.
+    /// Whether the key is internal: Kafka omits it from its documentation and from described
+    /// configs.
     pub internal: bool,
-    /// The broker keys that give its value when it is not set itself, most important first.
+    /// The broker keys to fall back on when this key is not set, in order of precedence.
     pub synonyms: &'static [Synonym],
 }
 
-/// A broker key that stands in for another key.
+/// A broker key that supplies the fallback value of another key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synonym {
     /// The broker key.
     pub name: &'static str,
-    /// What its number is multiplied by.
+    /// The factor that converts the broker key's value to the other key's unit.
     pub factor: i64,
 }
 
-/// The synonym `name`, with its value as it is.
+/// A synonym with the same unit.
 pub(crate) const fn same(name: &'static str) -> Synonym {
     Synonym { name, factor: 1 }
 }
 
-/// The synonym `name`, given in minutes where milliseconds are wanted.
+/// A synonym in minutes, for a key in milliseconds.
 pub(crate) const fn minutes(name: &'static str) -> Synonym {
     Synonym { name, factor: 60_000 }
 }
 
-/// The synonym `name`, given in hours where milliseconds are wanted.
+/// A synonym in hours, for a key in milliseconds.
 pub(crate) const fn hours(name: &'static str) -> Synonym {
     Synonym { name, factor: 3_600_000 }
 }
@@ -232,7 +237,7 @@ pub(crate) const fn key(name: &'static str, kind: Kind, doc: &'static str) -> De
     }
 }
 
-/// Keys that have no effect for one and the same reason.
+/// Marks all these keys as having no effect, with the same notice.
 pub(crate) const fn all_noted<const N: usize>(
     said: &'static str,
     mut keys: [Definition; N],
@@ -245,7 +250,7 @@ pub(crate) const fn all_noted<const N: usize>(
     keys
 }
 
-/// A key that only older releases know, and what is said about it.
+/// Defines a key of older releases that has no effect, with its notice.
 pub(crate) const fn old(
     name: &'static str,
     kind: Kind,
@@ -257,14 +262,14 @@ pub(crate) const fn old(
     it
 }
 
-/// A key of older releases that is read as a key of today.
+/// Defines a key of older releases that is translated to a current key.
 pub(crate) const fn translated(name: &'static str, kind: Kind, doc: &'static str) -> Definition {
     let mut it = key(name, kind, doc).low();
     it.standing = Standing::Translated;
     it
 }
 
-/// A key about ZooKeeper.
+/// Defines a ZooKeeper key.
 pub(crate) const fn zookeeper(name: &'static str, kind: Kind, doc: &'static str) -> Definition {
     let mut it = key(name, kind, doc).low();
     it.standing = Standing::ZooKeeper;
@@ -330,19 +335,19 @@ impl Definition {
         self
     }
 
-    /// Whether its value must never be shown.
+    /// Whether the value must never be displayed.
     #[must_use]
     pub fn sensitive(&self) -> bool {
         self.kind == Kind::Password
     }
 
-    /// Whether it can only change by a restart.
+    /// Whether changing the key requires a restart.
     #[must_use]
     pub fn read_only(&self) -> bool {
         self.update == Update::ReadOnly
     }
 
-    /// Reads `text` as a value of this key, or says what is allowed.
+    /// Parses and validates `text` as a value of this key.
     ///
     /// # Errors
     /// [`SettingError::Invalid`] when the text is not of the key's type or breaks its rule.
@@ -350,7 +355,7 @@ impl Definition {
         self.parse_as(self.name, text)
     }
 
-    /// As [`Definition::parse`], naming the key `name` in errors (a key with a listener's prefix).
+    /// Like [`Definition::parse`], but errors use `name`, for example a key with a listener prefix.
     ///
     /// # Errors
     /// [`SettingError::Invalid`] when the text is not of the key's type or breaks its rule.
@@ -360,13 +365,13 @@ impl Definition {
         Ok(value)
     }
 
-    /// The value in force when nothing sets the key.
+    /// The parsed default value.
     #[must_use]
     pub fn default_value(&self) -> Option<Value> {
         self.default.and_then(|text| Value::parse(self.kind, self.name, text).ok())
     }
 
-    /// In words, what the rule and the type allow.
+    /// A human-readable description of the valid values.
     #[must_use]
     pub fn allowed(&self) -> String {
         crate::value::allowed(self.kind, self.rule)

@@ -1,75 +1,75 @@
-//! Why a setting is refused.
+//! Configuration errors.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// A setting that cannot be used, with what is allowed instead.
+/// An invalid setting, with a description of what is valid.
 ///
-/// Clients show these texts: they are what AlterConfigs answers. Scripts look for the first words,
-/// `Invalid value … for configuration …:`, which are Kafka's.
+/// AlterConfigs responses carry these messages to clients. Scripts match on the prefix `Invalid
+/// value … for configuration …:`, which is the same as Kafka's.
 #[derive(Debug)]
 pub enum SettingError {
     /// The value is of the wrong type or out of range.
     Invalid {
         /// The property name.
         key: String,
-        /// What was given.
+        /// The rejected value.
         value: String,
-        /// What is allowed.
+        /// A description of the valid values.
         allowed: String,
     },
-    /// A list that must have members has none.
+    /// A list that requires at least one item is empty.
     EmptyList {
         /// The property name.
         key: String,
-        /// What is allowed.
+        /// A description of the valid values.
         allowed: String,
     },
-    /// A member of a list is empty.
+    /// A list contains an empty item.
     EmptyMember {
         /// The property name.
         key: String,
     },
-    /// Two or more settings do not go together.
+    /// Two or more settings conflict.
     Conflict {
         /// The property name to change first.
         key: String,
-        /// Its value.
+        /// The value of that property.
         value: String,
-        /// What does not fit, and what would.
+        /// The conflict, and how to resolve it.
         reason: String,
     },
     /// No topic, group or client key has this name.
     Unknown {
-        /// What the key would have belonged to: `topic`, `group`…
+        /// The resource type in which the key was looked up: `topic`, `group`…
         scope: &'static str,
-        /// The name.
+        /// The unknown key.
         key: String,
     },
-    /// The key cannot change while the broker runs.
+    /// The key cannot be changed at runtime.
     NotDynamic {
         /// The property name.
         key: String,
-        /// How it can be set.
+        /// How to set the key instead.
         reason: String,
     },
     /// An `--override` is not of the form `key=value`.
     Override {
-        /// What was given.
+        /// The malformed argument.
         given: String,
     },
     /// The property file cannot be read.
     File {
-        /// Its path.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// The property file is not in Java's property format.
     Syntax {
-        /// Its path.
+        /// The file's path.
         path: PathBuf,
-        /// Where and why.
+        /// The location and description of the error.
         reason: String,
     },
 }
@@ -105,7 +105,7 @@ impl fmt::Display for SettingError {
                 write!(f, "Invalid value {value} for configuration {key}: expected {allowed}")
             }
             Self::EmptyList { key, allowed } => write!(f, "{key} is empty: expected {allowed}"),
-            Self::EmptyMember { key } => write!(f, "{key} has nothing between two commas"),
+            Self::EmptyMember { key } => write!(f, "{key} contains an empty list item"),
             Self::Conflict { key, value, reason } => {
                 write!(f, "Invalid value {value} for configuration {key}: {reason}")
             }

@@ -1,4 +1,4 @@
-//! Files as people save them: with a byte-order mark or without, and with letters outside ASCII.
+//! Reads text and property files, handling byte-order marks and non-ASCII characters.
 
 use std::io;
 use std::path::Path;
@@ -9,35 +9,35 @@ use java_properties::{LineContent, PropertiesIter};
 
 use crate::error::SettingError;
 
-/// Keys and values in the order of a file.
+/// Key-value pairs in file order.
 type Pairs = Vec<(String, String)>;
 
 /// Settings that name directories.
 const DIRECTORIES: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
 
-/// Reads a text in UTF-8, or in the encoding that its byte-order mark names.
+/// Reads a text file as UTF-8, or in the encoding given by its byte-order mark.
 ///
 /// # Errors
-/// It cannot be read, or is in another encoding.
+/// The file cannot be read, or has another encoding.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    let wrong = "it is not in UTF-8: save it in that encoding";
+    let wrong = "the file is not valid UTF-8: save it as UTF-8";
     String::from_utf8(Saved::read(path)?.bytes)
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, wrong))
 }
 
-/// Reads a property file as `java.util.Properties` does, unless a byte-order mark names its
+/// Reads a property file as `java.util.Properties` does, unless a byte-order mark specifies the
 /// encoding.
 ///
 /// # Errors
-/// It cannot be read, or a line is not of the form.
+/// The file cannot be read, or has a syntax error.
 pub fn read_properties(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
     let saved = Saved::read(path).map_err(unreadable(path))?;
     properties(path, &saved.text())
 }
 
-/// [`read_properties`] for a broker. Its directories have the names that Kafka gives them, however
-/// the file was saved, so that the same data is found again; but one that is there under another
-/// reading of its name is the one that is meant.
+/// [`read_properties`] for a broker. Directory names are decoded as Kafka decodes them (Latin-1),
+/// whatever the file's encoding, so that existing data is found. If a directory exists under
+/// another decoding of its name, that one is used.
 pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
     let saved = Saved::read(path).map_err(unreadable(path))?;
     let mut pairs = properties(path, &saved.text())?;
@@ -47,7 +47,7 @@ pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
     let readings = [
         decode_latin1(&saved.bytes),
         String::from_utf8_lossy(&saved.bytes),
-        // the first release made its directories so
+        // The first Ottla release decoded directory names this way.
         WINDOWS_1252.decode_without_bom_handling(&saved.bytes).0,
     ];
     let readings = readings.iter().map(|text| properties(path, text));
@@ -63,10 +63,10 @@ pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
     Ok(pairs)
 }
 
-/// The line of a property file that decides about `key`.
+/// The number of the last line that sets `key` in a property file.
 #[must_use]
 pub fn line_of(path: &Path, key: &str) -> Option<usize> {
-    // What came through a pipe cannot be read again.
+    // A pipe cannot be read a second time.
     let saved = path.is_file().then(|| Saved::read(path))?.ok()?;
     let text = saved.text();
     let lines = PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8).map_while(Result::ok);
@@ -75,7 +75,7 @@ pub fn line_of(path: &Path, key: &str) -> Option<usize> {
     own.last().map(|line| line.line_number())
 }
 
-/// Whether one of these directories exists whose name has letters that can be read in several ways.
+/// Whether the list names an existing directory whose name has non-ASCII characters.
 fn is_there(list: &str) -> bool {
     list.split(',').any(|dir| !dir.is_ascii() && Path::new(dir.trim()).exists())
 }
@@ -84,9 +84,9 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> SettingError {
     move |source| SettingError::File { path: path.to_owned(), source }
 }
 
-/// What a file holds, without its byte-order mark.
+/// The contents of a file, without the byte-order mark.
 struct Saved {
-    /// In UTF-8 if there was a mark.
+    /// The contents, converted to UTF-8 if there was a byte-order mark.
     bytes: Vec<u8>,
     marked: bool,
 }
@@ -103,20 +103,23 @@ impl Saved {
         let text = bytes.get(mark..).unwrap_or_default();
         let text = encoding.decode_without_bom_handling_and_without_replacement(text);
         let broken = || {
-            let why = format!("its byte-order mark says {}, and it is not", encoding.name());
+            let why = format!(
+                "the file has a {} byte-order mark but is not valid in that encoding",
+                encoding.name()
+            );
             io::Error::new(io::ErrorKind::InvalidData, why)
         };
         Ok(Self { bytes: text.ok_or_else(broken)?.into_owned().into_bytes(), marked: true })
     }
 
-    /// As a property file.
+    /// Decodes the contents as a property file: Latin-1, unless there was a byte-order mark.
     fn text(&self) -> std::borrow::Cow<'_, str> {
         if self.marked { String::from_utf8_lossy(&self.bytes) } else { decode_latin1(&self.bytes) }
     }
 }
 
 fn properties(path: &Path, text: &str) -> Result<Pairs, SettingError> {
-    // a backslash that nothing follows continues with nothing
+    // The added newline makes a trailing backslash an empty line continuation.
     let text = format!("{text}\n");
     let mut pairs = Vec::new();
     PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8)
@@ -181,7 +184,7 @@ mod tests {
         let names = || ways.clone().map(|bytes| directory(&bytes));
         let ends = |end: &str| names().iter().all(|name| name.ends_with(end));
         assert!(ends("/B\u{c3}\u{bc}cher"), "{:?}", names());
-        // it was made by somebody who reads what was meant
+        // A directory that exists under the UTF-8 name takes precedence.
         std::fs::create_dir(root.path().join("Bücher")).expect("made");
         assert!(ends("/Bücher"), "{:?}", names());
     }

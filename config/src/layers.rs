@@ -1,8 +1,8 @@
-//! The layers of settings, as sources of the `config` crate, which lays them over each other.
+//! The configuration layers, as sources that the `config` crate merges.
 //!
-//! All keys stand in one table. To that crate a dot is a step on a path, and Kafka has keys such as
-//! `broker.id` and `broker.id.generation.enable`, of which neither lies inside the other. Who set a
-//! value is told by its origin: the name of the layer, and behind a blank the path of a file.
+//! All keys live in one flat table: that crate treats a dot as a path separator, but Kafka has keys
+//! such as `broker.id` and `broker.id.generation.enable`, which do not nest. A value's origin
+//! records who set it: the layer name, followed for a file by a space and the path.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -15,20 +15,20 @@ use crate::values::Layer;
 /// Keys and their values, each with its origin.
 type Table = Map<String, Value>;
 
-/// Where the table stands in what the crate collects.
+/// The key under which the flat table is handed to the `config` crate.
 const TABLE: &str = "settings";
 
-/// What is in force when nobody gives anything.
+/// The layer of default values.
 static DEFAULTS: LazyLock<Source> = LazyLock::new(|| {
     let defaults = table::definitions().filter_map(|it| Some((it.name, it.default?)));
     Source::new(Layer::Default, None, defaults)
 });
 
-/// One layer, or several that were laid over each other.
+/// One layer, or the merge of several.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Source(Arc<Table>);
 
-/// Two are the same if they say the same of each key, wherever the files lie.
+/// Sources are equal if each key has the same value and layer. File paths are ignored.
 impl PartialEq for Source {
     fn eq(&self, other: &Self) -> bool {
         self.0.len() == other.0.len() && self.iter().all(|(key, it)| other.get(key) == Some(it))
@@ -49,7 +49,7 @@ impl config::Source for Source {
 }
 
 impl Source {
-    /// What one layer sets, the later of two values for a key; `file` is where that stands.
+    /// Builds one layer. The last value of a repeated key wins. `file` is the layer's path, if any.
     pub(crate) fn new<K: Into<String>, T: Into<String>>(
         layer: Layer,
         file: Option<&Path>,
@@ -68,27 +68,27 @@ impl Source {
         DEFAULTS.clone()
     }
 
-    /// Lays sources over each other: the last one that has a key decides about it.
+    /// Merges sources. The last source that has a key wins.
     pub(crate) fn lay(sources: impl IntoIterator<Item = Self>) -> Self {
         let filled = sources.into_iter().filter(|source| !source.0.is_empty());
         let builder = filled.fold(Config::builder(), |all, source| all.add_source(source));
-        // these sources are in memory and cannot fail; of none at all there is no table
+        // In-memory sources cannot fail. Without any source, the table is absent.
         let laid = builder.build().and_then(|all| all.cache.into_table());
         let table = laid.ok().and_then(|mut all| all.remove(TABLE)?.into_table().ok());
         Self(Arc::new(table.unwrap_or_default()))
     }
 
-    /// The text for `key`, and who set it.
+    /// The raw value of `key` and the layer that set it.
     pub(crate) fn get(&self, key: &str) -> Option<(&str, Layer)> {
         self.0.get(key).and_then(read)
     }
 
-    /// Every key with its text and who set it, in no order.
+    /// Every key with its raw value and layer, in no particular order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, (&str, Layer))> {
         self.0.iter().filter_map(|(key, value)| Some((key.as_str(), read(value)?)))
     }
 
-    /// In words, where `key` was set.
+    /// A human-readable description of where `key` was set.
     pub(crate) fn place(&self, key: &str) -> Option<String> {
         let origin = self.0.get(key)?.origin()?;
         Some(match Layer::of_origin(origin) {
@@ -99,14 +99,14 @@ impl Source {
         })
     }
 
-    /// Sets one more key, whose value follows from that of `cause`.
+    /// Sets a key that is derived from `cause`, with the same origin.
     pub(crate) fn follow(&mut self, key: &str, text: &str, cause: &str) {
         let origin = self.0.get(cause).and_then(Value::origin).map(str::to_owned);
         let value = Value::new(origin.as_ref(), text);
         Arc::make_mut(&mut self.0).insert(key.to_owned(), value);
     }
 
-    /// Leaves only the keys that `keep` is true for.
+    /// Keeps only the keys for which `keep` returns true.
     pub(crate) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
         Arc::make_mut(&mut self.0).retain(|key, _| keep(key));
     }

@@ -1,8 +1,8 @@
 //! Typed settings under Kafka's property names.
 //!
-//! [`definitions`] is the table of every key; [`Settings`] what is in force on a broker;
-//! [`topic_config`] what is in force for a topic. Layers, later wins: defaults, property file,
-//! environment, dynamic settings, and `--override` over all.
+//! [`definitions`] is the table of all keys, [`Settings`] holds a broker's effective settings, and
+//! [`topic_config`] resolves those of a topic. In rising precedence, the layers are: defaults,
+//! property file, environment, dynamic settings, `--override`.
 
 mod definition;
 mod error;

@@ -5,21 +5,21 @@ use std::fmt;
 
 use crate::error::SettingError;
 
-/// How a listener's connections are protected, under Kafka's names.
+/// The security protocol of a listener, under Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SecurityProtocol {
-    /// Bare TCP.
+    /// Plain TCP.
     Plaintext,
     /// TLS.
     Ssl,
-    /// SASL over bare TCP.
+    /// SASL over plain TCP.
     SaslPlaintext,
     /// SASL over TLS.
     SaslSsl,
 }
 
 impl SecurityProtocol {
-    /// Kafka's name of it.
+    /// Kafka's name for the protocol.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -30,7 +30,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// The protocol of this name, in any case.
+    /// Looks up a protocol by name, ignoring case.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl]
@@ -39,20 +39,20 @@ impl SecurityProtocol {
     }
 }
 
-/// One address that the broker listens on, or tells clients to use.
+/// An address that the broker listens on or advertises to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, in upper case.
+    /// The listener name, in upper case.
     pub name: String,
-    /// What its connections speak.
+    /// The security protocol.
     pub protocol: SecurityProtocol,
     /// The host; empty means every interface (listening) or this machine's name (advertised).
     pub host: String,
-    /// The port; 0 means any free one.
+    /// The port; 0 picks a free one.
     pub port: u16,
-    /// The most connections it takes (`listener.name.<name>.max.connections`).
+    /// The connection limit (`listener.name.<name>.max.connections`).
     pub max_connections: i32,
-    /// The most connections it takes per second
+    /// The limit on new connections per second
     /// (`listener.name.<name>.max.connection.creation.rate`).
     pub max_connection_creation_rate: i32,
 }
@@ -70,7 +70,7 @@ impl fmt::Display for Listener {
 /// Listener names and their protocols (`listener.security.protocol.map`).
 pub type ProtocolMap = BTreeMap<String, SecurityProtocol>;
 
-/// Reads `NAME:PROTOCOL,…`.
+/// Parses `NAME:PROTOCOL,…`.
 pub(crate) fn parse_protocol_map(key: &str, text: &str) -> Result<ProtocolMap, SettingError> {
     let mut map = ProtocolMap::new();
     for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
@@ -86,7 +86,7 @@ pub(crate) fn parse_protocol_map(key: &str, text: &str) -> Result<ProtocolMap, S
     Ok(map)
 }
 
-/// Reads one `NAME://host:port`; `limits` are the two connection limits of that listener name.
+/// Parses one `NAME://host:port`. `limits` returns the two connection limits for a listener name.
 pub(crate) fn parse_listener(
     key: &str,
     text: &str,
@@ -94,7 +94,11 @@ pub(crate) fn parse_listener(
     limits: impl FnOnce(&str) -> Result<(i32, i32), SettingError>,
 ) -> Result<Listener, SettingError> {
     let unreadable = || {
-        SettingError::invalid(key, text, "NAME://host:port, as PLAINTEXT://:9092 for every address")
+        SettingError::invalid(
+            key,
+            text,
+            "NAME://host:port, such as PLAINTEXT://:9092 for all interfaces",
+        )
     };
     let (name, address) = text.trim().split_once("://").ok_or_else(unreadable)?;
     let (host, port) = parse_address(address).ok_or_else(unreadable)?;
@@ -110,7 +114,7 @@ pub(crate) fn parse_listener(
     Ok(Listener { name, protocol, host, port, max_connections, max_connection_creation_rate })
 }
 
-/// Reads `host:port`; the host may be left out, and an IPv6 address stands in brackets.
+/// Parses `host:port`. The host may be empty, and an IPv6 address is written in brackets.
 pub(crate) fn parse_address(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.trim().rsplit_once(':')?;
     let port = port.trim().parse().ok()?;
@@ -123,14 +127,14 @@ pub(crate) fn parse_address(text: &str) -> Option<(String, u16)> {
     (!host.contains(['/', ' '])).then(|| (host.to_owned(), port))
 }
 
-/// Refuses two listeners of one name or one port, as Kafka does: a port may be shared by one IPv4
-/// and one IPv6 address (KIP-797).
+/// Rejects duplicate listener names and ports, as Kafka does. One IPv4 and one IPv6 address may
+/// share a port (KIP-797).
 pub(crate) fn check_distinct(key: &str, listeners: &[Listener]) -> Result<(), SettingError> {
     let all = || listeners.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     for (index, one) in listeners.iter().enumerate() {
         for other in listeners.iter().take(index) {
             if one.name == other.name {
-                let reason = format!("two listeners are called {}", one.name);
+                let reason = format!("duplicate listener name {}", one.name);
                 return Err(SettingError::conflict(key, all(), reason));
             }
             if one.port == 0 || one.port != other.port {
@@ -139,11 +143,11 @@ pub(crate) fn check_distinct(key: &str, listeners: &[Listener]) -> Result<(), Se
             match (is_ip(&one.host), is_ip(&other.host)) {
                 (Some(a), Some(b)) if a != b => {}
                 (Some(_), Some(_)) => {
-                    let reason = format!("port {} is taken twice on one kind of address", one.port);
+                    let reason = format!("duplicate port {} in the same address family", one.port);
                     return Err(SettingError::conflict(key, all(), reason));
                 }
                 _ => {
-                    let reason = format!("port {} is taken twice", one.port);
+                    let reason = format!("duplicate port {}", one.port);
                     return Err(SettingError::conflict(key, all(), reason));
                 }
             }

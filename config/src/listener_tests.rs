@@ -1,4 +1,4 @@
-//! Tests of listeners: what is read, what is refused.
+//! Tests of listener parsing and validation.
 
 use proptest::prelude::*;
 
@@ -40,14 +40,12 @@ fn one_port_is_shared_only_by_ipv4_and_ipv6() {
     };
     assert_eq!(all(&["PLAINTEXT://127.0.0.1:1", "INT://[::1]:1"]), Ok(()));
     assert_eq!(all(&["PLAINTEXT://:0", "INT://:0"]), Ok(()));
+    assert!(all(&["PLAINTEXT://:1", "INT://:1"]).is_err_and(|e| e.contains("duplicate port 1")));
     assert!(
-        all(&["PLAINTEXT://:1", "INT://:1"]).is_err_and(|e| e.contains("port 1 is taken twice"))
-    );
-    assert!(
-        all(&["INT://:1", "INT://:2"]).is_err_and(|e| e.contains("two listeners are called INT"))
+        all(&["INT://:1", "INT://:2"]).is_err_and(|e| e.contains("duplicate listener name INT"))
     );
     let both = all(&["PLAINTEXT://127.0.0.1:1", "INT://127.0.0.2:1"]);
-    assert!(both.is_err_and(|e| e.contains("on one kind of address")));
+    assert!(both.is_err_and(|e| e.contains("in the same address family")));
 }
 
 proptest! {

@@ -1,4 +1,4 @@
-//! Tests of loading: layers, files of every release, what is said.
+//! Tests of loading: layers, the files of each Kafka release, and notices.
 
 use super::*;
 use crate::table;
@@ -81,13 +81,13 @@ fn what_others_put_into_the_environment_does_not_stop_the_start() {
     assert_eq!(said(&loaded).len(), 1, "{:?}", said(&loaded));
     assert!(services.iter().all(|(name, _)| said(&loaded)[0].contains(name)));
 
-    // a client's settings: these keys are of old brokers, and no broker could use the values
+    // Client settings: these are legacy broker keys, but the values are invalid for a broker.
     let clients = [("KAFKA_PORT", "kafka:9092"), ("KAFKA_ZOOKEEPER_SESSION_TIMEOUT_MS", "6s")];
     let loaded = load("", &clients, &[]).expect("none of them is a setting");
     assert_eq!(loaded.settings.listeners, Settings::defaults().listeners);
     assert!(said(&loaded).iter().any(|line| line.contains("KAFKA_PORT")), "{:?}", said(&loaded));
 
-    // what is meant for the broker still counts, and is still checked
+    // Variables meant for the broker still apply and are still validated.
     let meant = load("", &[("KAFKA_PORT", "9093")], &[]).expect("valid");
     assert_eq!(meant.settings.listeners[0].port, 9093);
     load("", &[("KAFKA_NUM_PARTITIONS", "many")], &[]).expect_err("a number is needed");
@@ -125,7 +125,7 @@ fn zookeeper_keys_get_one_line_together() {
     let loaded = load(file, &[], &[]).expect("valid");
     let [line] = said(&loaded).try_into().expect("one line");
     assert!(line.contains("zookeeper.connect,") && line.contains("zookeeper.new.key"), "{line}");
-    assert!(line.contains("connects to no ZooKeeper"), "{line}");
+    assert!(line.contains("does not use ZooKeeper"), "{line}");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn unknown_keys_are_named_with_what_they_may_have_been() {
 fn a_file_without_any_setting_is_refused() {
     for file in ["broker:\n  id: 1\n", "b\0r\0o\0k\0e\0r\0=\0", "{\"broker.id\": 1}"] {
         let error = load(file, &[], &[]).expect_err("refused").to_string();
-        assert!(error.contains("no line of it sets anything"), "{error}");
+        assert!(error.contains("contains no known broker setting"), "{error}");
     }
     assert!(load("some.plugin.key=1\n", &[], &[]).is_ok());
     assert!(load("# nothing yet\n", &[], &[]).is_ok());
@@ -232,7 +232,7 @@ fn nodes_know_where_the_controllers_are_and_whether_they_are_some() {
     assert_eq!(listener.to_string(), "CONTROLLER://127.0.0.1:9093");
     assert!(said(&loaded).is_empty(), "{:?}", said(&loaded));
 
-    // others may join one that is alone, if it listens for them
+    // A single voter can be joined by others if it has a controller listener.
     let alone = load(&file(1, "1@a:9093"), &[], &[]).expect("valid").settings.quorum;
     assert_eq!(alone.expect("a controller").voters.len(), 1);
     let other = load(&file(2, "1@a:9093"), &[], &[]).expect("valid").settings.quorum;
@@ -244,14 +244,14 @@ fn nodes_know_where_the_controllers_are_and_whether_they_are_some() {
     assert_eq!(follows.bootstrap, [("a".to_owned(), 9093), ("::1".to_owned(), 9094)]);
     let listed = format!("{broker}controller.quorum.voters=4@a:9093\n");
     let error = load(&listed, &[], &[]).expect_err("refused").to_string();
-    assert!(error.contains("is one of them"), "{error}");
+    assert!(error.contains("is listed"), "{error}");
     let controller = "process.roles=controller\ncontroller.listener.names=C\n\
                       controller.quorum.voters=1@a:9093\nlisteners=C://:9093\n";
     assert!(load(controller, &[], &[]).expect("valid").settings.listeners.is_empty());
     for (voters, reason) in [
         ("1@a:9093,2@b", "id@host:port"),
-        ("1@a:9093,1@b:9093", "two voters have the id 1"),
-        ("2@a:9093,3@b:9093", "is none of them"),
+        ("1@a:9093,1@b:9093", "duplicate voter id 1"),
+        ("2@a:9093,3@b:9093", "is not listed"),
     ] {
         let error = load(&file(1, voters), &[], &[]).expect_err("refused").to_string();
         assert!(error.contains(reason), "{error}");
@@ -294,8 +294,8 @@ fn an_error_names_a_key_that_somebody_gave() {
         assert!(error.beside.more.is_empty(), "{:?}", error.beside.more);
     }
     let error = load("", &[], &["advertised.listeners=SSL://a:1"]).expect_err("refused");
-    let expected = "Invalid value SSL://a:1 for configuration advertised.listeners: listeners \
-                    follows from it as SSL://:1: listener SSL speaks SSL";
+    let expected = "Invalid value SSL://a:1 for configuration advertised.listeners: it implies \
+         listeners=SSL://:1: listener SSL uses SSL";
     assert!(error.to_string().starts_with(expected), "{error}");
 }
 
@@ -313,9 +313,9 @@ fn the_files_that_kafka_ships_start_it() {
         assert_eq!(loaded.settings.listeners.len(), 1, "{name}");
         assert_eq!(loaded.settings.log_retention_ms, 168 * 3_600_000, "{name}");
         let lines = said(&loaded);
-        let unknown = lines.iter().find(|line| line.contains("no such key"));
+        let unknown = lines.iter().find(|line| line.contains("unknown key"));
         assert_eq!(unknown, None, "{name}");
-        let zookeeper = lines.iter().filter(|line| line.contains("connects to no ZooKeeper"));
+        let zookeeper = lines.iter().filter(|line| line.contains("does not use ZooKeeper"));
         assert_eq!(zookeeper.count(), usize::from(text.contains("zookeeper.connect")), "{name}");
         assert_eq!(lines.len(), loaded.notices.len());
     }

@@ -1,10 +1,10 @@
-//! What `ottla.log.level` and RUST_LOG may say.
+//! Parses the log filters of `ottla.log.level` and RUST_LOG.
 
-/// What is allowed, in words.
-pub(crate) const ALLOWED: &str = "error, warn, info, debug, trace or off, or a list of them with \
-                                  modules, as in info,ottla_core::group=debug";
+/// A description of the valid values, for error messages.
+pub(crate) const ALLOWED: &str = "error, warn, info, debug, trace or off, or a list with \
+     per-module levels, such as info,ottla_core::group=debug";
 
-/// The level that a word stands for, as Kafka and others write it, in any case.
+/// Normalizes a level name, ignoring case. Accepts the spellings of Kafka and other tools.
 #[must_use]
 pub fn log_level(word: &str) -> Option<&'static str> {
     match word.trim().to_ascii_lowercase().as_str() {
@@ -18,18 +18,18 @@ pub fn log_level(word: &str) -> Option<&'static str> {
     }
 }
 
-/// The filter that a text stands for, as `tracing` takes it.
+/// Converts a log level setting to a `tracing` filter.
 ///
-/// A level alone is about Ottla: the consensus library tells its every step at info, and as an
-/// error that another node is down, of which the broker tells itself.
+/// A bare level applies to Ottla only. The Raft library logs every step at info, and logs an error
+/// when a peer is down, which the broker already reports.
 ///
 /// # Errors
-/// The first word that is no level, nor the name of a module.
+/// The first item that is neither a level nor a module name.
 pub fn log_filter(text: &str) -> Result<String, &str> {
     let mut items = Vec::new();
     for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
         items.push(match item.rsplit_once('=') {
-            // what is about fields has signs of its own
+            // Span and field filters have their own syntax, so pass them through.
             Some((module, _)) if module.contains(['[', '{']) => item.to_owned(),
             Some((module, level)) => {
                 format!("{}={}", module.trim(), log_level(level).ok_or(item)?)
@@ -48,7 +48,7 @@ pub fn log_filter(text: &str) -> Result<String, &str> {
     if items.is_empty() { Err(text) } else { Ok(items.join(",")) }
 }
 
-/// Whether a word can only be meant as the name of a module, all of whose lines are wanted.
+/// Whether a word is clearly a module name, which enables all of that module's logs.
 fn names_module(word: &str) -> bool {
     word.contains("::")
         || word.contains(['[', '_'])

@@ -1,4 +1,4 @@
-//! Tests of the settings in force and of the checks across keys.
+//! Tests of the effective settings and of cross-key validation.
 
 use super::*;
 
@@ -39,23 +39,24 @@ fn what_does_not_go_together_is_refused() {
     for (pairs, expected) in [
         (
             &[("node.id", "2"), ("broker.id", "3")][..],
-            "Invalid value 2 for configuration node.id: broker.id says 3; one of the two is enough",
+            "Invalid value 2 for configuration node.id: conflicts with broker.id=3; set only \
+             one of them",
         ),
-        (&[("log.retention.hours", "0")], "-1 keeps them for ever"),
+        (&[("log.retention.hours", "0")], "-1 retains them forever"),
         (&[("log.roll.ms", "0")], "log.roll.ms: expected a number of at least 1"),
         (&[("log.dirs", "")], "log.dirs is empty"),
         (&[("queued.max.request.bytes", "5")], "(socket.request.max.bytes)"),
-        (&[("max.connections.per.ip", "0")], "max.connections.per.ip.overrides names exceptions"),
-        (&[("max.connections.per.ip.overrides", "foo:bar")], "pairs of address and number"),
+        (&[("max.connections.per.ip", "0")], "add exceptions to max.connections.per.ip.overrides"),
+        (&[("max.connections.per.ip.overrides", "foo:bar")], "address:count pairs"),
         (&[("offsets.topic.compression.codec", "9")], "expected 0 (none), 1 (gzip)"),
         (&[("advertised.listeners", "PLAINTEXT://0.0.0.0:1")], "clients cannot connect to 0.0.0.0"),
         (
             &[("advertised.listeners", "SSL://a:1"), ("listeners", "PLAINTEXT://:1")],
-            "can only name what listeners opens",
+            "may only use names from listeners",
         ),
-        (&[("advertised.listeners", "SSL://a:1")], "cannot serve yet: only PLAINTEXT"),
-        (&[("listeners", "SSL://:9093")], "cannot serve yet: only PLAINTEXT"),
-        (&[("listeners", "PLAINTEXT://:1,SASL_PLAINTEXT://:2")], "listener SASL_PLAINTEXT speaks"),
+        (&[("advertised.listeners", "SSL://a:1")], "does not support yet: only PLAINTEXT"),
+        (&[("listeners", "SSL://:9093")], "does not support yet: only PLAINTEXT"),
+        (&[("listeners", "PLAINTEXT://:1,SASL_PLAINTEXT://:2")], "listener SASL_PLAINTEXT uses"),
         (&[("listeners", "FOO://:1")], "listener.security.protocol.map has no protocol for FOO"),
         (
             &[("inter.broker.listener.name", "X")],
@@ -66,7 +67,7 @@ fn what_does_not_go_together_is_refused() {
                 ("inter.broker.listener.name", "PLAINTEXT"),
                 ("security.inter.broker.protocol", "PLAINTEXT"),
             ],
-            "one of the two is enough",
+            "set only one of them",
         ),
         (&[("controller.listener.names", "PLAINTEXT")], "there is no listener for clients"),
         (

@@ -16,7 +16,7 @@ fn scope(word: &str) -> Scope {
     }
 }
 
-/// Where Ottla needs no value, or has a better one.
+/// Keys whose default differs from Kafka's, because Ottla needs no value or has a better one.
 const OWN_DEFAULTS: [&str; 5] = [
     "broker.session.timeout.ms",
     "controller.listener.names",
@@ -48,7 +48,7 @@ fn every_key_of_kafka_is_there_as_kafka_has_it() {
         }
         assert!(
             matches!(found.standing, Standing::Honoured | Standing::Noted(_)),
-            "{name} is a key of today"
+            "{name} is a current key"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! A topic's settings in force: its own, else the broker's, else the defaults.
+//! A topic's effective settings: its overrides, then the broker's settings, then the defaults.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +9,16 @@ use crate::table;
 use crate::value::Value;
 use crate::values::{FromValue, Layer};
 
-/// What happens to old segments (`cleanup.policy`).
+/// The cleanup policy for old segments (`cleanup.policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
-    /// They are deleted by age and size.
+    /// Whether segments are deleted by age and size.
     pub delete: bool,
-    /// Only the last record of each key is kept.
+    /// Whether the log is compacted, which keeps only the last record of each key.
     pub compact: bool,
 }
 
-/// What the broker does about compression (`compression.type`).
+/// The compression of stored batches (`compression.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CompressionType {
     /// Keeps what the producer sent.
@@ -35,12 +35,12 @@ pub enum CompressionType {
     Zstd,
 }
 
-/// Whose clock a record's timestamp is of (`message.timestamp.type`).
+/// The source of record timestamps (`message.timestamp.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TimestampType {
-    /// The producer's.
+    /// The producer's timestamp.
     CreateTime,
-    /// The broker's, at the moment of the append.
+    /// The broker's clock at the time of the append.
     LogAppendTime,
 }
 
@@ -80,16 +80,16 @@ impl FromValue for TimestampType {
 
 macro_rules! topic_config {
     ($($field:ident: $type:ty = $key:literal,)*) => {
-        /// The settings in force for one topic. Fields are named as Kafka's keys.
+        /// The effective settings of one topic. Fields are named after Kafka's keys.
         #[derive(Clone, Debug, PartialEq)]
         pub struct TopicConfig {
             $(#[doc = concat!("`", $key, "`")] pub $field: $type,)*
         }
 
-        /// The settings in force for a topic with these settings of its own.
+        /// Resolves the effective settings of a topic with these overrides.
         ///
-        /// They were checked by [`validate_topic`] when they were stored; one that does not fit
-        /// any more gives way to the broker's.
+        /// [`validate_topic`] checked the overrides when they were stored. An override that is no
+        /// longer valid falls back to the broker's value.
         #[must_use]
         pub fn topic_config(
             settings: &Settings,
@@ -134,7 +134,7 @@ topic_config! {
     unclean_leader_election_enable: bool = "unclean.leader.election.enable",
 }
 
-/// Reads one key: the topic's own, else the broker's, else the default.
+/// Resolves one key: the topic's override, then the broker's value, then the default.
 fn read<T: FromValue>(settings: &Settings, overrides: &BTreeMap<String, String>, key: &str) -> T {
     let definition = table::topic(key);
     let parse = |text: &str| T::from_text(key, definition, Some(text)).ok();
@@ -144,12 +144,12 @@ fn read<T: FromValue>(settings: &Settings, overrides: &BTreeMap<String, String>,
         inherited_text(settings, definition).and_then(|(text, _, _)| parse(&text))
     };
     let default = || definition.and_then(|it| it.default).and_then(parse);
-    #[expect(clippy::expect_used, reason = "a test shows that the table's defaults fit")]
-    own.or_else(inherited).or_else(default).expect("every topic key has a default that fits")
+    #[expect(clippy::expect_used, reason = "a test checks that the table's defaults are valid")]
+    own.or_else(inherited).or_else(default).expect("every topic key has a valid default")
 }
 
-/// What the broker's settings say for a key that is not set itself: the text, the broker key it
-/// comes from, and its layer. `None` when nobody gave any of those keys.
+/// The value that a key inherits from the broker's settings, with the broker key and layer that it
+/// comes from. `None` if none of its synonyms is set.
 pub(crate) fn inherited_text<'a>(
     settings: &Settings,
     definition: &'a Definition,
@@ -165,11 +165,10 @@ pub(crate) fn inherited_text<'a>(
     })
 }
 
-/// Checks the settings a topic is about to get, as Kafka's `LogConfig.validate`.
+/// Validates a topic's proposed overrides, like Kafka's `LogConfig.validate`.
 ///
 /// # Errors
-/// [`SettingError`] for a name that no topic key has, a value that does not fit, or two that do not
-/// go together.
+/// [`SettingError`] for an unknown key, an invalid value, or conflicting values.
 pub fn validate_topic(
     settings: &Settings,
     overrides: &BTreeMap<String, String>,
@@ -180,14 +179,14 @@ pub fn validate_topic(
         };
         definition.parse(text)?;
         if key == "remote.storage.enable" && text.trim().eq_ignore_ascii_case("true") {
-            let reason = "there is no tiered storage: segments stay in log.dirs";
+            let reason = "tiered storage is not supported: segments stay in log.dirs";
             return Err(SettingError::conflict(key, text.trim(), reason));
         }
     }
     let config = topic_config(settings, overrides);
     let (least, most) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
     if least > most {
-        let reason = format!("it is above max.compaction.lag.ms, which is {most}");
+        let reason = format!("it exceeds max.compaction.lag.ms, which is {most}");
         return Err(SettingError::conflict("min.compaction.lag.ms", least.to_string(), reason));
     }
     Ok(())

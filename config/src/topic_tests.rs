@@ -1,4 +1,4 @@
-//! Tests of what is in force for a topic.
+//! Tests of a topic's effective settings.
 
 use super::*;
 
@@ -45,9 +45,9 @@ fn settings_of_topics_are_checked_as_kafkas() {
         "Invalid value -2 for configuration retention.ms: expected a number of at least -1"
     );
     let both = refused(&[("min.compaction.lag.ms", "10"), ("max.compaction.lag.ms", "5")]);
-    assert!(both.contains("it is above max.compaction.lag.ms, which is 5"), "{both}");
+    assert!(both.contains("it exceeds max.compaction.lag.ms, which is 5"), "{both}");
     let tiered = refused(&[("remote.storage.enable", "true")]);
-    assert!(tiered.contains("there is no tiered storage"), "{tiered}");
+    assert!(tiered.contains("tiered storage is not supported"), "{tiered}");
     let fits = [("retention.ms", "-1"), ("leader.replication.throttled.replicas", "0:1,1:2")];
     assert!(validate_topic(&settings, &own(&fits)).is_ok());
 }

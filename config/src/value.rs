@@ -1,4 +1,4 @@
-//! Values: text read as Kafka's `ConfigDef` reads it, and the rules a value must satisfy.
+//! Parses values as Kafka's `ConfigDef` does, and validates them against rules.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,15 +21,15 @@ pub enum Value {
     Double(f64),
     /// Text, a class name or a password.
     Text(String),
-    /// Members in their order, each once.
+    /// The list items in order, without duplicates.
     List(Vec<String>),
 }
 
 impl Value {
-    /// Reads `text` as `kind`: blanks around it do not count, except in a password.
+    /// Parses `text` as `kind`. Surrounding whitespace is ignored, except in a password.
     ///
     /// # Errors
-    /// [`SettingError::Invalid`] when it is not of that type.
+    /// [`SettingError::Invalid`] when the text is not of that type.
     pub fn parse(kind: Kind, key: &str, text: &str) -> Result<Self, SettingError> {
         let trimmed = text.trim();
         let wrong = || SettingError::invalid(key, text, allowed(kind, Rule::Any));
@@ -79,7 +79,8 @@ fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Java's `Double.parseDouble` takes a type suffix, which Rust's does not; and Rust's takes `inf`.
+/// Parses like Java's `Double.parseDouble`, which accepts a type suffix and, unlike Rust, rejects
+/// `inf`.
 fn parse_double(text: &str) -> Option<f64> {
     let digits = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
     let plain = |c: char| c.is_ascii_digit() || matches!(c, '.' | '+' | '-' | 'e' | 'E');
@@ -104,7 +105,7 @@ fn java_double(value: f64) -> String {
     format!("{value:?}")
 }
 
-/// Splits at commas; blanks around members do not count; a member that repeats counts once.
+/// Splits at commas, trims each item, and drops duplicates.
 fn split_list(text: &str) -> Vec<String> {
     if text.is_empty() {
         return Vec::new();
@@ -163,7 +164,7 @@ fn check_members(
     Ok(())
 }
 
-/// Whether these are `*`, or pairs of a partition and a broker.
+/// Whether the list is `*` or consists of `partition:broker` pairs.
 fn throttled(list: &[String]) -> bool {
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     let pair = |member: &String| {
@@ -174,7 +175,7 @@ fn throttled(list: &[String]) -> bool {
     matches!(list, [only] if only == "*") || list.iter().all(pair)
 }
 
-/// In words, what a type and a rule allow.
+/// A human-readable description of the values that a type and a rule allow.
 pub(crate) fn allowed(kind: Kind, rule: Rule) -> String {
     match rule {
         Rule::Any => match kind {
@@ -194,9 +195,9 @@ pub(crate) fn allowed(kind: Kind, rule: Rule) -> String {
         }
         Rule::OneOf(words) => format!("one of {}", words.join(", ")),
         Rule::OneOfAnyCase(words) => format!("one of {} in any case", words.join(", ")),
-        Rule::NonEmptyText => "text that is not empty".to_owned(),
+        Rule::NonEmptyText => "a non-empty string".to_owned(),
         Rule::Members([], _) => "values separated by commas".to_owned(),
-        Rule::Members(words, _) => format!("some of {} separated by commas", words.join(", ")),
+        Rule::Members(words, _) => format!("any of {} separated by commas", words.join(", ")),
         Rule::ThrottledReplicas => "* or partition:broker pairs separated by commas".to_owned(),
         Rule::ShareOffsetReset => "earliest, latest or by_duration:PnDTnHnMn.nS".to_owned(),
     }

@@ -1,4 +1,4 @@
-//! Tests of values and rules, and of what is said of wrong ones.
+//! Tests of values, rules and their error messages.
 
 use proptest::prelude::*;
 
@@ -45,8 +45,8 @@ fn refusals_say_what_is_expected() {
         (
             "log.cleanup.policy",
             "foo",
-            "Invalid value foo for configuration log.cleanup.policy: expected some of \
-             compact, delete separated by commas",
+            "Invalid value foo for configuration log.cleanup.policy: expected any of compact, \
+             delete separated by commas",
         ),
     ] {
         assert_eq!(refused(key, text), expected);
@@ -63,11 +63,11 @@ fn refusals_of_levels_and_lists_say_what_is_expected() {
              9, or -1",
         ),
         ("listeners", "", "listeners is empty: expected values separated by commas"),
-        ("listeners", "a,,b", "listeners has nothing between two commas"),
+        ("listeners", "a,,b", "listeners contains an empty list item"),
         (
             "process.roles",
             "",
-            "process.roles is empty: expected some of broker, controller separated by commas",
+            "process.roles is empty: expected any of broker, controller separated by commas",
         ),
         (
             "group.consumer.migration.policy",
@@ -117,7 +117,7 @@ proptest! {
         let count = table::definitions().count();
         let definition = table::definitions().nth(pick % count).expect("a key");
         if let Ok(value) = definition.parse(&text) {
-            // what is read is written so that it reads the same
+            // A parsed value must round-trip through its string form.
             let again = definition.parse(&value.to_string());
             prop_assert_eq!(again.expect("reads again"), value);
         }

@@ -1,4 +1,4 @@
-//! What was given for each key, by whom, and what is in force.
+//! The configured values of each layer, and the effective value of each key.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use crate::layers::Source;
 use crate::table;
 use crate::value::Value;
 
-/// Where a value comes from. Later ones win, but nothing wins over `--override` on the command line
-/// of a broker.
+/// The source of a value. Later variants take precedence, except that a broker's `--override` beats
+/// all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Layer {
-    /// Nobody gave one.
+    /// The built-in default.
     Default,
     /// The property file.
     File,
@@ -20,9 +20,9 @@ pub enum Layer {
     Environment,
     /// `--override` on the command line.
     Override,
-    /// Set for all brokers while they run, kept in the metadata log.
+    /// A dynamic cluster-wide default, stored in the metadata log.
     DynamicDefaultBroker,
-    /// Set for this broker while it runs, kept in the metadata log.
+    /// A dynamic setting of this broker, stored in the metadata log.
     DynamicBroker,
 }
 
@@ -36,7 +36,7 @@ impl Layer {
         Self::DynamicBroker,
     ];
 
-    /// The word `ottla config` prints for it.
+    /// The name that `ottla config` prints for this layer.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -50,30 +50,30 @@ impl Layer {
     }
 }
 
-/// One value as it was given.
+/// An explicitly configured value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Given {
     /// The text, as written.
     pub text: String,
-    /// By whom.
+    /// The layer that set the value.
     pub layer: Layer,
 }
 
-/// Everything that was given, before and while the broker runs.
+/// All configured values, static and dynamic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Values {
-    /// What was given before the start, and what follows from it.
+    /// The static settings, including those derived from them.
     start: Source,
-    /// The same, by name.
+    /// The static settings, sorted by key.
     fixed: BTreeMap<String, Given>,
-    /// What the command line of the broker sets: it wins over what clients change, so that whoever
-    /// sits at the machine can always turn a change back.
+    /// The broker's command line overrides. They beat dynamic settings, so that an operator on the
+    /// host can always undo a change.
     pinned: Source,
-    /// Keys that nobody gave, with those that they follow from.
+    /// Each derived key, with the keys that it is derived from.
     causes: BTreeMap<String, Vec<String>>,
     cluster: BTreeMap<String, String>,
     broker: BTreeMap<String, String>,
-    /// All layers over each other, and the defaults below them.
+    /// The effective values: all layers merged over the defaults.
     in_force: Source,
 }
 
@@ -84,8 +84,7 @@ impl Default for Values {
 }
 
 impl Values {
-    /// What layers say that lie over each other; no dynamic setting counts for what is `pinned`,
-    /// the topmost of them.
+    /// Merges the static layers. `pinned` is the topmost, and also beats dynamic settings.
     pub(crate) fn of(layers: impl IntoIterator<Item = Source>, pinned: Source) -> Self {
         let start = Source::lay(layers.into_iter().chain([pinned.clone()]));
         let mut values = Self {
@@ -101,7 +100,7 @@ impl Values {
         values
     }
 
-    /// Lays all layers over each other again, after a change to one.
+    /// Merges all layers again after one has changed.
     fn lay(&mut self) {
         let given = |(text, layer): (&str, Layer)| Given { text: text.to_owned(), layer };
         self.fixed = self.start.iter().map(|(key, it)| (key.to_owned(), given(it))).collect();
@@ -114,7 +113,7 @@ impl Values {
         ]);
     }
 
-    /// The same without some keys, and without what follows from them.
+    /// Removes these keys and the keys derived from them.
     pub(crate) fn without(mut self, keys: &[&str]) -> Self {
         let causes = std::mem::take(&mut self.causes);
         let is_meant = |key: &str| keys.contains(&key);
@@ -128,7 +127,7 @@ impl Values {
         self
     }
 
-    /// Sets a key that nobody gave, and whose value follows from those of `causes`.
+    /// Sets an unconfigured key to a value derived from the keys in `causes`.
     pub(crate) fn follow(&mut self, key: &str, text: &str, causes: &[&str]) {
         let latest = causes.iter().max_by_key(|cause| self.fixed.get(**cause).map(|it| it.layer));
         let Some(latest) = latest else { return };
@@ -137,14 +136,14 @@ impl Values {
         self.lay();
     }
 
-    /// The keys that the value of `key` follows from, if nobody gave it: the broker listens where
-    /// `advertised.listeners` sends clients, unless `listeners` says otherwise.
+    /// The keys that `key` is derived from, if it was not set explicitly. For example, `listeners`
+    /// is derived from `advertised.listeners`.
     #[must_use]
     pub fn causes(&self, key: &str) -> &[String] {
         self.causes.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// An error about a value that follows from another names the one that somebody gave.
+    /// Rewrites an error about a derived key so that it names the key that the user set.
     pub(crate) fn blame(&self, error: SettingError) -> SettingError {
         let (key, why) = match &error {
             SettingError::Invalid { key, allowed, .. } => (key, format!("expected {allowed}")),
@@ -153,24 +152,24 @@ impl Values {
         };
         let Some(cause) = self.causes(key).first() else { return error };
         let text = |key: &str| self.text(key).unwrap_or_default();
-        let reason = format!("{key} follows from it as {}: {why}", text(key));
+        let reason = format!("it implies {key}={}: {why}", text(key));
         self.blame(SettingError::conflict(cause, text(cause), reason))
     }
 
-    /// Whether the command line of the broker sets this key, so that no dynamic setting counts.
+    /// Whether the broker's command line sets this key, so that dynamic settings are ignored.
     #[must_use]
     pub fn is_pinned(&self, key: &str) -> bool {
         self.pinned.get(key).is_some()
     }
 
-    /// The same, with dynamic settings over all.
+    /// Unpins the command line overrides, so that dynamic settings take precedence.
     pub(crate) fn unpinned(mut self) -> Self {
         self.pinned = Source::default();
         self.lay();
         self
     }
 
-    /// Replaces what was set while the broker runs.
+    /// Replaces the dynamic settings.
     pub(crate) fn with_dynamic(
         &self,
         cluster: &BTreeMap<String, String>,
@@ -181,20 +180,20 @@ impl Values {
         values
     }
 
-    /// What was given for `key` and where, if anything was.
+    /// The explicitly configured value of `key` and its layer, if any.
     #[must_use]
     pub fn given(&self, key: &str) -> Option<(&str, Layer)> {
         self.in_force.get(key).filter(|(_, layer)| *layer != Layer::Default)
     }
 
-    /// In words, where the value in force for `key` was set: `in server.properties`,
-    /// `by --override`. None if nobody gave one.
+    /// Describes where the effective value of `key` was set: `in server.properties`, `by
+    /// --override`. `None` if the key is not set.
     #[must_use]
     pub fn place(&self, key: &str) -> Option<String> {
         self.given(key).and_then(|_| self.in_force.place(key))
     }
 
-    /// Everything given for `key`, the value in force first.
+    /// All configured values of `key`, the effective one first.
     #[must_use]
     pub fn chain(&self, key: &str) -> Vec<(&str, Layer)> {
         let broker = self.broker.get(key).map(|text| (text.as_str(), Layer::DynamicBroker));
@@ -205,19 +204,19 @@ impl Values {
         [first, broker, cluster, last].into_iter().flatten().collect()
     }
 
-    /// The text in force for `key`: what was given, or the default.
+    /// The effective raw value of `key`: the configured value or the default.
     #[must_use]
     pub fn text(&self, key: &str) -> Option<&str> {
         self.in_force.get(key).map(|(text, _)| text)
     }
 
-    /// The keys that were given before the start, in the order of their names.
+    /// The statically configured keys, sorted by name.
     pub fn fixed(&self) -> impl Iterator<Item = (&str, &Given)> {
         self.fixed.iter().map(|(key, given)| (key.as_str(), given))
     }
 
-    /// Every key with its text in force, of those that anybody gave; what follows from others comes
-    /// behind them, so that an error is found where it was made.
+    /// Every configured key with its raw value. Derived keys follow the static keys that they come
+    /// from, so that an error is reported at its source.
     pub(crate) fn every(&self) -> impl Iterator<Item = (&str, &str)> {
         let (given, following): (Vec<_>, Vec<_>) =
             self.fixed.iter().partition(|(key, _)| self.causes(key).is_empty());
@@ -227,7 +226,7 @@ impl Values {
         fixed.chain(dynamic.map(|(key, text)| (key.as_str(), text.as_str())))
     }
 
-    /// What was given for `name`, read by the definition of `key`.
+    /// The configured value of `name`, parsed with the definition of `key`.
     pub(crate) fn read_as<T: FromValue>(
         &self,
         name: &str,
@@ -237,30 +236,30 @@ impl Values {
         T::from_text(name, table::broker(key), Some(text)).map(Some)
     }
 
-    /// The value in force for `key`, typed.
+    /// The effective value of `key`, parsed.
     pub(crate) fn read<T: FromValue>(&self, key: &str) -> Result<T, SettingError> {
         let definition = table::broker(key);
         T::from_text(key, definition, self.text(key))
     }
 }
 
-/// A Rust type that the value of a key can be read into.
+/// A Rust type that the value of a key can be parsed into.
 pub(crate) trait FromValue: Sized {
-    /// Takes a value that passed the key's rule.
+    /// Converts a value that has passed the key's rule.
     fn from_value(value: Value) -> Option<Self>;
 
-    /// What stands for Kafka's null.
+    /// The representation of Kafka's null, if the type has one.
     fn null() -> Option<Self> {
         None
     }
 
-    /// Reads `text` by the key's definition.
+    /// Parses `text` with the key's definition.
     fn from_text(
         key: &str,
         definition: Option<&Definition>,
         text: Option<&str>,
     ) -> Result<Self, SettingError> {
-        let missing = || SettingError::conflict(key, "null", "a value is needed");
+        let missing = || SettingError::conflict(key, "null", "a value is required");
         let Some(text) = text else {
             return Self::null().ok_or_else(missing);
         };

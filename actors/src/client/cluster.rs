@@ -1,4 +1,4 @@
-//! A client's connections to the brokers of a cluster, and what it knows of them.
+//! A client's broker connections and its cached cluster metadata.
 
 use std::cell::{Ref, RefCell};
 use std::rc::Rc;
@@ -16,14 +16,14 @@ use super::config::ClientConfig;
 use super::connection::Connection;
 use super::error::ClientError;
 
-/// Whom a request is for.
+/// The destination of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Route {
     /// Any broker.
     Any,
-    /// The broker that takes requests for the controller.
+    /// The broker that accepts requests for the controller.
     Controller,
-    /// This broker.
+    /// The broker with this id.
     Broker(BrokerId),
     /// The leader of this partition.
     Leader(TopicPartition),
@@ -31,20 +31,20 @@ pub enum Route {
     Coordinator(String),
 }
 
-/// Which of the connections to a broker a request takes: answers come in the order of requests, so
-/// one that is long in coming holds up what is behind it.
+/// Selects one of the connections to a broker. Responses arrive in request order, so a slow request
+/// would block the requests behind it on a shared connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Lane {
-    /// What is answered at once.
+    /// Requests that get an immediate response.
     #[default]
     Main,
-    /// Fetches: they wait for records.
+    /// Fetch requests, which wait for records.
     Fetch,
-    /// Joining a group: it waits for other members.
+    /// Requests to join a group, which wait for the other members.
     Group,
 }
 
-/// The connection to one address, if there is one, and when it may be tried again.
+/// The connection to one address, if any, and its reconnect backoff state.
 #[derive(Default)]
 struct Slot {
     connection: Option<Rc<Connection>>,
@@ -52,10 +52,10 @@ struct Slot {
     retry_at: Option<Instant>,
 }
 
-/// The slot of each host, port and lane.
+/// The connection slots, by host, port and lane.
 type Slots = HashMap<(String, u16, Lane), Rc<Mutex<Slot>>>;
 
-/// The cluster as one client sees it. Lives on one thread, shared by the tasks of one actor.
+/// One client's view of the cluster. Lives on one thread, shared by the tasks of one actor.
 pub(crate) struct Cluster {
     config: ClientConfig,
     metadata: RefCell<Metadata>,
@@ -81,13 +81,13 @@ impl Cluster {
         self.metadata.borrow()
     }
 
-    /// Takes over a leader that a response named; whether it was news.
+    /// Applies a leader hint from a response. Returns whether the metadata changed.
     pub(crate) fn hint(&self, hint: &LeaderHint) -> bool {
         self.metadata.borrow_mut().hint(hint)
     }
 
-    /// Asks, in the highest version up to `max` that both sides speak; `build` makes the request
-    /// for a version.
+    /// Sends a request in the highest version up to `max` that both sides support. `build` creates
+    /// the request for that version.
     pub(crate) async fn call<R: Request>(
         &self,
         route: &Route,
@@ -98,7 +98,7 @@ impl Cluster {
         self.call_on(Lane::Main, route, max, timeout, build).await
     }
 
-    /// [`call`](Self::call) on one of the lanes.
+    /// Like [`call`](Self::call), on the given lane.
     pub(crate) async fn call_on<R: Request>(
         &self,
         lane: Lane,
@@ -112,7 +112,7 @@ impl Cluster {
         connection.call(version, &build(version), timeout).await
     }
 
-    /// [`call`](Self::call) to whichever broker can be reached.
+    /// Like [`call`](Self::call), to any reachable broker.
     async fn call_any<R: Request>(
         &self,
         max: i16,
@@ -123,7 +123,7 @@ impl Cluster {
         connection.call(version, &build(version), self.config.request_timeout).await
     }
 
-    /// The connection that a route leads to.
+    /// Resolves a route and returns the connection to that broker.
     pub(crate) async fn connection(&self, route: &Route) -> Result<Rc<Connection>, ClientError> {
         self.connection_on(Lane::Main, route).await
     }
@@ -148,7 +148,7 @@ impl Cluster {
         self.connect(lane, &endpoint.ok_or(ClientError::NotKnown)?).await
     }
 
-    /// A broker that can be reached: known ones first, then the addresses to begin with.
+    /// Connects to any reachable broker: known brokers first, then the bootstrap servers.
     async fn any(&self) -> Result<Rc<Connection>, ClientError> {
         let mut places: Vec<Endpoint> =
             self.metadata().brokers().map(|(_, endpoint)| endpoint.clone()).collect();
@@ -174,7 +174,7 @@ impl Cluster {
     ) -> Result<Rc<Connection>, ClientError> {
         let place = (endpoint.host.clone(), endpoint.port, lane);
         let slot = Rc::clone(self.slots.borrow_mut().entry(place).or_default());
-        // whoever comes second waits for the connection that the first one makes
+        // Concurrent callers wait for the first caller's connection attempt.
         let mut slot = slot.lock().await;
         if let Some(connection) = slot.connection.as_ref().filter(|c| !c.is_closed()) {
             return Ok(Rc::clone(connection));
@@ -207,8 +207,8 @@ impl Cluster {
         Connection::make(&**transport, place, client_id, *request_timeout).await
     }
 
-    /// Asks about topics, or about all of them, and returns those that the brokers could not
-    /// describe, with the error codes.
+    /// Refreshes the metadata of the given topics, or of all topics. Returns the topics that the
+    /// broker could not describe, with their error codes.
     pub(crate) async fn refresh(
         &self,
         topics: Option<&[TopicName]>,
@@ -222,11 +222,11 @@ impl Cluster {
             named.collect::<Vec<_>>()
         });
         let build = |version: i16| {
-            // before version 1, no topics at all means every one
+            // In version 0, an empty list means all topics.
             let every = (version == 0).then(Vec::new);
             let wanted = wanted.clone().or(every);
             let request = MetadataRequest::default().with_topics(wanted);
-            // earlier versions have no say in it
+            // Earlier versions lack this field.
             if version >= 4 { request.with_allow_auto_topic_creation(create) } else { request }
         };
         let answer = self.call_any(12, build).await?;
@@ -248,7 +248,7 @@ impl Cluster {
         self.metadata().leader(partition).ok_or(ClientError::NotKnown)
     }
 
-    /// The broker that coordinates a group.
+    /// Finds the coordinator of a group.
     pub(crate) async fn coordinator(&self, group: &str) -> Result<BrokerId, ClientError> {
         let known = self.coordinators.borrow().get(group).copied();
         if let Some(known) = known.filter(|broker| self.metadata().endpoint(*broker).is_some()) {
@@ -273,15 +273,15 @@ impl Cluster {
         Ok(broker)
     }
 
-    /// Whether a call that has failed may succeed a little later. Where no broker was ever met the
-    /// addresses may be wrong for good, and whoever asks should know.
+    /// Whether a failed call is worth retrying. A connect error is not retried if no broker is
+    /// known yet: the bootstrap addresses may be wrong, and the caller should be told.
     pub(crate) fn may_pass(&self, error: &ClientError) -> bool {
         let met_nobody = || self.metadata().brokers().next().is_none();
         let is_refused = matches!(error, ClientError::Connect { .. });
         error.is_retriable() && !(is_refused && met_nobody())
     }
 
-    /// Forgets what a route went by, because it led to the wrong broker.
+    /// Invalidates the cached leader or coordinator of a route that led to the wrong broker.
     pub(crate) fn forget(&self, route: &Route) {
         match route {
             Route::Leader(partition) => self.metadata.borrow_mut().forget(&partition.topic),

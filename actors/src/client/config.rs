@@ -1,4 +1,4 @@
-//! What every kind of client can be told.
+//! Configuration shared by all kinds of client.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,32 +11,32 @@ use super::transport::{Tcp, Transport};
 /// The settings that producers, consumers and admin clients share, with Kafka's defaults.
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// Where to begin: one or more `host:port` (`bootstrap.servers`).
+    /// The bootstrap servers: one or more `host:port` (`bootstrap.servers`).
     pub bootstrap: Vec<String>,
-    /// What the client calls itself (`client.id`).
+    /// The client id sent with each request (`client.id`).
     pub client_id: String,
-    /// How long an answer may take (`request.timeout.ms`).
+    /// How long to wait for a response (`request.timeout.ms`).
     pub request_timeout: Duration,
-    /// How long a connection may take to be made (`socket.connection.setup.timeout.ms`).
+    /// The timeout for establishing a connection (`socket.connection.setup.timeout.ms`).
     pub connect_timeout: Duration,
-    /// The first wait before a broker is tried again (`reconnect.backoff.ms`).
+    /// The initial backoff before reconnecting to a broker (`reconnect.backoff.ms`).
     pub reconnect_backoff: Duration,
-    /// The longest such wait (`reconnect.backoff.max.ms`).
+    /// The maximum reconnect backoff (`reconnect.backoff.max.ms`).
     pub reconnect_backoff_max: Duration,
-    /// The wait before a request is sent again (`retry.backoff.ms`).
+    /// The backoff before a request is retried (`retry.backoff.ms`).
     pub retry_backoff: Duration,
-    /// How old metadata may become (`metadata.max.age.ms`).
+    /// The age at which metadata is refreshed (`metadata.max.age.ms`).
     pub metadata_max_age: Duration,
-    /// Whether asking for a topic may create it (`allow.auto.create.topics`).
+    /// Whether a metadata request may create a missing topic (`allow.auto.create.topics`).
     pub auto_create_topics: bool,
-    /// How long a call goes on being tried (`default.api.timeout.ms`).
+    /// The total time allowed for a call, including retries (`default.api.timeout.ms`).
     pub api_timeout: Duration,
-    /// How connections are made.
+    /// The transport that opens connections.
     pub transport: Arc<dyn Transport>,
 }
 
 impl ClientConfig {
-    /// The defaults, beginning at these addresses: `host:port`, separated by commas.
+    /// Returns the defaults with these bootstrap servers: a comma-separated list of `host:port`.
     #[must_use]
     pub fn new(bootstrap: &str) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl ClientConfig {
         }
     }
 
-    /// The addresses that can be read: `host:port`, an IPv6 host in brackets.
+    /// The bootstrap addresses that parse as `host:port`. An IPv6 host is written in brackets.
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = Endpoint> {
         self.bootstrap.iter().filter_map(|address| {
             let (host, port) = address.rsplit_once(':')?;

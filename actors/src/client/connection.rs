@@ -1,8 +1,8 @@
-//! One connection to one broker: requests go out, answers come back in the same order.
+//! A connection to one broker. Responses arrive in request order.
 //!
-//! A task reads and a task writes; whoever asks waits on a slot of its own, so an asker that goes
-//! away disturbs nobody. The connection ends with its handle, and with the first answer that does
-//! not come in time: everything behind it would wait for the same broker.
+//! One task reads and one task writes. Each caller waits on its own oneshot channel, so cancelling
+//! a call does not affect the others. The connection closes when its handle is dropped, or on the
+//! first request timeout, because all later requests would wait for the same broker.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -23,12 +23,12 @@ use super::error::ClientError;
 use super::transport::{ByteStream, Transport};
 use crate::runtime::heard_within;
 
-/// Frames that wait for the socket; whoever has more to say waits.
+/// The capacity of the write queue, in frames. Callers wait while it is full.
 const WRITE_QUEUE: usize = 64;
-/// The largest answer that is read: Kafka's own clients ask for 50 MiB at most.
+/// The maximum response size. Kafka's own clients request at most 50 MiB.
 const LARGEST_ANSWER: u64 = 256 << 20;
 
-/// Who waits for which answer.
+/// The in-flight requests: each correlation id with the channel for its response.
 #[derive(Default)]
 struct Pending {
     waiting: VecDeque<(i32, oneshot::Sender<Bytes>)>,
@@ -36,7 +36,7 @@ struct Pending {
     ended: Rc<Notify>,
 }
 
-/// A frame for the socket, and who waits until the socket has it.
+/// A frame to write, with an optional channel that is notified once it is written.
 struct Outgoing {
     frame: Bytes,
     written: Option<oneshot::Sender<()>>,
@@ -44,7 +44,7 @@ struct Outgoing {
 
 type Versions = BTreeMap<i16, (i16, i16)>;
 
-/// A connection that has agreed on versions.
+/// A connection that has negotiated its API versions.
 pub(crate) struct Connection {
     client_id: StrBytes,
     frames: mpsc::Sender<Outgoing>,
@@ -64,13 +64,13 @@ impl Drop for Connection {
 fn close(pending: &RefCell<Pending>) {
     let mut pending = pending.borrow_mut();
     pending.closed = true;
-    // each asker sees that its slot is gone
+    // Dropping the senders wakes every waiting caller.
     pending.waiting.clear();
     pending.ended.notify_waiters();
 }
 
 impl Connection {
-    /// Connects to a listener and asks the broker there for its versions.
+    /// Connects to a listener and negotiates API versions with the broker.
     pub(crate) async fn make(
         transport: &dyn Transport,
         (host, port): (&str, u16),
@@ -85,7 +85,7 @@ impl Connection {
         Self::open(stream, client_id, timeout).await
     }
 
-    /// Takes a stream and asks the broker for its versions (KIP-511).
+    /// Negotiates API versions over an open stream (KIP-511).
     pub(crate) async fn open(
         stream: Box<dyn ByteStream>,
         client_id: &str,
@@ -113,7 +113,7 @@ impl Connection {
             .with_client_software_name(StrBytes::from_static_str("ottla"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         let mut body = self.ask(3, &request, timeout).await?;
-        // a broker that does not know the version answers in version 0
+        // A broker that does not support the request version responds in version 0.
         let refused = body.clone().try_get_i16().ok();
         let answer = if refused == Some(ResponseError::UnsupportedVersion.code()) {
             let mut body = self.ask(0, &ApiVersionsRequest::default(), timeout).await?;
@@ -126,12 +126,12 @@ impl Connection {
         Ok(keys.map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
     }
 
-    /// Whether no more answers will come.
+    /// Whether the connection is closed.
     pub(crate) fn is_closed(&self) -> bool {
         self.pending.borrow().closed
     }
 
-    /// Returns when no more answers will come.
+    /// Waits until the connection is closed.
     pub(crate) async fn ended(&self) {
         let ended = Rc::clone(&self.pending.borrow().ended);
         let mut ended = std::pin::pin!(ended.notified());
@@ -141,13 +141,13 @@ impl Connection {
         }
     }
 
-    /// The highest version of a request, up to `max`, that both sides speak.
+    /// The highest version of a request, up to `max`, that both sides support.
     pub(crate) fn version<R: Request>(&self, max: i16) -> Result<i16, ClientError> {
         self.version_within::<R>(R::VERSIONS.min, R::VERSIONS.max.min(max))
     }
 
-    /// The highest version of a request, from `first` to `last`, that the broker speaks too. One
-    /// above those that have a form of their own here has the form of the last that has.
+    /// The highest version of a request in `first..=last` that the broker supports. A version newer
+    /// than the codec's latest is encoded with the latest schema.
     pub(crate) fn version_within<R: Request>(
         &self,
         first: i16,
@@ -160,7 +160,7 @@ impl Connection {
         }
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a request and waits for the response.
     pub(crate) async fn call<R: Request>(
         &self,
         version: i16,
@@ -171,7 +171,7 @@ impl Connection {
         Ok(decode_response::<R>(&mut body, form::<R>(version))?)
     }
 
-    /// Sends a request that has no answer (acks=0); returns when the socket has it.
+    /// Sends a request that gets no response (acks=0). Returns once it is written to the socket.
     pub(crate) async fn send<R: Request>(
         &self,
         version: i16,
@@ -184,7 +184,7 @@ impl Connection {
         done.await.map_err(|_| ClientError::Disconnected)
     }
 
-    /// The body of the answer.
+    /// Sends a request and returns the undecoded response body.
     async fn ask<R: Request>(
         &self,
         version: i16,
@@ -192,7 +192,8 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Bytes, ClientError> {
         let asked = async {
-            // room first: from here on the order of frames and slots is the same
+            // Reserve queue capacity first, so that frames and waiters are enqueued in the same
+            // order.
             let room = self.frames.reserve().await.map_err(|_| ClientError::Disconnected)?;
             let frame = self.frame(version, request)?;
             let (sender, answer) = oneshot::channel();
@@ -215,7 +216,7 @@ impl Connection {
         Ok(body)
     }
 
-    /// Length, header and body, under the next correlation id.
+    /// Encodes the length, header and body of a request with the next correlation id.
     fn frame<R: Request>(&self, version: i16, request: &R) -> Result<Bytes, ClientError> {
         let failed = ClientError::Wire(WireError::Body { version });
         self.correlation.set(self.correlation.get().wrapping_add(1) & i32::MAX);
@@ -238,12 +239,12 @@ impl Connection {
     }
 }
 
-/// The version whose form a version of a request and its answer have.
+/// The schema version used to encode and decode the given API version.
 fn form<R: Request>(version: i16) -> i16 {
     version.min(R::VERSIONS.max)
 }
 
-/// Header 1 of a response ends with tagged fields, none of which mean anything.
+/// Skips the tagged fields that end version 1 of the response header. None are defined.
 fn skip_header(body: &mut Bytes, version: i16) -> Result<(), ClientError> {
     let tags = if version >= 1 { body.try_get_u8().ok() } else { Some(0) };
     if tags == Some(0) { Ok(()) } else { Err(ClientError::Wire(WireError::Header)) }
@@ -253,7 +254,7 @@ async fn read(mut reader: ReadHalf<Box<dyn ByteStream>>, pending: Rc<RefCell<Pen
     while let Some((correlation, body)) = read_frame(&mut reader).await {
         let waiting = pending.borrow_mut().waiting.pop_front();
         match waiting {
-            // an asker that went away leaves its slot behind
+            // The send fails harmlessly if the caller was cancelled.
             Some((asked, slot)) if asked == correlation => drop(slot.send(body)),
             _ => break,
         }
@@ -266,7 +267,7 @@ async fn read_frame(reader: &mut ReadHalf<Box<dyn ByteStream>>) -> Option<(i32, 
     if !(4..=LARGEST_ANSWER).contains(&length) {
         return None;
     }
-    // grows as it is filled: a length alone reserves little
+    // The buffer grows as data arrives, so a large length prefix alone allocates little.
     let mut frame = Vec::with_capacity(usize::try_from(length.min(1 << 20)).ok()?);
     let read = reader.take(length).read_to_end(&mut frame).await.ok()?;
     let mut frame = Bytes::from(frame);
@@ -283,7 +284,7 @@ async fn write(
         if writer.write_all(&frame).await.is_err() {
             break;
         }
-        // whoever waited may have gone away
+        // The caller may have been cancelled.
         if let Some(written) = written {
             _ = written.send(());
         }

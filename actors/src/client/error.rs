@@ -1,4 +1,4 @@
-//! Why a request has no answer.
+//! Errors of client requests.
 
 use std::fmt;
 use std::io;
@@ -9,45 +9,45 @@ use ottla_core::wire::{WireError, reason};
 /// Why a client's request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientError {
-    /// No connection could be made.
+    /// The connection could not be established.
     Connect {
-        /// `host:port`.
+        /// The broker address, as `host:port`.
         address: String,
-        /// What the system said; `NotFound` if nobody knows the host's name.
+        /// The I/O error kind; `NotFound` if the host name cannot be resolved.
         kind: io::ErrorKind,
     },
-    /// No address to begin with is usable (`bootstrap.servers`).
+    /// `bootstrap.servers` contains no usable address.
     NoAddress,
-    /// A broker, leader or coordinator that is not known at present.
+    /// The broker, leader or coordinator is currently unknown.
     NotKnown,
-    /// The connection ended before the answer came.
+    /// The connection closed before the response arrived.
     Disconnected,
-    /// No answer within `request.timeout.ms`; the connection is given up.
+    /// No response arrived within `request.timeout.ms`; the connection is closed.
     TimedOut,
     /// The broker and this client have no version of the request in common.
     Unsupported {
         /// The request's API key.
         key: i16,
-        /// The first and the last version that would do.
+        /// The lowest and highest version that the client can use.
         wanted: (i16, i16),
-        /// Those that the broker speaks; none if it does not know the request.
+        /// The versions that the broker supports; `None` if it does not support the API.
         offered: Option<(i16, i16)>,
     },
-    /// The broker sent something that is not Kafka's protocol, or could not be written in it.
+    /// The response could not be decoded, or the request could not be encoded.
     Wire(WireError),
-    /// The broker answered with an error.
+    /// The broker responded with an error code.
     Refused(ResponseError),
     /// The client was closed, or its actor died.
     Closed,
 }
 
 impl ClientError {
-    /// The error that a response's code stands for, if it stands for one.
+    /// Converts a response's error code to a `Result`.
     pub(crate) fn check(code: i16) -> Result<(), Self> {
         ResponseError::try_from_code(code).map_or(Ok(()), |error| Err(Self::Refused(error)))
     }
 
-    /// Whether the same request may succeed when it is tried again.
+    /// Whether a retry of the same request may succeed.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
@@ -62,17 +62,17 @@ impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Connect { address, kind: io::ErrorKind::NotFound } => {
-                write!(f, "cannot connect to {address}: host is not known")
+                write!(f, "cannot connect to {address}: cannot resolve host")
             }
             Self::Connect { address, kind } => write!(f, "cannot connect to {address}: {kind}"),
-            Self::NoAddress => f.write_str("bootstrap.servers names no usable host:port"),
-            Self::NotKnown => f.write_str("broker is not known at present"),
-            Self::Disconnected => f.write_str("connection ended before the answer came"),
-            Self::TimedOut => f.write_str("no answer within the time limit"),
+            Self::NoAddress => f.write_str("bootstrap.servers contains no usable host:port"),
+            Self::NotKnown => f.write_str("broker is currently unknown"),
+            Self::Disconnected => f.write_str("disconnected before the response arrived"),
+            Self::TimedOut => f.write_str("request timed out"),
             Self::Unsupported { key, .. } => {
-                write!(f, "broker has no version of request {key} that this client speaks")
+                write!(f, "broker and client support no common version of API key {key}")
             }
-            Self::Wire(error) => write!(f, "broker does not keep to the protocol: {error}"),
+            Self::Wire(error) => write!(f, "protocol error: {error}"),
             Self::Refused(error) => f.write_str(&reason(*error)),
             Self::Closed => f.write_str("client is closed"),
         }

@@ -1,10 +1,10 @@
 //! The native client: producers, consumers and admin clients as actors, with plain async handles.
 //!
-//! It is a Kafka client, not only Ottla's: it agrees on versions with whatever broker it finds. A
-//! handle is started inside an actix system, or any tokio `LocalSet`; its actor and connections
-//! live on that thread, and the handle may be used from any. Nothing blocks when a handle is
-//! dropped: what a producer was given still goes out while that thread runs, but nobody waits for
-//! it, so call [`Producer::close`].
+//! This is a general Kafka client: it negotiates API versions with any broker, not only with Ottla.
+//! Start a handle inside an actix system or a tokio `LocalSet`. Its actor and connections live on
+//! that thread, and the handle may be used from any thread. Dropping a handle never blocks: a
+//! producer keeps sending its buffered records while that thread runs, but nothing waits for them,
+//! so call [`Producer::close`].
 //!
 //! ```text
 //! Producer ─► inbox ─► ProducerActor ─► Accumulator (ottla_core::client) ─► Cluster ─► Connection

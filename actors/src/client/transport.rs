@@ -1,5 +1,4 @@
-//! How bytes reach a broker: a seam, so that a client can talk to a broker in its process, or to
-//! a simulated one.
+//! The transport abstraction, which lets a client connect to an in-process or simulated broker.
 
 use std::io;
 
@@ -7,12 +6,12 @@ use futures_util::future::LocalBoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// A connection's bytes, in both directions.
+/// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> ByteStream for T {}
 
-/// Makes connections.
+/// Opens connections to brokers.
 pub trait Transport: Send + Sync {
     /// Connects to a broker's listener.
     fn connect<'a>(
@@ -34,7 +33,7 @@ impl Transport for Tcp {
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
             let found = tokio::net::lookup_host((host, port)).await;
-            // the kind that the resolver gives has no name
+            // The resolver's own error kind is uncategorized, so map it to `NotFound`.
             let found = found.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?;
             let stream = TcpStream::connect(&*found.collect::<Vec<_>>()).await?;
             stream.set_nodelay(true)?;

@@ -1,9 +1,9 @@
 //! Settings from the environment: `KAFKA_*` as Kafka's container image maps them, `CLUSTER_ID`, and
 //! `OTTLA_*` over both.
 //!
-//! Others write variables with these names too: Kubernetes and Docker describe a service called
-//! `kafka` that way, and programs beside the broker keep their client settings there. What is not
-//! plainly meant for the broker gets a notice and never stops the start.
+//! Other software sets variables with these names too: Kubernetes and Docker do for a service
+//! called `kafka`, and sidecar programs for their client settings. A variable that is not clearly
+//! meant for the broker causes a notice and never fails startup.
 
 use crate::definition::Standing;
 use crate::settings::definition_of;
@@ -33,16 +33,16 @@ const NOT_SETTINGS: [&str; 19] = [
     "KAFKA_GROUP",
 ];
 
-/// What the environment says.
+/// The settings found in the environment.
 #[derive(Debug, Default)]
 pub(super) struct Environment {
-    /// Keys and values, those that win last.
+    /// Keys and values, in rising precedence.
     pub(super) settings: Vec<(String, String)>,
-    /// About variables that look like settings and are none.
+    /// Notices about variables that look like settings but are not.
     pub(super) notices: Vec<Notice>,
 }
 
-/// Reads these variables.
+/// Extracts the settings from these variables.
 pub(super) fn read(variables: &[(String, String)]) -> Environment {
     let mut sorted: Vec<_> = variables.iter().filter(|(_, value)| !value.is_empty()).collect();
     sorted.sort();
@@ -69,15 +69,15 @@ pub(super) fn read(variables: &[(String, String)]) -> Environment {
         let names: Vec<&str> = services.iter().map(|(name, _)| name.as_str()).collect();
         environment.notices.push(Notice::Noted {
             key: names.join(", "),
-            said: "written by Kubernetes or Docker to describe a service of that name; no effect.",
+            said: "a service variable set by Kubernetes or Docker; no effect.",
         });
     }
     environment
 }
 
 impl Environment {
-    /// Takes a setting, unless the broker would not act on it as it is and it has a value that the
-    /// key cannot have: then it was meant for another program.
+    /// Accepts a setting, unless Ottla does not directly act on the key and the value is invalid
+    /// for it. Such a variable is assumed to belong to another program.
     fn take(&mut self, variable: &str, key: String, value: &str) {
         let definition = definition_of(&key).map(|(_, definition)| definition);
         let foreign = definition.is_some_and(|definition| {
@@ -86,7 +86,7 @@ impl Environment {
         if foreign {
             self.notices.push(Notice::Noted {
                 key: format!("{key} ({variable} in the environment)"),
-                said: "its value is none for this key; taken as meant for another program.",
+                said: "invalid value for this key; ignored, as it seems meant for another program.",
             });
         } else {
             self.settings.push((key, value.to_owned()));
@@ -94,8 +94,8 @@ impl Environment {
     }
 }
 
-/// Whether this is one of the variables that Kubernetes gives a container for each service beside
-/// it (`KAFKA_SERVICE_HOST`, `KAFKA_PORT_9092_TCP_ADDR`), or Docker for a linked container.
+/// Whether Kubernetes sets this variable to describe a service (`KAFKA_SERVICE_HOST`,
+/// `KAFKA_PORT_9092_TCP_ADDR`), or Docker to describe a linked container.
 fn describes_a_service(name: &str, value: &str) -> bool {
     if !name.starts_with("KAFKA") && !name.starts_with("OTTLA") {
         return false;
@@ -120,7 +120,7 @@ fn property_name(rest: &str) -> String {
     rest.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }
 
-/// `OTTLA_X` is `ottla.x` where there is such a key, else Kafka's `x`.
+/// Maps `OTTLA_X` to `ottla.x`, unless only Kafka's key `x` exists.
 fn own_name(rest: &str) -> String {
     let name = property_name(rest);
     let own = format!("ottla.{name}");

@@ -1,13 +1,13 @@
-//! Keys of older releases that still say something Ottla can act on.
+//! Translates keys of older Kafka releases that Ottla can still act on.
 
 use super::notice::Notice;
 use crate::values::Values;
 
-/// Turns what older keys say into today's keys, unless those are given too.
+/// Translates legacy keys to current ones, unless those are set too.
 pub(super) fn translate(values: &mut Values, notices: &mut Vec<Notice>) {
     address(values, "listeners", "host.name", "port", notices);
     address(values, "advertised.listeners", "advertised.host.name", "advertised.port", notices);
-    // KIP-937 split it in two
+    // KIP-937 split this key in two.
     let old = "log.message.timestamp.difference.max.ms";
     let new = ["log.message.timestamp.before.max.ms", "log.message.timestamp.after.max.ms"];
     let Some(text) = values.given(old).map(|(text, _)| text.to_owned()) else { return };
@@ -17,7 +17,7 @@ pub(super) fn translate(values: &mut Values, notices: &mut Vec<Notice>) {
     notices.push(Notice::Replaced { keys: vec![old.into()], by: new.join(" and "), value: text });
 }
 
-/// `host.name` and `port` became one address (removed in 3.0).
+/// Combines a legacy host key and port key (removed in 3.0) into one listener address.
 fn address(values: &mut Values, new: &str, host: &str, port: &str, notices: &mut Vec<Notice>) {
     let is_given = |key: &&str| values.given(key).is_some();
     let keys: Vec<String> = [host, port].into_iter().filter(is_given).map(str::to_owned).collect();
@@ -28,7 +28,7 @@ fn address(values: &mut Values, new: &str, host: &str, port: &str, notices: &mut
         notices.push(Notice::Overruled { keys, by: new.to_owned() });
         return;
     }
-    // advertised.* fall back on their plain relatives, as they used to
+    // The advertised keys fall back on `host.name` and `port`, as in old Kafka releases.
     let host = [host, "host.name"].into_iter().find(is_given);
     let port = [port, "port"].into_iter().find(is_given);
     let text = |key: Option<&str>| key.and_then(|key| values.text(key)).map(str::trim);

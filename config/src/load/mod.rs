@@ -1,4 +1,4 @@
-//! Loading at the start: property file, then environment, then `--override`; later wins.
+//! Loads the settings at startup. In rising precedence: property file, environment, `--override`.
 
 mod environment;
 mod legacy;
@@ -20,38 +20,38 @@ pub use notice::{Notice, closest};
 pub struct Sources {
     /// The property file, if one is given.
     pub file: Option<PathBuf>,
-    /// The variables of the environment, in any order.
+    /// The environment variables, in any order.
     pub environment: Vec<(String, String)>,
-    /// The `key=value` of each `--override`, in their order.
+    /// The `key=value` of each `--override`, in command line order.
     pub overrides: Vec<String>,
 }
 
-/// Settings ready to start with, and what must be said about them.
+/// Validated settings, with the notices to log about them.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// What is in force.
+    /// The effective settings.
     pub settings: Settings,
-    /// One line for each key that is not acted on.
+    /// One notice for each key that Ottla does not act on.
     pub notices: Vec<Notice>,
 }
 
-/// Why the settings cannot be used, and which layer is at fault.
+/// An invalid configuration, and where the invalid value was set.
 #[derive(Debug)]
 pub struct LoadError {
-    /// What is wrong.
+    /// The first error.
     pub error: SettingError,
-    /// Where it was given, in words.
+    /// A human-readable description of where the value was set.
     pub place: Option<String>,
-    /// What else is to be said.
+    /// Further errors and notices.
     pub beside: Box<Beside>,
 }
 
-/// What is to be said beside the first setting that cannot be used.
+/// The errors and notices that accompany the first invalid setting.
 #[derive(Debug, Default)]
 pub struct Beside {
-    /// Other settings that cannot be used either.
+    /// Other invalid settings.
     pub more: Vec<LoadError>,
-    /// What must be said about other keys.
+    /// Notices about other keys.
     pub notices: Vec<Notice>,
 }
 
@@ -89,10 +89,10 @@ impl From<SettingError> for LoadError {
 }
 
 impl Settings {
-    /// Reads all layers and checks them.
+    /// Reads and validates all layers.
     ///
     /// # Errors
-    /// [`LoadError`] for the first setting that cannot be used, with all others.
+    /// [`LoadError`] for the first invalid setting, with all others attached.
     pub fn load(sources: &Sources) -> Result<Loaded, LoadError> {
         let file = match &sources.file {
             Some(path) => Source::new(Layer::File, Some(path), known_pairs(path)?),
@@ -122,7 +122,7 @@ impl Settings {
                         more.push(other);
                     }
                 }
-                // what does not go together shows when each is right by itself
+                // Conflicts between keys only show once the invalid values are removed.
                 let wrong: Vec<&str> =
                     more.iter().chain([&error]).filter_map(SettingError::key).collect();
                 let hidden = Settings::of(at_fault.clone().without(&wrong)).err();
@@ -135,8 +135,8 @@ impl Settings {
     }
 }
 
-/// What a property file says. One in which nothing is known is no such file, or was saved in an
-/// encoding that nobody can tell: a broker that began with defaults would put data elsewhere.
+/// Reads a property file, and rejects one without any recognizable key. Such a file has the wrong
+/// format or encoding, and a broker that started on defaults would put its data elsewhere.
 fn known_pairs(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
     let pairs = read_settings(path)?;
     let is_known = |key: &str| {
@@ -151,8 +151,8 @@ fn known_pairs(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
     }
     let first = pairs.first().map(|(key, _)| key.escape_debug().take(40).collect::<String>());
     let reason = format!(
-        "no line of it sets anything that a broker knows (the first key is {:?}): is it a file of \
-         lines key=value, saved in UTF-8?",
+        "it contains no known broker setting (the first key is {:?}): check that it has \
+         key=value lines and is saved as UTF-8",
         first.unwrap_or_default()
     );
     Err(SettingError::Syntax { path: path.to_owned(), reason })

@@ -1,4 +1,4 @@
-//! What is said about keys that Ottla does not act on: one line each.
+//! Startup notices about keys that Ottla does not act on.
 
 use std::fmt;
 
@@ -10,51 +10,51 @@ use crate::table::{
 };
 use crate::values::{Layer, Values};
 
-/// One line about a setting, for the log.
+/// A one-line notice about a setting, for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// No release of Kafka's has this key, nor has Ottla.
+    /// The key is unknown to Ottla and to every Kafka release.
     Unknown {
         /// The key.
         key: String,
-        /// Where it was given.
+        /// The layer that set the key.
         layer: Layer,
-        /// A key that looks like it.
+        /// A similar key to suggest.
         like: Option<&'static str>,
     },
     /// Ottla knows the key and does not act on it.
     Noted {
         /// The key.
         key: String,
-        /// What happens instead.
+        /// The explanation of why the key has no effect.
         said: &'static str,
     },
-    /// Only older releases have the key.
+    /// The key exists only in older Kafka releases.
     Old {
         /// The key.
         key: String,
-        /// What happens instead.
+        /// The explanation of why the key has no effect.
         said: &'static str,
     },
-    /// Keys about ZooKeeper, all together.
+    /// All ZooKeeper keys, in one notice.
     ZooKeeper {
         /// The keys.
         keys: Vec<String>,
     },
-    /// Keys of older releases were read as a key of today.
+    /// Legacy keys were translated to a current key.
     Replaced {
-        /// The older keys.
+        /// The legacy keys.
         keys: Vec<String>,
-        /// The key of today.
+        /// The current key.
         by: String,
-        /// What it is set to.
+        /// The value given to the current key.
         value: String,
     },
-    /// Keys of older releases give way to a key of today that is set too.
+    /// Legacy keys are ignored because the current key is set too.
     Overruled {
-        /// The older keys.
+        /// The legacy keys.
         keys: Vec<String>,
-        /// The key of today.
+        /// The current key.
         by: String,
     },
     /// A KRaft controller listener is not opened.
@@ -65,13 +65,14 @@ pub enum Notice {
 }
 
 impl Notice {
-    /// The key, if it only does nothing because Ottla does without it: files written for Kafka have
-    /// many of those, and nobody misses anything.
+    /// Returns the key if it has no effect only because Ottla does not need it. Files written for
+    /// Kafka have many such keys, and ignoring them loses nothing.
     #[must_use]
     pub fn not_needed(&self) -> Option<&str> {
         match self {
             Self::Noted { key, said } => {
-                // a class may have guarded something; who uses transactions is told by an error
+                // A Java class may have enforced a policy. Users of transactions get an error
+                // anyway.
                 let missed = said.contains("yet") || *said == NO_JAVA;
                 let missed = missed && *said != NO_TRANSACTIONS;
                 (!missed).then_some(key)
@@ -84,14 +85,14 @@ impl Notice {
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // A container image that many have used made topics of it.
+            // A popular container image creates topics from this variable.
             Self::Unknown { key, layer: Layer::Environment, .. } if key == "create.topics" => f
                 .write_str(
                     "KAFKA_CREATE_TOPICS has no effect; create topics with ottla topics --create",
                 ),
             Self::Unknown { key, layer, like } => {
                 let place = layer.name();
-                write!(f, "setting {key} ({place}): there is no such key, it has no effect")?;
+                write!(f, "setting {key} ({place}): unknown key, it has no effect")?;
                 match like {
                     Some(like) => write!(f, "; did you mean {like}?"),
                     None => Ok(()),
@@ -103,8 +104,8 @@ impl fmt::Display for Notice {
             }
             Self::ZooKeeper { keys } => write!(
                 f,
-                "ZooKeeper settings ({}): Ottla keeps the cluster's metadata itself and connects \
-                 to no ZooKeeper; they have no effect",
+                "ZooKeeper settings ({}): Ottla stores the cluster metadata itself and does not \
+                 use ZooKeeper; they have no effect",
                 keys.join(", ")
             ),
             Self::Replaced { keys, by, value } => write!(
@@ -126,7 +127,8 @@ impl fmt::Display for Notice {
     }
 }
 
-/// One line for each given key that Ottla does not act on, and one for all of ZooKeeper's.
+/// Adds a notice for each configured key that Ottla does not act on, and one for all ZooKeeper
+/// keys.
 pub(super) fn about_keys(values: &Values, notices: &mut Vec<Notice>) {
     let mut zookeeper = Vec::new();
     for (key, given) in values.fixed() {
@@ -149,7 +151,7 @@ pub(super) fn about_keys(values: &Values, notices: &mut Vec<Notice>) {
     }
 }
 
-/// What is said about listeners once they are known.
+/// Updates the notices once the listeners and the quorum are resolved.
 pub(super) fn about_listeners(settings: &Settings, notices: &mut Vec<Notice>) {
     if settings.quorum.is_some() {
         let acted_on =
@@ -164,7 +166,7 @@ pub(super) fn about_listeners(settings: &Settings, notices: &mut Vec<Notice>) {
     }
 }
 
-/// The key that `key` was probably meant to be: a topic key's broker name, or a slip of the pen.
+/// The key that was probably intended: the broker key for a topic key, or the fix for a typo.
 pub(super) fn meant(key: &str) -> Option<&'static str> {
     if let Some(definition) = table::lookup(Scope::Topic, key) {
         return definition.synonyms.first().map(|synonym| synonym.name);
@@ -175,15 +177,15 @@ pub(super) fn meant(key: &str) -> Option<&'static str> {
     closest(key, known.map(|definition| definition.name))
 }
 
-/// Which of `names` a word was probably meant to be: one that differs by two letters at most.
+/// Finds the name that `word` is probably a typo of, within an edit distance of two.
 #[must_use]
 pub fn closest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let near = names.into_iter().map(|name| (distance(word, name), name)).min()?;
-    // a short word is close to all others
+    // A very short word is close to everything, so it gets no suggestion.
     (near.0 <= 2 && near.0 * 2 < word.chars().count()).then_some(near.1)
 }
 
-/// How many letters must be added, dropped or changed (Levenshtein).
+/// The Levenshtein distance, or `usize::MAX` if the lengths differ by more than two.
 fn distance(a: &str, b: &str) -> usize {
     if a.len().abs_diff(b.len()) > 2 {
         return usize::MAX;

@@ -1,4 +1,4 @@
-//! Settings made of several keys, and the checks across keys that Kafka makes at the start.
+//! Settings derived from several keys, and the cross-key validation that Kafka does at startup.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -75,13 +75,16 @@ impl Derived {
         at_least(values, "log.roll.jitter.ms", self.log_roll_jitter_ms, 0)?;
         let per_ip: i32 = values.read("max.connections.per.ip")?;
         if per_ip == 0 && self.max_connections_per_ip_overrides.is_empty() {
-            let reason = "nobody could connect; max.connections.per.ip.overrides names exceptions";
+            let reason =
+                "no client could connect; add exceptions to max.connections.per.ip.overrides";
             return Err(SettingError::conflict("max.connections.per.ip", "0", reason));
         }
         let queued: i64 = values.read("queued.max.request.bytes")?;
         let largest: i32 = values.read("socket.request.max.bytes")?;
         if queued > 0 && queued < i64::from(largest) {
-            let reason = format!("one request may take {largest} (socket.request.max.bytes)");
+            let reason = format!(
+                "it is less than the maximum request size, {largest} (socket.request.max.bytes)"
+            );
             return Err(SettingError::conflict(
                 "queued.max.request.bytes",
                 queued.to_string(),
@@ -117,7 +120,7 @@ fn node_id(values: &Values) -> Result<i32, SettingError> {
         (Some(_), Some(_)) if broker >= 0 && node != broker => Err(SettingError::conflict(
             "node.id",
             node.to_string(),
-            format!("broker.id says {broker}; one of the two is enough"),
+            format!("conflicts with broker.id={broker}; set only one of them"),
         )),
         (None, Some(_)) if broker >= 0 => Ok(broker),
         _ => Ok(node),
@@ -132,7 +135,7 @@ fn log_dirs(values: &Values) -> Result<Vec<PathBuf>, SettingError> {
     Ok(dirs.into_iter().map(PathBuf::from).collect())
 }
 
-/// The most exact of the keys that are given, in milliseconds.
+/// The value of the finest-grained key that is set, in milliseconds.
 fn milliseconds(
     values: &Values,
     exact: &str,
@@ -155,7 +158,7 @@ fn retention_ms(values: &Values) -> Result<i64, SettingError> {
     if ms == 0 {
         let keys = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"];
         let key = keys.into_iter().find(|key| values.given(key).is_some()).unwrap_or(keys[0]);
-        let reason = "records would not be kept at all; -1 keeps them for ever";
+        let reason = "records would not be retained at all; -1 retains them forever";
         return Err(SettingError::conflict(key, "0", reason));
     }
     Ok(if ms < 0 { -1 } else { ms })
@@ -177,7 +180,7 @@ fn per_ip_overrides(values: &Values) -> Result<BTreeMap<String, i32>, SettingErr
             limit.trim().parse::<i32>().ok().map(|limit| (address.trim().to_owned(), limit))
         });
         let Some((address, limit)) = limit else {
-            let allowed = "pairs of address and number of connections, address:number";
+            let allowed = "address:count pairs separated by commas";
             return Err(SettingError::invalid(key, &text, allowed));
         };
         overrides.insert(address, limit);
@@ -192,7 +195,7 @@ fn metrics_listener(values: &Values) -> Result<Option<Listener>, SettingError> {
         return Ok(None);
     }
     let (host, port) = listener::parse_address(&text).ok_or_else(|| {
-        SettingError::invalid(key, &text, "host:port, or :port for every address")
+        SettingError::invalid(key, &text, "host:port, or :port for all interfaces")
     })?;
     Ok(Some(Listener {
         name: "METRICS".to_owned(),
@@ -204,7 +207,7 @@ fn metrics_listener(values: &Values) -> Result<Option<Listener>, SettingError> {
     }))
 }
 
-/// Everything about where to listen and what to advertise.
+/// The resolved listeners and advertised addresses.
 struct Addresses {
     listeners: Vec<Listener>,
     controllers: Vec<Listener>,
@@ -254,7 +257,7 @@ impl Addresses {
     }
 }
 
-/// An error about a key that nobody set names `other`, if that is what somebody set.
+/// Attributes a conflict about an unset key to `other`, if the user set that key.
 fn or_blame<'a>(
     values: &'a Values,
     other: &'static str,
@@ -269,8 +272,8 @@ fn or_blame<'a>(
     }
 }
 
-/// The protocol map; under KRaft's rules controller listeners are PLAINTEXT unless the map was
-/// given and says otherwise (KIP-795), and broker names stand for themselves.
+/// Reads the protocol map. As in KRaft, controller listeners default to PLAINTEXT unless the map is
+/// set explicitly (KIP-795). By default, each protocol name maps to itself.
 fn protocol_map(values: &Values, controllers: &[String]) -> Result<ProtocolMap, SettingError> {
     let key = "listener.security.protocol.map";
     let text: String = values.read(key)?;
@@ -299,7 +302,7 @@ fn read_listeners(
         .map(Some)
 }
 
-/// The connection limits of one listener name; without its own, no limit but the broker's.
+/// The connection limits of one listener. Without its own, only the broker-wide limits apply.
 fn limits(values: &Values, name: &str) -> Result<(i32, i32), SettingError> {
     let read = |key: &str| {
         let prefixed = format!("listener.name.{}.{key}", name.to_ascii_lowercase());
@@ -313,7 +316,7 @@ fn refuse_unserved(one: &Listener) -> Result<(), SettingError> {
         return Ok(());
     }
     let reason = format!(
-        "listener {} speaks {}, which Ottla cannot serve yet: only PLAINTEXT listeners can be \
+        "listener {} uses {}, which Ottla does not support yet: only PLAINTEXT listeners can be \
          opened",
         one.name,
         one.protocol.name()
@@ -321,7 +324,8 @@ fn refuse_unserved(one: &Listener) -> Result<(), SettingError> {
     Err(SettingError::conflict("listeners", one.to_string(), reason))
 }
 
-/// `advertised.listeners`, or the listeners themselves; never a controller's, never 0.0.0.0.
+/// `advertised.listeners`, or else the listeners themselves. Never includes a controller listener
+/// or 0.0.0.0.
 fn advertised(
     values: &Values,
     map: &ProtocolMap,
@@ -336,24 +340,25 @@ fn advertised(
     let text = || values.text(key).unwrap_or_default().to_owned();
     for (index, one) in kept.iter().enumerate() {
         if one.host == "0.0.0.0" {
-            let reason = "clients cannot connect to 0.0.0.0: name an address that they reach";
+            let reason =
+                "clients cannot connect to 0.0.0.0: advertise an address that they can reach";
             return Err(SettingError::conflict(key, text(), reason));
         }
         if kept.iter().take(index).any(|other| other.name == one.name) {
-            let reason = format!("two listeners are called {}", one.name);
+            let reason = format!("duplicate listener name {}", one.name);
             return Err(SettingError::conflict(key, text(), reason));
         }
         if !listeners.iter().any(|listener| listener.name == one.name) {
             let names: Vec<_> = listeners.iter().map(|one| one.name.as_str()).collect();
             let reason = format!(
-                "advertised.listeners can only name what listeners opens: {}",
+                "advertised.listeners may only use names from listeners: {}",
                 names.join(",")
             );
             return Err(SettingError::conflict(key, text(), reason));
         }
     }
     if kept.is_empty() && !listeners.is_empty() {
-        let reason = "no listener for clients is among them";
+        let reason = "it contains no listener for clients";
         return Err(SettingError::conflict(key, text(), reason));
     }
     Ok(kept)
@@ -366,7 +371,7 @@ fn advertise_itself(listener: &Listener) -> Listener {
     Listener { host, ..listener.clone() }
 }
 
-/// The listener between brokers: by name, or the one whose protocol is
+/// The inter-broker listener: by name, or the one whose protocol is
 /// `security.inter.broker.protocol`.
 fn inter_broker(
     values: &Values,
@@ -382,7 +387,7 @@ fn inter_broker(
     };
     let name = name.to_ascii_uppercase();
     if values.given(protocol_key).is_some() {
-        let reason = format!("{protocol_key} is set too; one of the two is enough");
+        let reason = format!("{protocol_key} is also set; set only one of them");
         return Err(SettingError::conflict(key, name, reason));
     }
     if !map.contains_key(&name) {

@@ -1,20 +1,20 @@
-//! `listeners` where only `advertised.listeners` is given.
+//! Derives `listeners` when only `advertised.listeners` is set.
 //!
-//! Kafka's container image listens then at the ports that clients are told, on every interface, and
-//! so do we: `PLAINTEXT://broker:29092,HOST://localhost:9092` opens ports 29092 and 9092. Settings
-//! that name one PLAINTEXT address with another port than 9092 used to open 9092 all the same, for
-//! a proxy or a container runtime to lead there; that port stays open beside the other.
+//! Like Kafka's container image, Ottla then listens on the advertised ports on all interfaces:
+//! `PLAINTEXT://broker:29092,HOST://localhost:9092` opens ports 29092 and 9092. If a single
+//! PLAINTEXT address with a port other than 9092 is advertised, 9092 is opened as well, because a
+//! proxy or container runtime may forward to it.
 
 use crate::listener::Listener;
 use crate::values::Values;
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
-/// The port of a broker whose settings name none.
+/// The default broker port.
 const PORT: u16 = 9092;
 
-/// Sets `listeners` if clients are told where to connect and nobody says where to listen. What
-/// cannot be read is left to those who check it.
+/// Derives `listeners` from `advertised.listeners` if only the latter is set. Unparsable values are
+/// left for validation to report.
 pub(crate) fn complete(values: &mut Values) {
     if values.given(LISTENERS).is_some() {
         return;
@@ -36,14 +36,14 @@ pub(crate) fn complete(values: &mut Values) {
     }
 }
 
-/// Of `NAME://host:port`; port 0 stands for the port that a broker has without settings.
+/// The name and port of `NAME://host:port`. Port 0 maps to the default port.
 fn name_and_port(text: &str) -> Option<(&str, u16)> {
     let (name, address) = text.trim().split_once("://")?;
     let port = address.rsplit_once(':')?.1.trim().parse().ok()?;
     Some((name.trim(), if port == 0 { PORT } else { port }))
 }
 
-/// The listener that is opened as well if its port is free.
+/// The additional listener on the default port, opened only if that port is free.
 pub(super) fn spare(values: &Values, listeners: &[Listener]) -> Option<Listener> {
     let [one] = listeners else { return None };
     let other = one.name == "PLAINTEXT" && one.port != PORT;
@@ -79,7 +79,7 @@ mod tests {
         let told = ("advertised.listeners", "PLAINTEXT://localhost:29092");
         let own = ("listeners", "PLAINTEXT://:9192");
         assert_eq!(listeners(&[told, own]), ("PLAINTEXT://:9192".into(), vec![]));
-        // the listener of controllers was never opened unasked
+        // A controller listener is never derived.
         let all = "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093";
         let names = ("controller.listener.names", "CONTROLLER");
         let pairs = [("advertised.listeners", all), names];

@@ -1,6 +1,6 @@
-//! The settings in force, typed, under Kafka's names with underscores.
+//! The effective broker settings, typed. Fields are Kafka's key names with underscores.
 //!
-//! A [`Settings`] never changes: a dynamic change makes a fresh one, which is swapped in whole.
+//! A [`Settings`] is immutable: a dynamic update builds a new one, which replaces it as a whole.
 
 mod derive;
 mod listeners;
@@ -20,7 +20,7 @@ use derive::Derived;
 pub(crate) use listeners::complete;
 pub use quorum::{QuorumSettings, Voter};
 
-/// The key whose values have a form of their own.
+/// The log level key, whose value has its own syntax.
 const LOG_LEVEL: &str = "ottla.log.level";
 
 macro_rules! settings {
@@ -37,7 +37,7 @@ macro_rules! settings {
         }
 
         impl Settings {
-            /// Types everything in `values`, and checks what must go together.
+            /// Parses all of `values` and validates the constraints between keys.
             pub(crate) fn of(mut values: Values) -> Result<Self, SettingError> {
                 complete(&mut values);
                 let derived = check_each(&values).and_then(|()| Derived::of(&values));
@@ -49,7 +49,7 @@ macro_rules! settings {
                 })
             }
 
-            /// The keys that have a field of their own.
+            /// The keys that have a typed field.
             #[must_use]
             pub fn typed_keys() -> &'static [&'static str] {
                 &[$($key,)*]
@@ -151,63 +151,63 @@ settings! {
         node_id: i32,
         /// The data directories: `log.dirs`, else `log.dir`.
         log_dirs: Vec<PathBuf>,
-        /// Where a new metadata log goes: `metadata.log.dir`, else the first data directory.
+        /// The directory for a new metadata log: `metadata.log.dir`, else the first data directory.
         metadata_log_dir: PathBuf,
-        /// What Ottla listens on; KRaft controller listeners are left out.
+        /// The listeners to open, excluding KRaft controller listeners.
         listeners: Vec<Listener>,
-        /// What it listens on as well, if the port is free.
+        /// Additional listeners that are opened only if their port is free.
         spare_listeners: Vec<Listener>,
-        /// The KRaft controller listeners of the file, which Ottla does not open.
+        /// The configured KRaft controller listeners that Ottla does not open.
         controller_listeners: Vec<String>,
-        /// The nodes that agree on the metadata, if this one does so with others.
+        /// The controller quorum settings; `None` for a standalone node.
         quorum: Option<QuorumSettings>,
-        /// What clients are told to connect to, one for each listener, with the hosts as written:
-        /// an empty host stands for this machine's name, port 0 for the port that was bound.
+        /// The addresses advertised to clients, one per listener, with the hosts as configured. An
+        /// empty host means this machine's name, and port 0 the port that was bound.
         advertised_listeners: Vec<Listener>,
-        /// Where metrics are served, if they are: `ottla.metrics.listener`.
+        /// The metrics endpoint, if enabled: `ottla.metrics.listener`.
         metrics_listener: Option<Listener>,
         /// `listener.security.protocol.map`
         listener_security_protocol_map: ProtocolMap,
-        /// The name of the listener that brokers use among themselves.
+        /// The name of the inter-broker listener.
         inter_broker_listener_name: String,
-        /// How long log segments are kept: `log.retention.ms`, `.minutes` or `.hours`; -1 is for
-        /// ever.
+        /// The segment retention time: `log.retention.ms`, `.minutes` or `.hours`; -1 is unlimited.
         log_retention_ms: i64,
-        /// When an active segment is rolled by age: `log.roll.ms` or `log.roll.hours`.
+        /// The age at which the active segment is rolled: `log.roll.ms` or `log.roll.hours`.
         log_roll_ms: i64,
-        /// The most that is taken off that age at random: `log.roll.jitter.ms` or `.hours`.
+        /// The maximum random jitter subtracted from the roll age: `log.roll.jitter.ms` or
+        /// `.hours`.
         log_roll_jitter_ms: i64,
-        /// How long records may stay unsynced: `log.flush.interval.ms`, else
+        /// How long records may stay unflushed: `log.flush.interval.ms`, else
         /// `log.flush.scheduler.interval.ms`.
         log_flush_interval_ms: i64,
-        /// Addresses with a connection limit of their own (`max.connections.per.ip.overrides`).
+        /// Per-address connection limits (`max.connections.per.ip.overrides`).
         max_connections_per_ip_overrides: BTreeMap<String, i32>,
     }
 }
 
 impl Settings {
-    /// The settings in force when nobody gives any.
+    /// The default settings.
     #[must_use]
     pub fn defaults() -> Self {
-        #[expect(clippy::expect_used, reason = "a test shows that the table's defaults fit")]
+        #[expect(clippy::expect_used, reason = "a test checks that the table's defaults are valid")]
         Self::of(Values::default()).expect("the defaults are valid")
     }
 
-    /// Fresh settings with these pairs over the defaults, as if given by `--override`.
+    /// Builds settings from these pairs over the defaults, as if given by `--override`.
     ///
     /// # Errors
-    /// [`SettingError`] as at the start.
+    /// [`SettingError`] for an invalid setting, as at startup.
     pub fn with<'a>(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, SettingError> {
         Self::of(Values::of([Source::new(Layer::Override, None, pairs)], Source::default()))
     }
 
-    /// Fresh settings with these dynamic ones, which replace the earlier dynamic ones: `cluster`
-    /// the defaults of all brokers, `broker` those of this one.
+    /// Builds new settings with the dynamic ones replaced. `cluster` holds the cluster-wide
+    /// defaults, `broker` the settings of this broker.
     ///
     /// # Errors
-    /// [`SettingError`] when one does not fit.
+    /// [`SettingError`] for an invalid setting.
     pub fn with_dynamic(
         &self,
         cluster: &BTreeMap<String, String>,
@@ -216,11 +216,11 @@ impl Settings {
         Self::of(self.values.with_dynamic(cluster, broker))
     }
 
-    /// Checks these dynamic settings as [`Self::with_dynamic`] does, as if the command line set
-    /// nothing: they must also fit a later start without `--override`.
+    /// Validates dynamic settings like [`Self::with_dynamic`], but without letting `--override`
+    /// mask them: they must also be valid after a restart without the override.
     ///
     /// # Errors
-    /// [`SettingError`] when one does not fit.
+    /// [`SettingError`] for an invalid setting.
     pub fn check_dynamic(
         &self,
         cluster: &BTreeMap<String, String>,
@@ -229,7 +229,7 @@ impl Settings {
         Self::of(self.values.with_dynamic(cluster, broker).unpinned())
     }
 
-    /// The key by which these settings let no client connect at all, if there is one.
+    /// The key that locks out all clients under these settings, if any.
     #[must_use]
     pub fn locked_by(&self) -> Option<&'static str> {
         let limits = &self.max_connections_per_ip_overrides;
@@ -244,25 +244,25 @@ impl Settings {
         }
     }
 
-    /// What was given for each key, and where.
+    /// The configured values and their sources.
     #[must_use]
     pub fn values(&self) -> &Values {
         &self.values
     }
 
-    /// The text in force for a key; `None` is Kafka's null.
+    /// The effective raw value of a key; `None` is Kafka's null.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
         self.values.text(key)
     }
 
-    /// Where the value of a key comes from.
+    /// The layer that supplies the effective value of a key.
     #[must_use]
     pub fn layer(&self, key: &str) -> Layer {
         self.values.given(key).map_or(Layer::Default, |(_, layer)| layer)
     }
 
-    /// The bytes that requests in flight may hold together: `queued.max.request.bytes`, or
+    /// The memory budget for all in-flight requests, in bytes: `queued.max.request.bytes`, or
     /// `ottla.request.memory.bytes` when that is unlimited (-1).
     #[must_use]
     pub fn request_memory_bytes(&self) -> i64 {
@@ -273,8 +273,8 @@ impl Settings {
         }
     }
 
-    /// The replication factor of an internal topic in a cluster of `brokers`: the setting, but no
-    /// more than there are brokers, so that one node is enough.
+    /// The replication factor of an internal topic: the setting, capped at the number of `brokers`
+    /// so that a single node works.
     #[must_use]
     pub fn internal_replication_factor(wanted: i16, brokers: usize) -> i16 {
         wanted.min(i16::try_from(brokers).unwrap_or(i16::MAX)).max(1)
@@ -287,12 +287,12 @@ impl Default for Settings {
     }
 }
 
-/// Checks every given value against its definition, also of keys that Ottla does not act on.
+/// Validates every configured value, including those of keys that Ottla does not act on.
 fn check_each(values: &Values) -> Result<(), SettingError> {
     faults(values).next().map_or(Ok(()), Err)
 }
 
-/// Every value that is of the wrong type or out of range.
+/// An error for every value that has the wrong type or is out of range.
 pub(crate) fn faults(values: &Values) -> impl Iterator<Item = SettingError> {
     values.every().filter_map(|(key, given)| {
         let (_, definition) = definition_of(key)?;
@@ -304,7 +304,8 @@ pub(crate) fn faults(values: &Values) -> impl Iterator<Item = SettingError> {
     })
 }
 
-/// The definition behind a key, which may carry a listener's prefix, and the listener's name.
+/// Looks up a key that may have a listener prefix. Returns the listener name, if any, and the
+/// definition.
 #[must_use]
 pub fn definition_of(key: &str) -> Option<(Option<&str>, &'static Definition)> {
     if let Some(definition) = table::broker(key) {

@@ -1,4 +1,4 @@
-//! Who agrees on the metadata, where several nodes do.
+//! The settings of the controller quorum in a multi-node cluster.
 
 use crate::error::SettingError;
 use crate::listener::Listener;
@@ -12,15 +12,15 @@ const SESSION: &str = "broker.session.timeout.ms";
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuorumSettings {
-    /// The nodes of `controller.quorum.voters`, by id.
+    /// The nodes of `controller.quorum.voters`, sorted by id.
     pub voters: Vec<Voter>,
     /// `controller.quorum.bootstrap.servers`: host and port of each.
     pub bootstrap: Vec<(String, u16)>,
-    /// Where this one listens for the others; none for a broker that does not vote.
+    /// This node's controller listener; `None` for a broker that is not a voter.
     pub listener: Option<Listener>,
-    /// Where others reach that listener, if `advertised.listeners` says so.
+    /// The advertised address of the controller listener, if `advertised.listeners` has one.
     pub advertised: Option<(String, u16)>,
-    /// What controllers call that listener.
+    /// The name of the controller listener.
     pub name: String,
     /// `broker.session.timeout.ms`
     pub session_timeout_ms: u64,
@@ -30,11 +30,11 @@ pub struct QuorumSettings {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Voter {
-    /// Its `node.id`.
+    /// The voter's `node.id`.
     pub id: i32,
-    /// Where it listens for the others.
+    /// The host of the voter's controller listener.
     pub host: String,
-    /// The port it does so on.
+    /// The port of the voter's controller listener.
     pub port: u16,
 }
 
@@ -50,7 +50,7 @@ impl std::fmt::Display for Voter {
 }
 
 impl Voter {
-    /// A node and where it listens for the others.
+    /// Creates a voter from its node id and controller address.
     #[must_use]
     pub fn new(id: i32, host: impl Into<String>, port: u16) -> Self {
         Self { id, host: host.into(), port }
@@ -69,7 +69,7 @@ fn parse_address(text: &str) -> Option<(String, u16)> {
     Some((host.to_owned(), port.parse().ok()?)).filter(|(host, _)| !host.is_empty())
 }
 
-/// Each text of `key` as `parse` reads it.
+/// Parses each item of the list `key` with `parse`.
 fn read_each<T>(
     values: &Values,
     key: &str,
@@ -82,7 +82,7 @@ fn read_each<T>(
 }
 
 impl QuorumSettings {
-    /// None for a node that agrees with itself and cannot be joined.
+    /// Returns `None` for a standalone node, which other nodes cannot join.
     pub(super) fn of(
         values: &Values,
         node_id: i32,
@@ -93,36 +93,37 @@ impl QuorumSettings {
         let listener = controllers.first().filter(|_| votes).cloned();
         let named: Vec<String> = values.read(VOTERS)?;
         let is_alone = votes && named.len() < 2;
-        // whoever cannot be reached by others, or is not the one voter, has always been alone
+        // A lone controller is standalone if it has no controller listener or is not the listed
+        // voter.
         let is_me = |text: &String| Voter::parse(text).is_some_and(|voter| voter.id == node_id);
         if is_alone && (listener.is_none() || !named.iter().all(is_me)) {
             return Ok(None);
         }
-        let mut voters = read_each(values, VOTERS, "id@host:port, with commas between", |text| {
+        let mut voters = read_each(values, VOTERS, "id@host:port, separated by commas", |text| {
             Voter::parse(text)
         })?;
-        let servers = "host:port, with commas between";
+        let servers = "host:port, separated by commas";
         let bootstrap = read_each(values, SERVERS, servers, parse_address)?;
         if voters.is_empty() && bootstrap.is_empty() {
             return Ok(None);
         }
         voters.sort_unstable();
         if let Some(twice) = voters.windows(2).find(|two| two[0].id == two[1].id) {
-            let reason = format!("two voters have the id {}", twice[0].id);
+            let reason = format!("duplicate voter id {}", twice[0].id);
             return Err(SettingError::conflict(VOTERS, named.join(","), reason));
         }
         let is_listed = voters.is_empty() || voters.iter().any(|voter| voter.id == node_id);
         if votes != is_listed && !voters.is_empty() {
-            let (roles, is) = (roles.join(","), if votes { "is none" } else { "is one" });
+            let (roles, is) = (roles.join(","), if votes { "is not listed" } else { "is listed" });
             let reason = format!(
-                "this node, with node.id={node_id} and process.roles={roles}, {is} of them: \
-                 controllers are listed, and brokers that do not vote are not"
+                "node {node_id} has process.roles={roles} but {is} as a voter: list exactly the \
+                 controllers, or change process.roles or node.id"
             );
             return Err(SettingError::conflict(VOTERS, named.join(","), reason));
         }
         if votes && listener.is_none() {
-            let reason = "the voters reach each other by a listener of their own: name it in \
-                          controller.listener.names, and its address in listeners";
+            let reason = "voters need a controller listener: name it in controller.listener.names \
+                 and add its address to listeners";
             return Err(SettingError::conflict(VOTERS, named.join(","), reason));
         }
         let names: Option<Vec<String>> = values.read("controller.listener.names")?;

@@ -8,11 +8,11 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "group.coordinator.append.linger.ms",
             Kind::Int,
-            "How long the group coordinator collects records before it writes them.",
+            "How long the group coordinator batches records before writing them.",
         )
         .default("-1")
         .at_least(-1)
-        .noted("no effect; records are written as soon as the ones before them are."),
+        .noted("no effect; records are written as soon as the previous write completes."),
         key(
             "group.coordinator.cached.buffer.max.bytes",
             Kind::Int,
@@ -22,40 +22,36 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .at_least(524288)
         .cluster_wide()
         .noted("no effect; write buffers are not kept."),
-        key(
-            "group.coordinator.rebalance.protocols",
-            Kind::List,
-            "The group protocols that are offered.",
-        )
-        .default("classic,consumer,streams")
-        .rule(Rule::Members(&["consumer", "classic", "share", "streams"], MayBeEmpty::No))
-        .noted("no effect; the classic protocol is what is offered for now."),
+        key("group.coordinator.rebalance.protocols", Kind::List, "The enabled group protocols.")
+            .default("classic,consumer,streams")
+            .rule(Rule::Members(&["consumer", "classic", "share", "streams"], MayBeEmpty::No))
+            .noted("no effect; only the classic protocol is supported."),
         key(
             "group.initial.rebalance.delay.ms",
             Kind::Int,
-            "How long the first rebalance of an empty group waits for more members. Unless it is \
-             set, a broker that stands alone does not wait.",
+            "How long the first rebalance of an empty group waits for more members. If not set, \
+             a standalone broker does not wait.",
         )
         .default("3000"),
         key(
             "group.max.session.timeout.ms",
             Kind::Int,
-            "The largest session timeout a member may ask for.",
+            "Upper limit on the session timeout that a member may request.",
         )
         .default("1800000"),
-        key("group.max.size", Kind::Int, "The most members a group has.")
+        key("group.max.size", Kind::Int, "Maximum members per group.")
             .default("2147483647")
             .at_least(1),
         key(
             "group.min.session.timeout.ms",
             Kind::Int,
-            "The smallest session timeout a member may ask for.",
+            "Lower limit on the session timeout that a member may request.",
         )
         .default("6000"),
         key(
             "offset.metadata.max.bytes",
             Kind::Int,
-            "The longest text that may go with a committed offset.",
+            "Size limit for the metadata string of a committed offset.",
         )
         .default("4096")
         .high(),
@@ -70,7 +66,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "offsets.load.buffer.size",
             Kind::Int,
-            "How much of the offsets topic is read at once when a coordinator starts.",
+            "Read size used when a coordinator loads the offsets topic.",
         )
         .default("5242880")
         .at_least(1)
@@ -78,7 +74,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "offsets.retention.check.interval.ms",
             Kind::Long,
-            "How often it is checked whether committed offsets have expired.",
+            "Interval between checks for expired committed offsets.",
         )
         .default("600000")
         .at_least(1)
@@ -94,23 +90,18 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "offsets.topic.compression.codec",
             Kind::Int,
-            "How records of the offsets topic are compressed: 0 none, 1 gzip, 2 snappy, 3 \
-             lz4, 4 zstd.",
+            "Compression of the offsets topic: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.",
         )
         .default("0")
         .high(),
-        key(
-            "offsets.topic.num.partitions",
-            Kind::Int,
-            "How many partitions the offsets topic gets.",
-        )
-        .default("50")
-        .at_least(1)
-        .high(),
+        key("offsets.topic.num.partitions", Kind::Int, "Partition count of the offsets topic.")
+            .default("50")
+            .at_least(1)
+            .high(),
         key(
             "offsets.topic.replication.factor",
             Kind::Short,
-            "How many replicas the offsets topic gets; never more than there are brokers.",
+            "Replication factor of the offsets topic, capped at the broker count.",
         )
         .default("3")
         .at_least(1)
@@ -125,7 +116,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "group.consumer.assignment.interval.ms",
             Kind::Int,
-            "How long to wait between two assignments of a consumer group.",
+            "Minimum delay between two assignments of a consumer group.",
         )
         .default("1000")
         .at_least(0)
@@ -133,14 +124,14 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "group.consumer.assignors",
             Kind::List,
-            "The assignors a consumer group can use on the broker.",
+            "Broker-side assignors available to consumer groups.",
         )
         .default("uniform,range")
         .rule(Rule::Members(&[], MayBeEmpty::No)),
         key(
             "group.consumer.heartbeat.interval.ms",
             Kind::Int,
-            "How often members of a consumer group report.",
+            "Heartbeat interval of consumer group members.",
         )
         .default("5000")
         .at_least(1),
@@ -165,13 +156,13 @@ pub(super) static KEYS: &[&[Definition]] = &[
         )
         .default("60000")
         .at_least(1),
-        key("group.consumer.max.size", Kind::Int, "The most members a consumer group has.")
+        key("group.consumer.max.size", Kind::Int, "Maximum members per consumer group.")
             .default("2147483647")
             .at_least(1),
         key(
             "group.consumer.migration.policy",
             Kind::String,
-            "Whether groups may change between the classic and the new protocol.",
+            "Whether groups may migrate between the classic and the consumer protocol.",
         )
         .default("bidirectional")
         .rule(Rule::OneOfAnyCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"])),
@@ -199,7 +190,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "group.consumer.regex.refresh.interval.ms",
             Kind::Int,
-            "How often topic patterns of subscriptions are looked at again.",
+            "How often subscription patterns are matched against the topics again.",
         )
         .default("600000")
         .at_least(10000)
@@ -207,7 +198,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "group.consumer.session.timeout.ms",
             Kind::Int,
-            "How long a silent member of a consumer group is kept.",
+            "How long a consumer group member may miss heartbeats before it is removed.",
         )
         .default("45000")
         .at_least(1),
@@ -217,12 +208,12 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "group.coordinator.background.threads",
             Kind::Int,
-            "How many threads do the group coordinator's slow work.",
+            "Background threads of the group coordinator.",
         )
         .default("2")
         .at_least(1)
         .high(),
-        key("group.coordinator.threads", Kind::Int, "How many threads the group coordinator has.")
+        key("group.coordinator.threads", Kind::Int, "Threads of the group coordinator.")
             .default("4")
             .at_least(1)
             .high(),

@@ -11,11 +11,11 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "auto.create.topics.enable",
             Kind::Boolean,
-            "Whether a topic is created when a client first asks for it.",
+            "Whether a missing topic is created when a client first requests it.",
         )
         .default("true")
         .high(),
-        key("background.threads", Kind::Int, "How many threads do background work.")
+        key("background.threads", Kind::Int, "Threads for background work.")
             .default("10")
             .at_least(1)
             .high()
@@ -24,12 +24,12 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "compression.gzip.level",
             Kind::Int,
-            "How hard gzip tries where the broker compresses; -1 is gzip's own choice.",
+            "The gzip level used when the broker compresses; -1 is gzip's default.",
         )
         .default("-1")
         .rule(Rule::BetweenOr(1, 9, -1))
         .cluster_wide(),
-        key("compression.lz4.level", Kind::Int, "How hard lz4 tries where the broker compresses.")
+        key("compression.lz4.level", Kind::Int, "The lz4 level used when the broker compresses.")
             .default("9")
             .between(1, 17)
             .cluster_wide()
@@ -37,30 +37,26 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "compression.type",
             Kind::String,
-            "How record batches are kept: as the producer sent them (producer), \
-             uncompressed, or compressed by this codec.",
+            "How record batches are stored: as the producer sent them (producer), uncompressed, \
+             or compressed with this codec.",
         )
         .default("producer")
         .rule(Rule::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]))
         .high()
         .cluster_wide(),
-        key(
-            "compression.zstd.level",
-            Kind::Int,
-            "How hard zstd tries where the broker compresses.",
-        )
-        .default("3")
-        .between(-131072, 22)
-        .cluster_wide(),
-        key("cordoned.log.dirs", Kind::List, "Data directories that get no new replicas.")
+        key("compression.zstd.level", Kind::Int, "The zstd level used when the broker compresses.")
+            .default("3")
+            .between(-131072, 22)
+            .cluster_wide(),
+        key("cordoned.log.dirs", Kind::List, "Log directories that receive no new replicas.")
             .default("")
             .rule(Rule::Members(&[], MayBeEmpty::Yes))
             .per_broker()
-            .noted("no effect yet; new partitions may go to every directory of log.dirs."),
+            .noted("no effect yet; new partitions may be placed in any directory of log.dirs."),
         key(
             "default.replication.factor",
             Kind::Int,
-            "How many replicas a topic gets that does not say.",
+            "Replication factor of topics created without one.",
         )
         .default("1"),
         key("delete.topic.enable", Kind::Boolean, "Whether topics can be deleted.")
@@ -69,14 +65,14 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "fetch.max.bytes",
             Kind::Int,
-            "The most one fetch returns, whatever the client asks for.",
+            "Size limit for one fetch response, whatever the client requests.",
         )
         .default("57671680")
         .at_least(1024),
         key(
             "log.cleanup.policy",
             Kind::List,
-            "What happens to old segments: delete, compact, both, or nothing.",
+            "Cleanup policy for old segments: delete, compact, both, or empty for none.",
         )
         .default("delete")
         .rule(Rule::Members(&["compact", "delete"], MayBeEmpty::Yes))
@@ -84,8 +80,8 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.dir",
             Kind::List,
-            "The data directory, when log.dirs is not set. Ottla's default is the directory \
-             data below the one it is started in.",
+            "The data directory, if log.dirs is not set. Ottla defaults to data in the working \
+             directory.",
         )
         .default("data")
         .rule(Rule::Members(&[], MayBeEmpty::No))
@@ -100,7 +96,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.flush.interval.messages",
             Kind::Long,
-            "After how many records a log is synced to disk.",
+            "Flush (fsync) a log after this many records.",
         )
         .default("9223372036854775807")
         .at_least(1)
@@ -109,14 +105,14 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.flush.interval.ms",
             Kind::Long,
-            "How long records may stay unsynced. If not set: log.flush.scheduler.interval.ms.",
+            "How long records may stay unflushed. If not set: log.flush.scheduler.interval.ms.",
         )
         .high()
         .cluster_wide(),
         key(
             "log.flush.offset.checkpoint.interval.ms",
             Kind::Int,
-            "How often the recovery points are saved.",
+            "How often recovery points are checkpointed.",
         )
         .default("60000")
         .at_least(0)
@@ -124,30 +120,26 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.flush.scheduler.interval.ms",
             Kind::Long,
-            "How often it is checked whether a log must be synced.",
+            "Interval between checks for logs that are due for a flush.",
         )
         .default("9223372036854775807")
         .high(),
         key(
             "log.flush.start.offset.checkpoint.interval.ms",
             Kind::Int,
-            "How often the start offsets of logs are saved.",
+            "How often log start offsets are checkpointed.",
         )
         .default("60000")
         .at_least(0)
         .high(),
-        key(
-            "log.index.interval.bytes",
-            Kind::Int,
-            "After how many bytes of records an index gets an entry.",
-        )
-        .default("4096")
-        .at_least(0)
-        .cluster_wide(),
+        key("log.index.interval.bytes", Kind::Int, "Bytes of records between two index entries.")
+            .default("4096")
+            .at_least(0)
+            .cluster_wide(),
         key(
             "log.index.size.max.bytes",
             Kind::Int,
-            "The largest size of an index file; a segment is rolled when it is reached.",
+            "Size limit for an index file; reaching it rolls the segment.",
         )
         .default("10485760")
         .at_least(4)
@@ -155,13 +147,13 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.initial.task.delay.ms",
             Kind::Long,
-            "How long after the start the first background work on logs begins.",
+            "Delay after startup before background work on logs begins.",
         )
         .default("30000")
         .at_least(0)
         .low()
         .internal()
-        .noted("no effect; background work on logs begins as it falls due."),
+        .noted("no effect; background work on logs runs whenever it is due."),
         key(
             "log.message.timestamp.after.max.ms",
             Kind::Long,
@@ -181,8 +173,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.message.timestamp.type",
             Kind::String,
-            "Whose clock a record's timestamp is of: the producer's (CreateTime) or the \
-             broker's (LogAppendTime).",
+            "Source of record timestamps: the producer (CreateTime) or the broker (LogAppendTime).",
         )
         .default("CreateTime")
         .rule(Rule::OneOf(&["CreateTime", "LogAppendTime"]))
@@ -190,7 +181,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.preallocate",
             Kind::Boolean,
-            "Whether a new segment's file gets its full size at once.",
+            "Whether new segment files are preallocated to their full size.",
         )
         .default("false")
         .cluster_wide()
@@ -207,7 +198,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.retention.check.interval.ms",
             Kind::Long,
-            "How often it is checked whether segments can be deleted.",
+            "Interval between retention checks for deletable segments.",
         )
         .default("300000")
         .at_least(1),
@@ -228,7 +219,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.retention.ms",
             Kind::Long,
-            "How many milliseconds segments are kept; -1 is for ever. If not set: \
+            "How many milliseconds segments are kept; -1 is forever. If not set: \
              log.retention.minutes, then .hours.",
         )
         .high()
@@ -236,7 +227,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.roll.hours",
             Kind::Int,
-            "After how many hours a new segment is begun, when log.roll.ms is not set.",
+            "Roll a new segment after this many hours, if log.roll.ms is not set.",
         )
         .default("168")
         .at_least(1)
@@ -244,7 +235,8 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.roll.jitter.hours",
             Kind::Int,
-            "The most hours taken off that at random, when log.roll.jitter.ms is not set.",
+            "Upper bound in hours on the random jitter taken off the roll time, if \
+             log.roll.jitter.ms is not set.",
         )
         .default("0")
         .at_least(0)
@@ -252,19 +244,19 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.roll.jitter.ms",
             Kind::Long,
-            "The most milliseconds taken off log.roll.ms at random, so that segments do not \
-             roll together.",
+            "Upper bound on the random jitter taken off log.roll.ms, so that segments do not \
+             all roll together.",
         )
         .high()
         .cluster_wide(),
         key(
             "log.roll.ms",
             Kind::Long,
-            "After how many milliseconds a new segment is begun. If not set: log.roll.hours.",
+            "Roll a new segment after this many milliseconds. If not set: log.roll.hours.",
         )
         .high()
         .cluster_wide(),
-        key("log.segment.bytes", Kind::Int, "The largest size of a segment file.")
+        key("log.segment.bytes", Kind::Int, "Size limit for a segment file.")
             .default("1073741824")
             .at_least(1048576)
             .high()
@@ -272,7 +264,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.segment.delete.delay.ms",
             Kind::Long,
-            "How long a deleted file stays before it is removed.",
+            "Delay before the files of a deleted segment are removed from disk.",
         )
         .default("60000")
         .at_least(0)
@@ -281,18 +273,18 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "max.incremental.fetch.session.cache.slots",
             Kind::Int,
-            "How many fetch sessions are kept.",
+            "Capacity of the fetch session cache.",
         )
         .default("1000")
         .at_least(0),
         key(
             "max.request.partition.size.limit",
             Kind::Int,
-            "The most partitions a DescribeTopicPartitions answer holds.",
+            "Partition limit for one DescribeTopicPartitions response.",
         )
         .default("2000")
         .at_least(1),
-        key("message.max.bytes", Kind::Int, "The largest record batch, as compressed.")
+        key("message.max.bytes", Kind::Int, "Size limit for a record batch, after compression.")
             .default("1048588")
             .at_least(0)
             .high()
@@ -300,19 +292,19 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "min.insync.replicas",
             Kind::Int,
-            "How many replicas must be in sync for a write with acks=all.",
+            "Minimum ISR size required for a write with acks=all.",
         )
         .default("1")
         .at_least(1)
         .high()
         .cluster_wide(),
-        key("num.partitions", Kind::Int, "How many partitions a topic gets that does not say.")
+        key("num.partitions", Kind::Int, "Partition count of topics created without one.")
             .default("1")
             .at_least(1),
         key(
             "num.recovery.threads.per.data.dir",
             Kind::Int,
-            "How many threads open and recover logs, for each data directory.",
+            "Threads that open and recover logs, per data directory.",
         )
         .default("2")
         .at_least(1)
@@ -321,17 +313,17 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "producer.id.expiration.check.interval.ms",
             Kind::Int,
-            "How often it is checked whether producers have been silent too long.",
+            "Interval between checks for expired producer ids.",
         )
         .default("600000")
         .at_least(1)
         .low()
         .internal()
-        .noted("no effect; expiry is looked at together with retention."),
+        .noted("no effect; producer ids are expired during the retention check."),
         key(
             "producer.id.expiration.ms",
             Kind::Int,
-            "How long the state of a silent idempotent producer is kept.",
+            "How long the state of an idle idempotent producer is kept.",
         )
         .default("86400000")
         .at_least(1)
@@ -340,8 +332,8 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "unclean.leader.election.enable",
             Kind::Boolean,
-            "Whether a replica that is not in sync may become leader, at the price of lost \
-             records. From a file it counts when the cluster begins.",
+            "Whether a replica outside the ISR may become leader, at the risk of losing \
+             records. A value from a file applies when the cluster is bootstrapped.",
         )
         .default("false")
         .high()
@@ -352,13 +344,13 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "alter.config.policy.class.name",
             Kind::Class,
-            "A Java class that may refuse changes of settings.",
+            "A Java class that may reject configuration changes.",
         )
         .low(),
         key(
             "create.topic.policy.class.name",
             Kind::Class,
-            "A Java class that may refuse new topics."
+            "A Java class that may reject new topics."
         )
         .low(),
     ),
@@ -367,20 +359,19 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "delete.records.purgatory.purge.interval.requests",
             Kind::Int,
-            "How many finished DeleteRecords requests are kept before the waiting room is \
-             swept.",
+            "Completed DeleteRecords requests between two purgatory purges.",
         )
         .default("1"),
         key(
             "fetch.purgatory.purge.interval.requests",
             Kind::Int,
-            "How many finished fetches are kept before the waiting room is swept.",
+            "Completed fetch requests between two purgatory purges.",
         )
         .default("1000"),
         key(
             "producer.purgatory.purge.interval.requests",
             Kind::Int,
-            "How many finished produce requests are kept before the waiting room is swept.",
+            "Completed produce requests between two purgatory purges.",
         )
         .default("1000"),
     ),
@@ -389,7 +380,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.cleaner.backoff.ms",
             Kind::Long,
-            "How long the cleaner rests when there is nothing to compact.",
+            "How long the log cleaner sleeps when it has nothing to compact.",
         )
         .default("15000")
         .at_least(0)
@@ -397,31 +388,30 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.cleaner.dedupe.buffer.size",
             Kind::Long,
-            "The memory all cleaner threads use to find repeated keys.",
+            "Memory that all cleaner threads share for finding duplicate keys.",
         )
         .default("134217728")
         .cluster_wide(),
         key(
             "log.cleaner.delete.retention.ms",
             Kind::Long,
-            "How long a delete marker is kept in a compacted topic.",
+            "How long a tombstone is kept in a compacted topic.",
         )
         .default("86400000")
         .at_least(0)
         .cluster_wide(),
-        key("log.cleaner.enable", Kind::Boolean, "Whether the cleaner runs at all.")
-            .default("true"),
+        key("log.cleaner.enable", Kind::Boolean, "Whether the log cleaner runs.").default("true"),
         key(
             "log.cleaner.io.buffer.load.factor",
             Kind::Double,
-            "How full the cleaner's table of keys may get.",
+            "Maximum load factor of the cleaner's key table.",
         )
         .default("0.9")
         .cluster_wide(),
         key(
             "log.cleaner.io.buffer.size",
             Kind::Int,
-            "The memory all cleaner threads use for reading and writing.",
+            "Memory that all cleaner threads share for I/O buffers.",
         )
         .default("524288")
         .at_least(0)
@@ -429,14 +419,14 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.cleaner.io.max.bytes.per.second",
             Kind::Double,
-            "The bytes a second the cleaner reads and writes at most.",
+            "I/O throttle of the log cleaner, in bytes per second.",
         )
         .default("1.7976931348623157E308")
         .cluster_wide(),
         key(
             "log.cleaner.max.compaction.lag.ms",
             Kind::Long,
-            "The longest a record may stay before its log must be compacted.",
+            "How long a record may stay uncompacted before its log must be compacted.",
         )
         .default("9223372036854775807")
         .at_least(1)
@@ -444,7 +434,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.cleaner.min.cleanable.ratio",
             Kind::Double,
-            "How much of a log must be uncompacted before it is compacted.",
+            "Uncompacted fraction of a log at which it is compacted.",
         )
         .default("0.5")
         .rule(Rule::Fraction(0.0, 1.0))
@@ -452,12 +442,12 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.cleaner.min.compaction.lag.ms",
             Kind::Long,
-            "How long a record stays before it may be compacted away.",
+            "Minimum age of a record before compaction may remove it.",
         )
         .default("0")
         .at_least(0)
         .cluster_wide(),
-        key("log.cleaner.threads", Kind::Int, "How many threads compact.")
+        key("log.cleaner.threads", Kind::Int, "Log cleaner threads.")
             .default("1")
             .at_least(0)
             .cluster_wide(),
@@ -475,7 +465,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "unclean.leader.election.interval.ms",
             Kind::Long,
-            "How often it is checked whether an unclean election is needed.",
+            "Interval between checks whether an unclean election is needed.",
         )
         .default("300000")
         .at_least(1)

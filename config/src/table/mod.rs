@@ -1,6 +1,6 @@
 //! The table of every key, one file for each area.
 
-/// Keys that have no effect for one and the same reason.
+/// Marks keys as having no effect, with the same notice.
 macro_rules! noted {
     ($reason:expr, $($key:expr),+ $(,)?) => {
         &crate::definition::all_noted($reason, [$($key),+])
@@ -30,7 +30,7 @@ use std::sync::LazyLock;
 
 use crate::definition::{Definition, Scope};
 
-/// Keys by area, and within it by why they have no effect.
+/// The broker keys, grouped by area and then by the reason why they have no effect.
 static BROKER: &[&[&[Definition]]] = &[
     node::KEYS,
     socket::KEYS,
@@ -72,7 +72,7 @@ pub fn resource_definitions() -> &'static [Definition] {
     resource::KEYS
 }
 
-/// The key `name` of what `scope` says.
+/// Looks up the key `name` in `scope`.
 #[must_use]
 pub fn lookup(scope: Scope, name: &str) -> Option<&'static Definition> {
     INDEX.get(&(scope, name)).copied()

@@ -8,7 +8,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.share.assignment.interval.ms",
         Kind::Int,
-        "How long to wait between two assignments of a share group.",
+        "Minimum delay between two assignments of a share group.",
     )
     .default("1000")
     .at_least(0)
@@ -19,21 +19,21 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.share.delivery.count.limit",
         Kind::Int,
-        "How often a record is delivered before it is given up.",
+        "Delivery attempts per record before it is abandoned.",
     )
     .default("5")
     .between(2, 10),
     key(
         "group.share.heartbeat.interval.ms",
         Kind::Int,
-        "How often members of a share group report.",
+        "Heartbeat interval of share group members.",
     )
     .default("5000")
     .at_least(1),
     key(
         "group.share.initialize.retry.interval.ms",
         Kind::Int,
-        "How long to wait before share state is initialized again.",
+        "Backoff before initializing share state is retried.",
     )
     .default("30000")
     .at_least(1)
@@ -70,7 +70,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.share.max.record.lock.duration.ms",
         Kind::Int,
-        "The longest lock a share group may set.",
+        "The longest record lock duration a share group may set.",
     )
     .default("60000")
     .between(30000, 3600000),
@@ -81,10 +81,10 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     )
     .default("60000")
     .at_least(1),
-    key("group.share.max.share.sessions", Kind::Int, "The most share sessions on a broker.")
+    key("group.share.max.share.sessions", Kind::Int, "Maximum share sessions per broker.")
         .default("2000")
         .at_least(1),
-    key("group.share.max.size", Kind::Int, "The most members a share group has.")
+    key("group.share.max.size", Kind::Int, "Maximum members per share group.")
         .default("200")
         .between(1, 1000),
     key(
@@ -118,7 +118,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.share.min.record.lock.duration.ms",
         Kind::Int,
-        "The shortest lock a share group may set.",
+        "The shortest record lock duration a share group may set.",
     )
     .default("15000")
     .between(1000, 30000),
@@ -136,9 +136,13 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     )
     .default("2000")
     .between(100, 10000),
-    key("group.share.persister.class.name", Kind::String, "The Java class that keeps share state.")
-        .default("org.apache.kafka.server.share.persister.DefaultStatePersister")
-        .internal(),
+    key(
+        "group.share.persister.class.name",
+        Kind::String,
+        "The Java class that persists share state."
+    )
+    .default("org.apache.kafka.server.share.persister.DefaultStatePersister")
+    .internal(),
     key(
         "group.share.record.lock.duration.ms",
         Kind::Int,
@@ -149,14 +153,14 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.share.session.timeout.ms",
         Kind::Int,
-        "How long a silent member of a share group is kept.",
+        "How long a share group member may miss heartbeats before it is removed.",
     )
     .default("45000")
     .at_least(1),
     key(
         "group.streams.assignment.interval.ms",
         Kind::Int,
-        "How long to wait between two assignments of a streams group.",
+        "Minimum delay between two assignments of a streams group.",
     )
     .default("1000")
     .at_least(0)
@@ -164,7 +168,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.streams.heartbeat.interval.ms",
         Kind::Int,
-        "How often members of a streams group report.",
+        "Heartbeat interval of streams group members.",
     )
     .default("5000")
     .at_least(1),
@@ -196,13 +200,13 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     )
     .default("60000")
     .at_least(1),
-    key("group.streams.max.size", Kind::Int, "The most members a streams group has.")
+    key("group.streams.max.size", Kind::Int, "Maximum members per streams group.")
         .default("2147483647")
         .at_least(1),
     key(
         "group.streams.max.standby.replicas",
         Kind::Int,
-        "The most standby replicas a streams group may set.",
+        "The largest standby replica count a streams group may set.",
     )
     .default("2")
     .at_least(0),
@@ -237,14 +241,14 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.streams.session.timeout.ms",
         Kind::Int,
-        "How long a silent member of a streams group is kept.",
+        "How long a streams group member may miss heartbeats before it is removed.",
     )
     .default("45000")
     .at_least(1),
     key(
         "share.coordinator.append.linger.ms",
         Kind::Int,
-        "How long the share coordinator collects records before it writes them.",
+        "How long the share coordinator batches records before writing them.",
     )
     .default("-1")
     .at_least(-1),
@@ -259,7 +263,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "share.coordinator.cold.partition.snapshot.interval.ms",
         Kind::Int,
-        "How often share state that rests is written whole.",
+        "How often idle share partitions are snapshotted.",
     )
     .default("300000")
     .at_least(1)
@@ -268,7 +272,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "share.coordinator.load.buffer.size",
         Kind::Int,
-        "How much of the share state topic is read at once.",
+        "Read size used when loading the share state topic.",
     )
     .default("5242880")
     .at_least(1)
@@ -276,14 +280,14 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "share.coordinator.snapshot.update.records.per.snapshot",
         Kind::Int,
-        "After how many changes share state is written whole.",
+        "Share state updates between two snapshots.",
     )
     .default("500")
     .between(0, 500),
     key(
         "share.coordinator.state.topic.compression.codec",
         Kind::Int,
-        "How records of the share state topic are compressed.",
+        "Compression of the share state topic.",
     )
     .default("0")
     .high(),
@@ -298,7 +302,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "share.coordinator.state.topic.num.partitions",
         Kind::Int,
-        "How many partitions the share state topic gets.",
+        "Partition count of the share state topic.",
     )
     .default("50")
     .at_least(1)
@@ -315,7 +319,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "share.coordinator.state.topic.replication.factor",
         Kind::Short,
-        "How many replicas the share state topic gets.",
+        "Replication factor of the share state topic.",
     )
     .default("3")
     .at_least(1)
@@ -328,21 +332,17 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     .default("104857600")
     .at_least(1)
     .high(),
-    key("share.coordinator.threads", Kind::Int, "How many threads the share coordinator has.")
+    key("share.coordinator.threads", Kind::Int, "Threads of the share coordinator.")
         .default("1")
         .at_least(1),
-    key(
-        "share.coordinator.write.timeout.ms",
-        Kind::Int,
-        "How long a write of the share coordinator may take.",
-    )
-    .default("5000")
-    .at_least(1)
-    .high(),
+    key("share.coordinator.write.timeout.ms", Kind::Int, "Timeout for a share coordinator write.",)
+        .default("5000")
+        .at_least(1)
+        .high(),
     key(
         "share.fetch.purgatory.purge.interval.requests",
         Kind::Int,
-        "How many finished share fetches are kept before the waiting room is swept.",
+        "Completed share fetches between two purgatory purges.",
     )
     .default("1000"),
 )];

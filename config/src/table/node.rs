@@ -8,16 +8,15 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "broker.id",
             Kind::Int,
-            "This broker's id, under the name from before KRaft; node.id must agree where \
-             both are set.",
+            "This broker's id, under its pre-KRaft name; must equal node.id if both are set.",
         )
         .default("-1")
         .high(),
         key(
             "broker.rack",
             Kind::String,
-            "Where this broker stands, for placing replicas apart and for reading from a \
-             near one.",
+            "This broker's rack, for rack-aware replica placement and fetching from a nearby \
+             replica.",
         ),
         key(
             "config.providers",
@@ -32,46 +31,46 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.listener.names",
             Kind::List,
-            "Names of the listeners for controllers. The first is opened if others may join.",
+            "Names of the controller listeners. The first is opened if other nodes may join.",
         )
         .rule(Rule::Members(&[], MayBeEmpty::No))
         .high(),
         key(
             "metadata.log.dir",
             Kind::String,
-            "Where the metadata log is kept. If not set: in the one of log.dirs that has it, at \
-             first the first.",
+            "Directory of the metadata log. If not set: the entry of log.dirs that already \
+             holds it, or else the first entry.",
         )
         .high(),
         key("node.id", Kind::Int, "This node's id in the cluster.").default("1").at_least(0).high(),
-        key("process.roles", Kind::List, "What this node is: broker, controller, or both.")
+        key("process.roles", Kind::List, "This node's roles: broker, controller, or both.")
             .default("broker,controller")
             .rule(Rule::Members(&["broker", "controller"], MayBeEmpty::No))
             .high()
-            .noted("no effect; a broker that stands alone is its own controller."),
-        key("server.max.startup.time.ms", Kind::Long, "The longest a start may take.")
+            .noted("no effect; a standalone broker is its own controller."),
+        key("server.max.startup.time.ms", Kind::Long, "Timeout for broker startup.")
             .default("9223372036854775807")
             .at_least(0)
             .internal()
-            .noted("no effect; a start takes as long as its logs need."),
+            .noted("no effect; startup takes as long as loading the logs does."),
         key(
             "broker.heartbeat.interval.ms",
             Kind::Int,
-            "How often a broker reports to the controller.",
+            "Interval between a broker's heartbeats to the controller.",
         )
         .default("2000")
-        .noted("no effect; brokers are heard ten times a second."),
+        .noted("no effect; broker heartbeats are exchanged ten times per second."),
         key(
             "broker.session.timeout.ms",
             Kind::Int,
-            "How long a broker may be silent before others take over its partitions. Less than \
-             2000 counts as 2000.",
+            "How long a broker may miss heartbeats before it is fenced and others take over its \
+             partitions. Values below 2000 are raised to 2000.",
         )
         .default("2000"),
         key(
             "controlled.shutdown.enable",
             Kind::Boolean,
-            "Whether a broker hands over leadership before it stops.",
+            "Whether a broker transfers leadership before it stops (controlled shutdown).",
         )
         .default("true"),
     ],
@@ -80,7 +79,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.socket.timeout.ms",
             Kind::Int,
-            "How long requests between controller and brokers may take.",
+            "Timeout for requests between the controller and brokers.",
         )
         .default("30000"),
         key(
@@ -95,7 +94,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.performance.always.log.threshold.ms",
             Kind::Long,
-            "How slow a controller event must be to be logged always.",
+            "Duration above which a controller event is always logged.",
         )
         .default("2000")
         .at_least(0)
@@ -111,21 +110,21 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.quorum.append.linger.ms",
             Kind::Int,
-            "How long metadata records are collected before they are written.",
+            "How long metadata records are batched before they are written.",
         )
         .default("25")
         .at_least(0),
         key(
             "controller.quorum.auto.join.enable",
             Kind::Boolean,
-            "Whether a new controller joins the voters by itself.",
+            "Whether a new controller becomes a voter automatically.",
         )
         .default("false")
         .low(),
         key(
             "controller.quorum.bootstrap.servers",
             Kind::List,
-            "Where controllers are first looked for.",
+            "Bootstrap addresses for finding the controllers.",
         )
         .default("")
         .rule(Rule::Members(&[], MayBeEmpty::Yes))
@@ -133,7 +132,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.quorum.election.backoff.max.ms",
             Kind::Int,
-            "The longest wait after an election that nobody won.",
+            "Maximum backoff after an election without a winner.",
         )
         .default("1000")
         .at_least(0)
@@ -149,7 +148,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.quorum.fetch.max.bytes",
             Kind::Int,
-            "The most metadata one fetch between controllers returns.",
+            "Size limit for one metadata fetch between controllers.",
         )
         .default("1048576")
         .at_least(1)
@@ -157,7 +156,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.quorum.fetch.snapshot.max.bytes",
             Kind::Int,
-            "The most of a snapshot one fetch between controllers returns.",
+            "Size limit for one snapshot fetch between controllers.",
         )
         .default("1048576")
         .at_least(1)
@@ -165,7 +164,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.quorum.fetch.timeout.ms",
             Kind::Int,
-            "How long a voter waits to hear from the leader before it calls an election.",
+            "How long a voter waits to hear from the leader before starting an election.",
         )
         .default("2000")
         .at_least(0)
@@ -173,22 +172,26 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.quorum.request.timeout.ms",
             Kind::Int,
-            "How long a request between controllers may take.",
+            "Timeout for requests between controllers.",
         )
         .default("2000")
         .at_least(0),
         key(
             "controller.quorum.retry.backoff.ms",
             Kind::Int,
-            "How long to wait before such a request is repeated.",
+            "Backoff before a request between controllers is retried.",
         )
         .default("20")
         .at_least(0)
         .low(),
-        key("controller.quorum.voters", Kind::List, "The controllers that vote, as id@host:port.")
-            .default("")
-            .rule(Rule::Members(&[], MayBeEmpty::Yes))
-            .high(),
+        key(
+            "controller.quorum.voters",
+            Kind::List,
+            "The controller quorum's voters, as id@host:port."
+        )
+        .default("")
+        .rule(Rule::Members(&[], MayBeEmpty::Yes))
+        .high(),
         key(
             "metadata.max.idle.interval.ms",
             Kind::Int,
@@ -203,7 +206,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "internal.metadata.delete.delay.millis",
             Kind::Long,
-            "How long old metadata files stay before they are removed.",
+            "Delay before old metadata files are removed.",
         )
         .default("60000")
         .low()
@@ -218,7 +221,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "internal.metadata.max.batch.size.in.bytes",
             Kind::Int,
-            "The largest batch of metadata records.",
+            "Size limit for a batch of metadata records.",
         )
         .default("8388608")
         .low()
@@ -226,7 +229,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "metadata.log.max.record.bytes.between.snapshots",
             Kind::Long,
-            "After how many bytes of metadata records a snapshot is made.",
+            "Bytes of metadata records between two snapshots.",
         )
         .default("20971520")
         .at_least(1)
@@ -239,17 +242,13 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .default("3600000")
         .at_least(0)
         .high(),
-        key("metadata.log.segment.bytes", Kind::Int, "The largest size of a metadata segment.")
+        key("metadata.log.segment.bytes", Kind::Int, "Size limit for a metadata segment.")
             .default("1073741824")
             .at_least(8388608)
             .high(),
-        key(
-            "metadata.log.segment.ms",
-            Kind::Long,
-            "After how long a new metadata segment is begun."
-        )
-        .default("604800000")
-        .high(),
+        key("metadata.log.segment.ms", Kind::Long, "Age at which a metadata segment is rolled.")
+            .default("604800000")
+            .high(),
         key(
             "metadata.max.retention.bytes",
             Kind::Long,
@@ -270,7 +269,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "unstable.api.versions.enable",
             Kind::Boolean,
-            "Whether unfinished API versions are offered.",
+            "Whether unstable API versions are offered.",
         )
         .default("false")
         .high()
@@ -278,7 +277,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "unstable.feature.versions.enable",
             Kind::Boolean,
-            "Whether unfinished features can be switched on.",
+            "Whether unstable feature versions can be enabled.",
         )
         .default("false")
         .high()

@@ -1,16 +1,16 @@
-//! Keys that only releases before 4.0 know.
+//! Keys that exist only in Kafka releases before 4.0.
 
 use crate::definition::{Definition, Kind, old, translated, zookeeper};
 
-const NO_PROTOCOL_VERSION: &str = "no effect; clients and brokers agree on versions by themselves.";
+const NO_PROTOCOL_VERSION: &str =
+    "no effect; clients and brokers negotiate versions automatically.";
 const NO_FORMAT_VERSION: &str = "no effect; records are always kept in message format 2.";
 const NO_BROKER_QUOTA: &str = "no effect; set quotas for clients with AlterClientQuotas instead.";
 const NO_ENCODER: &str =
     "no effect; dynamic settings are kept in the metadata log, which needs no password encoder.";
-const NO_HANDOVER: &str =
-    "no effect; leadership is handed over inside the stop itself, without retries.";
+const NO_HANDOVER: &str = "no effect; controlled shutdown transfers leadership without retries.";
 const ALWAYS_NEW: &str = "no effect; there is only one group coordinator.";
-const NO_GENERATED_ID: &str = "no effect; ids are not made up: set node.id.";
+const NO_GENERATED_ID: &str = "no effect; broker ids are not generated: set node.id.";
 
 pub(super) static KEYS: &[Definition] = &[
     translated("port", Kind::Int, "The port to listen on; now part of listeners.")
@@ -21,12 +21,12 @@ pub(super) static KEYS: &[Definition] = &[
     translated(
         "advertised.host.name",
         Kind::String,
-        "The host given to clients; now part of advertised.listeners.",
+        "The host advertised to clients; now part of advertised.listeners.",
     ),
     translated(
         "advertised.port",
         Kind::Int,
-        "The port given to clients; now part of advertised.listeners.",
+        "The port advertised to clients; now part of advertised.listeners.",
     )
     .between(0, 65_535),
     translated(
@@ -39,7 +39,7 @@ pub(super) static KEYS: &[Definition] = &[
     old(
         "inter.broker.protocol.version",
         Kind::String,
-        "The version brokers spoke among themselves.",
+        "The protocol version used between brokers.",
         NO_PROTOCOL_VERSION,
     ),
     old(
@@ -51,25 +51,25 @@ pub(super) static KEYS: &[Definition] = &[
     old(
         "log.message.downconversion.enable",
         Kind::Boolean,
-        "Whether records were rewritten for consumers of old formats.",
+        "Whether records were down-converted for old consumers.",
         "no effect; records are never converted to older formats.",
     ),
     old(
         "offsets.commit.required.acks",
         Kind::Short,
-        "How many replicas had to have a commit.",
-        "no effect; a commit is always answered when all in-sync replicas have it.",
+        "The acks required for an offset commit.",
+        "no effect; an offset commit always waits for the whole ISR.",
     ),
     old(
         "broker.id.generation.enable",
         Kind::Boolean,
-        "Whether broker ids were made up.",
+        "Whether broker ids were generated.",
         NO_GENERATED_ID,
     ),
     old(
         "reserved.broker.max.id",
         Kind::Int,
-        "The largest id that could be set by hand.",
+        "The largest broker id that could be set manually.",
         NO_GENERATED_ID,
     ),
     old(
@@ -81,50 +81,51 @@ pub(super) static KEYS: &[Definition] = &[
     old(
         "controlled.shutdown.max.retries",
         Kind::Int,
-        "How often handing over leadership was tried at a stop.",
+        "Retry limit for controlled shutdown.",
         NO_HANDOVER,
     ),
     old(
         "controlled.shutdown.retry.backoff.ms",
         Kind::Long,
-        "How long to wait between those tries.",
+        "Backoff between controlled shutdown retries.",
         NO_HANDOVER,
     ),
     old(
         "leader.imbalance.per.broker.percentage",
         Kind::Int,
-        "How uneven leaders could be spread.",
-        "no effect; all leaders go back, see leader.imbalance.check.interval.seconds.",
+        "The tolerated leader imbalance per broker.",
+        "no effect; all preferred leaders are restored, see \
+         leader.imbalance.check.interval.seconds.",
     ),
     old(
         "metadata.log.segment.min.bytes",
         Kind::Int,
         "The smallest size of a metadata segment in tests.",
-        "no effect; the metadata log is compacted by snapshots of its own timing.",
+        "no effect; Ottla snapshots the metadata log on its own schedule.",
     ),
     old(
         "quota.producer.default",
         Kind::Long,
-        "The bytes a second each producer could send.",
+        "Default produce quota, in bytes per second.",
         NO_BROKER_QUOTA,
     ),
     old(
         "quota.consumer.default",
         Kind::Long,
-        "The bytes a second each consumer could fetch.",
+        "Default fetch quota, in bytes per second.",
         NO_BROKER_QUOTA,
     ),
     old(
         "auto.include.jmx.reporter",
         Kind::Boolean,
-        "Whether metrics went to JMX without being asked.",
-        "no effect; there is no JMX here.",
+        "Whether the JMX reporter was included automatically.",
+        "no effect; Ottla has no JMX.",
     ),
     old(
         "delegation.token.master.key",
         Kind::Password,
         "The secret of delegation tokens under its older name.",
-        "no effect yet; delegation tokens come with SASL.",
+        "no effect yet; delegation tokens need SASL, which is not supported.",
     ),
     old(
         "password.encoder.secret",
@@ -135,18 +136,28 @@ pub(super) static KEYS: &[Definition] = &[
     old(
         "password.encoder.old.secret",
         Kind::Password,
-        "The secret before the last change.",
+        "The previous password encoder secret.",
         NO_ENCODER,
     ),
     old(
         "password.encoder.keyfactory.algorithm",
         Kind::String,
-        "How the key was made from the secret.",
+        "The password encoder's key derivation algorithm.",
         NO_ENCODER,
     ),
-    old("password.encoder.cipher.algorithm", Kind::String, "The cipher used.", NO_ENCODER),
-    old("password.encoder.key.length", Kind::Int, "The length of the key.", NO_ENCODER),
-    old("password.encoder.iterations", Kind::Int, "The rounds of the key's making.", NO_ENCODER),
+    old(
+        "password.encoder.cipher.algorithm",
+        Kind::String,
+        "The password encoder's cipher.",
+        NO_ENCODER,
+    ),
+    old("password.encoder.key.length", Kind::Int, "The password encoder's key length.", NO_ENCODER),
+    old(
+        "password.encoder.iterations",
+        Kind::Int,
+        "The key derivation iteration count.",
+        NO_ENCODER,
+    ),
     old(
         "group.coordinator.new.enable",
         Kind::Boolean,
@@ -157,13 +168,13 @@ pub(super) static KEYS: &[Definition] = &[
         "group.share.enable",
         Kind::Boolean,
         "Whether share groups could be used.",
-        "no effect; share groups are not there yet.",
+        "no effect; share groups are not supported yet.",
     ),
     old(
         "group.share.max.groups",
         Kind::Short,
-        "The most share groups.",
-        "no effect; share groups are not there yet.",
+        "Maximum number of share groups.",
+        "no effect; share groups are not supported yet.",
     ),
     old(
         "eligible.leader.replicas.enable",
@@ -174,20 +185,20 @@ pub(super) static KEYS: &[Definition] = &[
     old(
         "unstable.metadata.versions.enable",
         Kind::Boolean,
-        "Whether unfinished metadata versions could be used.",
-        "no effect; there are no unfinished versions here.",
+        "Whether unstable metadata versions could be used.",
+        "no effect; Ottla has no unstable metadata versions.",
     ),
     old(
         "super.users",
         Kind::String,
-        "The principals an authorizer lets do everything.",
-        "no effect yet; there is no authorizer, everyone who connects may do everything.",
+        "Principals that an authorizer grants full access.",
+        "no effect yet; there is no authorizer, so every client has full access.",
     ),
     old(
         "allow.everyone.if.no.acl.found",
         Kind::Boolean,
-        "What an authorizer says where no ACL applies.",
-        "no effect yet; there is no authorizer, everyone who connects may do everything.",
+        "Whether an authorizer allows access where no ACL applies.",
+        "no effect yet; there is no authorizer, so every client has full access.",
     ),
 ];
 
@@ -199,26 +210,26 @@ macro_rules! zookeeper_keys {
 }
 
 zookeeper_keys! {
-    "zookeeper.connect": String, "The addresses of the ensemble.";
-    "zookeeper.connection.timeout.ms": Int, "How long connecting could take.";
-    "zookeeper.session.timeout.ms": Int, "How long a silent session lived.";
-    "zookeeper.sync.time.ms": Int, "How far a follower could be behind.";
-    "zookeeper.set.acl": Boolean, "Whether nodes were protected by ACLs.";
-    "zookeeper.max.in.flight.requests": Int, "Requests sent before the first was answered.";
-    "zookeeper.clientCnxnSocket": String, "The class that made connections.";
-    "zookeeper.metadata.migration.enable": Boolean, "Whether metadata moved to KRaft.";
-    "zookeeper.metadata.migration.min.batch.size": Int, "The batches it moved in.";
+    "zookeeper.connect": String, "The addresses of the ZooKeeper ensemble.";
+    "zookeeper.connection.timeout.ms": Int, "The ZooKeeper connection timeout.";
+    "zookeeper.session.timeout.ms": Int, "The ZooKeeper session timeout.";
+    "zookeeper.sync.time.ms": Int, "How far a ZooKeeper follower could lag.";
+    "zookeeper.set.acl": Boolean, "Whether znodes were protected by ACLs.";
+    "zookeeper.max.in.flight.requests": Int, "The limit on in-flight ZooKeeper requests.";
+    "zookeeper.clientCnxnSocket": String, "The ZooKeeper client's socket class.";
+    "zookeeper.metadata.migration.enable": Boolean, "Whether metadata migrated to KRaft.";
+    "zookeeper.metadata.migration.min.batch.size": Int, "The minimum migration batch size.";
     "zookeeper.ssl.client.enable": Boolean, "Whether connections used TLS.";
-    "zookeeper.ssl.keystore.location": String, "The file of its TLS key.";
-    "zookeeper.ssl.keystore.password": Password, "The password of that file.";
-    "zookeeper.ssl.keystore.type": String, "The format of that file.";
-    "zookeeper.ssl.truststore.location": String, "The file of trusted certificates.";
-    "zookeeper.ssl.truststore.password": Password, "The password of that file.";
-    "zookeeper.ssl.truststore.type": String, "The format of that file.";
-    "zookeeper.ssl.protocol": String, "The TLS version spoken.";
+    "zookeeper.ssl.keystore.location": String, "The TLS key store file.";
+    "zookeeper.ssl.keystore.password": Password, "The key store password.";
+    "zookeeper.ssl.keystore.type": String, "The key store format.";
+    "zookeeper.ssl.truststore.location": String, "The TLS trust store file.";
+    "zookeeper.ssl.truststore.password": Password, "The trust store password.";
+    "zookeeper.ssl.truststore.type": String, "The trust store format.";
+    "zookeeper.ssl.protocol": String, "The TLS version used.";
     "zookeeper.ssl.enabled.protocols": List, "The TLS versions allowed.";
     "zookeeper.ssl.cipher.suites": List, "The ciphers allowed.";
-    "zookeeper.ssl.endpoint.identification.algorithm": String, "How host names were checked.";
-    "zookeeper.ssl.crl.enable": Boolean, "Whether revocation lists were read.";
-    "zookeeper.ssl.ocsp.enable": Boolean, "Whether revocation was asked for.";
+    "zookeeper.ssl.endpoint.identification.algorithm": String, "How host names were verified.";
+    "zookeeper.ssl.crl.enable": Boolean, "Whether revocation lists were checked.";
+    "zookeeper.ssl.ocsp.enable": Boolean, "Whether OCSP checks were enabled.";
 }

@@ -6,95 +6,96 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "ottla.cluster.id",
         Kind::String,
-        "The cluster's id, used when a data directory is new. If not set: a random one. The \
-         environment variable CLUSTER_ID sets it too.",
+        "The cluster id, used when a data directory is new. If not set: a random id. The \
+         environment variable CLUSTER_ID also sets it.",
     )
     .rule(Rule::NonEmptyText),
     key(
         "ottla.cores",
         Kind::Int,
-        "How many cores the broker works on, each with a thread of its own; 0 means all it may \
-         use.",
+        "How many CPU cores the broker uses, with one thread each; 0 means all available cores.",
     )
     .default("0")
     .between(0, 1024),
     key(
         "ottla.disk.min.free.bytes",
         Kind::Long,
-        "With less free space on the disk of a log directory, records are refused until there is \
-         more; reading and deleting go on. Never more than a sixteenth of the disk.",
+        "When a log directory's disk has less free space than this, writes are rejected until \
+         space recovers; reads and deletes continue. Capped at a sixteenth of the disk.",
     )
     .default("67108864")
     .at_least(0),
     key(
         "ottla.disk.reserve.bytes",
         Kind::Long,
-        "So much is kept in the file ottla.reserve of each log directory, for what the broker has \
-         to write when others have filled the disk. Never more than a sixteenth of the disk.",
+        "Size of the file ottla.reserve in each log directory. It reserves space for the \
+         broker's essential writes when other programs fill the disk. Capped at a sixteenth of \
+         the disk.",
     )
     .default("8388608")
     .at_least(0),
     key(
         "ottla.log.dir",
         Kind::String,
-        "Where the broker writes its log lines to files as well, one for each day. Nothing: \
-         nowhere; with -daemon: LOG_DIR, or logs.",
+        "Directory where the broker also writes its own log, one file per day. If not set: no \
+         files; with -daemon: LOG_DIR, or logs.",
     )
     .rule(Rule::NonEmptyText),
     key(
         "ottla.log.files",
         Kind::Int,
-        "How many files of ottla.log.dir are kept: the oldest goes when a new one is begun.",
+        "How many files to keep in ottla.log.dir. The oldest is deleted on rotation.",
     )
     .default("14")
     .between(1, 10_000),
-    key("ottla.log.format", Kind::String, "How the broker's own log lines look: text or json.")
+    key("ottla.log.format", Kind::String, "Format of the broker's own log: text or json.")
         .default("text")
         .rule(Rule::OneOf(&["text", "json"])),
     key(
         "ottla.log.level",
         Kind::String,
-        "Which of its own log lines the broker writes: error, warn, info, debug, trace, or \
-         directives as RUST_LOG takes them. RUST_LOG overrides it.",
+        "Level of the broker's own log: error, warn, info, debug, trace, or directives in \
+         RUST_LOG syntax. RUST_LOG overrides it.",
     )
     .default("info")
     .cluster_wide(),
     key(
         "ottla.metrics.listener",
         Kind::String,
-        "Where metrics for Prometheus and health checks are served over HTTP, as host:port or \
-         :port. If not set: nowhere. Whoever reaches it can read the names of topics and groups.",
+        "HTTP address for Prometheus metrics and health checks, as host:port or :port. If not \
+         set: disabled. Anyone who can reach it can read topic and group names.",
     ),
     key(
         "ottla.metrics.partitions",
         Kind::Int,
-        "Up to so many partitions, and offsets of groups, the metrics show one by one. Where there \
-         are more, they show topics and groups as a whole, and only what is wrong one by one.",
+        "Limit on the partitions, and on the group offsets, that metrics report individually. \
+         Above it, metrics are aggregated by topic and group, and only problems are reported \
+         individually.",
     )
     .default("250")
     .between(0, 1_000_000),
     key(
         "ottla.missing.logs",
         Kind::String,
-        "What a start does when logs are gone that the metadata knows: refuse it, or make-anew: \
-         begin those partitions empty. For one start, by --override.",
+        "What startup does when logs listed in the metadata are missing. refuse: fail to start. \
+         make-anew: recreate those partitions empty. Set it for a single start, with --override.",
     )
     .default("refuse")
     .rule(Rule::OneOf(&["refuse", "make-anew"])),
     key(
         "ottla.request.memory.bytes",
         Kind::Long,
-        "The bytes that all requests in flight and their answers may hold together when \
-         queued.max.request.bytes sets no limit. Connections wait when it is used up.",
+        "Memory budget in bytes for all in-flight requests and their responses, when \
+         queued.max.request.bytes sets no limit. Connections wait while it is exhausted.",
     )
     .default("268435456")
     .at_least(1_048_576),
     key(
         "ottla.unknown.logs",
         Kind::String,
-        "What a start does when it finds logs whose topics the metadata does not know: refuse it, \
-         take-in: make topics of them, or set-aside: rename their directories and go on without. \
-         For one start, by --override.",
+        "What startup does with logs whose topics are not in the metadata. refuse: fail to \
+         start. take-in: import them as topics. set-aside: quarantine them by renaming their \
+         directories. Set it for a single start, with --override.",
     )
     .default("refuse")
     .rule(Rule::OneOf(&["refuse", "take-in", "set-aside"])),

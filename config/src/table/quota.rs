@@ -7,7 +7,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
     &[key(
         "client.quota.callback.class",
         Kind::Class,
-        "A Java class that decides on client quotas.",
+        "A Java class that determines client quotas.",
     )
     .low()
     .noted(NO_JAVA)],
@@ -16,8 +16,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "alter.log.dirs.replication.quota.window.num",
             Kind::Int,
-            "How many samples the quota on moving replicas between directories looks back \
-             on.",
+            "Sample count for the quota on moving replicas between log directories.",
         )
         .default("11")
         .at_least(1)
@@ -25,7 +24,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "alter.log.dirs.replication.quota.window.size.seconds",
             Kind::Int,
-            "The length of one such sample.",
+            "Sample length for the log directory move quota.",
         )
         .default("1")
         .at_least(1)
@@ -36,20 +35,24 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.quota.window.num",
             Kind::Int,
-            "How many samples the quota on topic changes looks back on.",
+            "Sample count for the controller mutation quota.",
         )
         .default("11")
         .at_least(1)
         .low(),
-        key("controller.quota.window.size.seconds", Kind::Int, "The length of one such sample.")
-            .default("1")
-            .at_least(1)
-            .low(),
-        key("quota.window.num", Kind::Int, "How many samples client quotas look back on.")
+        key(
+            "controller.quota.window.size.seconds",
+            Kind::Int,
+            "Sample length for the controller mutation quota."
+        )
+        .default("1")
+        .at_least(1)
+        .low(),
+        key("quota.window.num", Kind::Int, "Sample count for client quotas.")
             .default("11")
             .at_least(1)
             .low(),
-        key("quota.window.size.seconds", Kind::Int, "The length of one such sample.")
+        key("quota.window.size.seconds", Kind::Int, "Sample length for client quotas.")
             .default("1")
             .at_least(1)
             .low(),
@@ -59,12 +62,12 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "kafka.metrics.polling.interval.secs",
             Kind::Int,
-            "How often reporters of the older metrics are asked.",
+            "Polling interval of legacy metrics reporters.",
         )
         .default("10")
         .at_least(1)
         .low(),
-        key("kafka.metrics.reporters", Kind::List, "Java classes that report the older metrics.")
+        key("kafka.metrics.reporters", Kind::List, "Java classes that report legacy metrics.")
             .default("")
             .rule(Rule::Members(&[], MayBeEmpty::Yes))
             .low(),
@@ -73,16 +76,18 @@ pub(super) static KEYS: &[&[Definition]] = &[
             .rule(Rule::Members(&[], MayBeEmpty::Yes))
             .low()
             .cluster_wide(),
-        key("metrics.num.samples", Kind::Int, "How many samples a metric is made of.")
+        key("metrics.num.samples", Kind::Int, "Sample count for each metric.")
             .default("2")
             .at_least(1)
             .low(),
-        key("metrics.recording.level", Kind::String, "How much is measured.").default("INFO").low(),
-        key("metrics.sample.window.ms", Kind::Long, "The length of one sample.")
+        key("metrics.recording.level", Kind::String, "Level of detail of recorded metrics.")
+            .default("INFO")
+            .low(),
+        key("metrics.sample.window.ms", Kind::Long, "Sample length for metrics.")
             .default("30000")
             .at_least(1)
             .low(),
-        key("telemetry.max.bytes", Kind::Int, "The most telemetry a client may push at once.")
+        key("telemetry.max.bytes", Kind::Int, "Size limit for one client telemetry push.")
             .default("1048576")
             .at_least(1)
             .low(),

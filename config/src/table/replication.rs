@@ -8,41 +8,45 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "num.replica.alter.log.dirs.threads",
             Kind::Int,
-            "How many threads move replicas between directories.",
+            "Threads that move replicas between log directories.",
         )
         .high()
         .noted(TWO_MOVES),
-        key("replica.fetch.max.bytes", Kind::Int, "How much a follower fetches of one partition.")
+        key("replica.fetch.max.bytes", Kind::Int, "Bytes that a follower fetches per partition.")
             .default("1048576")
             .at_least(0),
         key(
             "replica.fetch.response.max.bytes",
             Kind::Int,
-            "How much one fetch of a follower returns.",
+            "Size limit for one follower fetch response.",
         )
         .default("10485760")
         .at_least(0),
-        key("replica.fetch.wait.max.ms", Kind::Int, "How long a follower's fetch may wait.")
-            .default("500")
-            .high(),
+        key(
+            "replica.fetch.wait.max.ms",
+            Kind::Int,
+            "How long a follower's fetch may wait for records.",
+        )
+        .default("500")
+        .high(),
         key(
             "replica.lag.time.max.ms",
             Kind::Long,
-            "How long a follower may lag before it leaves the in-sync replicas.",
+            "How long a follower may lag before it is removed from the ISR.",
         )
         .default("30000")
         .high(),
         key(
             "auto.leader.rebalance.enable",
             Kind::Boolean,
-            "Whether leadership goes back to preferred replicas by itself.",
+            "Whether leadership returns to preferred replicas automatically.",
         )
         .default("true")
         .high(),
         key(
             "leader.imbalance.check.interval.seconds",
             Kind::Long,
-            "How often it is checked whether leaders are spread evenly.",
+            "Interval between checks for leader imbalance.",
         )
         .default("300")
         .at_least(1)
@@ -50,7 +54,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "replica.high.watermark.checkpoint.interval.ms",
             Kind::Long,
-            "How often high watermarks are saved.",
+            "How often high watermarks are checkpointed.",
         )
         .default("5000")
         .high(),
@@ -63,8 +67,8 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "num.replica.fetchers",
             Kind::Int,
-            "Over how many connections a broker fetches from each leader, 64 at most. A change \
-             counts from the next start.",
+            "Fetcher connections from a broker to each leader, at most 64. A change takes \
+             effect after a restart.",
         )
         .default("1")
         .at_least(1)
@@ -83,35 +87,31 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "replica.fetch.min.bytes",
             Kind::Int,
-            "How much must be there before a follower's fetch is answered.",
+            "Bytes that must be available before a follower's fetch returns.",
         )
         .default("1")
         .high(),
         key(
             "replica.socket.receive.buffer.bytes",
             Kind::Int,
-            "The receive buffer of connections between replicas.",
+            "Socket receive buffer of replication connections.",
         )
         .default("65536")
         .high(),
-        key(
-            "replica.socket.timeout.ms",
-            Kind::Int,
-            "How long a request between replicas may take."
-        )
-        .default("30000")
-        .high(),
-        key(
-            "replication.quota.window.num",
-            Kind::Int,
-            "How many samples replication quotas look back on.",
-        )
-        .default("11")
-        .at_least(1)
-        .low(),
-        key("replication.quota.window.size.seconds", Kind::Int, "The length of one such sample.")
-            .default("1")
+        key("replica.socket.timeout.ms", Kind::Int, "Timeout for replication requests.")
+            .default("30000")
+            .high(),
+        key("replication.quota.window.num", Kind::Int, "Sample count for replication quotas.",)
+            .default("11")
             .at_least(1)
             .low(),
+        key(
+            "replication.quota.window.size.seconds",
+            Kind::Int,
+            "Sample length for replication quotas."
+        )
+        .default("1")
+        .at_least(1)
+        .low(),
     ),
 ];

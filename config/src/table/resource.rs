@@ -4,26 +4,26 @@ use super::notes::{CLASSIC_GROUPS, NO_QUOTAS, NO_REPORTERS, NO_SHARE_GROUPS};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, Scope, key, same};
 
 pub(super) static KEYS: &[Definition] = &[
-    key("consumer_byte_rate", Kind::Long, "The bytes a second the client may fetch.")
+    key("consumer_byte_rate", Kind::Long, "The client's fetch quota, in bytes per second.")
         .default("9223372036854775807")
         .scope(Scope::Client)
         .noted(NO_QUOTAS),
     key(
         "controller_mutation_rate",
         Kind::Double,
-        "How many partitions a second the client may create or delete.",
+        "How many partitions per second the client may create or delete.",
     )
     .default("2.147483647E9")
     .scope(Scope::Client)
     .noted(NO_QUOTAS),
-    key("producer_byte_rate", Kind::Long, "The bytes a second the client may send.")
+    key("producer_byte_rate", Kind::Long, "The client's produce quota, in bytes per second.")
         .default("9223372036854775807")
         .scope(Scope::Client)
         .noted(NO_QUOTAS),
     key(
         "request_percentage",
         Kind::Double,
-        "The share of a thread's time the client's requests may take.",
+        "The percentage of a thread's time that the client's requests may use.",
     )
     .default("2.147483647E9")
     .scope(Scope::Client)
@@ -31,7 +31,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "connection_creation_rate",
         Kind::Int,
-        "How many connections a second may come from the address.",
+        "Limit on new connections per second from the address.",
     )
     .default("2147483647")
     .at_least(0)
@@ -40,7 +40,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "follower.replication.throttled.rate",
         Kind::Long,
-        "The bytes a second that throttled followers fetch.",
+        "Fetch rate limit for throttled followers, in bytes per second.",
     )
     .default("9223372036854775807")
     .at_least(0)
@@ -49,7 +49,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "leader.replication.throttled.rate",
         Kind::Long,
-        "The bytes a second that throttled leaders send.",
+        "Send rate limit for throttled leaders, in bytes per second.",
     )
     .default("9223372036854775807")
     .at_least(0)
@@ -58,13 +58,13 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "replica.alter.log.dirs.io.max.bytes.per.second",
         Kind::Long,
-        "The bytes a second spent on moving replicas between directories.",
+        "Rate limit for moving replicas between log directories, in bytes per second.",
     )
     .default("9223372036854775807")
     .at_least(0)
     .cluster_wide()
     .scope(Scope::DynamicBroker),
-    key("consumer.assignment.interval.ms", Kind::Int, "How long to wait between two assignments.")
+    key("consumer.assignment.interval.ms", Kind::Int, "Minimum delay between two assignments.")
         .default("1000")
         .at_least(0)
         .scope(Scope::Group)
@@ -73,7 +73,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "consumer.heartbeat.interval.ms",
         Kind::Int,
-        "How often members of the consumer group report.",
+        "Heartbeat interval of the consumer group's members.",
     )
     .default("5000")
     .at_least(1)
@@ -83,7 +83,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "consumer.session.timeout.ms",
         Kind::Int,
-        "How long a silent member of the consumer group is kept.",
+        "How long a member of the consumer group may miss heartbeats before it is removed.",
     )
     .default("45000")
     .at_least(1)
@@ -93,14 +93,14 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "share.assignment.interval.ms",
         Kind::Int,
-        "How long to wait between two assignments of the share group.",
+        "Minimum delay between two assignments of the share group.",
     )
     .default("1000")
     .at_least(0)
     .scope(Scope::Group)
     .synonyms(&[same("group.share.assignment.interval.ms")])
     .noted(NO_SHARE_GROUPS),
-    key("share.auto.offset.reset", Kind::String, "Where a share group without state begins.")
+    key("share.auto.offset.reset", Kind::String, "Start position of a share group without state.")
         .default("latest")
         .rule(Rule::ShareOffsetReset)
         .scope(Scope::Group)
@@ -108,23 +108,27 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "share.delivery.count.limit",
         Kind::Int,
-        "How often a record is delivered before it is given up.",
+        "Delivery attempts per record before it is abandoned.",
     )
     .default("5")
     .at_least(2)
     .scope(Scope::Group)
     .synonyms(&[same("group.share.delivery.count.limit")])
     .noted(NO_SHARE_GROUPS),
-    key("share.heartbeat.interval.ms", Kind::Int, "How often members of the share group report.")
-        .default("5000")
-        .at_least(1)
-        .scope(Scope::Group)
-        .synonyms(&[same("group.share.heartbeat.interval.ms")])
-        .noted(NO_SHARE_GROUPS),
+    key(
+        "share.heartbeat.interval.ms",
+        Kind::Int,
+        "Heartbeat interval of the share group's members.",
+    )
+    .default("5000")
+    .at_least(1)
+    .scope(Scope::Group)
+    .synonyms(&[same("group.share.heartbeat.interval.ms")])
+    .noted(NO_SHARE_GROUPS),
     key(
         "share.isolation.level",
         Kind::String,
-        "Whether open and aborted transactions are delivered.",
+        "Whether records of open and aborted transactions are delivered.",
     )
     .default("read_uncommitted")
     .rule(Rule::OneOf(&["read_committed", "read_uncommitted"]))
@@ -146,14 +150,14 @@ pub(super) static KEYS: &[Definition] = &[
         .scope(Scope::Group)
         .synonyms(&[same("group.share.record.lock.duration.ms")])
         .noted(NO_SHARE_GROUPS),
-    key("share.renew.acknowledge.enable", Kind::Boolean, "Whether a lock can be renewed.")
+    key("share.renew.acknowledge.enable", Kind::Boolean, "Whether a record lock can be renewed.")
         .default("true")
         .scope(Scope::Group)
         .noted(NO_SHARE_GROUPS),
     key(
         "share.session.timeout.ms",
         Kind::Int,
-        "How long a silent member of the share group is kept.",
+        "How long a member of the share group may miss heartbeats before it is removed.",
     )
     .default("45000")
     .at_least(1)
@@ -163,7 +167,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "streams.assignment.interval.ms",
         Kind::Int,
-        "How long to wait between two assignments of the streams group.",
+        "Minimum delay between two assignments of the streams group.",
     )
     .default("1000")
     .at_least(0)
@@ -173,7 +177,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "streams.heartbeat.interval.ms",
         Kind::Int,
-        "How often members of the streams group report.",
+        "Heartbeat interval of the streams group's members.",
     )
     .default("5000")
     .at_least(1)
@@ -199,7 +203,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "streams.session.timeout.ms",
         Kind::Int,
-        "How long a silent member of the streams group is kept.",
+        "How long a member of the streams group may miss heartbeats before it is removed.",
     )
     .default("45000")
     .at_least(1)
@@ -215,7 +219,7 @@ pub(super) static KEYS: &[Definition] = &[
         .rule(Rule::Members(&[], MayBeEmpty::Yes))
         .scope(Scope::ClientMetrics)
         .noted(NO_REPORTERS),
-    key("metrics", Kind::List, "The beginnings of the names of the metrics that are asked for.")
+    key("metrics", Kind::List, "Name prefixes of the requested metrics.")
         .default("")
         .rule(Rule::Members(&[], MayBeEmpty::Yes))
         .scope(Scope::ClientMetrics)

@@ -8,14 +8,14 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "sasl.client.callback.handler.class",
         Kind::Class,
-        "The Java class that answers what SASL asks a client.",
+        "The Java class that handles SASL client callbacks.",
     ),
-    key("sasl.enabled.mechanisms", Kind::List, "The SASL mechanisms that are offered.")
+    key("sasl.enabled.mechanisms", Kind::List, "The enabled SASL mechanisms.")
         .default("GSSAPI")
         .rule(Rule::Members(&[], MayBeEmpty::Yes))
         .per_broker(),
-    key("sasl.jaas.config", Kind::Password, "Login modules and their options.").per_broker(),
-    key("sasl.kerberos.kinit.cmd", Kind::String, "Where kinit is.")
+    key("sasl.jaas.config", Kind::Password, "JAAS login modules and their options.").per_broker(),
+    key("sasl.kerberos.kinit.cmd", Kind::String, "Path of the kinit command.")
         .default("/usr/bin/kinit")
         .per_broker(),
     key(
@@ -28,7 +28,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "sasl.kerberos.principal.to.local.rules",
         Kind::List,
-        "How Kerberos names become user names.",
+        "Rules that map Kerberos principals to user names.",
     )
     .default("DEFAULT")
     .rule(Rule::Members(&[], MayBeEmpty::Yes))
@@ -38,67 +38,62 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "sasl.kerberos.ticket.renew.jitter",
         Kind::Double,
-        "How much the time of a renewal varies at random.",
+        "Random jitter on the ticket renewal time.",
     )
     .default("0.05")
     .per_broker(),
     key(
         "sasl.kerberos.ticket.renew.window.factor",
         Kind::Double,
-        "After which part of its life a ticket is renewed.",
+        "Fraction of a ticket's lifetime after which it is renewed.",
     )
     .default("0.8")
     .per_broker(),
     key(
         "sasl.login.callback.handler.class",
         Kind::Class,
-        "The Java class that answers what a login asks.",
+        "The Java class that handles login callbacks.",
     ),
-    key("sasl.login.class", Kind::Class, "The Java class that logs in."),
-    key(
-        "sasl.login.connect.timeout.ms",
-        Kind::Int,
-        "How long connecting to an identity provider may take.",
-    )
-    .low(),
-    key(
-        "sasl.login.read.timeout.ms",
-        Kind::Int,
-        "How long reading from an identity provider may take.",
-    )
-    .low(),
+    key("sasl.login.class", Kind::Class, "The Java class that performs the login."),
+    key("sasl.login.connect.timeout.ms", Kind::Int, "Connect timeout for the identity provider.",)
+        .low(),
+    key("sasl.login.read.timeout.ms", Kind::Int, "Read timeout for the identity provider.",).low(),
     key(
         "sasl.login.refresh.buffer.seconds",
         Kind::Short,
-        "How long before its end a credential is renewed at the latest.",
+        "Minimum time before expiry at which a credential is refreshed.",
     )
     .default("300")
     .per_broker(),
     key(
         "sasl.login.refresh.min.period.seconds",
         Kind::Short,
-        "How long to wait between two renewals.",
+        "Minimum delay between two credential refreshes.",
     )
     .default("60")
     .per_broker(),
     key(
         "sasl.login.refresh.window.factor",
         Kind::Double,
-        "After which part of its life a credential is renewed.",
+        "Fraction of a credential's lifetime after which it is refreshed.",
     )
     .default("0.8")
     .per_broker(),
-    key("sasl.login.refresh.window.jitter", Kind::Double, "How much that varies at random.")
-        .default("0.05")
-        .per_broker(),
+    key(
+        "sasl.login.refresh.window.jitter",
+        Kind::Double,
+        "Random jitter on the credential refresh time."
+    )
+    .default("0.05")
+    .per_broker(),
     key(
         "sasl.login.retry.backoff.max.ms",
         Kind::Long,
-        "The longest wait before a login is repeated.",
+        "Maximum backoff before a login is retried.",
     )
     .default("10000")
     .low(),
-    key("sasl.login.retry.backoff.ms", Kind::Long, "How long to wait before a login is repeated.")
+    key("sasl.login.retry.backoff.ms", Kind::Long, "Initial backoff before a login is retried.")
         .default("100")
         .low(),
     key(
@@ -115,40 +110,48 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     )
     .default("GSSAPI")
     .per_broker(),
-    key("sasl.oauthbearer.assertion.algorithm", Kind::String, "How an assertion is signed.")
+    key("sasl.oauthbearer.assertion.algorithm", Kind::String, "Signing algorithm for assertions.")
         .default("RS256")
         .rule(Rule::OneOfAnyCase(&["ES256", "RS256"])),
-    key("sasl.oauthbearer.assertion.claim.aud", Kind::String, "The audience an assertion names."),
-    key("sasl.oauthbearer.assertion.claim.exp.seconds", Kind::Int, "How long an assertion holds.")
-        .default("300")
-        .between(0, 86400)
-        .low(),
-    key("sasl.oauthbearer.assertion.claim.iss", Kind::String, "The issuer an assertion names."),
+    key(
+        "sasl.oauthbearer.assertion.claim.aud",
+        Kind::String,
+        "The audience claim of an assertion."
+    ),
+    key(
+        "sasl.oauthbearer.assertion.claim.exp.seconds",
+        Kind::Int,
+        "How long an assertion is valid."
+    )
+    .default("300")
+    .between(0, 86400)
+    .low(),
+    key("sasl.oauthbearer.assertion.claim.iss", Kind::String, "The issuer claim of an assertion."),
     key(
         "sasl.oauthbearer.assertion.claim.jti.include",
         Kind::Boolean,
-        "Whether an assertion has an id of its own.",
+        "Whether an assertion includes a unique id (jti).",
     )
     .default("false"),
     key(
         "sasl.oauthbearer.assertion.claim.nbf.seconds",
         Kind::Int,
-        "How far back an assertion begins to hold.",
+        "How far in the past an assertion's validity starts.",
     )
     .default("60")
     .between(0, 3600)
     .low(),
-    key("sasl.oauthbearer.assertion.claim.sub", Kind::String, "The subject an assertion names."),
-    key("sasl.oauthbearer.assertion.file", Kind::String, "A file that holds a ready assertion."),
+    key("sasl.oauthbearer.assertion.claim.sub", Kind::String, "The subject claim of an assertion."),
+    key("sasl.oauthbearer.assertion.file", Kind::String, "A file with a pre-generated assertion."),
     key(
         "sasl.oauthbearer.assertion.private.key.file",
         Kind::String,
-        "The key that assertions are signed with.",
+        "The private key file for signing assertions.",
     ),
     key(
         "sasl.oauthbearer.assertion.private.key.passphrase",
         Kind::Password,
-        "The pass phrase of that key.",
+        "The passphrase of the assertion signing key.",
     ),
     key(
         "sasl.oauthbearer.assertion.template.file",
@@ -158,64 +161,76 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "sasl.oauthbearer.client.credentials.client.id",
         Kind::String,
-        "The client id shown to an identity provider.",
+        "The client id presented to the identity provider.",
     ),
     key(
         "sasl.oauthbearer.client.credentials.client.secret",
         Kind::Password,
-        "The secret that goes with it.",
+        "The client secret presented to the identity provider.",
     ),
-    key("sasl.oauthbearer.clock.skew.seconds", Kind::Int, "How far clocks may differ.")
+    key("sasl.oauthbearer.clock.skew.seconds", Kind::Int, "Tolerated clock skew.")
         .default("30")
         .low(),
-    key("sasl.oauthbearer.expected.audience", Kind::List, "The audiences a token may be for.")
+    key("sasl.oauthbearer.expected.audience", Kind::List, "The accepted token audiences.")
         .default("")
         .rule(Rule::Members(&[], MayBeEmpty::Yes))
         .low(),
-    key("sasl.oauthbearer.expected.issuer", Kind::String, "Who must have issued a token.").low(),
+    key("sasl.oauthbearer.expected.issuer", Kind::String, "The required token issuer.").low(),
     key(
         "sasl.oauthbearer.jwks.endpoint.refresh.ms",
         Kind::Long,
-        "How often the keys of an identity provider are read again.",
+        "Refresh interval for the identity provider's keys (JWKS).",
     )
     .default("3600000")
     .low(),
     key(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
         Kind::Long,
-        "The longest wait before reading keys is repeated.",
+        "Maximum backoff before a JWKS fetch is retried.",
     )
     .default("10000")
     .low(),
     key(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
         Kind::Long,
-        "How long to wait before reading keys is repeated.",
+        "Initial backoff before a JWKS fetch is retried.",
     )
     .default("100")
     .low(),
     key(
         "sasl.oauthbearer.jwks.endpoint.url",
         Kind::String,
-        "Where the keys of an identity provider are.",
+        "URL of the identity provider's keys (JWKS).",
     ),
-    key("sasl.oauthbearer.jwt.retriever.class", Kind::Class, "The Java class that gets tokens.")
-        .default("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"),
-    key("sasl.oauthbearer.jwt.validator.class", Kind::Class, "The Java class that checks tokens.")
-        .default("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator"),
-    key("sasl.oauthbearer.scope", Kind::String, "The scope asked for."),
+    key(
+        "sasl.oauthbearer.jwt.retriever.class",
+        Kind::Class,
+        "The Java class that retrieves tokens."
+    )
+    .default("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"),
+    key(
+        "sasl.oauthbearer.jwt.validator.class",
+        Kind::Class,
+        "The Java class that validates tokens."
+    )
+    .default("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator"),
+    key("sasl.oauthbearer.scope", Kind::String, "The OAuth scope to request."),
     key("sasl.oauthbearer.scope.claim.name", Kind::String, "The claim that holds the scope.")
         .default("scope")
         .low(),
     key("sasl.oauthbearer.sub.claim.name", Kind::String, "The claim that holds the user's name.")
         .default("sub")
         .low(),
-    key("sasl.oauthbearer.token.endpoint.url", Kind::String, "Where tokens are got."),
+    key("sasl.oauthbearer.token.endpoint.url", Kind::String, "URL of the OAuth token endpoint."),
     key(
         "sasl.server.callback.handler.class",
         Kind::Class,
-        "The Java class that answers what SASL asks a server.",
+        "The Java class that handles SASL server callbacks.",
     ),
-    key("sasl.server.max.receive.size", Kind::Int, "The largest message during a SASL login.")
-        .default("524288"),
+    key(
+        "sasl.server.max.receive.size",
+        Kind::Int,
+        "Message size limit during SASL authentication."
+    )
+    .default("524288"),
 )];

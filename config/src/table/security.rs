@@ -1,22 +1,18 @@
-//! Keys about who may do what.
+//! Keys about authentication and authorization.
 
 use super::notes::{NO_JAVA, NO_SASL, NO_TOKENS};
 use crate::definition::{Definition, Kind, Rule, key};
 
 pub(super) static KEYS: &[&[Definition]] = &[
     &[
-        key("authorizer.class.name", Kind::String, "The Java class that decides who may do what.")
+        key("authorizer.class.name", Kind::String, "The Java class that authorizes requests.")
             .default("")
             .low()
-            .noted(
-                "no effect yet; there is no authorizer, everyone who connects may do \
-                 everything.",
-            ),
+            .noted("no effect yet; there is no authorizer, so every client has full access."),
         key(
             "security.inter.broker.protocol",
             Kind::String,
-            "What brokers speak among themselves, when inter.broker.listener.name is not \
-             set.",
+            "The inter-broker security protocol, if inter.broker.listener.name is not set.",
         )
         .default("PLAINTEXT")
         .rule(Rule::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),
@@ -26,7 +22,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "connection.failed.authentication.delay.ms",
             Kind::Int,
-            "How long a connection that failed to authenticate is kept before it is closed.",
+            "Delay before closing a connection that failed to authenticate.",
         )
         .default("100")
         .at_least(0)
@@ -34,7 +30,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "connections.max.reauth.ms",
             Kind::Long,
-            "How long a SASL login holds before it must be repeated.",
+            "How long a SASL session lasts before it must re-authenticate.",
         )
         .default("0"),
     ),
@@ -51,14 +47,14 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "delegation.token.expiry.time.ms",
             Kind::Long,
-            "How long a delegation token holds before it must be renewed.",
+            "How long a delegation token is valid without renewal.",
         )
         .default("86400000")
         .at_least(1),
         key(
             "delegation.token.max.lifetime.ms",
             Kind::Long,
-            "The longest a delegation token can live."
+            "Maximum lifetime of a delegation token."
         )
         .default("604800000")
         .at_least(1),
@@ -73,7 +69,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "principal.builder.class",
             Kind::Class,
-            "The Java class that says who a connection belongs to.",
+            "The Java class that determines a connection's principal.",
         )
         .default("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder")
         .per_broker(),

@@ -8,16 +8,16 @@ pub(super) static KEYS: &[&[Definition]] = &[
 key(
         "advertised.listeners",
         Kind::List,
-        "The addresses clients are told to connect to, as NAME://host:port. If not set: \
-         those of listeners. Where they have no host, clients on this machine are told \
-         localhost, others its name.",
+        "The addresses advertised to clients, as NAME://host:port. If not set: those of \
+         listeners. Without a host, local clients get localhost and others get this machine's \
+         name.",
     )
     .rule(Rule::Members(&[], MayBeEmpty::No))
     .high(),
 key(
         "connections.max.idle.ms",
         Kind::Long,
-        "How long a connection may be silent before it is closed.",
+        "How long a connection may be idle before it is closed.",
     )
     .default("600000"),
 key("early.start.listeners", Kind::List, "Listeners opened before the authorizer is ready.")
@@ -27,7 +27,7 @@ key("early.start.listeners", Kind::List, "Listeners opened before the authorizer
 key(
         "inter.broker.listener.name",
         Kind::String,
-        "The listener brokers use among themselves. If not set: the one of \
+        "The listener for traffic between brokers. If not set: the one for \
          security.inter.broker.protocol.",
     ),
 key(
@@ -41,8 +41,8 @@ key(
 key(
         "listeners",
         Kind::List,
-        "Where the broker listens, as NAME://host:port. No host means every interface, \
-         port 0 any free port. Left out, it has the names and ports of advertised.listeners.",
+        "Where the broker listens, as NAME://host:port. No host means every interface, port 0 \
+         any free port. If not set: the names and ports of advertised.listeners.",
     )
     .default("PLAINTEXT://:9092")
     .rule(Rule::Members(&[], MayBeEmpty::No))
@@ -51,7 +51,7 @@ key(
 key(
         "max.connection.creation.rate",
         Kind::Int,
-        "The most connections a second that are accepted.",
+        "Limit on new connections per second.",
     )
     .default("2147483647")
     .at_least(0)
@@ -60,26 +60,25 @@ key(
         "no effect yet; connections are limited in number by max.connections and \
          max.connections.per.ip, not in rate.",
     ),
-key("max.connections", Kind::Int, "The most connections at once.")
+key("max.connections", Kind::Int, "Limit on open connections.")
         .default("2147483647")
         .at_least(0)
         .cluster_wide(),
-key("max.connections.per.ip", Kind::Int, "The most connections at once from one address.")
+key("max.connections.per.ip", Kind::Int, "Limit on open connections per client address.")
         .default("2147483647")
         .at_least(0)
         .cluster_wide(),
 key(
         "max.connections.per.ip.overrides",
         Kind::String,
-        "Addresses with another limit, as address:number.",
+        "Per-address connection limits, as address:count.",
     )
     .default("")
     .cluster_wide(),
 key(
         "queued.max.request.bytes",
         Kind::Long,
-        "The bytes that all requests in flight may hold together; -1 leaves it to \
-         ottla.request.memory.bytes.",
+        "Memory budget in bytes for all in-flight requests; -1 uses ottla.request.memory.bytes.",
     )
     .default("-1"),
 key("queued.max.requests", Kind::Int, "How many requests may wait for a thread.")
@@ -87,17 +86,17 @@ key("queued.max.requests", Kind::Int, "How many requests may wait for a thread."
         .at_least(1)
         .high()
         .noted(
-            "no effect; requests wait on their connections, and memory is what bounds them \
+            "no effect; requests queue on their connections, bounded by memory \
              (queued.max.request.bytes).",
         ),
 key(
         "request.timeout.ms",
         Kind::Int,
-        "How long the broker waits for an answer to a request of its own.",
+        "Timeout for requests that the broker itself sends.",
     )
     .default("30000")
     .high()
-    .noted("no effect; brokers ask each other with limits of their own."),
+    .noted("no effect; inter-broker requests have their own timeouts."),
 key(
         "socket.listen.backlog.size",
         Kind::Int,
@@ -108,15 +107,14 @@ key(
 key(
         "socket.receive.buffer.bytes",
         Kind::Int,
-        "The receive buffer of a connection; -1, or nothing set, leaves it to the \
-         system.",
+        "Socket receive buffer size; -1, or not set, uses the OS default.",
     )
     .default("102400")
     .high(),
 key(
         "socket.request.max.bytes",
         Kind::Int,
-        "The largest request; a larger one closes its connection.",
+        "Size limit for a request; a larger one closes its connection.",
     )
     .default("104857600")
     .at_least(1)
@@ -124,19 +122,19 @@ key(
 key(
         "socket.send.buffer.bytes",
         Kind::Int,
-        "The send buffer of a connection; -1 leaves it to the system. If nothing is set, so does \
-         Ottla, but for consumers on this machine, whose buffer is kept short.",
+        "Socket send buffer size; -1 uses the OS default. If not set, Ottla also uses the OS \
+         default, except for local consumers, which get a small buffer.",
     )
     .default("102400")
     .high(),
 ],
 noted!(ONE_THREAD_A_CORE,
-key("num.io.threads", Kind::Int, "How many threads work on requests.")
+key("num.io.threads", Kind::Int, "Threads that process requests.")
         .default("8")
         .at_least(1)
         .high()
         .cluster_wide(),
-key("num.network.threads", Kind::Int, "How many threads read and write connections.")
+key("num.network.threads", Kind::Int, "Threads for network I/O.")
         .default("3")
         .at_least(1)
         .high()
@@ -146,13 +144,13 @@ noted!(ONE_BROKER,
 key(
         "socket.connection.setup.timeout.max.ms",
         Kind::Long,
-        "The longest the broker waits for a connection of its own.",
+        "Maximum timeout for the broker's outgoing connection attempts.",
     )
     .default("30000"),
 key(
         "socket.connection.setup.timeout.ms",
         Kind::Long,
-        "How long the broker waits for a connection of its own.",
+        "Timeout for the broker's outgoing connection attempts.",
     )
     .default("10000"),
 ),

@@ -5,13 +5,17 @@ use crate::definition::{Definition, Kind, MayBeEmpty, Rule, key};
 
 pub(super) static KEYS: &[&[Definition]] = &[noted!(
     NO_TLS,
-    key("ssl.allow.dn.changes", Kind::Boolean, "Whether a new certificate may have another name.")
-        .default("false")
-        .low(),
+    key(
+        "ssl.allow.dn.changes",
+        Kind::Boolean,
+        "Whether a new certificate may change the distinguished name."
+    )
+    .default("false")
+    .low(),
     key(
         "ssl.allow.san.changes",
         Kind::Boolean,
-        "Whether a new certificate may have other alternative names.",
+        "Whether a new certificate may change the subject alternative names.",
     )
     .default("false")
     .low(),
@@ -19,7 +23,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
         .default("")
         .rule(Rule::Members(&[], MayBeEmpty::Yes))
         .per_broker(),
-    key("ssl.client.auth", Kind::String, "Whether clients must show a certificate.")
+    key("ssl.client.auth", Kind::String, "Whether clients must present a certificate.")
         .default("none")
         .rule(Rule::OneOf(&["required", "requested", "none"]))
         .per_broker(),
@@ -27,40 +31,46 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
         .default("TLSv1.2,TLSv1.3")
         .rule(Rule::Members(&[], MayBeEmpty::Yes))
         .per_broker(),
-    key("ssl.endpoint.identification.algorithm", Kind::String, "How host names are checked.")
+    key("ssl.endpoint.identification.algorithm", Kind::String, "How host names are verified.")
         .default("https")
         .low()
         .per_broker(),
-    key("ssl.engine.factory.class", Kind::Class, "The Java class that makes TLS engines.")
+    key("ssl.engine.factory.class", Kind::Class, "The Java class that creates TLS engines.")
         .low()
         .per_broker(),
     key("ssl.key.password", Kind::Password, "The password of the private key.").per_broker(),
-    key("ssl.keymanager.algorithm", Kind::String, "How keys are managed.")
+    key("ssl.keymanager.algorithm", Kind::String, "The key manager algorithm.")
         .default("SunX509")
         .per_broker(),
-    key("ssl.keystore.certificate.chain", Kind::Password, "The certificates, as text.")
+    key("ssl.keystore.certificate.chain", Kind::Password, "The certificate chain, inline.")
         .per_broker(),
-    key("ssl.keystore.key", Kind::Password, "The private key, as text.").per_broker(),
-    key("ssl.keystore.location", Kind::String, "The file of the private key and its certificates.")
-        .per_broker(),
-    key("ssl.keystore.password", Kind::Password, "The password of that file.").per_broker(),
-    key("ssl.keystore.type", Kind::String, "The format of that file.").default("JKS").per_broker(),
-    key("ssl.principal.mapping.rules", Kind::String, "How certificate names become user names.")
-        .default("DEFAULT")
-        .low(),
-    key("ssl.protocol", Kind::String, "The TLS version spoken.").default("TLSv1.3").per_broker(),
+    key("ssl.keystore.key", Kind::Password, "The private key, inline.").per_broker(),
+    key(
+        "ssl.keystore.location",
+        Kind::String,
+        "The key store file, with the private key and certificates."
+    )
+    .per_broker(),
+    key("ssl.keystore.password", Kind::Password, "The key store password.").per_broker(),
+    key("ssl.keystore.type", Kind::String, "The key store format.").default("JKS").per_broker(),
+    key(
+        "ssl.principal.mapping.rules",
+        Kind::String,
+        "Rules that map certificate names to user names."
+    )
+    .default("DEFAULT")
+    .low(),
+    key("ssl.protocol", Kind::String, "The TLS version used.").default("TLSv1.3").per_broker(),
     key("ssl.provider", Kind::String, "The Java security provider used.").per_broker(),
-    key("ssl.secure.random.implementation", Kind::String, "The source of random numbers.")
+    key("ssl.secure.random.implementation", Kind::String, "The secure RNG implementation.")
         .low()
         .per_broker(),
-    key("ssl.trustmanager.algorithm", Kind::String, "How trust is managed.")
+    key("ssl.trustmanager.algorithm", Kind::String, "The trust manager algorithm.")
         .default("PKIX")
         .per_broker(),
-    key("ssl.truststore.certificates", Kind::Password, "The trusted certificates, as text.")
+    key("ssl.truststore.certificates", Kind::Password, "The trusted certificates, inline.")
         .per_broker(),
-    key("ssl.truststore.location", Kind::String, "The file of trusted certificates.").per_broker(),
-    key("ssl.truststore.password", Kind::Password, "The password of that file.").per_broker(),
-    key("ssl.truststore.type", Kind::String, "The format of that file.")
-        .default("JKS")
-        .per_broker(),
+    key("ssl.truststore.location", Kind::String, "The trust store file.").per_broker(),
+    key("ssl.truststore.password", Kind::Password, "The trust store password.").per_broker(),
+    key("ssl.truststore.type", Kind::String, "The trust store format.").default("JKS").per_broker(),
 )];

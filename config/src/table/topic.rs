@@ -1,4 +1,4 @@
-//! Keys of topics, and the broker keys behind them.
+//! Topic keys, and the broker keys that they fall back on.
 
 use super::notes::{GROWING_FILES, NO_COMPACTION, NO_TIERED_STORAGE, ONE_LZ4_LEVEL};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, Scope, hours, key, minutes, same};
@@ -7,7 +7,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "cleanup.policy",
         Kind::List,
-        "What happens to old segments: delete, compact, both, or nothing.",
+        "Cleanup policy for old segments: delete, compact, both, or empty for none.",
     )
     .default("delete")
     .rule(Rule::Members(&["compact", "delete"], MayBeEmpty::Yes))
@@ -16,13 +16,13 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "compression.gzip.level",
         Kind::Int,
-        "How hard gzip tries where the broker compresses; -1 is gzip's own choice.",
+        "The gzip level used when the broker compresses; -1 is gzip's default.",
     )
     .default("-1")
     .rule(Rule::BetweenOr(1, 9, -1))
     .scope(Scope::Topic)
     .synonyms(&[same("compression.gzip.level")]),
-    key("compression.lz4.level", Kind::Int, "How hard lz4 tries where the broker compresses.")
+    key("compression.lz4.level", Kind::Int, "The lz4 level used when the broker compresses.")
         .default("9")
         .between(1, 17)
         .scope(Scope::Topic)
@@ -31,14 +31,14 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "compression.type",
         Kind::String,
-        "How record batches are kept: as the producer sent them (producer), \
-         uncompressed, or compressed by this codec.",
+        "How record batches are stored: as the producer sent them (producer), uncompressed, or \
+         compressed with this codec.",
     )
     .default("producer")
     .rule(Rule::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]))
     .scope(Scope::Topic)
     .synonyms(&[same("compression.type")]),
-    key("compression.zstd.level", Kind::Int, "How hard zstd tries where the broker compresses.")
+    key("compression.zstd.level", Kind::Int, "The zstd level used when the broker compresses.")
         .default("3")
         .between(-131072, 22)
         .scope(Scope::Topic)
@@ -46,24 +46,28 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "delete.retention.ms",
         Kind::Long,
-        "How long a delete marker is kept when the topic is compacted.",
+        "How long a tombstone is kept when the topic is compacted.",
     )
     .default("86400000")
     .at_least(0)
     .scope(Scope::Topic)
     .synonyms(&[same("log.cleaner.delete.retention.ms")])
     .noted(NO_COMPACTION),
-    key("file.delete.delay.ms", Kind::Long, "How long a deleted file stays before it is removed.")
-        .default("60000")
-        .at_least(0)
-        .scope(Scope::Topic)
-        .synonyms(&[same("log.segment.delete.delay.ms")]),
-    key("flush.messages", Kind::Long, "After how many records the log is synced to disk.")
+    key(
+        "file.delete.delay.ms",
+        Kind::Long,
+        "Delay before the files of a deleted segment are removed from disk.",
+    )
+    .default("60000")
+    .at_least(0)
+    .scope(Scope::Topic)
+    .synonyms(&[same("log.segment.delete.delay.ms")]),
+    key("flush.messages", Kind::Long, "Flush (fsync) the log after this many records.")
         .default("9223372036854775807")
         .at_least(1)
         .scope(Scope::Topic)
         .synonyms(&[same("log.flush.interval.messages")]),
-    key("flush.ms", Kind::Long, "How long records may stay unsynced.")
+    key("flush.ms", Kind::Long, "How long records may stay unflushed.")
         .default("9223372036854775807")
         .at_least(0)
         .scope(Scope::Topic)
@@ -71,31 +75,27 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "follower.replication.throttled.replicas",
         Kind::List,
-        "Followers whose fetching is throttled: *, or partition:broker pairs.",
+        "Replicas throttled on the follower side: *, or partition:broker pairs.",
     )
     .default("")
     .rule(Rule::ThrottledReplicas)
     .scope(Scope::Topic),
-    key(
-        "index.interval.bytes",
-        Kind::Int,
-        "After how many bytes of records the index gets an entry.",
-    )
-    .default("4096")
-    .at_least(0)
-    .scope(Scope::Topic)
-    .synonyms(&[same("log.index.interval.bytes")]),
+    key("index.interval.bytes", Kind::Int, "Bytes of records between two index entries.")
+        .default("4096")
+        .at_least(0)
+        .scope(Scope::Topic)
+        .synonyms(&[same("log.index.interval.bytes")]),
     key(
         "internal.segment.bytes",
         Kind::Int,
-        "The segment size in tests, where it may be smaller than allowed.",
+        "Segment size for tests; may be below the usual minimum.",
     )
     .internal()
     .scope(Scope::Topic),
     key(
         "leader.replication.throttled.replicas",
         Kind::List,
-        "Leaders whose sending to followers is throttled: *, or partition:broker pairs.",
+        "Replicas throttled on the leader side: *, or partition:broker pairs.",
     )
     .default("")
     .rule(Rule::ThrottledReplicas)
@@ -115,14 +115,14 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "max.compaction.lag.ms",
         Kind::Long,
-        "The longest a record may stay before the log must be compacted.",
+        "How long a record may stay uncompacted before the log must be compacted.",
     )
     .default("9223372036854775807")
     .at_least(1)
     .scope(Scope::Topic)
     .synonyms(&[same("log.cleaner.max.compaction.lag.ms")])
     .noted(NO_COMPACTION),
-    key("max.message.bytes", Kind::Int, "The largest record batch, as compressed.")
+    key("max.message.bytes", Kind::Int, "Size limit for a record batch, after compression.")
         .default("1048588")
         .at_least(0)
         .scope(Scope::Topic)
@@ -148,8 +148,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "message.timestamp.type",
         Kind::String,
-        "Whose clock a record's timestamp is of: the producer's (CreateTime) or the \
-         broker's (LogAppendTime).",
+        "Source of record timestamps: the producer (CreateTime) or the broker (LogAppendTime).",
     )
     .default("CreateTime")
     .rule(Rule::OneOf(&["CreateTime", "LogAppendTime"]))
@@ -158,7 +157,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "min.cleanable.dirty.ratio",
         Kind::Double,
-        "How much of the log must be uncompacted before it is compacted.",
+        "Uncompacted fraction of the log at which it is compacted.",
     )
     .default("0.5")
     .rule(Rule::Fraction(0.0, 1.0))
@@ -168,27 +167,27 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "min.compaction.lag.ms",
         Kind::Long,
-        "How long a record stays before it may be compacted away.",
+        "Minimum age of a record before compaction may remove it.",
     )
     .default("0")
     .at_least(0)
     .scope(Scope::Topic)
     .synonyms(&[same("log.cleaner.min.compaction.lag.ms")])
     .noted(NO_COMPACTION),
-    key(
-        "min.insync.replicas",
-        Kind::Int,
-        "How many replicas must be in sync for a write with acks=all.",
-    )
-    .default("1")
-    .at_least(1)
-    .scope(Scope::Topic)
-    .synonyms(&[same("min.insync.replicas")]),
-    key("preallocate", Kind::Boolean, "Whether a new segment's file gets its full size at once.")
-        .default("false")
+    key("min.insync.replicas", Kind::Int, "Minimum ISR size required for a write with acks=all.")
+        .default("1")
+        .at_least(1)
         .scope(Scope::Topic)
-        .synonyms(&[same("log.preallocate")])
-        .noted(GROWING_FILES),
+        .synonyms(&[same("min.insync.replicas")]),
+    key(
+        "preallocate",
+        Kind::Boolean,
+        "Whether new segment files are preallocated to their full size.",
+    )
+    .default("false")
+    .scope(Scope::Topic)
+    .synonyms(&[same("log.preallocate")])
+    .noted(GROWING_FILES),
     key("remote.log.copy.disable", Kind::Boolean, "Whether copying to tiered storage is stopped.")
         .default("false")
         .scope(Scope::Topic)
@@ -214,7 +213,7 @@ pub(super) static KEYS: &[Definition] = &[
     .default("-1")
     .scope(Scope::Topic)
     .synonyms(&[same("log.retention.bytes")]),
-    key("retention.ms", Kind::Long, "How long segments are kept; -1 is for ever.")
+    key("retention.ms", Kind::Long, "How long segments are kept; -1 is forever.")
         .default("604800000")
         .at_least(-1)
         .scope(Scope::Topic)
@@ -223,7 +222,7 @@ pub(super) static KEYS: &[Definition] = &[
             minutes("log.retention.minutes"),
             hours("log.retention.hours"),
         ]),
-    key("segment.bytes", Kind::Int, "The largest size of a segment file.")
+    key("segment.bytes", Kind::Int, "Size limit for a segment file.")
         .default("1073741824")
         .at_least(1048576)
         .scope(Scope::Topic)
@@ -231,18 +230,18 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "segment.index.bytes",
         Kind::Int,
-        "The largest size of an index file; a segment is rolled when it is reached.",
+        "Size limit for an index file; reaching it rolls the segment.",
     )
     .default("10485760")
     .at_least(4)
     .scope(Scope::Topic)
     .synonyms(&[same("log.index.size.max.bytes")]),
-    key("segment.jitter.ms", Kind::Long, "The most that is taken off segment.ms at random.")
+    key("segment.jitter.ms", Kind::Long, "Upper bound on the random jitter taken off segment.ms.")
         .default("0")
         .at_least(0)
         .scope(Scope::Topic)
         .synonyms(&[same("log.roll.jitter.ms"), hours("log.roll.jitter.hours")]),
-    key("segment.ms", Kind::Long, "After how long a new segment is begun.")
+    key("segment.ms", Kind::Long, "Age at which a segment is rolled.")
         .default("604800000")
         .at_least(1)
         .scope(Scope::Topic)
@@ -250,8 +249,7 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "unclean.leader.election.enable",
         Kind::Boolean,
-        "Whether a replica that is not in sync may become leader, at the price of lost \
-         records.",
+        "Whether a replica outside the ISR may become leader, at the risk of losing records.",
     )
     .default("false")
     .scope(Scope::Topic)

@@ -8,8 +8,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "add.partitions.to.txn.retry.backoff.max.ms",
         Kind::Int,
-        "The longest the broker waits before it tries again to add a partition to a \
-         transaction.",
+        "Maximum backoff before adding a partition to a transaction is retried.",
     )
     .default("100")
     .at_least(0)
@@ -17,8 +16,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "add.partitions.to.txn.retry.backoff.ms",
         Kind::Int,
-        "How long the broker waits before it tries again to add a partition to a \
-         transaction.",
+        "Initial backoff before adding a partition to a transaction is retried.",
     )
     .default("20")
     .at_least(1)
@@ -26,19 +24,23 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
         Kind::Int,
-        "How often transactions that took too long are aborted.",
+        "How often timed-out transactions are aborted.",
     )
     .default("10000")
     .at_least(1)
     .low(),
-    key("transaction.max.timeout.ms", Kind::Int, "The longest timeout a transaction may ask for.")
-        .default("900000")
-        .at_least(1)
-        .high(),
+    key(
+        "transaction.max.timeout.ms",
+        Kind::Int,
+        "Upper limit on the timeout that a transaction may request."
+    )
+    .default("900000")
+    .at_least(1)
+    .high(),
     key(
         "transaction.partition.verification.enable",
         Kind::Boolean,
-        "Whether a write is checked to belong to an open transaction.",
+        "Whether each write is verified to belong to an open transaction.",
     )
     .default("true")
     .low()
@@ -54,7 +56,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "transaction.state.log.load.buffer.size",
         Kind::Int,
-        "How much of the transaction topic is read at once.",
+        "Read size used when loading the transaction topic.",
     )
     .default("5242880")
     .at_least(1)
@@ -70,7 +72,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "transaction.state.log.num.partitions",
         Kind::Int,
-        "How many partitions the transaction topic gets.",
+        "Partition count of the transaction topic.",
     )
     .default("50")
     .at_least(1)
@@ -78,7 +80,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "transaction.state.log.replication.factor",
         Kind::Short,
-        "How many replicas the transaction topic gets.",
+        "Replication factor of the transaction topic.",
     )
     .default("3")
     .at_least(1)

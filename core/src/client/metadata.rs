@@ -1,4 +1,4 @@
-//! Who leads what: the client's picture of the cluster.
+//! The client's cache of cluster metadata.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 
 use crate::base::{BrokerId, HashMap, LeaderEpoch, TopicId, TopicName, TopicPartition};
 
-/// Where a broker listens.
+/// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// Host name or address.
@@ -16,40 +16,40 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// One partition as the brokers last described it.
+/// The cached metadata of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionMetadata {
     /// The leader, if there is one.
     pub leader: Option<BrokerId>,
-    /// The leader's epoch; -1 from brokers that do not say.
+    /// The leader epoch; -1 if the broker does not report it.
     pub epoch: LeaderEpoch,
 }
 
-/// One topic as the brokers last described it.
+/// The cached metadata of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicMetadata {
-    /// Its id; nil from brokers that do not say.
+    /// The topic id; nil if the broker does not report it.
     pub id: TopicId,
-    /// Whether it is one of Kafka's own.
+    /// Whether this is an internal topic.
     pub internal: bool,
-    /// Its partitions, by index.
+    /// The partitions, by index.
     pub partitions: Vec<PartitionMetadata>,
 }
 
-/// A leader that a response to something else named (KIP-951).
+/// A new leader reported in a response other than Metadata (KIP-951).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderHint {
-    /// The partition it leads.
+    /// The affected partition.
     pub partition: TopicPartition,
-    /// The leader.
+    /// The new leader.
     pub leader: BrokerId,
-    /// Its epoch.
+    /// The new leader epoch.
     pub epoch: LeaderEpoch,
-    /// Where it listens, if the response said so.
+    /// The leader's address, if the response included it.
     pub endpoint: Option<Endpoint>,
 }
 
-/// The client's picture of the cluster.
+/// The client's cache of cluster metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
     cluster_id: Option<String>,
@@ -60,8 +60,9 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Takes over what a broker answered and returns, for each topic it could not describe, the
-    /// error code. With `all`, the answer was about every topic: what it leaves out is gone.
+    /// Applies a Metadata response and returns the error code of each topic that it could not
+    /// describe. With `all`, the response covers every topic, so topics missing from it are
+    /// removed.
     pub fn update(&mut self, response: &MetadataResponse, all: bool) -> Vec<(TopicName, i16)> {
         self.cluster_id = response.cluster_id.as_ref().map(|id| id.as_str().to_owned());
         self.controller =
@@ -81,7 +82,7 @@ impl Metadata {
         for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
             let name = TopicName::from(name.as_str());
-            // without a leader for now: the partitions are known all the same
+            // A topic that only lacks a leader still lists its partitions, and is kept.
             if topic.error_code != 0 && topic.partitions.is_empty() {
                 self.topics.remove(&name);
                 failed.push((name, topic.error_code));
@@ -96,7 +97,7 @@ impl Metadata {
     }
 
     fn describe(&self, name: &TopicName, topic: &MetadataResponseTopic) -> TopicMetadata {
-        // a topic made anew under its old name starts with small epochs again
+        // A recreated topic has a new id, and its epochs restart.
         let known = self.topics.get(name).filter(|known| known.id == topic.topic_id);
         let count = topic.partitions.iter().map(|p| p.partition_index).max().unwrap_or(-1);
         let count = usize::try_from(count + 1).unwrap_or(0).min(topic.partitions.len());
@@ -110,7 +111,7 @@ impl Metadata {
                 leader: (leader >= 0).then_some(BrokerId(leader)),
                 epoch: LeaderEpoch(partition.leader_epoch),
             };
-            // what is known may be newer than what a broker that lags behind says
+            // The cached epoch may be newer than that from a lagging broker.
             let known = known.and_then(|known| known.partitions.get(index));
             if let Some(known) = known.filter(|known| known.epoch > place.epoch)
                 && partition.leader_epoch >= 0
@@ -121,8 +122,7 @@ impl Metadata {
         TopicMetadata { id: topic.topic_id, internal: topic.is_internal, partitions }
     }
 
-    /// Takes over a leader that a response named, if it is newer than the one known; whether it
-    /// was.
+    /// Applies a leader hint if its epoch is newer than the cached one. Returns whether it did.
     pub fn hint(&mut self, hint: &LeaderHint) -> bool {
         if hint.leader.0 < 0 {
             return false;
@@ -145,24 +145,24 @@ impl Metadata {
         newer
     }
 
-    /// Forgets a topic, so that it is asked for again.
+    /// Evicts a topic, so that its metadata is requested again.
     pub fn forget(&mut self, topic: &TopicName) {
         self.topics.remove(topic);
     }
 
-    /// What is known of a topic.
+    /// The cached metadata of a topic.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<&TopicMetadata> {
         self.topics.get(name)
     }
 
-    /// What is known of a topic, and its name as it is shared by whoever writes to it.
+    /// The cached metadata of a topic, with the shared copy of its name.
     #[must_use]
     pub fn named_topic(&self, name: &str) -> Option<(&TopicName, &TopicMetadata)> {
         self.topics.get_key_value(name)
     }
 
-    /// Every topic known, by name.
+    /// All cached topics, sorted by name.
     pub fn topics(&self) -> impl Iterator<Item = (&TopicName, &TopicMetadata)> {
         self.topics.iter()
     }
@@ -173,31 +173,31 @@ impl Metadata {
         self.names.get(&id)
     }
 
-    /// What is known of a partition.
+    /// The cached metadata of a partition.
     #[must_use]
     pub fn partition(&self, partition: &TopicPartition) -> Option<PartitionMetadata> {
         let index = usize::try_from(partition.partition).ok()?;
         self.topics.get(&partition.topic)?.partitions.get(index).copied()
     }
 
-    /// Who leads a partition, if that is known.
+    /// The leader of a partition, if known.
     #[must_use]
     pub fn leader(&self, partition: &TopicPartition) -> Option<BrokerId> {
         self.partition(partition)?.leader
     }
 
-    /// Where a broker listens.
+    /// The address of a broker.
     #[must_use]
     pub fn endpoint(&self, broker: BrokerId) -> Option<&Endpoint> {
         self.brokers.get(&broker)
     }
 
-    /// Every broker known.
+    /// All known brokers.
     pub fn brokers(&self) -> impl Iterator<Item = (BrokerId, &Endpoint)> {
         self.brokers.iter().map(|(id, endpoint)| (*id, endpoint))
     }
 
-    /// The broker that takes requests for the controller, if it is known.
+    /// The broker that accepts requests for the controller, if known.
     #[must_use]
     pub fn controller(&self) -> Option<BrokerId> {
         self.controller

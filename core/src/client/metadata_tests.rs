@@ -1,4 +1,4 @@
-//! Updates, hints, and answers from brokers that lag behind.
+//! Tests of metadata updates, leader hints, and stale responses from lagging brokers.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use kafka_protocol::messages::metadata_response::{
@@ -37,11 +37,11 @@ fn a_leader_is_known_until_a_newer_one_is() {
     assert_eq!(metadata.leader(&partition(0)), Some(BrokerId(1)));
     assert_eq!(metadata.leader(&partition(1)), None);
     assert_eq!(metadata.leader(&partition(2)), None);
-    // a broker that lags behind does not take the picture back
+    // A stale response from a lagging broker does not roll the leader back.
     metadata.update(&answer(1, &[(2, 4), (1, 3)]), false);
     assert_eq!(metadata.leader(&partition(0)), Some(BrokerId(1)));
     assert_eq!(metadata.leader(&partition(1)), Some(BrokerId(1)));
-    // but a topic made anew does
+    // A recreated topic does reset it.
     metadata.update(&answer(2, &[(2, 0)]), false);
     assert_eq!(metadata.leader(&partition(0)), Some(BrokerId(2)));
     assert_eq!(metadata.name_of(TopicId::from_u128(2)).map(|name| &**name), Some("t"));

@@ -1,9 +1,9 @@
-//! What a client decides: where a record goes, what is sent when, who reads which partition.
+//! The client's state machines, without I/O: partitioning, batching, fetching and group membership.
 //!
-//! [`Accumulator`] is the producer: records become batches, batches become requests, answers
-//! become results. [`Fetcher`] is the reading half of a consumer: positions become requests,
-//! answers records; [`Membership`] is its place in a group. [`assignor`] divides partitions among
-//! the members of a group as Kafka's own assignors do. [`Metadata`] remembers who leads what.
+//! [`Accumulator`] is the producer: it turns records into batches and requests, and responses into
+//! results. [`Fetcher`] is the fetch side of a consumer: it turns positions into requests, and
+//! responses into records. [`Membership`] runs the group protocol. [`assignor`] assigns partitions
+//! to group members as Kafka's assignors do. [`Metadata`] caches the partition leaders.
 #![deny(clippy::indexing_slicing)]
 
 pub mod accumulator;

@@ -1,11 +1,11 @@
-//! The hash that gives a key its partition.
+//! The hash function for partitioning by key.
 
 /// MurmurHash2 with the seed and the byte order of Kafka's Java client.
 #[must_use]
 pub fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
-    // Java hashes the low 32 bits of the length; no key is longer
+    // Java mixes in the length as 32 bits, which every key fits.
     let mut hash = SEED ^ u32::try_from(data.len()).unwrap_or(u32::MAX);
     let (words, rest) = data.as_chunks::<4>();
     for word in words {

@@ -1,9 +1,8 @@
-//! Which partition a record goes to.
+//! Chooses the partition for a record.
 //!
-//! A partition that the record names is taken. A key is hashed as Kafka's Java client hashes it.
-//! Without either, records stick to one partition until about a batch has gone there, and move on
-//! to one picked by chance, the less likely the more batches it still has to send (KIP-480 and
-//! KIP-794).
+//! An explicit partition is used as is. A key is hashed as in Kafka's Java client. Records with
+//! neither stick to one partition for about one batch, then switch to a random partition; those
+//! with more queued batches are less likely to be picked (KIP-480 and KIP-794).
 
 use super::{Random, murmur2};
 use crate::base::{HashMap, TopicName};
@@ -11,21 +10,22 @@ use crate::base::{HashMap, TopicName};
 /// How records without a key are spread (`partitioner.class`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Strategy {
-    /// A batch here, a batch there: large batches, even in the long run (Kafka's default).
+    /// Fills one batch per partition at a time, which gives large batches and an even spread in the
+    /// long run (Kafka's default).
     #[default]
     Sticky,
-    /// One after the other, keys or no keys, as Kafka's `RoundRobinPartitioner`.
+    /// Cycles through the partitions and ignores keys, like Kafka's `RoundRobinPartitioner`.
     RoundRobin,
 }
 
-/// The partition of a key among `partitions`; 0 if there is none.
+/// The partition for a key among `partitions` partitions; 0 if that count is 0.
 #[must_use]
 pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
     let positive = (murmur2(key) & 0x7fff_ffff).cast_signed();
     positive.checked_rem(partitions).unwrap_or(0)
 }
 
-/// Where the records without a key of one topic go at present.
+/// The sticky partition and round-robin position of one topic.
 #[derive(Clone, Debug, Default)]
 struct Stuck {
     partition: Option<i32>,
@@ -44,8 +44,8 @@ pub struct Partitioner {
 }
 
 impl Partitioner {
-    /// A partitioner that leaves a partition after `sticky_bytes` (`batch.size`); with
-    /// `ignore_keys`, keys have no say (`partitioner.ignore.keys`).
+    /// Creates a partitioner that switches partitions after `sticky_bytes` (`batch.size`). With
+    /// `ignore_keys`, keys are not hashed (`partitioner.ignore.keys`).
     #[must_use]
     pub fn new(strategy: Strategy, sticky_bytes: usize, ignore_keys: bool, seed: u64) -> Self {
         let sticky_bytes = sticky_bytes.max(1);
@@ -53,10 +53,11 @@ impl Partitioner {
         Self { strategy, sticky_bytes, ignore_keys, topics: HashMap::default(), random }
     }
 
-    /// The partition for a record with this key in a topic of `count` partitions, or none if the
-    /// topic has none.
+    /// Picks the partition for a record in a topic of `count` partitions. Returns `None` if the
+    /// topic has no partitions.
     ///
-    /// `waiting` says for a partition how many batches wait there, or none if it has no leader.
+    /// `waiting` returns the number of batches queued for a partition, or `None` if it has no
+    /// leader.
     pub fn pick(
         &mut self,
         topic: &TopicName,
@@ -85,8 +86,8 @@ impl Partitioner {
         Some(partition)
     }
 
-    /// Counts what went to the partition that keyless records stick to; `batch_is_full` says that
-    /// moving on now does not leave a small batch behind.
+    /// Counts the bytes sent to the sticky partition. `batch_is_full` means that switching now
+    /// would not leave a small batch behind.
     pub fn produced(
         &mut self,
         topic: &TopicName,
@@ -119,12 +120,12 @@ impl Partitioner {
                 return partition;
             }
         }
-        // none has a leader: any will do, it is waited for
+        // No partition has a leader, so pick any; the record waits for one.
         stuck.turn % count
     }
 }
 
-/// A partition by chance, weighted against those with much to send.
+/// Picks a random partition, weighted against long queues.
 fn by_chance(random: &mut Random, count: i32, waiting: impl Fn(i32) -> Option<usize>) -> i32 {
     let longest = (0..count).filter_map(&waiting).max();
     let Some(longest) = longest else {

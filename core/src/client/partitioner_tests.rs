@@ -54,7 +54,7 @@ fn records_without_key_stick_and_spread_evenly() {
         moves += u32::from(partition != last);
         last = partition;
     }
-    // ten records fill a batch, and one pick in four stays where it was
+    // Ten records fill a batch, and one switch in four picks the same partition again.
     assert!((70_000..80_000).contains(&moves), "{moves}");
     for (partition, count) in counts {
         assert!((237_500..262_500).contains(&count), "partition {partition}: {count}");

@@ -1,11 +1,11 @@
-//! Chance as an input: core asks no system for randomness.
+//! A seeded RNG. The core crate takes no randomness from the OS.
 
-/// A small generator, seeded by whoever owns the machine.
+/// A small RNG, seeded by the owner of the state machine.
 #[derive(Clone, Debug)]
 pub struct Random(fastrand::Rng);
 
 impl Random {
-    /// A generator that always gives the same numbers for the same seed.
+    /// Creates an RNG whose output is determined by `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(fastrand::Rng::with_seed(seed))
@@ -16,7 +16,7 @@ impl Random {
         self.0.u64(..)
     }
 
-    /// A number below `bound`; 0 when nothing is below it.
+    /// A number below `bound`; 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.0.u64(..bound) }
     }

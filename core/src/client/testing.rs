@@ -1,6 +1,6 @@
-//! The generator and the hash that the fixtures from kafka-clients 4.3 were made with.
+//! The RNG and the hash that generated the fixtures from kafka-clients 4.3.
 
-/// Knuth's linear congruential generator: easy to write the same in Java.
+/// Knuth's linear congruential generator, which is easy to reproduce in Java.
 pub(super) struct Lcg(pub(super) u64);
 
 impl Lcg {

@@ -1,4 +1,4 @@
-//! The brokers of a cluster: who they are, and what they speak.
+//! Admin calls for brokers: membership and supported API versions.
 
 use kafka_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest, DescribeClusterResponse,
@@ -11,16 +11,16 @@ use super::{Admin, Refusal};
 use crate::client::{ClientError, Route};
 
 impl Admin {
-    /// The cluster's id, brokers and controller; with `fenced`, the brokers that are registered but
-    /// not in use too (KIP-1073).
+    /// Returns the cluster id, brokers and controller. With `fenced`, the result includes fenced
+    /// brokers (KIP-1073).
     ///
     /// # Errors
-    /// Nobody answered, or the answer is an error.
+    /// No response was received, or the response carries an error.
     pub async fn describe_cluster_with(
         &self,
         fenced: bool,
     ) -> Result<DescribeClusterResponse, ClientError> {
-        // version 2 has the fenced ones
+        // Fenced brokers can be requested from version 2.
         let build = move |version: i16| {
             let request = DescribeClusterRequest::default();
             if version >= 2 { request.with_include_fenced_brokers(fenced) } else { request }
@@ -30,10 +30,10 @@ impl Admin {
         Ok(answer)
     }
 
-    /// What a broker speaks.
+    /// Returns the API versions that a broker supports.
     ///
     /// # Errors
-    /// It did not answer, or answered with an error.
+    /// The broker did not respond, or responded with an error.
     pub async fn api_versions(&self, broker: i32) -> Result<ApiVersionsResponse, ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ottla"))
@@ -43,10 +43,10 @@ impl Admin {
         Ok(answer)
     }
 
-    /// Takes a broker that is gone for good out of the cluster (KIP-631).
+    /// Unregisters a broker that has left the cluster permanently (KIP-631).
     ///
     /// # Errors
-    /// Nobody answered; within, what the controller refused.
+    /// No response was received. The inner error is the controller's rejection.
     pub async fn unregister_broker(&self, broker: i32) -> Result<Result<(), Refusal>, ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(broker.into());
         let answer = self.ask(Route::Controller, request).await?;

@@ -1,4 +1,4 @@
-//! How a call is tried until it is answered.
+//! Retry loops for admin calls.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use crate::client::cluster::{Cluster, Route};
 use crate::client::error::ClientError;
 
-/// How often a topic that nobody knows is asked for: it may have been made just now.
+/// The number of attempts for an unknown topic, which may have just been created.
 const UNKNOWN_TRIES: u32 = 3;
 
-/// Asks until someone answers without a retriable error; `last` is why there is no connection, if
-/// that is what it waits for.
+/// Retries a request until it succeeds or fails with a non-retriable error. `last` holds the error
+/// to report on timeout: the connect error, if the last attempt failed with one.
 pub(super) async fn until_answered<R: Request>(
     cluster: &Cluster,
     route: &Route,
@@ -32,7 +32,7 @@ pub(super) async fn until_answered<R: Request>(
                 let error = ResponseError::try_from_code(code(answer));
                 error.is_some_and(|error| error.is_retriable())
             }
-            // the first address may be wrong for good: whoever asks should know
+            // The bootstrap address may be wrong, so report the error instead of retrying.
             Err(ClientError::Connect { .. }) if *route == Route::Any => false,
             Err(error) => cluster.may_pass(error),
         };
@@ -48,21 +48,21 @@ pub(super) async fn until_answered<R: Request>(
     }
 }
 
-/// What became of each partition of a call that went to many leaders.
+/// The per-partition results of a call that was sent to several leaders.
 pub(super) type Fanned<T> = BTreeMap<TopicPartition, Result<T, ClientError>>;
 
-/// A request that is about partitions and belongs to their leaders.
+/// A request about partitions that must be sent to their leaders.
 pub(super) struct LeaderCall<B, F> {
-    /// The first and the last version that say what is meant.
+    /// The lowest and highest version that can express the request.
     pub(super) versions: (i16, i16),
-    /// Makes the request about some partitions.
+    /// Builds the request for the given partitions.
     pub(super) build: B,
-    /// Finds each partition's result in an answer.
+    /// Extracts each partition's result from a response.
     pub(super) read: F,
 }
 
-/// Sends a call to the leaders of `partitions`, all at once, and tries what passes again until
-/// `default.api.timeout.ms` is over.
+/// Sends a call to the leaders of `partitions` concurrently, and retries retriable errors until
+/// `default.api.timeout.ms` expires.
 pub(super) async fn by_leader<R, T, B, F>(
     cluster: &Cluster,
     partitions: Vec<TopicPartition>,
@@ -114,7 +114,7 @@ where
     done
 }
 
-/// One round: every partition has a result in the end.
+/// Makes one attempt. Returns a result for every partition.
 async fn once<R, T, B, F>(
     cluster: &Cluster,
     partitions: Vec<TopicPartition>,
@@ -174,7 +174,7 @@ where
     connection.call(version, &request, cluster.config().request_timeout).await
 }
 
-/// The partitions by leader; those without one get their result.
+/// Groups the partitions by leader. Partitions without a leader get an error in `results`.
 async fn leaders<T>(
     cluster: &Cluster,
     partitions: &[TopicPartition],
@@ -210,7 +210,7 @@ async fn leaders<T>(
     Ok(leaders)
 }
 
-/// The partitions by topic, as requests group them.
+/// Groups the partitions by topic, as requests require.
 pub(super) fn grouped(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<&TopicPartition>> {
     let mut topics: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
     for partition in partitions {

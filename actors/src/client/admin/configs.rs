@@ -13,12 +13,12 @@ use ottla_core::base::BrokerId;
 use super::{Admin, Refusal, owned, text};
 use crate::client::{ClientError, Route};
 
-/// What has settings of its own (`ConfigResource.Type`).
+/// The type of a configurable resource (`ConfigResource.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ResourceKind {
     /// A topic, by name.
     Topic,
-    /// A broker, by id; the empty name is the default of all brokers.
+    /// A broker, by id. The empty name selects the cluster-wide broker defaults.
     Broker,
     /// The log levels of a broker, by id.
     BrokerLogger,
@@ -45,19 +45,19 @@ impl ResourceKind {
 pub struct ConfigSource(i8);
 
 impl ConfigSource {
-    /// Set for the topic.
+    /// A topic-level override.
     pub const TOPIC: Self = Self(1);
-    /// Set for the broker while it runs.
+    /// A dynamic setting of one broker.
     pub const BROKER: Self = Self(2);
-    /// Set for all brokers while they run.
+    /// A dynamic cluster-wide default for all brokers.
     pub const DEFAULT_BROKER: Self = Self(3);
-    /// Set for the broker when it was started.
+    /// A static setting that the broker was started with.
     pub const STATIC_BROKER: Self = Self(4);
     /// Kafka's default.
     pub const DEFAULT: Self = Self(5);
-    /// Set for the subscription to client metrics.
+    /// A setting of a client metrics subscription.
     pub const CLIENT_METRICS: Self = Self(7);
-    /// Set for the group.
+    /// A group-level override.
     pub const GROUP: Self = Self(8);
 
     /// The name that Kafka's tools print.
@@ -77,40 +77,40 @@ impl ConfigSource {
     }
 }
 
-/// A value that a setting has from one of its sources.
+/// The value of a setting at one of its sources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The setting's name there.
+    /// The setting's name at this source.
     pub name: String,
-    /// Its value; none if it is secret.
+    /// The value; `None` if it is sensitive.
     pub value: Option<String>,
-    /// Where it is set.
+    /// The source of the value.
     pub source: ConfigSource,
 }
 
 /// One setting of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Its name.
+    /// The setting's name.
     pub name: String,
-    /// Its value; none if it is secret or has none.
+    /// The value; `None` if it is sensitive or unset.
     pub value: Option<String>,
     /// Where the value comes from.
     pub source: ConfigSource,
-    /// Whether it is secret.
+    /// Whether the value is sensitive.
     pub sensitive: bool,
-    /// Whether it cannot be changed while the broker runs.
+    /// Whether the setting cannot be changed at runtime.
     pub read_only: bool,
-    /// The values that it has, the one in force first; only if they were asked for.
+    /// The values from all sources, the effective one first. Empty unless synonyms were requested.
     pub synonyms: Vec<ConfigSynonym>,
 }
 
 /// A change of one setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// It gets this value.
+    /// Sets the named setting to a value.
     Set(String, String),
-    /// It goes back to its default.
+    /// Resets the named setting to its default.
     Delete(String),
 }
 
@@ -127,14 +127,14 @@ impl ConfigChange {
     }
 }
 
-/// The settings of a resource, or why they are not told.
+/// The settings of a resource, or the error that the broker returned for it.
 type Settings = Result<Vec<ConfigEntry>, Refusal>;
 
 impl Admin {
-    /// The settings of each of these, in the order in which they are named.
+    /// Returns the settings of each resource, in the order of `names`.
     ///
     /// # Errors
-    /// Nobody answered.
+    /// No response was received.
     pub async fn describe_configs(
         &self,
         kind: ResourceKind,
@@ -142,7 +142,8 @@ impl Admin {
         synonyms: bool,
     ) -> Result<Vec<Settings>, ClientError> {
         let mut all = Vec::with_capacity(names.len());
-        // each broker knows its own settings; what belongs to the cluster, any of them tells
+        // Only a broker itself knows its own settings; any broker can describe cluster-wide
+        // resources.
         let step = if route(kind, names.first()) == Route::Any { names.len().max(1) } else { 1 };
         for some in names.chunks(step) {
             let resources = some.iter().map(|name| {
@@ -173,7 +174,7 @@ impl Admin {
     /// Changes settings of one resource (KIP-339).
     ///
     /// # Errors
-    /// Nobody answered; within, what the broker refused.
+    /// No response was received. The inner error is the broker's rejection.
     pub async fn alter_configs(
         &self,
         kind: ResourceKind,
@@ -196,15 +197,15 @@ impl Admin {
             .try_for_each(|one| Refusal::check(one.error_code, one.error_message.as_ref())))
     }
 
-    /// The names of everything of this kind that has settings of its own (KIP-1142).
+    /// Lists the resources of this kind that have their own settings (KIP-1142).
     ///
     /// # Errors
-    /// Nobody answered, or the answer is an error.
+    /// No response was received, or the response carries an error.
     pub async fn list_config_resources(
         &self,
         kind: ResourceKind,
     ) -> Result<Vec<String>, ClientError> {
-        // version 0 knows only client metrics, and has no say in it
+        // Version 0 lists only client metrics and has no resource type field.
         let build = move |version: i16| {
             let request = ListConfigResourcesRequest::default();
             if version == 0 { request } else { request.with_resource_types(vec![kind.code()]) }
@@ -216,7 +217,7 @@ impl Admin {
     }
 }
 
-/// A broker is asked itself about what is its own.
+/// Routes a request about one broker's settings to that broker.
 fn route(kind: ResourceKind, name: Option<&String>) -> Route {
     let id = name.and_then(|name| name.parse().ok());
     match (kind, id) {

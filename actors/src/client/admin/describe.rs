@@ -1,4 +1,4 @@
-//! What topics are made of: partitions, leaders, replicas.
+//! Admin calls that describe topics: partitions, leaders and replicas.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
@@ -18,61 +18,61 @@ use uuid::Uuid;
 use super::{Admin, Refusal, owned, text};
 use crate::client::{ClientError, Route};
 
-/// How long the controller may take to answer.
+/// The timeout sent in requests to the controller.
 const ORDER_MS: i32 = 60_000;
 
-/// A partition as the brokers describe it.
+/// The description of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionDescription {
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
-    /// The broker that leads it, if one does.
+    /// The leader's broker id, if there is a leader.
     pub leader: Option<i32>,
-    /// The brokers that have it, the preferred leader first.
+    /// The broker ids of the replicas, the preferred leader first.
     pub replicas: Vec<i32>,
-    /// Those that are in sync.
+    /// The in-sync replicas (ISR).
     pub isr: Vec<i32>,
-    /// Those that may lead it though they left the in-sync replicas (KIP-966); none if the brokers
-    /// do not say.
+    /// The eligible leader replicas (ELR, KIP-966), which left the ISR but may still be elected.
+    /// `None` if the broker does not report them.
     pub eligible_leaders: Option<Vec<i32>>,
-    /// The last ones that were so, if the brokers say.
+    /// The last known ELR, if the broker reports it.
     pub last_eligible_leaders: Option<Vec<i32>>,
 }
 
-/// A topic as the brokers describe it.
+/// The description of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicDescription {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id; zeroes if the brokers have none.
+    /// The topic id; all zeroes if the broker has none.
     pub id: Uuid,
-    /// Whether the brokers keep it for themselves.
+    /// Whether this is an internal topic.
     pub internal: bool,
-    /// Its partitions, by number.
+    /// The partitions, sorted by index.
     pub partitions: Vec<PartitionDescription>,
 }
 
-/// Replicas of a partition that come and go (KIP-455).
+/// A partition reassignment in progress (KIP-455).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    /// Of which partition.
+    /// The partition being reassigned.
     pub partition: TopicPartition,
     /// All replicas, old and new.
     pub replicas: Vec<i32>,
-    /// Those that come.
+    /// The replicas being added.
     pub adding: Vec<i32>,
-    /// Those that go.
+    /// The replicas being removed.
     pub removing: Vec<i32>,
 }
 
-/// Each topic, or why it is not described.
+/// Each topic's description or error.
 type Descriptions = Vec<Result<TopicDescription, Refusal>>;
 
 impl Admin {
-    /// Describes topics, `limit` partitions in one answer at most.
+    /// Describes topics, requesting at most `limit` partitions per response.
     ///
     /// # Errors
-    /// Nobody answered.
+    /// No response was received.
     pub async fn describe_topics(
         &self,
         names: &[String],
@@ -87,7 +87,7 @@ impl Admin {
         let mut found: Vec<DescribeTopicPartitionsResponseTopic> = Vec::new();
         let mut cursor: Option<Cursor> = None;
         loop {
-            // what stands before the cursor has been answered
+            // Topics before the cursor have already been returned.
             let from = cursor.as_ref().map(|cursor| cursor.topic_name.clone());
             let left = asked.iter().filter(|t| from.as_ref().is_none_or(|from| t.name >= *from));
             let request = DescribeTopicPartitionsRequest::default()
@@ -116,13 +116,13 @@ impl Admin {
     /// Describes topics by their ids.
     ///
     /// # Errors
-    /// Nobody answered.
+    /// No response was received.
     pub async fn describe_topic_ids(&self, ids: &[Uuid]) -> Result<Descriptions, ClientError> {
         let topics = ids.iter().map(|id| MetadataRequestTopic::default().with_topic_id(*id));
         self.metadata(topics.collect()).await
     }
 
-    /// As brokers before Kafka 3.8 describe topics.
+    /// Describes topics with a Metadata request, for brokers before Kafka 3.8.
     async fn by_metadata(&self, names: &[String]) -> Result<Descriptions, ClientError> {
         let topics = names
             .iter()
@@ -136,17 +136,17 @@ impl Admin {
     ) -> Result<Descriptions, ClientError> {
         let build = move |version: i16| {
             let request = MetadataRequest::default().with_topics(Some(topics.clone()));
-            // earlier versions have no say in it
+            // Earlier versions lack this field.
             if version >= 4 { request.with_allow_auto_topic_creation(false) } else { request }
         };
         let answer = self.ask_as(Route::Any, i16::MAX, build, |_| 0).await?;
         Ok(answer.topics.into_iter().map(of_metadata).collect())
     }
 
-    /// The partitions among these whose replicas are being moved.
+    /// Returns the reassignments in progress for the given topics.
     ///
     /// # Errors
-    /// Nobody answered, or the answer is an error.
+    /// No response was received, or the response carries an error.
     pub async fn reassignments(
         &self,
         topics: &[TopicDescription],
@@ -165,7 +165,7 @@ impl Admin {
     }
 }
 
-/// The moves that an answer lists.
+/// Extracts the reassignments from a response.
 pub(super) fn moving(answer: &ListPartitionReassignmentsResponse) -> Vec<Reassignment> {
     let all = answer.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|one| Reassignment {

@@ -16,14 +16,14 @@ use super::{Admin, Refusal, owned, text};
 use crate::client::cluster::Cluster;
 use crate::client::{ClientError, Route};
 
-/// A broker, as groups name their coordinator.
+/// The broker that coordinates a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     /// The broker's id.
     pub id: i32,
-    /// Where it listens.
+    /// The broker's host.
     pub host: String,
-    /// Its port.
+    /// The broker's port.
     pub port: u16,
 }
 
@@ -32,21 +32,21 @@ pub struct Node {
 pub struct GroupDescription {
     /// The group's id.
     pub id: String,
-    /// Whether its members speak the new protocol (KIP-848).
+    /// Whether the group uses the consumer protocol (KIP-848) rather than the classic one.
     pub is_consumer: bool,
-    /// Its state, in Kafka's words: `Stable`, `Empty`, `PreparingRebalance`, …
+    /// The group state, by Kafka's name: `Stable`, `Empty`, `PreparingRebalance`, …
     pub state: String,
-    /// What kind of members it has: `consumer`, or nothing for a group that only commits.
+    /// The protocol type, such as `consumer`. Empty for a group that only commits offsets.
     pub protocol_type: String,
-    /// How its partitions are shared out, or nothing.
+    /// The name of the partition assignor, or empty.
     pub assignor: String,
     /// The group's epoch (KIP-848).
     pub epoch: Option<i32>,
-    /// The epoch of the assignment that its members are to reach (KIP-848).
+    /// The epoch of the target assignment (KIP-848).
     pub target_epoch: Option<i32>,
-    /// The broker that coordinates it.
+    /// The group coordinator.
     pub coordinator: Node,
-    /// Its members, in the order in which the coordinator named them.
+    /// The members, in the order in which the coordinator listed them.
     pub members: Vec<GroupMember>,
 }
 
@@ -55,29 +55,29 @@ pub struct GroupDescription {
 pub struct GroupMember {
     /// The member's id.
     pub id: String,
-    /// What a static member calls itself (`group.instance.id`).
+    /// The instance id of a static member (`group.instance.id`).
     pub instance_id: Option<String>,
-    /// What its client calls itself.
+    /// The member's client id.
     pub client_id: String,
-    /// Where its client is.
+    /// The member's client host.
     pub host: String,
-    /// The epoch it has reached (KIP-848).
+    /// The member epoch (KIP-848).
     pub epoch: Option<i32>,
-    /// The partitions it reads.
+    /// The partitions currently assigned to the member.
     pub assignment: Vec<TopicPartition>,
-    /// The partitions it is to read in the end (KIP-848).
+    /// The member's target assignment (KIP-848).
     pub target: Option<Vec<TopicPartition>>,
-    /// Whether it speaks the new protocol, in a group in which that is known.
+    /// Whether the member uses the consumer protocol (KIP-848); `None` if that is not reported.
     pub upgraded: Option<bool>,
 }
 
 impl Admin {
-    /// Groups with their members, by whichever protocol each of them speaks. Each group has its own
-    /// result: one that nobody knows is [`GroupIdNotFound`](ResponseError::GroupIdNotFound), or
-    /// from brokers before 4.0 a group in state `Dead`.
+    /// Describes groups of either protocol, with their members. Each group has its own result. An
+    /// unknown group yields [`GroupIdNotFound`](ResponseError::GroupIdNotFound), or a group in
+    /// state `Dead` from brokers before 4.0.
     ///
     /// # Errors
-    /// A coordinator did not answer.
+    /// A coordinator did not respond.
     pub async fn describe_consumer_groups(
         &self,
         groups: &[String],
@@ -92,7 +92,7 @@ impl Admin {
     }
 }
 
-/// What one coordinator said of one group.
+/// The coordinator's result for one group.
 type Described = Result<GroupDescription, Refusal>;
 
 async fn describe(cluster: Rc<Cluster>, group: String) -> Result<Described, ClientError> {
@@ -128,7 +128,7 @@ async fn once(cluster: &Cluster, group: &str) -> Result<Described, ClientError> 
         let found = answer.groups.into_iter().next().ok_or(ClientError::Refused(MISSING))?;
         match ResponseError::try_from_code(found.error_code) {
             None => return Ok(Ok(of_consumer_protocol(found, node))),
-            // it may be a group of the classic protocol
+            // The group may use the classic protocol.
             Some(ResponseError::GroupIdNotFound | ResponseError::UnsupportedVersion) => {}
             Some(_) => {
                 return Ok(Err(refusal(found.error_code, found.error_message.as_ref())));
@@ -158,7 +158,7 @@ fn node(cluster: &Cluster, id: BrokerId) -> Result<Node, ClientError> {
 fn of_classic_protocol(found: classic::DescribedGroup, coordinator: Node) -> Described {
     let mut members = Vec::new();
     for member in &found.members {
-        // only consumers' bytes are known; other kinds of members have no partitions
+        // Only consumer assignments can be decoded; other protocol types report no partitions.
         let assignment = match found.protocol_type.as_str() {
             "consumer" => decode_assignment(&member.member_assignment).map_err(|error| {
                 let message = Some(error.to_string());
@@ -199,7 +199,7 @@ fn of_consumer_protocol(found: modern::DescribedGroup, coordinator: Node) -> Gro
         epoch: Some(member.member_epoch),
         assignment: partitions(&member.assignment),
         target: Some(partitions(&member.target_assignment)),
-        // -1 from brokers that do not say
+        // The member type is -1 if the broker does not report it.
         upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
     });
     GroupDescription {
@@ -282,7 +282,7 @@ mod tests {
         let described = of_classic_protocol(group("consumer", bytes), node()).unwrap();
         assert_eq!(described.members[0].assignment, partitions);
         assert_eq!(described.members[0].target, None);
-        // a worker of Connect: what it does is not read
+        // The assignment of a Connect worker is not decoded.
         let other = bytes::Bytes::from_static(b"\0\0connect");
         let described = of_classic_protocol(group("connect", other.clone()), node()).unwrap();
         assert!(described.members[0].assignment.is_empty());

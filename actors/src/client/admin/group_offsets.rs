@@ -1,4 +1,4 @@
-//! What groups have committed, asked of their coordinators.
+//! Admin calls for committed offsets, sent to the group coordinator.
 
 use std::collections::BTreeMap;
 
@@ -21,25 +21,25 @@ use super::calls::grouped;
 use super::{Admin, Refusal, text};
 use crate::client::{ClientError, Route};
 
-/// What a group has committed for a partition.
+/// A group's committed offset for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The record that is to be read next.
+    /// The offset of the next record to consume.
     pub offset: Offset,
-    /// The epoch of the leader that wrote the last one read, if the group said so.
+    /// The leader epoch of the last consumed record, if it was committed.
     pub leader_epoch: Option<i32>,
-    /// What the group wrote beside it.
+    /// The metadata string committed with the offset.
     pub metadata: String,
 }
 
-/// Each partition with what became of it, in the order in which they were named.
+/// The result for each partition, in request order.
 type Results = Vec<(TopicPartition, Result<(), Refusal>)>;
 
 impl Admin {
-    /// Every offset that a group has committed.
+    /// Returns all committed offsets of a group.
     ///
     /// # Errors
-    /// The coordinator did not answer, or answered with an error that does not pass.
+    /// The coordinator did not respond, or responded with a non-retriable error.
     pub async fn group_offsets(
         &self,
         group: &str,
@@ -48,10 +48,10 @@ impl Admin {
         Ok(committed.into_iter().map(|(partition, found)| (partition, found.offset)).collect())
     }
 
-    /// Every offset that a group has committed, with what was committed beside it.
+    /// Returns all committed offsets of a group, with their leader epochs and metadata.
     ///
     /// # Errors
-    /// The coordinator did not answer, or answered with an error that does not pass.
+    /// The coordinator did not respond, or responded with a non-retriable error.
     pub async fn committed_offsets(
         &self,
         group: &str,
@@ -71,16 +71,16 @@ impl Admin {
         let code = |answer: &OffsetFetchResponse| {
             answer.groups.first().map_or(answer.error_code, |group| group.error_code)
         };
-        // version 10 gives ids instead of names
+        // Version 10 returns topic ids instead of names.
         let answer = self.ask_as(Route::Coordinator(group.to_owned()), 9, build, code).await?;
         ClientError::check(code(&answer))?;
         Ok(committed(&answer))
     }
 
-    /// Commits offsets for a group that has no active members, as the group itself would.
+    /// Commits offsets on behalf of a group that has no active members.
     ///
     /// # Errors
-    /// The coordinator did not answer, or answered nothing that can be read.
+    /// The coordinator did not respond, or the response could not be decoded.
     pub async fn alter_group_offsets(
         &self,
         group: &str,
@@ -104,13 +104,13 @@ impl Admin {
             .with_group_id(text(group).into())
             .with_generation_id_or_member_epoch(-1)
             .with_topics(topics.collect());
-        // one partition's passing error is the coordinator's: all of them have it
+        // A retriable error concerns the coordinator, so every partition carries the same one.
         let code = |answer: &OffsetCommitResponse| {
             let mut all = answer.topics.iter().flat_map(|topic| &topic.partitions);
             all.next().map_or(0, |partition| partition.error_code)
         };
         let route = Route::Coordinator(group.to_owned());
-        // version 10 takes ids instead of names
+        // Version 10 takes topic ids instead of names.
         let answer = self.ask_as(route, 9, move |_| request.clone(), code).await?;
         let results = answer.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|found| {
@@ -121,10 +121,10 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// Deletes what a group has committed for partitions of topics that it does not read.
+    /// Deletes a group's committed offsets for partitions of topics that it does not consume.
     ///
     /// # Errors
-    /// The coordinator did not answer, or refused the whole request.
+    /// The coordinator did not respond, or rejected the whole request.
     pub async fn delete_group_offsets(
         &self,
         group: &str,
@@ -155,7 +155,7 @@ impl Admin {
     }
 }
 
-/// What an answer says is committed, in the form of either half of the request's versions.
+/// Extracts the committed offsets from a response in either layout: single-group or batched.
 fn committed(answer: &OffsetFetchResponse) -> BTreeMap<TopicPartition, CommittedOffset> {
     let mut offsets = BTreeMap::new();
     let mut add = |topic: &str, index: i32, code: i16, found: (i64, i32, Option<&StrBytes>)| {

@@ -1,4 +1,4 @@
-//! Consumer groups, asked of their coordinators.
+//! Admin calls for consumer groups, sent to their coordinators.
 
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
@@ -14,20 +14,20 @@ use ottla_core::base::BrokerId;
 use super::{Admin, text};
 use crate::client::{ClientError, Route};
 
-/// What an answer that lacks what was asked for stands for.
+/// The error reported when a response lacks the requested item.
 pub(super) const MISSING: ResponseError = ResponseError::UnknownServerError;
 
-/// Which groups are listed; the default is all of them.
+/// Selects the groups to list. The default selects all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupFilter {
-    /// Only groups in one of these states, if any are named (`Stable`, `Empty`, …; KIP-518).
+    /// If not empty, lists only groups in these states (`Stable`, `Empty`, …; KIP-518).
     pub states: Vec<String>,
-    /// Only groups of one of these types, if any are named (`Classic`, `Consumer`; KIP-848).
+    /// If not empty, lists only groups of these types (`Classic`, `Consumer`; KIP-848).
     pub types: Vec<String>,
 }
 
 impl GroupFilter {
-    /// The first version of the request that can say so.
+    /// The lowest request version that supports this filter.
     fn since(&self) -> i16 {
         match (self.states.is_empty(), self.types.is_empty()) {
             (true, true) => 0,
@@ -45,19 +45,19 @@ impl GroupFilter {
 }
 
 impl Admin {
-    /// Every group of the cluster: each broker names those it coordinates.
+    /// Lists all groups in the cluster. Each broker reports the groups that it coordinates.
     ///
     /// # Errors
-    /// A broker did not answer, or answered with an error that does not pass.
+    /// A broker did not respond, or responded with a non-retriable error.
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, ClientError> {
         self.list_groups_with(&GroupFilter::default()).await
     }
 
-    /// The groups of the cluster that a filter lets through, broker by broker.
+    /// Lists the groups that match a filter, broker by broker.
     ///
     /// # Errors
-    /// A broker did not answer, answered with an error that does not pass, or is too old for what
-    /// the filter asks.
+    /// A broker did not respond, responded with a non-retriable error, or is too old to support the
+    /// filter.
     pub async fn list_groups_with(
         &self,
         filter: &GroupFilter,
@@ -78,7 +78,7 @@ impl Admin {
             ClientError::check(answer.error_code)?;
             groups.extend(answer.groups);
         }
-        // a broker too old for the filter has named every group, some without what it is about
+        // A broker too old for the filter lists every group, and may omit the filtered fields.
         if groups.iter().any(|group| !filter.passes(group)) {
             let since = filter.since();
             let (wanted, offered) = ((since, ListGroupsRequest::VERSIONS.max), (0, since - 1));
@@ -88,11 +88,11 @@ impl Admin {
         Ok(groups)
     }
 
-    /// A group's state and members, as the classic protocol describes them;
-    /// [`describe_consumer_groups`](Self::describe_consumer_groups) knows both protocols.
+    /// Returns the state and members of a classic group.
+    /// [`describe_consumer_groups`](Self::describe_consumer_groups) supports both protocols.
     ///
     /// # Errors
-    /// The coordinator did not answer, or answered with an error that does not pass.
+    /// The coordinator did not respond, or responded with a non-retriable error.
     pub async fn describe_group(&self, group: &str) -> Result<DescribedGroup, ClientError> {
         let request = DescribeGroupsRequest::default().with_groups(vec![text(group).into()]);
         let code = |answer: &DescribeGroupsResponse| {
@@ -107,7 +107,7 @@ impl Admin {
     /// Deletes an empty group.
     ///
     /// # Errors
-    /// The coordinator did not answer, or answered with an error that does not pass.
+    /// The coordinator did not respond, or responded with a non-retriable error.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         let request = DeleteGroupsRequest::default().with_groups_names(vec![text(group).into()]);
         let code = |answer: &DeleteGroupsResponse| {

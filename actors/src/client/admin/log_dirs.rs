@@ -1,4 +1,4 @@
-//! Log directories, asked of the brokers that have them.
+//! Admin calls for the log directories of a broker.
 
 use std::collections::BTreeMap;
 
@@ -17,37 +17,37 @@ use crate::client::{ClientError, Route};
 /// A log directory of one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirDescription {
-    /// Its path on the broker's machine.
+    /// The directory's path on the broker's host.
     pub path: String,
-    /// What is wrong with it, if something is: a failed directory is
+    /// The directory's error, if any. A failed directory reports
     /// [`KafkaStorageError`](ResponseError::KafkaStorageError).
     pub error: Option<ResponseError>,
-    /// How large its file system is; from brokers that say so (KIP-827).
+    /// The size of the file system, if the broker reports it (KIP-827).
     pub total_bytes: Option<i64>,
-    /// How much of that is free.
+    /// The free space on the file system, if the broker reports it.
     pub usable_bytes: Option<i64>,
-    /// The partitions that lie in it, in the order in which the broker named them.
+    /// The replicas in the directory, in the order in which the broker listed them.
     pub replicas: Vec<ReplicaInfo>,
 }
 
 /// A replica in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaInfo {
-    /// Its partition.
+    /// The replica's partition.
     pub partition: TopicPartition,
-    /// The bytes of its segments.
+    /// The total size of the replica's segments, in bytes.
     pub size: i64,
-    /// How far it lags behind the high watermark, or the current replica for a future one.
+    /// The lag behind the high watermark or, for a future replica, behind the current replica.
     pub offset_lag: i64,
-    /// Whether it is to replace the current one when it has caught up.
+    /// Whether this is a future replica, which replaces the current one once it has caught up.
     pub is_future: bool,
 }
 
 impl Admin {
-    /// The log directories of a broker, each with the replicas that lie in it.
+    /// Returns the log directories of a broker, each with its replicas.
     ///
     /// # Errors
-    /// The broker did not answer, or answered with an error that does not pass.
+    /// The broker did not respond, or responded with a non-retriable error.
     pub async fn describe_log_dirs(
         &self,
         broker: i32,
@@ -57,17 +57,17 @@ impl Admin {
         let route = Route::Broker(BrokerId(broker));
         let answer = self.ask_as(route, i16::MAX, build, code).await?;
         ClientError::check(answer.error_code)?;
-        // brokers before version 3 have no field for it, and answer with nothing at all
+        // Before version 3 there is no top-level error code: a failure yields an empty response.
         Ok(read(&answer))
     }
 }
 
 impl Admin {
-    /// Sends replicas of a broker to other log directories of it, each by its path. What became of
-    /// each is returned; [`describe_log_dirs`](Self::describe_log_dirs) tells how far it is.
+    /// Moves replicas to other log directories of the same broker, given by path. Returns a result
+    /// for each replica. [`describe_log_dirs`](Self::describe_log_dirs) shows the progress.
     ///
     /// # Errors
-    /// The broker did not answer.
+    /// The broker did not respond.
     pub async fn alter_replica_log_dirs(
         &self,
         broker: i32,

@@ -1,7 +1,7 @@
-//! The admin client: questions and orders to the brokers of a cluster.
+//! The admin client, which inspects and manages a cluster.
 //!
-//! [`Admin::ask`] sends any request of Kafka's to whom it belongs; the methods beside it know the
-//! common ones: which broker, which version, which error code stands where.
+//! [`Admin::ask`] sends any Kafka request to the broker that a route selects. The other methods
+//! cover the common requests: they pick the broker and the version, and check the error codes.
 
 mod brokers;
 mod calls;
@@ -45,15 +45,15 @@ pub use quotas::{QuotaMatch, Quotas, ScramUser};
 pub use replicas::ReplicaRecords;
 pub use topics::{NewPartitions, NewTopic};
 
-/// Calls of one admin client that are under way at once; whoever has more to ask waits.
+/// The maximum number of in-flight calls per admin client. Further callers wait.
 const MAX_CALLS: usize = 64;
 
-/// Why one thing among several was refused.
+/// The error for one item of a request, such as a topic or a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Kafka's error.
+    /// The Kafka error code.
     pub error: ResponseError,
-    /// What the broker said beside it.
+    /// The broker's error message, if any.
     pub message: Option<String>,
 }
 
@@ -77,16 +77,17 @@ impl std::error::Error for Refusal {}
 
 type Work = Box<dyn FnOnce(Rc<Cluster>) -> LocalBoxFuture<'static, ()> + Send>;
 
-/// Admin → AdminActor, tell, 64 at most: one call; answered through a slot of its own.
+/// Admin → AdminActor, tell, at most 64 in flight: one call. The result returns through its own
+/// oneshot channel.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Call(Work);
 
-/// The connections of one admin client.
+/// The actor that owns the connections of one admin client.
 ///
-/// Lives on the thread that started it; owned by its [`Admin`] handles; mailbox 16 messages. Never
-/// blocks: each call is a task of its own. It is not rebuilt: a panic ends the calls under way, and
-/// each of them says so.
+/// Lives on the thread that started it and is owned by its [`Admin`] handles; the mailbox holds 16
+/// messages. Never blocks: each call runs as its own task. It is not restarted: a panic fails the
+/// in-flight calls, each with an error.
 pub struct AdminActor {
     cluster: Rc<Cluster>,
 }
@@ -103,7 +104,7 @@ impl Handler<Call> for AdminActor {
     }
 }
 
-/// Asks and orders. Clones share their connections.
+/// A handle to an admin client. Clones share their connections.
 #[derive(Clone)]
 pub struct Admin {
     actor: Arc<Addr<AdminActor>>,
@@ -114,24 +115,24 @@ impl Admin {
     /// Starts an admin client on this thread, which must run an actix system or a tokio `LocalSet`.
     ///
     /// # Errors
-    /// No address to begin with can be read.
+    /// No bootstrap address is valid.
     pub fn start(mut config: ClientConfig) -> Result<Self, ClientError> {
         if config.endpoints().next().is_none() {
             return Err(ClientError::NoAddress);
         }
-        // a question about a topic must not make it
+        // Describing a topic must not create it.
         config.auto_create_topics = false;
         let actor = AdminActor { cluster: Cluster::new(config) };
         let actor = Arc::new(start_here("admin", actor));
         Ok(Self { actor, calls: Arc::new(Semaphore::new(MAX_CALLS)) })
     }
 
-    /// Sends a request to whom it belongs and waits for the answer, in which errors stand where
-    /// Kafka puts them. Brokers that cannot be reached are tried again until
-    /// `default.api.timeout.ms` is over.
+    /// Sends a request along `route` and waits for the response. Error codes inside the response
+    /// are left to the caller. Unreachable brokers are retried until `default.api.timeout.ms`
+    /// expires.
     ///
     /// # Errors
-    /// Nobody answered.
+    /// No response was received.
     pub async fn ask<R>(&self, route: Route, request: R) -> Result<R::Response, ClientError>
     where
         R: Request + Clone + Send + 'static,
@@ -140,8 +141,8 @@ impl Admin {
         self.ask_as(route, i16::MAX, move |_| request.clone(), |_| 0).await
     }
 
-    /// [`ask`](Self::ask) in a version up to `max`, with the request that `build` makes for it.
-    /// `code` finds the error of the whole answer, and retriable ones are tried again.
+    /// Like [`ask`](Self::ask), in a version up to `max`; `build` creates the request for that
+    /// version. `code` extracts the top-level error code, and retriable errors are retried.
     async fn ask_as<R>(
         &self,
         route: Route,
@@ -156,7 +157,7 @@ impl Admin {
         self.run(move |cluster| {
             Box::pin(async move {
                 let limit = cluster.config().api_timeout;
-                // what was in the way says more than that time is over
+                // On timeout, the last connect error is more informative than `TimedOut`.
                 let last = RefCell::new(ClientError::TimedOut);
                 let tries = calls::until_answered(&cluster, &route, max, build, code, &last);
                 let answer = tokio::time::timeout(limit, tries).await;
@@ -166,7 +167,7 @@ impl Admin {
         .await
     }
 
-    /// Runs `work` on the actor's thread. When the caller goes away, the work goes on.
+    /// Runs `work` on the actor's thread. The work continues if the caller is cancelled.
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(Rc<Cluster>) -> LocalBoxFuture<'static, Result<T, ClientError>>
@@ -178,7 +179,7 @@ impl Admin {
         let (sender, answer) = oneshot::channel();
         let work: Work = Box::new(move |cluster| {
             Box::pin(async move {
-                // whoever asked may have gone away
+                // The caller may have been cancelled.
                 drop(sender.send(work(cluster).await));
                 drop(room);
             })
@@ -187,10 +188,10 @@ impl Admin {
         answer.await.unwrap_or(Err(ClientError::Closed))
     }
 
-    /// Takes no more calls and waits for those under way.
+    /// Stops accepting calls and waits for those in flight.
     pub async fn close(self) {
         let all = u32::try_from(MAX_CALLS).unwrap_or(u32::MAX);
-        // an error means that it was closed before
+        // An error means that the client is already closed.
         let idle = self.calls.acquire_many(all).await;
         self.calls.close();
         drop(idle);

@@ -1,4 +1,4 @@
-//! Offsets of partitions, asked of their leaders.
+//! Admin calls that list partition offsets, sent to the leaders.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,22 @@ use super::calls::{Fanned, LeaderCall, by_leader, grouped};
 use super::{Admin, text};
 use crate::client::ClientError;
 
-/// Which offset of a partition is asked for.
+/// Selects the offset to look up in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// The first one that is there.
+    /// The log start offset.
     Earliest,
-    /// The one that the next record gets, as far as readers see.
+    /// The end of the log as consumers see it: the offset after the last readable record.
     Latest,
-    /// That of the record with the largest timestamp (KIP-734).
+    /// The offset of the record with the largest timestamp (KIP-734).
     MaxTimestamp,
-    /// The first one that is on the broker's own disk (KIP-405).
+    /// The first offset on the broker's local disk (KIP-405).
     EarliestLocal,
-    /// The last one that has been moved to tiered storage (KIP-1005).
+    /// The last offset uploaded to tiered storage (KIP-1005).
     LatestTiered,
-    /// The first one that has not yet been moved to tiered storage (KIP-1023).
+    /// The first offset not yet uploaded to tiered storage (KIP-1023).
     EarliestPendingUpload,
-    /// The first one with this timestamp or a later one.
+    /// The first offset whose timestamp is at or after this one.
     At(i64),
 }
 
@@ -43,7 +43,7 @@ impl OffsetSpec {
         }
     }
 
-    /// The first version of the request in which it can be asked for.
+    /// The lowest request version that supports this lookup.
     fn since(self) -> i16 {
         match self {
             Self::Latest | Self::Earliest | Self::At(_) => 1,
@@ -55,29 +55,29 @@ impl OffsetSpec {
     }
 }
 
-/// The last version of the request: it has the form of the one before.
+/// The latest ListOffsets version. It has the same schema as the version before.
 const LATEST: i16 = 11;
 
-/// What a leader said of an offset.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedOffset {
     /// The offset.
     pub offset: Offset,
-    /// The timestamp of its record, or -1.
+    /// The record's timestamp, or -1.
     pub timestamp: i64,
-    /// The epoch of the leader that wrote it, or -1.
+    /// The record's leader epoch, or -1.
     pub leader_epoch: i32,
 }
 
-/// What each partition's leader said: none where there is no such record.
+/// The result for each partition; `None` if no record matches.
 type Listed = Fanned<Option<ListedOffset>>;
 
 impl Admin {
-    /// An offset of a partition, with the timestamp of its record if the answer has one; none if
-    /// there is no such record.
+    /// Looks up an offset of a partition, with the record's timestamp if the response has one.
+    /// Returns `None` if no record matches.
     ///
     /// # Errors
-    /// Nobody answered, or the answer is an error that does not pass.
+    /// No response was received, or the response carries a non-retriable error.
     pub async fn offset(
         &self,
         partition: &TopicPartition,
@@ -88,9 +88,9 @@ impl Admin {
         Ok(found.map(|found| (found.offset, found.timestamp)))
     }
 
-    /// Offsets of many partitions, with one request for each broker that leads some of them. Each
-    /// partition has its own result; what passes is tried again until `default.api.timeout.ms` is
-    /// over, except that a topic nobody knows is given up sooner.
+    /// Looks up offsets of many partitions, with one request per leader. Each partition has its own
+    /// result. Retriable errors are retried until `default.api.timeout.ms` expires, but an unknown
+    /// topic fails sooner.
     ///
     /// # Errors
     /// The client is closed.

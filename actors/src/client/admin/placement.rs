@@ -1,4 +1,4 @@
-//! Where replicas are, who leads, and who agrees on the metadata.
+//! Admin calls for reassignments, leader elections and the controller quorum.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +19,10 @@ use super::describe::{Reassignment, moving};
 use super::{Admin, Refusal, text};
 use crate::client::{ClientError, Route};
 
-/// How long the brokers may take to carry an order out.
+/// The timeout sent to the brokers for completing an operation.
 const ORDER_MS: i32 = 30_000;
 
-/// What became of each partition.
+/// The result for each partition.
 type Results = Vec<(TopicPartition, Result<(), Refusal>)>;
 
 fn by_topic<'a, T>(
@@ -36,10 +36,11 @@ fn by_topic<'a, T>(
 }
 
 impl Admin {
-    /// Gives partitions other brokers, the preferred leader first; none ends a move under way.
+    /// Reassigns partitions to the given brokers, the preferred leader first. `None` cancels a
+    /// reassignment in progress. With `keeps_count`, the replication factor must not change.
     ///
     /// # Errors
-    /// Nobody answered, or all was refused.
+    /// No response was received, or the whole request was rejected.
     pub async fn reassign(
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
@@ -76,10 +77,10 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// Every partition whose replicas are being moved.
+    /// Lists all reassignments in progress.
     ///
     /// # Errors
-    /// Nobody answered, or the answer is an error.
+    /// No response was received, or the response carries an error.
     pub async fn all_reassignments(&self) -> Result<Vec<Reassignment>, ClientError> {
         let request = ListPartitionReassignmentsRequest::default()
             .with_timeout_ms(ORDER_MS)
@@ -89,11 +90,11 @@ impl Admin {
         Ok(moving(&answer))
     }
 
-    /// Elects the preferred leaders of partitions, or with `unclean` any replica that lives; all
-    /// partitions if none is named.
+    /// Elects the preferred leaders of partitions, or with `unclean` any live replica. `None`
+    /// selects all partitions.
     ///
     /// # Errors
-    /// Nobody answered, or all was refused.
+    /// No response was received, or the whole request was rejected.
     pub async fn elect_leaders(
         &self,
         partitions: Option<&[TopicPartition]>,
@@ -112,7 +113,7 @@ impl Admin {
             let request = ElectLeadersRequest::default()
                 .with_timeout_ms(ORDER_MS)
                 .with_topic_partitions(named.clone());
-            // before version 1 there were only preferred ones
+            // Version 0 supports only preferred leader elections.
             if version == 0 { request } else { request.with_election_type(i8::from(unclean)) }
         };
         let answer = self.ask_as(Route::Controller, i16::MAX, build, |it| it.error_code).await?;
@@ -126,10 +127,10 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// Who agrees on the metadata, and how far each is.
+    /// Describes the controller quorum: its members and their replication progress.
     ///
     /// # Errors
-    /// Nobody answered, or the answer is an error.
+    /// No response was received, or the response carries an error.
     pub async fn describe_quorum(&self) -> Result<DescribeQuorumResponse, ClientError> {
         let topic = TopicData::default()
             .with_topic_name(text("__cluster_metadata").into())
@@ -144,10 +145,10 @@ impl Admin {
         Ok(answer)
     }
 
-    /// Lets a node that follows the metadata vote (KIP-853).
+    /// Promotes an observer to a voter of the controller quorum (KIP-853).
     ///
     /// # Errors
-    /// Nobody answered; within, what was refused.
+    /// No response was received. The inner error is the controller's rejection.
     pub async fn add_voter(
         &self,
         id: i32,
@@ -162,10 +163,10 @@ impl Admin {
         Ok(Refusal::check(answer.error_code, answer.error_message.as_ref()))
     }
 
-    /// Lets a node vote no more (KIP-853).
+    /// Removes a voter from the controller quorum (KIP-853).
     ///
     /// # Errors
-    /// Nobody answered; within, what was refused.
+    /// No response was received. The inner error is the controller's rejection.
     pub async fn remove_voter(
         &self,
         id: i32,

@@ -1,4 +1,4 @@
-//! Quotas of users, clients and addresses, and the SCRAM credentials of users.
+//! Admin calls for client quotas and SCRAM credentials.
 
 use kafka_protocol::messages::alter_client_quotas_request::{
     EntityData as AlteredEntity, EntryData as AlteredEntry, OpData,
@@ -14,14 +14,14 @@ use kafka_protocol::messages::{
 use super::{Admin, Refusal, owned, text};
 use crate::client::{ClientError, Route};
 
-/// Which entities of a type are meant.
+/// Selects quota entities of one type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuotaMatch {
-    /// The one of this name.
+    /// The entity with this name.
     Name(String),
-    /// The default of all that have none of their own.
+    /// The default entity, which applies to all that have no quota of their own.
     Default,
-    /// Every one that has a quota.
+    /// Every entity that has a quota.
     Any,
 }
 
@@ -34,20 +34,21 @@ pub struct Quotas {
     pub values: Vec<(String, f64)>,
 }
 
-/// The SCRAM credentials of a user: mechanism (1 is SHA-256, 2 is SHA-512) and iterations.
+/// The SCRAM credentials of a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScramUser {
-    /// The user.
+    /// The user name.
     pub name: String,
-    /// What there is, or why it is not told.
+    /// The mechanism (1 is SHA-256, 2 is SHA-512) and iteration count of each credential, or the
+    /// error for this user.
     pub credentials: Result<Vec<(i8, i32)>, Refusal>,
 }
 
 impl Admin {
-    /// The quotas of entities that have exactly these types.
+    /// Returns the quotas of the entities that have exactly these types.
     ///
     /// # Errors
-    /// Nobody answered; within, what the broker refused.
+    /// No response was received. The inner error is the broker's rejection.
     pub async fn describe_quotas(
         &self,
         entity: &[(&str, QuotaMatch)],
@@ -79,10 +80,10 @@ impl Admin {
         Ok(Ok(entries.collect()))
     }
 
-    /// Sets quotas of one entity, or removes those without a value.
+    /// Sets quotas of one entity. A value of `None` removes that quota.
     ///
     /// # Errors
-    /// Nobody answered; within, what the broker refused.
+    /// No response was received. The inner error is the broker's rejection.
     pub async fn alter_quotas(
         &self,
         entity: &[(&str, Option<&str>)],
@@ -104,10 +105,10 @@ impl Admin {
         Ok(entries.try_for_each(|one| Refusal::check(one.error_code, one.error_message.as_ref())))
     }
 
-    /// The SCRAM credentials of these users, of all users if none is named.
+    /// Returns the SCRAM credentials of these users, or of all users if `users` is empty.
     ///
     /// # Errors
-    /// Nobody answered; within, what the broker refused.
+    /// No response was received. The inner error is the broker's rejection.
     pub async fn describe_scram(
         &self,
         users: &[&str],
@@ -128,10 +129,10 @@ impl Admin {
         Ok(Ok(users.collect()))
     }
 
-    /// Takes SCRAM credentials of these mechanisms from a user.
+    /// Deletes a user's SCRAM credentials for these mechanisms.
     ///
     /// # Errors
-    /// Nobody answered; within, what the broker refused.
+    /// No response was received. The inner error is the broker's rejection.
     pub async fn delete_scram(
         &self,
         user: &str,

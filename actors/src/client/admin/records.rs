@@ -1,4 +1,4 @@
-//! Records of partitions, deleted by their leaders.
+//! Admin calls that delete records, sent to the partition leaders.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,15 @@ use super::calls::{Fanned, LeaderCall, by_leader, grouped};
 use super::{Admin, text};
 use crate::client::ClientError;
 
-/// How long the brokers may take to carry an order out.
+/// The timeout sent to the brokers for completing an operation.
 const ORDER_MS: i32 = 30_000;
 
 impl Admin {
-    /// Deletes the records before an offset, -1 for all of them; the offset that the log begins
-    /// with from then on.
+    /// Deletes the records before an offset; -1 deletes all of them. Returns the new log start
+    /// offset.
     ///
     /// # Errors
-    /// Nobody answered, or the answer is an error that does not pass.
+    /// No response was received, or the response carries a non-retriable error.
     pub async fn delete_records(
         &self,
         partition: &TopicPartition,
@@ -33,9 +33,8 @@ impl Admin {
         deleted.remove(partition).unwrap_or(Err(ClientError::NotKnown))
     }
 
-    /// Deletes the records before an offset in each of these partitions, as
-    /// [`delete_records`](Self::delete_records) does, with one request for each leader. Each
-    /// partition has its own result: what others refuse changes nothing for it.
+    /// Like [`delete_records`](Self::delete_records) for many partitions, with one request per
+    /// leader. Each partition succeeds or fails independently.
     ///
     /// # Errors
     /// The client is closed.

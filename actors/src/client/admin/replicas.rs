@@ -1,4 +1,4 @@
-//! Records as one replica has them, whether it leads or follows.
+//! Admin calls that read records from a specific replica, leader or follower.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use super::calls::{Fanned, grouped};
 use super::{Admin, text};
 use crate::client::{ClientError, Route};
 
-/// The last version of Fetch with names of topics. Followers answer it, too.
+/// The last Fetch version that uses topic names. Followers serve it too.
 const BY_NAME: i16 = 12;
 
-/// What a replica has from some offset on.
+/// The records of one replica, from the requested offset on.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ReplicaRecords {
-    /// Record batches as they lie there; the last may be cut short.
+    /// The record batches as stored. The last one may be incomplete.
     pub batches: Bytes,
-    /// Up to where it knows records to be committed.
+    /// The replica's high watermark.
     pub high_watermark: Offset,
 }
 
@@ -29,7 +29,7 @@ impl Admin {
     /// without waiting for new ones.
     ///
     /// # Errors
-    /// The broker did not answer.
+    /// The broker did not respond.
     pub async fn read_replicas(
         &self,
         broker: BrokerId,

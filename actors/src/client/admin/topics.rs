@@ -18,27 +18,27 @@ use kafka_protocol::messages::{
 use super::{Admin, Refusal, owned, text};
 use crate::client::{ClientError, Route};
 
-/// How long the brokers may take to carry an order out.
+/// The timeout sent to the brokers for completing an operation.
 const ORDER_MS: i32 = 30_000;
 
-/// A topic to be made.
+/// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// How many partitions; -1 leaves it to the broker (`num.partitions`).
+    /// The number of partitions; -1 uses the broker's default (`num.partitions`).
     pub partitions: i32,
-    /// How many replicas of each; -1 leaves it to the broker (`default.replication.factor`).
+    /// The replication factor; -1 uses the broker's default (`default.replication.factor`).
     pub replication_factor: i16,
-    /// The brokers of each partition, the preferred leader first; then the two counts above are
-    /// not asked for. None of them leaves it to the controller.
+    /// The broker ids for each partition, the preferred leader first. If not empty, `partitions`
+    /// and `replication_factor` are ignored. If empty, the controller places the replicas.
     pub assignments: Vec<Vec<i32>>,
-    /// Its own settings.
+    /// The topic-level settings.
     pub configs: BTreeMap<String, String>,
 }
 
 impl NewTopic {
-    /// A topic with the broker's replication factor and settings.
+    /// A topic with the broker's default replication factor and settings.
     #[must_use]
     pub fn new(name: &str, partitions: i32) -> Self {
         let name = name.to_owned();
@@ -65,18 +65,18 @@ impl NewTopic {
     }
 }
 
-/// Each name with what became of it.
+/// The result for each topic name.
 type Results = Vec<(String, Result<(), Refusal>)>;
 
-/// A topic's name, the count of partitions that it is to have, and the brokers of each new one
-/// unless that is left to the controller.
+/// A topic name, its new total partition count, and the broker ids for each added partition (`None`
+/// lets the controller place them).
 pub type NewPartitions<'a> = (&'a str, i32, Option<&'a [Vec<i32>]>);
 
 impl Admin {
-    /// Makes topics, or with `validate_only` says whether they could be made.
+    /// Creates topics. With `validate_only`, only checks whether they could be created.
     ///
     /// # Errors
-    /// Nobody answered.
+    /// No response was received.
     pub async fn create_topics(
         &self,
         topics: &[NewTopic],
@@ -97,13 +97,13 @@ impl Admin {
     /// Deletes topics.
     ///
     /// # Errors
-    /// Nobody answered.
+    /// No response was received.
     pub async fn delete_topics(&self, names: &[&str]) -> Result<Results, ClientError> {
         let names: Vec<_> = names.iter().map(|name| text(name)).collect();
         let build = move |version: i16| {
             let request = DeleteTopicsRequest::default().with_timeout_ms(ORDER_MS);
             let names = names.iter().cloned();
-            // from version 6 on, a topic may be named by its id
+            // From version 6, a topic is identified by name or by id.
             if version < 6 {
                 return request.with_topic_names(names.map(Into::into).collect());
             }
@@ -118,19 +118,19 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// Gives topics more partitions: each name with the count it is to have.
+    /// Adds partitions to topics. Each entry is a topic name and its new total partition count.
     ///
     /// # Errors
-    /// Nobody answered.
+    /// No response was received.
     pub async fn create_partitions(&self, counts: &[(&str, i32)]) -> Result<Results, ClientError> {
         let counts: Vec<_> = counts.iter().map(|(name, count)| (*name, *count, None)).collect();
         self.place_partitions(&counts).await
     }
 
-    /// Gives topics more partitions, on brokers that may be named.
+    /// Adds partitions to topics, optionally with explicit replica assignments.
     ///
     /// # Errors
-    /// Nobody answered.
+    /// No response was received.
     pub async fn place_partitions(
         &self,
         counts: &[NewPartitions<'_>],
@@ -157,21 +157,21 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// Every topic, as the brokers describe it.
+    /// Returns the metadata of all topics.
     ///
     /// # Errors
-    /// Nobody answered.
+    /// No response was received.
     pub async fn list_topics(&self) -> Result<Vec<MetadataResponseTopic>, ClientError> {
-        // before version 1, no topics at all means every one
+        // In version 0, an empty list means all topics.
         let build =
             |version: i16| MetadataRequest::default().with_topics((version == 0).then(Vec::new));
         Ok(self.ask_as(Route::Any, i16::MAX, build, |_| 0).await?.topics)
     }
 
-    /// The cluster's id, brokers and controller.
+    /// Returns the cluster id, brokers and controller.
     ///
     /// # Errors
-    /// Nobody answered, or the answer is an error.
+    /// No response was received, or the response carries an error.
     pub async fn describe_cluster(&self) -> Result<DescribeClusterResponse, ClientError> {
         let answer = self.ask(Route::Any, DescribeClusterRequest::default()).await?;
         ClientError::check(answer.error_code)?;

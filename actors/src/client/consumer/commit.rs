@@ -1,4 +1,4 @@
-//! Committed offsets: written to the coordinator, and asked of it.
+//! Commits and fetches offsets at the group coordinator.
 
 use std::collections::BTreeMap;
 
@@ -21,22 +21,22 @@ use super::outputs::text;
 use crate::client::ClientError;
 use crate::client::cluster::{Cluster, Route};
 
-/// The last version of OffsetCommit and OffsetFetch that names topics instead of giving their ids.
+/// The last version of OffsetCommit and OffsetFetch that uses topic names rather than ids.
 const BY_NAME: i16 = 9;
 
-/// How far an application has come in a partition.
+/// An offset to commit for a partition, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetAndMetadata {
-    /// The offset of the next record that it wants.
+    /// The offset of the next record to consume.
     pub offset: Offset,
-    /// The epoch of the record before it, if that is known.
+    /// The leader epoch of the preceding record, if known.
     pub leader_epoch: LeaderEpoch,
-    /// Whatever it wants to remember beside it.
+    /// An application-defined string that is stored with the offset.
     pub metadata: String,
 }
 
 impl OffsetAndMetadata {
-    /// An offset with nothing beside it.
+    /// An offset without a leader epoch or metadata.
     #[must_use]
     pub fn at(offset: Offset) -> Self {
         Self { offset, leader_epoch: LeaderEpoch::NONE, metadata: String::new() }
@@ -58,7 +58,7 @@ impl From<OffsetAndMetadata> for Position {
 /// Offsets, by partition.
 pub type Offsets = BTreeMap<TopicPartition, OffsetAndMetadata>;
 
-/// Commits, once.
+/// Commits offsets in a single attempt.
 pub(super) async fn once(
     cluster: &Cluster,
     group: &str,
@@ -81,7 +81,7 @@ pub(super) async fn once(
     answer
 }
 
-/// Commits, again and again until somebody has answered; whoever calls limits the time.
+/// Commits offsets, retrying retriable errors indefinitely. The caller applies the timeout.
 pub(super) async fn until_answered(
     cluster: &Cluster,
     group: &str,
@@ -99,7 +99,7 @@ pub(super) async fn until_answered(
     }
 }
 
-/// Whether the coordinator has something against the member, not against the commit.
+/// Whether the error concerns the group membership rather than the commit itself.
 pub(super) fn is_of_member(error: &ClientError) -> bool {
     use ResponseError as E;
     matches!(
@@ -113,7 +113,7 @@ pub(super) fn is_of_member(error: &ClientError) -> bool {
     )
 }
 
-/// Whether somebody else may be the coordinator.
+/// Whether the coordinator may have moved to another broker.
 pub(super) fn is_lost(error: &ClientError) -> bool {
     match error {
         ClientError::Refused(error) => {
@@ -123,7 +123,7 @@ pub(super) fn is_lost(error: &ClientError) -> bool {
     }
 }
 
-/// The first error of an answer.
+/// The first partition error in a response.
 fn refused(answer: &OffsetCommitResponse) -> Option<ClientError> {
     let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
     { partitions }.find_map(|partition| ClientError::check(partition.error_code).err())
@@ -158,8 +158,8 @@ fn commit_request(
         .with_topics(topics.collect())
 }
 
-/// What a group has committed of these partitions; those of which it has nothing are left out.
-/// Asked again and again until somebody has answered; whoever calls limits the time.
+/// Fetches the group's committed offsets; partitions without one are omitted. Retries retriable
+/// errors indefinitely, so the caller applies the timeout.
 pub(super) async fn committed(
     cluster: &Cluster,
     group: &str,
@@ -192,7 +192,7 @@ fn fetch_request(version: i16, group: &str, partitions: &[TopicPartition]) -> Of
         topics.entry(&partition.topic).or_default().push(partition.partition);
     }
     let topics = topics.into_iter().map(|(topic, indexes)| (text(topic).into(), indexes));
-    // an offset that a transaction is about to commit is waited for (KIP-447)
+    // Wait for offsets that an open transaction is about to commit (KIP-447).
     let request = OffsetFetchRequest::default().with_require_stable(version >= 7);
     if version < 8 {
         let topics = topics.map(|(topic, indexes)| {
@@ -209,7 +209,7 @@ fn fetch_request(version: i16, group: &str, partitions: &[TopicPartition]) -> Of
     request.with_groups(vec![asked])
 }
 
-/// One partition of an answer, whatever its version.
+/// One partition of an OffsetFetch response, independent of the version.
 struct Found<'a> {
     topic: &'a str,
     index: i32,
@@ -248,7 +248,7 @@ fn found(answer: &OffsetFetchResponse) -> Result<Offsets, ClientError> {
     }
     for found in all {
         match ResponseError::try_from_code(found.code) {
-            // a topic that is not there has nothing committed
+            // An unknown topic has no committed offsets.
             Some(ResponseError::UnknownTopicOrPartition) => continue,
             Some(error) => return Err(ClientError::Refused(error)),
             None if found.offset < 0 => continue,

@@ -1,4 +1,4 @@
-//! What a consumer can be told.
+//! Consumer configuration.
 
 use std::time::Duration;
 
@@ -10,23 +10,24 @@ use crate::client::ClientConfig;
 /// The settings of a consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerConfig {
-    /// What every client can be told.
+    /// The settings shared by all clients.
     pub client: ClientConfig,
-    /// How records are fetched, and where reading begins.
+    /// The fetch settings and the offset reset policy.
     pub fetching: FetcherConfig,
-    /// The group, for a consumer that is a member of one or commits offsets to one.
+    /// The group settings. Required to subscribe to topics or to commit offsets.
     pub group: Option<MembershipConfig>,
-    /// How often offsets are committed on their own, if they are (`enable.auto.commit`,
-    /// `auto.commit.interval.ms`); only with a group.
+    /// The auto-commit interval, or `None` to disable auto-commit (`enable.auto.commit`,
+    /// `auto.commit.interval.ms`). Applies only with a group.
     pub auto_commit: Option<Duration>,
-    /// Whether patterns leave Kafka's own topics out (`exclude.internal.topics`).
+    /// Whether pattern subscriptions skip internal topics (`exclude.internal.topics`).
     pub exclude_internal_topics: bool,
-    /// Records that one poll gives at most (`max.poll.records`).
+    /// The maximum number of records that one poll returns (`max.poll.records`).
     pub max_poll_records: usize,
 }
 
 impl ConsumerConfig {
-    /// Kafka's defaults, beginning at these addresses: `host:port`, separated by commas.
+    /// Returns Kafka's defaults with these bootstrap servers: a comma-separated list of
+    /// `host:port`.
     #[must_use]
     pub fn new(bootstrap: &str) -> Self {
         Self {

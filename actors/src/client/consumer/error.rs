@@ -1,4 +1,4 @@
-//! Why a consumer could not do what it was asked.
+//! Consumer errors.
 
 use std::fmt;
 
@@ -9,21 +9,21 @@ use ottla_core::wire::reason;
 
 use crate::client::ClientError;
 
-/// Why a consumer could not do what it was asked.
+/// Why a consumer call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConsumerError {
-    /// A partition cannot be read on.
+    /// Fetching from a partition failed.
     Fetch(FetchError),
-    /// The brokers will not describe a topic.
+    /// The metadata request for a topic failed with a non-retriable error.
     Topic {
-        /// The topic.
+        /// The affected topic.
         topic: TopicName,
-        /// What they say.
+        /// The broker's error code.
         error: ResponseError,
     },
     /// The partition is not assigned to this consumer.
     NotAssigned(TopicPartition),
-    /// The consumer cannot be, or stay, a member of its group.
+    /// The consumer cannot join its group, or cannot remain a member.
     Group(ResponseError),
     /// The consumer has no `group.id`.
     NoGroup,
@@ -37,7 +37,7 @@ impl fmt::Display for ConsumerError {
             Self::Fetch(error) => error.fmt(f),
             Self::Topic { topic, error } => write!(f, "topic {topic}: {}", reason(*error)),
             Self::NotAssigned(partition) => write!(f, "partition {partition} is not assigned"),
-            Self::Group(error) => write!(f, "not in the group: {}", reason(*error)),
+            Self::Group(error) => write!(f, "group membership failed: {}", reason(*error)),
             Self::NoGroup => f.write_str("consumer has no group.id"),
             Self::Client(error) => error.fmt(f),
         }

@@ -1,4 +1,4 @@
-//! The grouping half of a consumer's actor: carries out what its membership decides.
+//! The group side of the consumer actor: applies the outputs of the membership state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -28,27 +28,27 @@ use crate::client::ClientError;
 use crate::client::cluster::{Cluster, Lane, Route};
 use crate::runtime::now;
 
-/// What a JoinGroup may take longer than the slowest member.
+/// The time added to the rebalance timeout to get the timeout of a JoinGroup request.
 const JOIN_SLACK: Duration = Duration::from_secs(5);
 
-/// The topics that a consumer wants.
+/// The topics that a consumer subscribes to.
 #[derive(Clone)]
 pub(super) enum Wanted {
-    /// These.
+    /// A fixed set of topics.
     Names(BTreeSet<TopicName>),
-    /// Those that this says yes to, as they come and go.
+    /// All topics that match this predicate, as they are created and deleted.
     Pattern(Arc<dyn Fn(&str) -> bool + Send + Sync>),
 }
 
-/// A consumer's place in its group.
+/// A consumer's group state.
 pub(super) struct Group {
     pub(super) membership: Membership,
     pub(super) wanted: Wanted,
     pub(super) exclude_internal: bool,
     pub(super) auto_commit: Option<AutoCommit>,
-    /// Not there while it runs.
+    /// The rebalance listener; `None` while one of its callbacks runs.
     pub(super) listener: Option<Box<dyn RebalanceListener>>,
-    /// The application has set another one, or none, since it ran.
+    /// Whether the application replaced or removed the listener while a callback was running.
     pub(super) replaced: bool,
 }
 
@@ -78,7 +78,7 @@ impl Group {
 }
 
 impl ConsumerActor {
-    /// What the application has changed about its subscription, if it has.
+    /// Applies any subscription change that the application has made.
     pub(super) fn take_subscription(&mut self, outputs: &mut Outputs) {
         let Some(group) = &mut self.group else { return };
         let (wanted, listener) = {
@@ -99,12 +99,12 @@ impl ConsumerActor {
         }
         group.wanted = wanted;
         self.match_topics(false);
-        // what nobody wants is given up now, not at the next deadline
+        // Revoke unsubscribed partitions now rather than at the next deadline.
         self.poll_group(outputs);
     }
 
-    /// Takes note of what the cluster has; with all its topics known, subscribes to those that the
-    /// pattern says yes to.
+    /// Passes new metadata to the membership. If it covers `all` topics, also updates a pattern
+    /// subscription.
     pub(super) fn match_topics(&mut self, all: bool) {
         let Some(group) = &mut self.group else { return };
         let metadata = self.cluster.metadata();
@@ -132,7 +132,7 @@ impl ConsumerActor {
         group.membership.poll(now(), inside, since, outputs);
     }
 
-    /// When to look again at the latest.
+    /// The next deadline of the membership or of auto-commit.
     pub(super) fn group_deadline(&self) -> Option<u64> {
         let group = self.group.as_ref()?;
         let (inside, since) = {
@@ -177,14 +177,14 @@ impl ConsumerActor {
             if commits { offsets(state.fetcher.done()) } else { Offsets::new() }
         };
         let mut listener = group.listener.take();
-        // the others wait for this member no longer than that
+        // The group waits for this member no longer than `max.poll.interval.ms`.
         let limit = Duration::from_millis(group.membership.config().max_poll_interval_ms);
         self.ask(ctx, async move |cluster| {
             let (id, identity) = (&rebalance.group, &rebalance.identity);
             let commits = commit::until_answered(&cluster, id, identity, &offsets);
             let committed = tokio::time::timeout(limit, commits).await;
             if let Ok(Err(error)) = committed {
-                tracing::warn!(%error, "offsets were not committed before a rebalance");
+                tracing::warn!(%error, "offset commit before rebalance failed");
             }
             match &mut listener {
                 Some(listener) if lost => listener.lost(&rebalance, &partitions).await,
@@ -232,7 +232,7 @@ impl ConsumerActor {
         self.hold.0.lock().handing_over = group.membership.is_handing_over();
     }
 
-    /// What a listener can use.
+    /// The context that is passed to the rebalance listener.
     pub(super) fn rebalance(&self) -> Option<Rebalance> {
         let group = self.group.as_ref()?;
         Some(Rebalance {
@@ -287,7 +287,7 @@ impl ConsumerActor {
                 .with_generation_id(identity.generation)
                 .with_member_id(text(&identity.member_id))
                 .with_group_instance_id(identity.instance_id.as_deref().map(text));
-            // one that takes longer than the session lasts is of no use
+            // A heartbeat that outlasts the session timeout is useless.
             let session = Duration::from_millis(config.session_timeout_ms);
             let timeout = cluster.config().request_timeout.min(session);
             let answer = cluster.call(&route, i16::MAX, timeout, |_| request.clone()).await;
@@ -302,7 +302,7 @@ impl ConsumerActor {
         actix_rt::spawn(async move { leave(&cluster, &group, &identity).await });
     }
 
-    /// The topics are described anew: the leader must not divide what is no more.
+    /// Refreshes the topics' metadata, so that the group leader does not assign deleted partitions.
     fn describe_for_group(&mut self, topics: BTreeSet<TopicName>, ctx: &mut Context<Self>) {
         self.ask(ctx, async move |cluster| {
             let topics: Vec<TopicName> = topics.into_iter().collect();
@@ -320,14 +320,14 @@ impl ConsumerActor {
         });
     }
 
-    /// Commits how far the application has come, if it is time.
+    /// Auto-commits the processed offsets if a commit is due.
     pub(super) fn commit_if_due(&mut self, ctx: &mut Context<Self>) {
         let Some(group) = &mut self.group else { return };
         let Some(auto) = &mut group.auto_commit else { return };
         let identity = group.membership.identity();
         let done = {
             let state = self.hold.0.lock();
-            // outside of a generation, nobody would take it
+            // The coordinator would reject a commit outside a generation.
             if state.handing_over || !state.manual && identity.generation < 0 {
                 return auto.skip(now());
             }
@@ -341,7 +341,7 @@ impl ConsumerActor {
         });
     }
 
-    /// A commit of this member was refused, or not answered.
+    /// Handles a commit that was rejected or got no response.
     pub(super) fn on_commit_error(&mut self, error: &ClientError, outputs: &mut Outputs) {
         let Some(group) = &mut self.group else { return };
         if let ClientError::Refused(error) = error {
@@ -356,7 +356,7 @@ pub(super) fn offsets(
     positions.into_iter().map(|(partition, position)| (partition, position.into())).collect()
 }
 
-/// Tells the coordinator that a member goes; if it does not hear, the session runs out.
+/// Sends LeaveGroup. If that fails, the member is removed when its session times out.
 pub(super) async fn leave(cluster: &Cluster, group: &str, identity: &Identity) {
     let route = Route::Coordinator(group.to_owned());
     let build = |version: i16| {
@@ -374,7 +374,7 @@ pub(super) async fn leave(cluster: &Cluster, group: &str, identity: &Identity) {
     let timeout = cluster.config().request_timeout;
     let answer = cluster.call(&route, i16::MAX, timeout, build).await;
     if let Err(error) = answer.and_then(|answer| ClientError::check(answer.error_code)) {
-        tracing::debug!(%error, "a coordinator did not hear that a member leaves");
+        tracing::debug!(%error, "LeaveGroup request failed");
     }
 }
 
@@ -397,7 +397,7 @@ fn join_request(
         .with_group_instance_id(identity.instance_id.as_deref().map(text))
         .with_protocol_type(text(PROTOCOL_TYPE))
         .with_protocols(protocols.collect());
-    // earlier versions wait for the others as long as a session lasts
+    // Version 0 uses the session timeout as the rebalance timeout.
     if version < 1 {
         return request;
     }

@@ -1,4 +1,4 @@
-//! What a consumer's handle has to do with its group.
+//! The group methods of the consumer handle: subscriptions and commits.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -17,7 +17,8 @@ use crate::client::ClientError;
 use crate::runtime::tell;
 
 impl Consumer {
-    /// Reads what the group gives this member of these topics. With none, the group is left.
+    /// Subscribes to topics and consumes the partitions that the group assigns. An empty list
+    /// leaves the group.
     ///
     /// # Errors
     /// The consumer has no group.
@@ -25,7 +26,7 @@ impl Consumer {
         self.subscribe_to(names(topics), None)
     }
 
-    /// [`subscribe`](Self::subscribe), with somebody who is told when partitions change hands.
+    /// Like [`subscribe`](Self::subscribe), with a rebalance listener.
     ///
     /// # Errors
     /// The consumer has no group.
@@ -37,8 +38,8 @@ impl Consumer {
         self.subscribe_to(names(topics), Some(Box::new(listener)))
     }
 
-    /// Reads what the group gives this member of all topics whose names `matches` says yes to,
-    /// also of those that come later; they are noticed within `metadata.max.age.ms`.
+    /// Subscribes to all topics for which `matches` returns true. Topics created later are picked
+    /// up within `metadata.max.age.ms`.
     ///
     /// # Errors
     /// The consumer has no group.
@@ -49,8 +50,7 @@ impl Consumer {
         self.subscribe_to(Wanted::Pattern(Arc::new(matches)), None)
     }
 
-    /// [`subscribe_pattern`](Self::subscribe_pattern), with somebody who is told when partitions
-    /// change hands.
+    /// Like [`subscribe_pattern`](Self::subscribe_pattern), with a rebalance listener.
     ///
     /// # Errors
     /// The consumer has no group.
@@ -84,12 +84,11 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads nothing more: a subscription ends and the group is left, or what was assigned is
-    /// given up.
+    /// Stops consuming: ends the subscription and leaves the group, or clears a manual assignment.
     pub fn unsubscribe(&self) {
         let subscribed = !self.shared.lock().manual;
         if subscribed {
-            // there is a group where there is a subscription; the listener is told once more
+            // A subscription implies a group. The listener stays, to be told of the revocation.
             self.change(|state| {
                 state.subscription.clear();
                 state.wanted = Some(Wanted::Names(BTreeSet::new()));
@@ -99,37 +98,36 @@ impl Consumer {
         }
     }
 
-    /// The topics that are subscribed to; with a pattern, those that it says yes to.
+    /// The subscribed topics. With a pattern, these are the topics that currently match.
     #[must_use]
     pub fn subscription(&self) -> BTreeSet<TopicName> {
         self.shared.lock().subscription.clone()
     }
 
-    /// Asks the group to divide its partitions anew.
+    /// Triggers a rebalance of the group.
     pub fn enforce_rebalance(&self) {
         self.change(|state| state.rejoin = true);
     }
 
-    /// Who the consumer is to its group, once it has joined.
+    /// The consumer's identity in its group, or `None` until it has joined.
     #[must_use]
     pub fn group_metadata(&self) -> Option<Identity> {
         self.shared.lock().identity.clone().filter(|identity| identity.generation >= 0)
     }
 
-    /// Commits how far the application has come: behind the records that it was given. Tried
-    /// until the coordinator answers, for `default.api.timeout.ms` at most. When it is dropped,
-    /// the commit goes on.
+    /// Commits the current positions: the offsets after the records returned so far. Retries for up
+    /// to `default.api.timeout.ms`. Dropping the future does not cancel the commit.
     ///
     /// # Errors
-    /// The consumer has no group, or nothing was committed.
+    /// The consumer has no group, or the commit failed.
     pub async fn commit(&self) -> Result<(), ConsumerError> {
         self.commit_with(None).await
     }
 
-    /// Commits these offsets; otherwise as [`commit`](Self::commit).
+    /// Like [`commit`](Self::commit), with explicit offsets.
     ///
     /// # Errors
-    /// The consumer has no group, or not all was committed.
+    /// The consumer has no group, or the commit failed for at least one partition.
     pub async fn commit_offsets(&self, offsets: Offsets) -> Result<(), ConsumerError> {
         self.commit_with(Some(offsets)).await
     }
@@ -139,15 +137,14 @@ impl Consumer {
         offsets: Option<Offsets>,
     ) -> impl Future<Output = Result<(), ConsumerError>> {
         let (sender, answer) = oneshot::channel();
-        // whoever asked may have gone away
+        // The caller may have been cancelled.
         let done: Committed = Box::new(|result| drop(sender.send(result)));
         tell(&*self.actor, Commit { offsets, persistent: true, done });
         async { answer.await.unwrap_or(Err(ClientError::Closed.into())) }
     }
 
-    /// Commits these offsets, or how far the application has come, and goes on meanwhile. It is
-    /// tried once; `done` is called with what it came to, on the consumer's thread, unless the
-    /// consumer ends first.
+    /// Commits these offsets, or the current positions, without waiting and without retries. `done`
+    /// is called with the result on the consumer's thread, unless the consumer stops first.
     pub fn commit_async(
         &self,
         offsets: Option<Offsets>,
@@ -156,11 +153,11 @@ impl Consumer {
         tell(&*self.actor, Commit { offsets, persistent: false, done: Box::new(done) });
     }
 
-    /// What the group has committed of these partitions; those of which it has nothing are left
-    /// out.
+    /// Returns the group's committed offsets for these partitions. Partitions without one are
+    /// omitted.
     ///
     /// # Errors
-    /// The consumer has no group, or the coordinator did not answer within
+    /// The consumer has no group, or the coordinator did not respond within
     /// `default.api.timeout.ms`.
     pub async fn committed(&self, partitions: &[TopicPartition]) -> Result<Offsets, ConsumerError> {
         let group = self.group.clone().ok_or(ConsumerError::NoGroup)?;

@@ -22,14 +22,14 @@ use crate::client::cluster::Cluster;
 use crate::client::{ClientConfig, ClientError};
 use crate::runtime::{monotonic_ms, start_here, tell};
 
-/// Questions to the brokers under way; whoever has more to ask waits.
+/// The maximum number of in-flight lookups. Further callers wait.
 const MAX_QUESTIONS: usize = 64;
 
-/// Broken records are told with each poll, and no sooner than so long after it began: whoever only
-/// polls again does not keep the core from all others.
+/// How long a poll waits before it reports corrupt records. Every poll reports them again, so an
+/// application that just polls in a loop would otherwise starve the other tasks on its thread.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// Reads records. Several tasks may share one behind an `Arc`; each record goes to one of them.
+/// A handle to a consumer. Tasks may share it through an `Arc`; each record goes to one of them.
 pub struct Consumer {
     pub(super) actor: Arc<Addr<ConsumerActor>>,
     pub(super) shared: Arc<Shared>,
@@ -42,10 +42,10 @@ pub struct Consumer {
 
 impl Consumer {
     /// Starts a consumer on this thread, which must run an actix system or a tokio `LocalSet`.
-    /// Connections are made when there is something to read.
+    /// Connections are opened on demand.
     ///
     /// # Errors
-    /// No address to begin with can be read.
+    /// No bootstrap address is valid.
     pub fn start(config: ConsumerConfig) -> Result<Self, ClientError> {
         if config.client.endpoints().next().is_none() {
             return Err(ClientError::NoAddress);
@@ -68,9 +68,9 @@ impl Consumer {
         })
     }
 
-    /// Reads these partitions, and no others. Partitions that were read before go on where they
-    /// are; the others begin with what the group has committed, if there is a group, or as the
-    /// reset policy says. A subscription ends.
+    /// Assigns exactly these partitions manually, and ends any subscription. Partitions that were
+    /// already assigned keep their positions. New ones start at the group's committed offset, if
+    /// there is one, or else follow the reset policy.
     pub fn assign(&self, partitions: &[TopicPartition]) {
         let wanted: BTreeSet<_> = partitions.iter().cloned().collect();
         let grouped = self.group.is_some();
@@ -82,22 +82,23 @@ impl Consumer {
         });
     }
 
-    /// The partitions that are read.
+    /// The currently assigned partitions.
     #[must_use]
     pub fn assignment(&self) -> BTreeSet<TopicPartition> {
         self.shared.lock().fetcher.assignment().cloned().collect()
     }
 
-    /// Records that come within `limit`, `max.poll.records` at most; none if none came. When it
-    /// is dropped before it is ready, nothing is lost.
+    /// Waits up to `limit` for records and returns at most `max.poll.records`, or none on timeout.
+    /// Cancel safe: dropping the future loses no records.
     ///
     /// # Errors
-    /// A partition cannot be read; the others go on with the next poll.
+    /// Fetching from a partition failed. The next poll continues with the other partitions.
     pub async fn poll(&self, limit: Duration) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         self.read(self.max_poll_records, Some(limit)).await
     }
 
-    /// The next record, whenever it comes. When it is dropped before it is ready, nothing is lost.
+    /// Waits for the next record, without a timeout. Cancel safe: dropping the future loses no
+    /// records.
     ///
     /// # Errors
     /// As [`poll`](Self::poll).
@@ -142,14 +143,15 @@ impl Consumer {
                 continue;
             };
             if tokio::time::timeout_at(until, changed).await.is_err() {
-                // whoever polls without waiting lets the actor have a turn all the same
+                // Yield, so that the actor can run even if the application polls with a zero
+                // timeout.
                 tokio::task::yield_now().await;
                 return Ok(Vec::new());
             }
         }
     }
 
-    /// Goes on at this offset.
+    /// Sets the position of a partition to this offset.
     ///
     /// # Errors
     /// The partition is not assigned.
@@ -157,7 +159,7 @@ impl Consumer {
         self.seek_position(partition, Position::at(to))
     }
 
-    /// Goes on at this offset, if the record before it still has this epoch.
+    /// Seeks to an offset, provided that the preceding record still has the given leader epoch.
     ///
     /// # Errors
     /// The partition is not assigned.
@@ -169,7 +171,7 @@ impl Consumer {
         self.on_partition(partition, |state| state.fetcher.seek(partition, to))
     }
 
-    /// Goes on with the first record, the next one that is written, or the first one so young.
+    /// Seeks to the beginning, to the end, or to the first record at or after a timestamp.
     ///
     /// # Errors
     /// A partition is not assigned.
@@ -180,7 +182,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Gives no more records of these partitions until they are resumed.
+    /// Stops returning records from these partitions until they are resumed.
     ///
     /// # Errors
     /// A partition is not assigned.
@@ -191,7 +193,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Gives records of these partitions again.
+    /// Resumes paused partitions.
     ///
     /// # Errors
     /// A partition is not assigned.
@@ -202,13 +204,13 @@ impl Consumer {
         Ok(())
     }
 
-    /// The partitions that are held back.
+    /// The paused partitions.
     #[must_use]
     pub fn paused(&self) -> BTreeSet<TopicPartition> {
         self.shared.lock().fetcher.paused().cloned().collect()
     }
 
-    /// The offset of the next record that a poll gives; waited for if it is not known yet.
+    /// The offset of the next record that a poll returns. Waits if the position is not known yet.
     ///
     /// # Errors
     /// The partition is not assigned, or its position is not known within
@@ -235,16 +237,16 @@ impl Consumer {
         known.unwrap_or(Err(ClientError::TimedOut.into()))
     }
 
-    /// How many records lie before the position, as far as the last answer told.
+    /// The number of records after the position, according to the last fetch response.
     #[must_use]
     pub fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         self.shared.lock().fetcher.lag(partition)
     }
 
-    /// The first offset of each partition.
+    /// Returns the log start offset of each partition.
     ///
     /// # Errors
-    /// The brokers did not say within `default.api.timeout.ms`.
+    /// The lookup did not complete within `default.api.timeout.ms`.
     pub async fn beginning_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -252,11 +254,11 @@ impl Consumer {
         self.ends(partitions, -2).await
     }
 
-    /// The offset that the next record of each partition gets, as far as readers of this
-    /// isolation level see.
+    /// Returns the end offset of each partition: the offset after the last record that is visible
+    /// at this consumer's isolation level.
     ///
     /// # Errors
-    /// The brokers did not say within `default.api.timeout.ms`.
+    /// The lookup did not complete within `default.api.timeout.ms`.
     pub async fn end_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -274,16 +276,16 @@ impl Consumer {
         Ok(found.into_iter().map(|(partition, found)| (partition, found.offset)).collect())
     }
 
-    /// For each partition the first record with a timestamp at or after the one given; partitions
-    /// that have none are left out.
+    /// Finds in each partition the first record at or after the given timestamp. Partitions without
+    /// such a record are omitted.
     ///
     /// # Errors
-    /// The brokers did not say within `default.api.timeout.ms`.
+    /// The lookup did not complete within `default.api.timeout.ms`.
     pub async fn offsets_for_times(
         &self,
         wanted: &BTreeMap<TopicPartition, i64>,
     ) -> Result<BTreeMap<TopicPartition, TimedOffset>, ConsumerError> {
-        // the negative ones have meanings of their own
+        // Negative timestamps are sentinels in ListOffsets.
         let wanted = wanted.iter().map(|(partition, at)| (partition.clone(), (*at).max(0)));
         self.offsets(wanted.collect()).await
     }
@@ -296,35 +298,35 @@ impl Consumer {
         self.question(async move |cluster| lookups::offsets(cluster, wanted, isolation).await).await
     }
 
-    /// The partitions of a topic, by index.
+    /// Returns the partition indexes of a topic.
     ///
     /// # Errors
-    /// The brokers did not describe it within `default.api.timeout.ms`.
+    /// The lookup did not complete within `default.api.timeout.ms`.
     pub async fn partitions_for(&self, topic: &str) -> Result<Vec<i32>, ConsumerError> {
         let topic = TopicName::from(topic);
         self.question(async move |cluster| lookups::partitions(cluster, topic).await).await
     }
 
-    /// Every topic, with how many partitions it has.
+    /// Returns all topics with their partition counts.
     ///
     /// # Errors
-    /// The brokers did not say within `default.api.timeout.ms`.
+    /// The lookup did not complete within `default.api.timeout.ms`.
     pub async fn list_topics(&self) -> Result<BTreeMap<TopicName, usize>, ConsumerError> {
         self.question(lookups::topics).await
     }
 
-    /// Ends the consumer: with automatic commits, how far the application has come is committed;
-    /// the group is left at once, unless by a static member; fetch sessions are given back to the
-    /// brokers. A consumer that is only dropped does nothing of that: its session runs out.
+    /// Closes the consumer: commits the current positions if auto-commit is on, leaves the group
+    /// unless this is a static member, and closes the fetch sessions. Dropping a consumer does none
+    /// of this, so its group session has to time out.
     pub async fn close(self) {
         let (sender, done) = oneshot::channel();
         tell(&*self.actor, End(sender));
-        // an actor that died has given everything up
+        // An error means that the actor has already stopped.
         _ = done.await;
     }
 
-    /// Runs `work` on the actor's thread within `default.api.timeout.ms`. When the caller goes
-    /// away, the work goes on.
+    /// Runs `work` on the actor's thread, limited to `default.api.timeout.ms`. The work continues
+    /// if the caller is cancelled.
     pub(super) async fn question<T: Send + 'static>(
         &self,
         work: impl AsyncFnOnce(std::rc::Rc<Cluster>) -> Result<T, ClientError> + Send + 'static,
@@ -336,7 +338,7 @@ impl Consumer {
         let work: Work = Box::new(move |cluster| {
             Box::pin(async move {
                 let answer = tokio::time::timeout(limit, work(cluster)).await;
-                // whoever asked may have gone away
+                // The caller may have been cancelled.
                 drop(sender.send(answer.unwrap_or(Err(ClientError::TimedOut))));
                 drop(room);
             })
@@ -355,7 +357,7 @@ impl Consumer {
         if assigned { Ok(()) } else { Err(ConsumerError::NotAssigned(partition.clone())) }
     }
 
-    /// Changes the state and has the actor look at it.
+    /// Changes the shared state and wakes the actor.
     pub(super) fn change(&self, work: impl FnOnce(&mut State)) {
         self.change_if(|state| {
             work(state);
@@ -363,7 +365,7 @@ impl Consumer {
         });
     }
 
-    /// Changes the state, and has the actor look at it if `work` says so.
+    /// Changes the shared state, and wakes the actor if `work` returns true.
     fn change_if(&self, work: impl FnOnce(&mut State) -> bool) {
         let tell_it = {
             let mut state = self.shared.lock();
@@ -379,12 +381,12 @@ impl Consumer {
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        // its deadlines would keep the actor alive; after a close, nobody hears this
+        // Armed timers would keep the actor alive. After a close, this message is dropped.
         tell(&*self.actor, Gone);
     }
 }
 
-/// The application waits for records, until this is dropped.
+/// A guard that marks the application as being inside a poll.
 struct Inside<'a>(&'a Consumer);
 
 impl<'a> Inside<'a> {
@@ -406,7 +408,7 @@ impl Drop for Inside<'_> {
     }
 }
 
-/// Records, or what stands in their way.
+/// Takes buffered records, or the pending error.
 fn take(state: &mut State, most: usize) -> Result<Vec<ConsumerRecord>, ConsumerError> {
     state.check()?;
     if let Some(error) = state.errors.pop_front() {

@@ -1,4 +1,4 @@
-//! Each message of a consumer's actor.
+//! The message handlers of the consumer actor.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use crate::client::ClientError;
 use crate::client::cluster::{Cluster, Lane, Route};
 use crate::runtime::{monotonic_ms, now};
 
-/// How long a consumer that ends tries to say so.
+/// The time that a closing consumer has to commit and to leave its group.
 const LAST_WORDS: Duration = Duration::from_secs(30);
-/// How soon a topic of the group that is not there is looked for again, in milliseconds.
+/// The metadata refresh interval while a topic of the group is missing, in milliseconds.
 const MISSING_TOPIC_MS: u64 = 1_000;
 
 impl Handler<Look> for ConsumerActor {
@@ -87,33 +87,33 @@ impl Handler<End> for ConsumerActor {
             if let (Some(group), Some(rebalance)) = (group, rebalance) {
                 let goodbye = part(&cluster, group, &rebalance, offsets);
                 if tokio::time::timeout(LAST_WORDS, goodbye).await.is_err() {
-                    tracing::warn!("the group was not told that a consumer ends");
+                    tracing::warn!("timed out leaving the group while closing the consumer");
                 }
             }
             let sessions = shared.lock().fetcher.close();
             for (node, request) in sessions {
                 let (route, build) = (Route::Broker(node), |_| request.clone());
-                // the broker forgets the session without it, only later
+                // Best effort: the broker evicts the session eventually anyway.
                 let timeout = Duration::from_secs(1);
                 let said = cluster.call_on(Lane::Main, &route, 12, timeout, build);
                 if let Ok(Err(error)) = tokio::time::timeout(timeout, said).await {
-                    tracing::debug!(%error, "a fetch session was not closed");
+                    tracing::debug!(%error, "failed to close fetch session");
                 }
             }
-            // whoever asked may have gone away
+            // The caller may have been cancelled.
             _ = done.send(());
         });
         ctx.stop();
     }
 }
 
-/// Commits what the application has dealt with, tells the listener, and leaves.
+/// Auto-commits the final offsets, notifies the listener, and leaves the group.
 async fn part(cluster: &Cluster, mut group: Group, rebalance: &Rebalance, offsets: Offsets) {
     let (id, identity) = (&rebalance.group, &rebalance.identity);
     if group.auto_commit.is_some() {
         let committed = commit::until_answered(cluster, id, identity, &offsets).await;
         if let Err(error) = committed {
-            tracing::warn!(%error, "offsets were not committed at the end");
+            tracing::warn!(%error, "offset commit on close failed");
         }
     }
     let owned = group.membership.owned().clone();
@@ -171,7 +171,7 @@ impl Handler<Answered> for ConsumerActor {
 }
 
 impl ConsumerActor {
-    /// What is about the group alone.
+    /// Handles the completions that concern only the group membership.
     fn grouped(&mut self, answer: Answer, outputs: &mut membership::Outputs) {
         let tick = now();
         let Some(group) = &mut self.group else { return };
@@ -214,7 +214,7 @@ impl ConsumerActor {
         }
     }
 
-    /// A listener that has run is there for the next time, unless a new one came meanwhile.
+    /// Puts the listener back after a callback, unless it was replaced in the meantime.
     fn listener_back(&mut self, listener: super::messages::Listener) {
         let Some(group) = &mut self.group else { return };
         if !std::mem::take(&mut group.replaced) {
@@ -233,13 +233,13 @@ impl ConsumerActor {
             Ok(answer) => {
                 let hinted = hints(&self.cluster, &answer);
                 state.fetcher.on_fetched(now(), id, &answer, outputs);
-                // a leader that the answer itself names need not be asked for
+                // No metadata refresh is needed if the response already names the new leader.
                 outputs.retain(|output| {
                     !matches!(output, Output::NeedMetadata(topic) if hinted.contains(topic))
                 });
             }
             Err(error) => {
-                tracing::debug!(%error, "a fetch was not answered");
+                tracing::debug!(%error, "fetch request failed");
                 state.fetcher.on_fetch_lost(now(), id, outputs);
             }
         }
@@ -270,18 +270,18 @@ impl ConsumerActor {
         outputs: &mut membership::Outputs,
     ) {
         let Err(error) = result else { return };
-        tracing::warn!(%error, "offsets were not committed in turn");
+        tracing::warn!(%error, "offset auto-commit failed");
         self.on_commit_error(&error, outputs);
         if let Some(auto) = self.group.as_mut().and_then(|group| group.auto_commit.as_mut()) {
             auto.on_failed();
         }
     }
 
-    /// Tells the application of topics that will never be described.
+    /// Reports topics with non-retriable metadata errors to the application.
     fn complain_of(&mut self, failed: Vec<(TopicName, i16)>) {
         let mut state = self.hold.0.lock();
         for (topic, code) in failed {
-            // a topic that is not there yet may come
+            // A missing topic may still be created, so retriable errors are not reported.
             let error = ResponseError::try_from_code(code).filter(|e| !e.is_retriable());
             if let Some(error) = error {
                 state.complain(ConsumerError::Topic { topic, error });
@@ -294,7 +294,7 @@ impl ConsumerActor {
         let backoff = self.cluster.config().retry_backoff.as_millis();
         let backoff = u64::try_from(backoff).unwrap_or(u64::MAX);
         self.metadata.not_before = monotonic_ms().saturating_add(backoff);
-        // an answer about every topic is asked for until it comes
+        // Retry a failed refresh of all topics.
         self.metadata.all |= all && answer.is_err();
         self.complain_of(answer.unwrap_or_default());
         self.match_topics(all && !self.metadata.all);
@@ -307,7 +307,7 @@ impl ConsumerActor {
     }
 }
 
-/// Takes over the leaders that an answer names (KIP-951); the topics of which all was news.
+/// Applies the leader hints in a response (KIP-951). Returns the topics whose metadata changed.
 fn hints(cluster: &Cluster, answer: &FetchResponse) -> Vec<TopicName> {
     let mut hinted = Vec::new();
     for topic in &answer.responses {

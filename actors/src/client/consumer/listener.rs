@@ -1,4 +1,4 @@
-//! Who is told when partitions change hands.
+//! The rebalance listener.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,12 +14,12 @@ use super::commit::{self, OffsetAndMetadata};
 use super::shared::Shared;
 use crate::client::cluster::Cluster;
 
-/// Is told when partitions change hands (Kafka's `ConsumerRebalanceListener`).
+/// Callbacks for changes of the partition assignment (Kafka's `ConsumerRebalanceListener`).
 ///
-/// It runs on the consumer's thread, while the application waits for records and before it gets
-/// any; the group waits for it, so it should not take long.
+/// Callbacks run on the consumer's thread, while the application is polling and before it gets any
+/// records. The group waits for them, so keep them short.
 pub trait RebalanceListener: Send {
-    /// These partitions are this consumer's now; their positions may still be moved.
+    /// Called when partitions are newly assigned. The callback may still seek in them.
     fn assigned<'a>(
         &'a mut self,
         rebalance: &'a Rebalance,
@@ -29,7 +29,7 @@ pub trait RebalanceListener: Send {
         Box::pin(ready(()))
     }
 
-    /// These partitions go to somebody else; what was read of them may still be committed.
+    /// Called before partitions are revoked. The callback may still commit their offsets.
     fn revoked<'a>(
         &'a mut self,
         rebalance: &'a Rebalance,
@@ -39,7 +39,8 @@ pub trait RebalanceListener: Send {
         Box::pin(ready(()))
     }
 
-    /// These partitions may be somebody else's already; nothing of them can be committed.
+    /// Called when partitions are lost. Another member may own them already, so their offsets
+    /// cannot be committed.
     fn lost<'a>(
         &'a mut self,
         rebalance: &'a Rebalance,
@@ -49,7 +50,7 @@ pub trait RebalanceListener: Send {
     }
 }
 
-/// What a listener can do while partitions change hands.
+/// The operations available to a listener during a rebalance.
 pub struct Rebalance {
     pub(super) shared: Arc<Shared>,
     pub(super) cluster: Rc<Cluster>,
@@ -58,13 +59,13 @@ pub struct Rebalance {
 }
 
 impl Rebalance {
-    /// The offset of the next record that the application would get, if it is known.
+    /// The offset of the next record that a poll would return, if known.
     #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
         self.shared.lock().fetcher.position(partition).map(|position| position.offset)
     }
 
-    /// Goes on at this offset.
+    /// Sets the position of a partition to this offset.
     ///
     /// # Errors
     /// The partition is not assigned.
@@ -73,7 +74,7 @@ impl Rebalance {
         if moved { Ok(()) } else { Err(ConsumerError::NotAssigned(partition.clone())) }
     }
 
-    /// Goes on with the first record, the next one that is written, or the first one so young.
+    /// Seeks to the beginning, to the end, or to the first record at or after a timestamp.
     ///
     /// # Errors
     /// The partition is not assigned.
@@ -82,10 +83,10 @@ impl Rebalance {
         if moved { Ok(()) } else { Err(ConsumerError::NotAssigned(partition.clone())) }
     }
 
-    /// Commits how far the application has come in these partitions.
+    /// Commits the current positions of these partitions.
     ///
     /// # Errors
-    /// It was not committed.
+    /// The commit failed.
     pub async fn commit_positions(&self, partitions: &Partitions) -> Result<(), ConsumerError> {
         let mut positions = self.shared.lock().fetcher.positions();
         positions.retain(|partition, _| partitions.contains(partition));
@@ -96,7 +97,7 @@ impl Rebalance {
     /// Commits offsets.
     ///
     /// # Errors
-    /// They were not committed.
+    /// The commit failed.
     pub async fn commit(
         &self,
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,

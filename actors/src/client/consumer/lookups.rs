@@ -1,4 +1,4 @@
-//! Questions to the brokers that have nothing to do with what is being read.
+//! Offset and metadata lookups that are independent of the consumer's assignment.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -12,20 +12,20 @@ use super::outputs::list_offsets;
 use crate::client::ClientError;
 use crate::client::cluster::{Cluster, Route};
 
-/// An offset, with the timestamp of its record if it was asked for by time.
+/// An offset, with its record's timestamp if it was looked up by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimedOffset {
     /// The offset.
     pub offset: Offset,
-    /// The timestamp of the record there; -1 where the question was not about time.
+    /// The record's timestamp; -1 if the lookup was not by time.
     pub timestamp: i64,
-    /// The epoch of the leader that wrote it, or of the present leader.
+    /// The record's leader epoch, or the current leader's epoch.
     pub leader_epoch: LeaderEpoch,
 }
 
 type Found = BTreeMap<TopicPartition, TimedOffset>;
 
-/// The offset that each timestamp stands for; partitions without one are left out.
+/// Looks up the offset for each timestamp. Partitions without a match are omitted.
 pub(super) async fn offsets(
     cluster: Rc<Cluster>,
     mut wanted: BTreeMap<TopicPartition, i64>,
@@ -84,7 +84,7 @@ fn note(
     Ok(())
 }
 
-/// The questions for each leader that is known; the others have to wait.
+/// Groups the lookups by leader. Partitions without a known leader wait for the next round.
 async fn by_leader(
     cluster: &Cluster,
     wanted: &BTreeMap<TopicPartition, i64>,
@@ -124,7 +124,7 @@ async fn by_leader(
     Ok(asks)
 }
 
-/// The partitions of a topic, by index.
+/// Returns the partition indexes of a topic.
 pub(super) async fn partitions(
     cluster: Rc<Cluster>,
     topic: TopicName,
@@ -142,7 +142,7 @@ pub(super) async fn partitions(
                 let count = metadata.topic(&topic).map_or(0, |known| known.partitions.len());
                 return Ok((0..i32::try_from(count).unwrap_or(i32::MAX)).collect());
             }
-            // without being created, it will not come
+            // Without auto-creation there is no point in waiting for the topic.
             Some(ClientError::Refused(ResponseError::UnknownTopicOrPartition)) if !create => {
                 return Ok(Vec::new());
             }
@@ -152,7 +152,7 @@ pub(super) async fn partitions(
     }
 }
 
-/// Every topic, with how many partitions it has.
+/// Returns all topics with their partition counts.
 pub(super) async fn topics(
     cluster: Rc<Cluster>,
 ) -> Result<BTreeMap<TopicName, usize>, ClientError> {

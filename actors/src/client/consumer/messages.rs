@@ -1,4 +1,4 @@
-//! What a consumer's actor is told.
+//! The messages of the consumer actor.
 
 use std::rc::Rc;
 
@@ -18,52 +18,52 @@ use super::listener::RebalanceListener;
 use crate::client::ClientError;
 use crate::client::cluster::Cluster;
 
-/// Consumer → ConsumerActor, tell, one for all that has changed: look at what is wanted.
+/// Consumer → ConsumerActor, tell, one for any number of changes: the shared state has changed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Look;
 
 pub(super) type Work = Box<dyn FnOnce(Rc<Cluster>) -> LocalBoxFuture<'static, ()> + Send>;
 
-/// Consumer → ConsumerActor, tell, 64 at most: a question to the brokers; answered through a slot
-/// of its own.
+/// Consumer → ConsumerActor, tell, at most 64 in flight: a lookup at the brokers. The result
+/// returns through its own oneshot channel.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Question(pub(super) Work);
 
-/// Consumer → ConsumerActor, tell, once: the handle is gone, stop at once.
+/// Consumer → ConsumerActor, tell, once: the handle was dropped, so stop immediately.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Gone;
 
-/// Who learns what a commit came to.
+/// The callback that receives the result of a commit.
 pub(super) type Committed = Box<dyn FnOnce(Result<(), ConsumerError>) + Send>;
 
-/// Consumer → ConsumerActor, tell: commit these offsets, or how far the application has come;
-/// answered when the coordinator has answered.
+/// Consumer → ConsumerActor, tell: commit these offsets, or the current positions. Completes when
+/// the coordinator has responded.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Commit {
     pub(super) offsets: Option<Offsets>,
-    /// Whether it is tried until somebody answers.
+    /// Whether retriable errors are retried.
     pub(super) persistent: bool,
     pub(super) done: Committed,
 }
 
-/// Consumer → ConsumerActor, tell, once: end; answered when it is done.
+/// Consumer → ConsumerActor, tell, once: close the consumer. Completes when it is closed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct End(pub(super) oneshot::Sender<()>);
 
-/// A task of the actor's own → ConsumerActor, tell: a request has come to its end.
+/// The actor's own task → ConsumerActor, tell: a request has completed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Answered(pub(super) Answer);
 
-/// A listener that has run.
+/// The rebalance listener, if any, as passed to the actor and back from a callback.
 pub(super) type Listener = Option<Box<dyn RebalanceListener>>;
 
-/// What a request came to.
+/// The result of a task that the actor spawned.
 pub(super) enum Answer {
     Fetched {
         id: u64,
@@ -77,7 +77,7 @@ pub(super) enum Answer {
         id: u64,
         answer: Result<OffsetForLeaderEpochResponse, ClientError>,
     },
-    /// What the group has committed.
+    /// The group's committed offsets.
     Committed {
         id: u64,
         answer: Result<Offsets, ClientError>,
@@ -90,14 +90,14 @@ pub(super) enum Answer {
         id: u64,
         answer: Result<SyncGroupResponse, ClientError>,
     },
-    /// A heartbeat of this generation.
+    /// The result of a heartbeat sent in this generation.
     Beaten {
         generation: i32,
         answer: Result<i16, ClientError>,
     },
-    /// The topics that the leader of the group asked for; those that could not be described.
+    /// The group leader's metadata refresh is done. Holds the topics that could not be described.
     GroupDescribed(Vec<(TopicName, i16)>),
-    /// The listener has dealt with what was given up, or taken over.
+    /// The listener's callback for revoked or lost partitions has returned.
     GivenUp {
         partitions: Partitions,
         listener: Listener,
@@ -106,12 +106,12 @@ pub(super) enum Answer {
         listener: Listener,
     },
     AutoCommitted(Result<(), ClientError>),
-    /// A commit that the application asked for.
+    /// The result of a commit that the application requested.
     CommitDone {
         result: Result<(), ConsumerError>,
         done: Committed,
     },
-    /// Metadata: the topics that could not be described.
+    /// A metadata refresh is done. Holds the topics that could not be described.
     Described {
         all: bool,
         answer: Result<Vec<(TopicName, i16)>, ClientError>,

@@ -1,4 +1,4 @@
-//! The consumer's actor: it asks the brokers for what the shared state needs.
+//! The consumer actor, which sends the requests that the shared state calls for.
 
 mod commit;
 mod config;
@@ -34,11 +34,11 @@ pub use handle::Consumer;
 pub use listener::{Rebalance, RebalanceListener};
 pub use lookups::TimedOffset;
 
-/// One consumer.
+/// The actor behind one consumer.
 ///
-/// Lives on the thread that started it; owned by its [`Consumer`] handle; mailbox 16 messages, one
-/// for any number of changes to the state that they share. Never blocks. It is not rebuilt: a panic
-/// ends the consumer, and every call on its handle says so.
+/// Lives on the thread that started it and is owned by its [`Consumer`] handle. The mailbox holds
+/// 16 messages; one message covers any number of changes to the shared state. Never blocks. It is
+/// not restarted: a panic closes the consumer, and every call on its handle then fails.
 pub struct ConsumerActor {
     hold: Hold,
     cluster: Rc<Cluster>,
@@ -47,15 +47,15 @@ pub struct ConsumerActor {
     deadlines: DeadlineDriver,
 }
 
-/// What is to be asked about, and when.
+/// The pending metadata refresh: which topics, and when.
 struct MetadataNeeds {
     topics: BTreeSet<TopicName>,
-    /// Every topic: there is a pattern to be matched.
+    /// Whether to refresh all topics, as a pattern subscription requires.
     all: bool,
     under_way: bool,
-    /// Not before this time, in monotonic milliseconds.
+    /// The earliest time for the next refresh, in monotonic milliseconds.
     not_before: u64,
-    /// At this time at the latest.
+    /// The time at which the metadata becomes stale and must be refreshed.
     stale_at: u64,
 }
 
@@ -76,7 +76,7 @@ impl ConsumerActor {
         Self { hold: Hold(shared), cluster, group, metadata, deadlines }
     }
 
-    /// Polls the machines, carries out what they say, and arms the next wake.
+    /// Polls the state machines, applies their outputs, and arms the next timer.
     fn turn(
         &mut self,
         mut outputs: Outputs,

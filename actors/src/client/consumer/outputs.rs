@@ -1,4 +1,4 @@
-//! Carries out what the consumer's machines decide.
+//! Applies the outputs of the consumer's state machines.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,7 +20,7 @@ use super::messages::{Answer, Answered};
 use crate::client::cluster::{Cluster, Lane, Route};
 use crate::runtime::{monotonic_ms, tell};
 
-/// The last version of Fetch that names topics instead of giving their ids.
+/// The last Fetch version that uses topic names rather than ids.
 const FETCH: i16 = 12;
 
 impl ConsumerActor {
@@ -36,7 +36,7 @@ impl ConsumerActor {
         }
     }
 
-    /// Asks what the group has committed; without a group, it has committed nothing.
+    /// Fetches the group's committed offsets. Without a group, there are none.
     fn committed(&mut self, id: u64, partitions: Vec<TopicPartition>, ctx: &mut Context<Self>) {
         let group = self.rebalance().map(|rebalance| rebalance.group);
         self.ask(ctx, async move |cluster| {
@@ -48,13 +48,13 @@ impl ConsumerActor {
         });
     }
 
-    /// Runs a request and hands what it came to back to the actor.
+    /// Spawns a request and sends its result back to the actor.
     pub(super) fn ask(
         &self,
         ctx: &mut Context<Self>,
         request: impl AsyncFnOnce(Rc<Cluster>) -> Answer + 'static,
     ) {
-        // what is under way does not keep the consumer of a dropped handle alive
+        // A weak address, so that in-flight requests do not keep a dropped consumer alive.
         let (cluster, actor) = (Rc::clone(&self.cluster), ctx.address().downgrade());
         actix_rt::spawn(async move {
             let answer = request(cluster).await;
@@ -138,7 +138,7 @@ impl ConsumerActor {
     }
 }
 
-/// One question about several partitions of one broker.
+/// Builds a ListOffsets request for several partitions of one broker.
 pub(super) fn list_offsets(asks: &[OffsetAsk], isolation: IsolationLevel) -> ListOffsetsRequest {
     let mut topics: BTreeMap<&TopicName, Vec<ListOffsetsPartition>> = BTreeMap::new();
     for ask in asks {

@@ -1,9 +1,9 @@
-//! What a consumer's handle and its actor share: one lock over one state, never held across an
-//! await.
+//! The state shared by a consumer's handle and its actor. One lock guards it and is never held
+//! across an await.
 //!
-//! The application takes records and moves positions here, at once and without a message, so a
-//! poll that is dropped has taken nothing, and a record is never from before a seek. The actor
-//! asks the brokers for what the state needs.
+//! The application takes records and seeks directly on this state, without a message. A dropped
+//! poll has therefore taken nothing, and no record fetched before a seek is returned after it. The
+//! actor sends the requests that the state calls for.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,44 +20,44 @@ use super::messages::Listener;
 use crate::client::ClientError;
 use crate::runtime::monotonic_ms;
 
-/// Errors that wait for the application; more say nothing new.
+/// The maximum number of errors queued for the application. Further errors are dropped.
 const MAX_ERRORS: usize = 64;
 
-/// The state.
+/// The consumer state behind the lock.
 pub(super) struct State {
     pub(super) fetcher: Fetcher,
-    /// What the next poll says instead of giving records.
+    /// Errors that the next polls return instead of records.
     pub(super) errors: VecDeque<ConsumerError>,
-    /// Whether the actor was told to look and has not done so yet.
+    /// Whether a wake-up was sent to the actor and is not yet handled.
     pub(super) told: bool,
-    /// How many tasks wait in a poll, and, in monotonic milliseconds, since when none does.
+    /// The number of tasks inside a poll, and when the last poll ended (monotonic milliseconds).
     pub(super) inside: u32,
     pub(super) since: u64,
     /// Whether the actor waits for the application to poll.
     pub(super) awaited: bool,
-    /// Partitions are changing hands: nobody gets records.
+    /// Whether partitions are being revoked or assigned. Polls return no records meanwhile.
     pub(super) handing_over: bool,
-    /// The application assigns partitions itself.
+    /// Whether the application assigns partitions manually.
     pub(super) manual: bool,
-    /// What the actor has to learn: a new subscription, its listener, the wish to divide anew.
+    /// Changes for the actor to pick up: a new subscription, its listener, and a rejoin request.
     pub(super) wanted: Option<Wanted>,
     pub(super) listener: Option<Listener>,
     pub(super) rejoin: bool,
-    /// The topics that are subscribed to.
+    /// The subscribed topics.
     pub(super) subscription: BTreeSet<TopicName>,
-    /// Who the consumer is to its group.
+    /// The consumer's identity in its group.
     pub(super) identity: Option<Identity>,
-    /// Whether the actor is gone.
+    /// Whether the actor has stopped.
     pub(super) closed: bool,
 }
 
 impl State {
-    /// Whether the actor still lives.
+    /// Fails if the actor has stopped.
     pub(super) fn check(&self) -> Result<(), ClientError> {
         if self.closed { Err(ClientError::Closed) } else { Ok(()) }
     }
 
-    /// Tells the application, unless it is about to be told.
+    /// Queues an error for the application, unless the same error is already queued.
     pub(super) fn complain(&mut self, error: ConsumerError) {
         if self.errors.len() < MAX_ERRORS && !self.errors.contains(&error) {
             self.errors.push_back(error);
@@ -65,7 +65,7 @@ impl State {
     }
 }
 
-/// The state, its lock, and who waits for it to change.
+/// The locked state, with a notification for tasks that wait for it to change.
 pub(super) struct Shared {
     state: Mutex<State>,
     pub(super) changed: Notify,
@@ -97,7 +97,7 @@ impl Shared {
     }
 }
 
-/// The actor's hold on the state: when it goes, those who wait learn of it.
+/// The actor's reference to the state. Dropping it marks the state closed and wakes all waiters.
 pub(super) struct Hold(pub(super) Arc<Shared>);
 
 impl Drop for Hold {

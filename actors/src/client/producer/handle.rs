@@ -1,4 +1,4 @@
-//! The handle of a producer: records go in, futures come out.
+//! The producer handle, which takes records and returns delivery futures.
 
 use std::fmt;
 use std::future::Future;
@@ -23,14 +23,14 @@ use crate::runtime::{random, start_here, tell};
 
 type Outcome = Result<RecordMetadata, ProduceError>;
 
-/// Who must have a record before it counts as written (`acks`).
+/// The acknowledgement required before a record counts as written (`acks`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Acks {
-    /// Nobody: the record is done when it is sent.
+    /// No acknowledgement: a record completes once it is sent.
     None,
-    /// The leader.
+    /// The leader has written the record.
     Leader,
-    /// Every replica that is in sync.
+    /// Every replica in the ISR has the record.
     #[default]
     All,
 }
@@ -48,19 +48,20 @@ impl Acks {
 /// The settings of a producer.
 #[derive(Clone, Debug)]
 pub struct ProducerConfig {
-    /// What every client can be told.
+    /// The settings shared by all clients.
     pub client: ClientConfig,
-    /// How records are batched, sent and sent again.
+    /// The batching and retry settings.
     pub batching: AccumulatorConfig,
-    /// Who must have a record. With anything but [`Acks::All`] the producer is not idempotent.
+    /// The required acknowledgement. Any value but [`Acks::All`] disables idempotence.
     pub acks: Acks,
-    /// Bytes that records without a result hold in memory, with what is kept about each
+    /// The memory limit for pending records, in bytes, including per-record overhead
     /// (`buffer.memory`).
     pub buffer_memory: usize,
 }
 
 impl ProducerConfig {
-    /// Kafka's defaults, beginning at these addresses: `host:port`, separated by commas.
+    /// Returns Kafka's defaults with these bootstrap servers: a comma-separated list of
+    /// `host:port`.
     #[must_use]
     pub fn new(bootstrap: &str) -> Self {
         Self {
@@ -72,7 +73,7 @@ impl ProducerConfig {
     }
 }
 
-/// Where a record's result goes, and its place in the buffer.
+/// The destination of a record's result, and the buffer permits that the record holds.
 pub(super) struct Waiter {
     port: Port,
     _room: OwnedSemaphorePermit,
@@ -86,19 +87,19 @@ enum Port {
 impl Waiter {
     pub(super) fn done(self, result: Outcome) {
         match self.port {
-            // whoever sent the record may not care
+            // The sender may have dropped the delivery future.
             Port::Future(slot) => drop(slot.send(result)),
             Port::Call(call) => call(result),
         }
     }
 }
 
-/// The most that a record holds while it has no result. It is held whole until its partition is
-/// known; in its batch there is only its encoded form.
+/// An upper bound on the memory of a pending record. The whole record is kept until its partition
+/// is known; once batched, only its encoded form remains.
 fn held(record: &NewRecord) -> usize {
-    /// What a oneshot channel keeps beside the result: two counts, a state and two wakers.
+    /// The overhead of a oneshot channel: two reference counts, a state and two wakers.
     const CHANNEL: usize = 7 * size_of::<usize>();
-    /// A field of its own allocation: its counts, and what the allocator adds.
+    /// The overhead of a separately allocated field: reference counts and allocator metadata.
     const FIELD: usize = 4 * size_of::<usize>();
     const RECORD: usize = size_of::<(NewRecord, Waiter)>() + size_of::<Outcome>() + CHANNEL;
     let fields = usize::from(record.key.is_some()) + usize::from(record.value.is_some());
@@ -106,8 +107,8 @@ fn held(record: &NewRecord) -> usize {
     RECORD + FIELD + record.topic.len() + fields * FIELD + headers + record.weight()
 }
 
-/// Records on their way to the actor; bounded by the permits that they hold. Closed when the actor
-/// has ended.
+/// The queue of records for the actor, bounded by the permits that they hold. Closed when the actor
+/// stops.
 pub(super) struct Inbox(Mutex<Option<Vec<(NewRecord, Waiter)>>>);
 
 impl Inbox {
@@ -115,7 +116,8 @@ impl Inbox {
         Self(Mutex::new(Some(Vec::new())))
     }
 
-    /// Whether the actor has to be woken. Gives the waiter back if there is none.
+    /// Queues a record and returns whether the actor must be woken. Returns the waiter if the inbox
+    /// is closed.
     fn put(&self, record: NewRecord, waiter: Waiter) -> Result<bool, Waiter> {
         let mut records = self.0.lock();
         let Some(records) = records.as_mut() else { return Err(waiter) };
@@ -127,13 +129,13 @@ impl Inbox {
         self.0.lock().as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Takes no more; what was not taken out yet.
+    /// Closes the inbox and returns the records still in it.
     pub(super) fn close(&self) -> Vec<(NewRecord, Waiter)> {
         self.0.lock().take().unwrap_or_default()
     }
 }
 
-/// The result of one record, when it is known. Dropping it does not take the record back.
+/// A future for the result of one record. Dropping it does not cancel the send.
 #[must_use = "a record may fail"]
 #[derive(Debug)]
 pub struct Delivery(oneshot::Receiver<Outcome>);
@@ -146,40 +148,40 @@ impl Future for Delivery {
     }
 }
 
-/// The way to the actor, shared by all handles.
+/// The actor's address, shared by all handles.
 struct Link(Addr<ProducerActor>);
 
 impl Drop for Link {
     fn drop(&mut self) {
-        // its deadlines would keep the actor alive; after a close, nobody hears this
+        // Armed timers would keep the actor alive. After a close, this message is dropped.
         tell(&self.0, Gone);
     }
 }
 
-/// Sends records. Clones share one producer; when the last is dropped, what was handed over still
-/// goes out, and nobody waits for it.
+/// A handle to a producer. Clones share one producer. When the last is dropped, buffered records
+/// are still sent, but nothing waits for them.
 #[derive(Clone)]
 pub struct Producer {
     link: Arc<Link>,
     inbox: Arc<Inbox>,
     room: Arc<Semaphore>,
     buffer_memory: usize,
-    /// How long a handle waits for room.
+    /// How long a send waits for buffer space.
     pub(in crate::client) max_block: Duration,
 }
 
 impl Producer {
     /// Starts a producer on this thread, which must run an actix system or a tokio `LocalSet`.
-    /// Connections are made when there is something to send.
+    /// Connections are opened on demand.
     ///
     /// # Errors
-    /// No address to begin with can be read.
+    /// No bootstrap address is valid.
     pub fn start(config: ProducerConfig) -> Result<Self, ClientError> {
         if config.client.endpoints().next().is_none() {
             return Err(ClientError::NoAddress);
         }
         let mut batching = config.batching;
-        // an idempotent producer must know what was written
+        // Idempotence requires acks=all, to know which batches were written.
         batching.idempotent &= config.acks == Acks::All;
         let max_block = Duration::from_millis(batching.max_block_ms);
         let machine = Accumulator::new(batching, random());
@@ -196,11 +198,11 @@ impl Producer {
         })
     }
 
-    /// Hands a record over, once the buffer has room for it. The inner future says what became
-    /// of it. A record whose outer future is dropped before it is ready is not sent.
+    /// Waits for buffer space and enqueues a record. The returned [`Delivery`] resolves to its
+    /// result. If this future is dropped before it completes, the record is not sent.
     ///
     /// # Errors
-    /// The buffer had no room within `max.block.ms`, or never can have.
+    /// The buffer stayed full for `max.block.ms`, or the record is larger than the buffer.
     pub async fn send(&self, record: NewRecord) -> Result<Delivery, ProduceError> {
         let room = self.room_for(&record).await?;
         let (sender, receiver) = oneshot::channel();
@@ -208,10 +210,10 @@ impl Producer {
         Ok(Delivery(receiver))
     }
 
-    /// Hands a record over if the buffer has room for it now.
+    /// Enqueues a record if there is buffer space, without waiting.
     ///
     /// # Errors
-    /// The buffer has no room.
+    /// The buffer is full.
     pub fn try_send(&self, record: NewRecord) -> Result<Delivery, ProduceError> {
         let room = self.room_now(&record)?.ok_or(ProduceError::BufferFull)?;
         let (sender, receiver) = oneshot::channel();
@@ -219,11 +221,11 @@ impl Producer {
         Ok(Delivery(receiver))
     }
 
-    /// As [`send`](Self::send), with a call instead of a future; it runs on the producer's thread
-    /// and must not block.
+    /// Like [`send`](Self::send), with a callback instead of a future. The callback runs on the
+    /// producer's thread and must not block.
     ///
     /// # Errors
-    /// As [`send`](Self::send); the call is then not made.
+    /// As [`send`](Self::send). The callback is not called in that case.
     pub async fn send_with(
         &self,
         record: NewRecord,
@@ -234,16 +236,16 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends everything handed over so far and waits until all of it has its result.
+    /// Sends all records enqueued so far and waits for their results.
     pub async fn flush(&self) {
         let (sender, flushed) = oneshot::channel();
         tell(&self.link.0, Flush(sender));
-        // an actor that died has given everything up
+        // An error means that the actor has stopped and failed all records.
         _ = flushed.await;
     }
 
-    /// Takes no more records, and waits until those handed over have their results, for `limit` at
-    /// most; the rest is then given up. Clones can send nothing any more.
+    /// Stops accepting records, also from clones, and waits up to `limit` for the pending ones.
+    /// Records still pending after that fail.
     pub async fn close(self, limit: Duration) {
         self.room.close();
         if tokio::time::timeout(limit, self.flush()).await.is_err() {
@@ -257,12 +259,13 @@ impl Producer {
         match self.inbox.put(record, Waiter { port, _room: room }) {
             Ok(true) => tell(&self.link.0, Wake),
             Ok(false) => {}
-            // it was closed after there was room
+            // The producer closed after the permits were acquired.
             Err(waiter) => waiter.done(Err(ProduceError::Closed)),
         }
     }
 
-    /// One whose fields fit into the buffer may be alone in it, whatever is kept about it.
+    /// The permits that a record needs. Capped at the buffer size, so that a record whose payload
+    /// fits can always be sent, whatever its overhead.
     fn permits(&self, record: &NewRecord) -> u32 {
         u32::try_from(held(record).min(self.buffer_memory)).unwrap_or(u32::MAX)
     }
@@ -284,7 +287,7 @@ impl Producer {
         if let Some(room) = self.room_now(record)? {
             return Ok(room);
         }
-        // what lingers makes room sooner when it goes now
+        // Send lingering batches now, to free buffer space sooner.
         tell(&self.link.0, Hurry);
         let room = Arc::clone(&self.room).acquire_many_owned(self.permits(record));
         match tokio::time::timeout(self.max_block, room).await {

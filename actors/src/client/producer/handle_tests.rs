@@ -1,4 +1,4 @@
-//! What reaches an actor that has ended.
+//! Tests of the inbox after the actor has stopped.
 
 use super::*;
 

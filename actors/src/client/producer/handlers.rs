@@ -1,4 +1,4 @@
-//! Each message of a producer's actor.
+//! The message handlers of the producer actor.
 
 use actix::{Context, Handler};
 use ottla_core::base::{ProducerEpoch, ProducerId};
@@ -60,7 +60,7 @@ impl Handler<Gone> for ProducerActor {
     fn handle(&mut self, _: Gone, ctx: &mut Context<Self>) {
         let mut outputs = Outputs::new();
         self.take_inbox(&mut outputs);
-        // nothing will come to join what lingers
+        // No more records will arrive, so lingering is pointless.
         self.machine.hurry();
         self.gone = true;
         self.turn(outputs, ctx);
@@ -122,7 +122,7 @@ impl ProducerActor {
         self.metadata.not_before = monotonic_ms().saturating_add(backoff);
         let failed = failed.unwrap_or_default();
         self.machine.on_metadata(now(), &self.cluster.metadata(), &failed, outputs);
-        // those that are still not known are asked for again
+        // Request the topics that are still unresolved again.
         self.metadata.topics.extend(self.machine.unresolved_topics().cloned());
     }
 }

@@ -1,4 +1,4 @@
-//! What a producer's actor is told.
+//! The messages of the producer actor.
 
 use actix::Message;
 use kafka_protocol::messages::{InitProducerIdResponse, ProduceResponse};
@@ -13,39 +13,39 @@ use crate::client::ClientError;
 #[rtype(result = "()")]
 pub struct Wake;
 
-/// Producer → ProducerActor, tell: the buffer is full, wait for nothing.
+/// Producer → ProducerActor, tell: the buffer is full, so stop lingering.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Hurry;
 
-/// Producer → ProducerActor, tell: send everything; answered when all of it has its result.
+/// Producer → ProducerActor, tell: send all records. Completes when each has its result.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Flush(pub(super) oneshot::Sender<()>);
 
-/// Producer → ProducerActor, tell: give everything up that has no result.
+/// Producer → ProducerActor, tell: fail all pending records.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Abort(pub(super) ProduceError);
 
-/// Producer → ProducerActor, tell: it was closed, or its last handle is gone; stop as soon as every
-/// record has its result.
+/// Producer → ProducerActor, tell: the producer was closed or its last handle dropped. Stop as soon
+/// as every record has completed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Gone;
 
-/// A task of the actor's own → ProducerActor, tell: a request has come to its end.
+/// The actor's own task → ProducerActor, tell: a request has completed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Finished(pub(super) Answer);
 
-/// What a request came to.
+/// The result of a request.
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// Batches: none with acks=0.
+    /// The result of a Produce request. There is no response with acks=0.
     Produced { request: u64, response: Result<Option<ProduceResponse>, ClientError> },
-    /// Metadata: the topics that could not be described.
+    /// A metadata refresh is done. Holds the topics that could not be described.
     Described(Result<Vec<(TopicName, i16)>, ClientError>),
-    /// A producer id.
+    /// The result of an InitProducerId request.
     Identified(Result<InitProducerIdResponse, ClientError>),
 }

@@ -1,4 +1,4 @@
-//! The producer's actor: it feeds the accumulator and carries out what that decides.
+//! The producer actor, which feeds the accumulator and applies its outputs.
 
 mod handle;
 mod handlers;
@@ -22,37 +22,37 @@ use handle::{Inbox, Waiter};
 
 pub use handle::{Acks, Delivery, Producer, ProducerConfig};
 
-/// One producer.
+/// The actor behind one producer.
 ///
-/// Lives on the thread that started it, until it is closed or its last [`Producer`] handle is gone
-/// and every record has its result; mailbox 16 messages, one
-/// for any number of records in the inbox. Never blocks. It is not rebuilt: a panic gives up what
-/// had no result, and each record's future says so.
+/// Lives on the thread that started it, until it is closed or its last [`Producer`] handle is
+/// dropped, and every record has completed. The mailbox holds 16 messages; one message covers any
+/// number of records in the inbox. Never blocks. It is not restarted: a panic fails the future of
+/// every pending record.
 pub struct ProducerActor {
     machine: Accumulator<Waiter>,
     cluster: Rc<Cluster>,
     inbox: Arc<Inbox>,
     acks: Acks,
-    /// Who waits for which flush.
+    /// The callers waiting for a flush, by flush token.
     flushes: HashMap<u64, oneshot::Sender<()>>,
     next_flush: u64,
     metadata: MetadataNeeds,
     deadlines: DeadlineDriver,
-    /// Requests under way; they end with the actor, and its connections with them.
+    /// The in-flight requests. They are aborted with the actor, which closes its connections.
     tasks: JoinSet<()>,
-    /// Nobody hands records over any more.
+    /// Whether the producer was closed or its last handle dropped, so no more records arrive.
     gone: bool,
 }
 
-/// What is to be asked about, and when.
+/// The pending metadata refresh: which topics, and when.
 struct MetadataNeeds {
     topics: BTreeSet<TopicName>,
     /// Topics that have been written to.
     used: BTreeSet<TopicName>,
     under_way: bool,
-    /// Not before this time, in monotonic milliseconds.
+    /// The earliest time for the next refresh, in monotonic milliseconds.
     not_before: u64,
-    /// At this time at the latest.
+    /// The time at which the metadata becomes stale and must be refreshed.
     stale_at: u64,
 }
 
@@ -63,7 +63,7 @@ impl Actor for ProducerActor {
 impl Drop for ProducerActor {
     fn drop(&mut self) {
         let left = self.inbox.close();
-        // while unwinding nobody else's code is called: futures see that their sender is gone
+        // Do not run user callbacks while unwinding. Futures notice that their sender was dropped.
         if !std::thread::panicking() {
             left.into_iter().for_each(|(_, waiter)| waiter.done(Err(ProduceError::Closed)));
         }
@@ -98,14 +98,14 @@ impl ProducerActor {
         }
     }
 
-    /// Polls the machine, carries out what it says, and arms the next wake.
+    /// Polls the accumulator, applies its outputs, and arms the next timer.
     fn turn(&mut self, mut outputs: Outputs<Waiter>, ctx: &mut Context<Self>) {
         while self.tasks.try_join_next().is_some() {}
         let now = crate::runtime::now();
         self.machine.poll(now, &self.cluster.metadata(), &mut outputs);
         self.carry_out(outputs, ctx);
         if self.gone && self.machine.is_idle() {
-            // the deadline that is armed would keep it alive
+            // An armed timer would keep the actor alive.
             ctx.stop();
             return;
         }

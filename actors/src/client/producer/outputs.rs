@@ -1,4 +1,4 @@
-//! Carries out what the accumulator decides.
+//! Applies the outputs of the accumulator.
 
 use std::rc::Rc;
 
@@ -19,7 +19,7 @@ use crate::client::cluster::{Cluster, Route};
 use crate::client::error::ClientError;
 use crate::runtime::{monotonic_ms, now, tell};
 
-/// The last version of Produce that names topics instead of giving their ids.
+/// The last Produce version that uses topic names rather than ids.
 const PRODUCE: i16 = 12;
 
 impl ProducerActor {
@@ -31,7 +31,7 @@ impl ProducerActor {
                 Output::NeedMetadata(topic) => self.metadata.topics.extend([topic]),
                 Output::NeedProducerId => self.identify(ctx),
                 Output::Flushed(token) => {
-                    // whoever asked may have gone away
+                    // The caller may have been cancelled.
                     if let Some(answer) = self.flushes.remove(&token) {
                         _ = answer.send(());
                     }
@@ -99,7 +99,7 @@ impl ProducerActor {
                 self.machine.on_answers(now(), request, &answers, outputs);
             }
             Err(error) => {
-                tracing::debug!(%error, "a produce request was not answered");
+                tracing::debug!(%error, "produce request failed");
                 self.machine.on_lost(now(), request, outputs);
             }
         }
@@ -150,13 +150,13 @@ async fn identify(cluster: &Cluster) -> Result<InitProducerIdResponse, ClientErr
         .with_producer_id((-1).into())
         .with_producer_epoch(-1);
     let build = |version: i16| match version {
-        // earlier versions have no room for an id
+        // Earlier versions lack the producer id and epoch fields.
         0..3 => InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(i32::MAX),
         _ => request.clone(),
     };
-    // version 6 is about two-phase commits
+    // Version 6 only adds two-phase commit.
     cluster.call(&Route::Any, 5, cluster.config().request_timeout, build).await
 }
 

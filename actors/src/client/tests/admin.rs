@@ -1,4 +1,4 @@
-//! Topics, records and groups through the admin client.
+//! Tests of the admin client: topics, records and groups.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Addresses that are dead, wrong or silent, and a connection that needs none.
+//! Tests with dead, invalid and unresponsive addresses, and with an in-process transport.
 
 use futures_util::future::LocalBoxFuture;
 
@@ -22,11 +22,11 @@ async fn an_address_that_nobody_listens_on_is_said() {
     let error = admin.describe_cluster().await.unwrap_err();
     let kind = std::io::ErrorKind::ConnectionRefused;
     assert_eq!(error, ClientError::Connect { address, kind });
-    // no name is that long, so nobody is asked for it
+    // A DNS label cannot be this long, so no query is sent.
     let host = "x".repeat(64);
     let admin = Admin::start(ClientConfig::new(&format!("{host}:9092"))).unwrap();
     let error = admin.describe_cluster().await.unwrap_err();
-    let expected = format!("cannot connect to {host}:9092: host is not known");
+    let expected = format!("cannot connect to {host}:9092: cannot resolve host");
     assert_eq!(error.to_string(), expected);
     let admin = Admin::start(ClientConfig::new("[::1]:1")).unwrap();
     let error = admin.describe_cluster().await.unwrap_err();
@@ -62,7 +62,7 @@ async fn something_else_than_a_broker_is_given_up() {
     assert_eq!(admin.describe_cluster().await.unwrap_err(), ClientError::TimedOut);
 }
 
-/// Connections to a broker of this process, without a socket.
+/// A transport that connects to an in-process broker without a socket.
 struct Within(Arc<Server>, Arc<Listener>);
 
 impl Transport for Within {

@@ -1,10 +1,10 @@
-//! What a consumer reads, and where from.
+//! Tests of fetching, seeking and offset lookups.
 
 use std::collections::BTreeMap;
 
 use super::*;
 
-/// Records `from..to` of a partition; their timestamps are their offsets, in seconds.
+/// Produces offsets `from..to` to a partition. Each timestamp is the offset, in seconds.
 pub(super) async fn fill(address: &str, partition: i32, from: i64, to: i64) {
     let producer = Producer::start(ProducerConfig::new(address)).unwrap();
     let mut deliveries = Vec::new();
@@ -29,20 +29,20 @@ pub(super) fn start(address: &str, change: impl FnOnce(&mut ConsumerConfig)) -> 
     Consumer::start(config).unwrap()
 }
 
-/// The offsets of the next `count` records of each partition.
+/// Reads the next `count` records and returns their offsets by partition.
 pub(super) async fn read(consumer: &Consumer, count: usize) -> BTreeMap<i32, Vec<i64>> {
     let mut read: BTreeMap<i32, Vec<i64>> = BTreeMap::new();
     let mut left = count;
     while left > 0 {
         let records = consumer.poll(Duration::from_secs(30)).await.unwrap();
-        assert!(!records.is_empty(), "{left} records do not come");
+        assert!(!records.is_empty(), "{left} records did not arrive");
         for record in &records {
             let value = String::from_utf8(record.value.clone().unwrap().to_vec()).unwrap();
             assert_eq!(value, record.offset.to_string());
             assert_eq!(record.timestamp, record.offset.0 * 1_000);
             read.entry(record.partition).or_default().push(record.offset.0);
         }
-        left = left.checked_sub(records.len()).expect("no more than that");
+        left = left.checked_sub(records.len()).expect("no more records than expected");
     }
     read
 }
@@ -61,7 +61,7 @@ fn every_record_comes_once_and_in_order() {
         assert_eq!(found[&0], (0..2_000).collect::<Vec<_>>());
         assert_eq!(found[&1], (0..1_000).collect::<Vec<_>>());
         assert_eq!(consumer.poll(Duration::ZERO).await.unwrap(), []);
-        // what is written while it waits comes too, also where nothing was before
+        // Records produced during a poll arrive too, even in a partition that was empty.
         let (written, next) = futures_util::join!(
             fill(&address, 2, 0, 1),
             tokio::time::timeout(Duration::from_secs(30), consumer.next(),)
@@ -92,7 +92,7 @@ fn a_poll_that_is_dropped_has_taken_nothing() {
             }
             (wanted == 500).then_some(())
         };
-        eventually("every record comes", step).await;
+        eventually("every record arrives", step).await;
     });
 }
 
@@ -197,11 +197,11 @@ fn a_consumer_that_is_dropped_ends_its_connections() {
         assert!(Arc::strong_count(&open) > 2);
         drop(consumer);
         let ended = async || (Arc::strong_count(&open) == 1).then_some(());
-        eventually("the connections end", ended).await;
+        eventually("the connections are closed", ended).await;
     });
 }
 
-/// TCP whose connections hold a count.
+/// A TCP transport whose open connections each hold a reference, so they can be counted.
 struct Counted(Arc<()>);
 
 impl Transport for Counted {
@@ -216,7 +216,7 @@ impl Transport for Counted {
             let mut stream = Tcp.connect(host, port).await?;
             actix_rt::spawn(async move {
                 let mut far = far;
-                // an error ends the connection as the end of it does
+                // An error closes the connection just as EOF does.
                 _ = tokio::io::copy_bidirectional(&mut far, &mut stream).await;
                 drop(held);
             });

@@ -1,4 +1,4 @@
-//! Members of groups: who reads what, from where, and who is told.
+//! Tests of group membership: assignment, committed offsets and listeners.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ fn with_assignor(config: &mut ConsumerConfig, assignor: Assignor) {
     }
 }
 
-/// Polls all of these until each of them has what `wanted` says.
+/// Polls the consumers until their assignment sizes satisfy `wanted`.
 async fn settle(consumers: &[&Consumer], wanted: impl Fn(&[usize]) -> bool) {
     let step = async || {
         let polls = consumers.iter().map(|c| c.poll(Duration::from_millis(5)));
@@ -34,7 +34,7 @@ async fn settle(consumers: &[&Consumer], wanted: impl Fn(&[usize]) -> bool) {
         let counts: Vec<usize> = consumers.iter().map(|c| c.assignment().len()).collect();
         wanted(&counts).then_some(())
     };
-    eventually("the members share as they should", step).await;
+    eventually("the assignment is as expected", step).await;
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn members_share_what_there_is() {
             let all: Vec<&Consumer> = members.iter().collect();
             settle(&all, |counts| *counts == [1, 1, 1]).await;
             let mut members = members.into_iter();
-            // one leaves, one falls silent
+            // One member leaves, and the others take over its partition.
             members.next().unwrap().close().await;
             let left: Vec<Consumer> = members.collect();
             let all: Vec<&Consumer> = left.iter().collect();
@@ -86,7 +86,7 @@ fn what_is_committed_is_where_the_next_one_begins() {
         second.subscribe(&["t"]).unwrap();
         assert_eq!(read(&second, 60).await[&0].first(), Some(&40));
         second.close().await;
-        // partitions that are assigned by hand begin there too
+        // Manually assigned partitions also start at the committed offset.
         let third = member(&address, |_| ());
         third.assign(&[tp(0)]);
         assert_eq!(third.position(&tp(0)).await.unwrap(), Offset(40));
@@ -108,10 +108,10 @@ fn what_was_dealt_with_is_committed_on_its_own() {
         first.subscribe(&["t"]).unwrap();
         read(&first, 4).await;
         read(&first, 4).await;
-        // only what came before the last poll
+        // Only records returned before the latest poll are committed.
         let committed = async || first.committed(&[tp(0)]).await.unwrap().remove(&tp(0));
         let at_four = async || committed().await.filter(|at| at.offset == Offset(4));
-        eventually("the commit comes on its own", at_four).await;
+        eventually("the offset is auto-committed", at_four).await;
         first.close().await;
         let second = member(&address, |_| ());
         second.assign(&[tp(0)]);
@@ -119,7 +119,7 @@ fn what_was_dealt_with_is_committed_on_its_own() {
     });
 }
 
-/// Writes down what it is told.
+/// A listener that records its callbacks.
 struct Told(Arc<parking_lot::Mutex<Vec<String>>>);
 
 impl RebalanceListener for Told {
@@ -155,7 +155,7 @@ fn a_listener_is_told_and_may_seek_and_commit() {
         assert_eq!(read(&first, 5).await[&0], [5, 6, 7, 8, 9]);
         first.unsubscribe();
         let given_up = async || first.assignment().is_empty().then_some(());
-        eventually("what nobody wants is given up", given_up).await;
+        eventually("the partitions are revoked", given_up).await;
         assert_eq!(*told.lock(), ["assigned 3", "revoked 3"]);
         assert_eq!(first.committed(&[tp(0)]).await.unwrap()[&tp(0)].offset, Offset(10));
         first.subscribe_pattern_with(|topic| topic.starts_with('t'), Told(told.clone())).unwrap();
@@ -186,12 +186,12 @@ fn a_static_member_comes_back_to_its_own() {
         one.subscribe(&["t"]).unwrap();
         settle(&[&one, &two], |counts| counts.iter().sum::<usize>() == 3 && counts[0] > 0).await;
         assert_eq!((one.assignment(), one.group_metadata().unwrap().generation), before);
-        // somebody else with the same name takes its place
+        // Another consumer with the same instance id fences this member.
         let thief = member(&address, named("one"));
         thief.subscribe(&["t"]).unwrap();
         settle(&[&thief, &two], |counts| counts[0] > 0).await;
         let told = async || one.poll(Duration::from_millis(5)).await.err();
-        let fenced = eventually("the member that was replaced is told", told).await;
+        let fenced = eventually("the replaced member is fenced", told).await;
         let error = kafka_protocol::error::ResponseError::FencedInstanceId;
         assert_eq!(fenced, ConsumerError::Group(error));
     });

@@ -1,4 +1,4 @@
-//! The client against a whole broker in this process.
+//! Client tests against an in-process broker.
 
 mod admin;
 mod connections;
@@ -19,7 +19,7 @@ use super::admin::{NewTopic, OffsetSpec};
 use super::*;
 use crate::broker::Broker;
 
-/// Runs a test against a broker with topic `t` of three partitions; it is given the address.
+/// Starts a broker with a topic `t` of three partitions and runs `test` with its address.
 fn with_broker<F: Future<Output = ()>>(test: impl FnOnce(String) -> F) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data").to_string_lossy().into_owned();
@@ -41,7 +41,7 @@ fn with_broker<F: Future<Output = ()>>(test: impl FnOnce(String) -> F) {
             test(address).await;
         };
         let done = tokio::time::timeout(Duration::from_secs(60), run).await;
-        assert!(done.is_ok(), "the test took too long");
+        assert!(done.is_ok(), "the test timed out");
         broker.stop().await;
     });
 }
@@ -58,7 +58,7 @@ async fn end(address: &str, partition: i32) -> i64 {
     end.0
 }
 
-/// Goes on with `step` until it has something; `what` is missed where it takes too long.
+/// Repeats `step` until it returns a value. On timeout, panics with `what`.
 async fn eventually<T>(what: &str, mut step: impl AsyncFnMut() -> Option<T>) -> T {
     let found = async {
         loop {
@@ -69,16 +69,16 @@ async fn eventually<T>(what: &str, mut step: impl AsyncFnMut() -> Option<T>) -> 
         }
     };
     let found = tokio::time::timeout(Duration::from_secs(20), found).await;
-    found.unwrap_or_else(|_| panic!("waited in vain: {what}"))
+    found.unwrap_or_else(|_| panic!("timed out waiting until: {what}"))
 }
 
-/// An address that nobody listens on.
+/// An address with no listener.
 async fn dead_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap().to_string()
 }
 
-/// A way to the broker that is cut off after so many bytes of answers, the first `cuts` times.
+/// A proxy to the broker that cuts the first `cuts` connections after `bytes` response bytes.
 async fn flaky(broker: String, cuts: usize, bytes: usize) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

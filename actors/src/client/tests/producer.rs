@@ -1,4 +1,4 @@
-//! Records through a producer, and what becomes of them.
+//! Tests of producing records and of their delivery results.
 
 use std::sync::Weak;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -85,7 +85,7 @@ fn a_full_buffer_blocks_or_fails() {
             producer.try_send(record(Some(0), &value)).unwrap_err(),
             ProduceError::BufferFull
         );
-        // waiting for room makes room: what lingers goes at once
+        // Waiting for buffer space sends the lingering batches, which frees it.
         let third = producer.send(record(Some(0), &value)).await.unwrap();
         assert!(first.await.is_ok() && second.await.is_ok());
         let never = producer.send(record(Some(0), &value.repeat(4))).await.unwrap_err();
@@ -102,7 +102,7 @@ async fn a_producer_without_a_broker_waits_for_room_no_longer_than_asked() {
     config.buffer_memory = 100;
     let producer = Producer::start(config).unwrap();
     let waits = producer.send(record(None, "v")).await.unwrap();
-    // the record itself is not given up meanwhile: this handle alone is short of patience
+    // Only this handle gets a short timeout, so the buffered record does not expire meanwhile.
     let mut short = producer.clone();
     short.max_block = Duration::from_millis(10);
     let long = record(None, &"v".repeat(50));
@@ -118,7 +118,7 @@ async fn a_producer_without_a_broker_gives_up_in_time() {
     config.batching.max_block_ms = 50;
     config.buffer_memory = 100;
     let producer = Producer::start(config).unwrap();
-    // what is given up makes room for the next
+    // A failed record frees its buffer space for the next.
     for value in ["v", &"v".repeat(50)] {
         let waits = producer.send(record(None, value)).await.unwrap();
         assert_eq!(waits.await.unwrap_err(), ProduceError::UnknownPartition);
@@ -133,18 +133,19 @@ fn a_producer_that_is_dropped_gives_up_and_blocks_nobody() {
         let producer = Producer::start(config).unwrap();
         let delivery = producer.send(record(Some(0), "v")).await.unwrap();
         drop(producer);
-        // it is written or given up, and the future says which
+        // The record is either written or failed, and the future reports which.
         let result = delivery.await;
         assert!(matches!(result, Ok(_) | Err(ProduceError::Closed)), "{result:?}");
         let producer = Producer::start(ProducerConfig::new(&address)).unwrap();
-        // a send that is dropped before it is ready sends nothing
+        // Dropping the send future before it completes sends nothing.
         drop(producer.send(record(Some(1), "v")));
         producer.close(Duration::from_secs(10)).await;
         assert_eq!(end(&address, 1).await, 0);
     });
 }
 
-/// A way to the brokers that lives as long as a producer's actor and its connections.
+/// Installs a transport and returns a weak reference that lives as long as the producer's actor and
+/// its connections.
 fn watched(config: &mut ProducerConfig) -> Weak<dyn Transport> {
     let transport: Arc<dyn Transport> = Arc::new(Tcp);
     let watch = Arc::downgrade(&transport);
@@ -152,10 +153,10 @@ fn watched(config: &mut ProducerConfig) -> Weak<dyn Transport> {
     watch
 }
 
-/// Waits until nothing of the producer is left; its metadata alone would keep it for minutes.
+/// Waits until the producer is fully dropped. Its metadata timer alone would keep it for minutes.
 async fn ended(watch: &Weak<dyn Transport>) {
     let gone = async || (watch.strong_count() == 0).then_some(());
-    eventually("the producer is gone", gone).await;
+    eventually("the producer has stopped", gone).await;
 }
 
 #[test]
@@ -190,7 +191,7 @@ fn a_producer_without_handles_ends_when_its_records_are_written() {
         drop(producer);
         assert!(delivery.await.is_ok());
         ended(&watch).await;
-        // as does one that had nothing to do
+        // An idle producer stops too.
         let mut config = ProducerConfig::new(&address);
         let watch = watched(&mut config);
         drop(Producer::start(config).unwrap());
@@ -228,7 +229,7 @@ fn what_nobody_acknowledges_is_on_its_way_before_a_close_ends() {
     });
 }
 
-/// Connections that take a little at a time.
+/// A transport with a tiny buffer, which accepts only a few bytes at a time.
 struct Thin;
 
 impl Transport for Thin {
@@ -241,7 +242,7 @@ impl Transport for Thin {
             let mut stream = Tcp.connect(host, port).await?;
             let (near, mut far) = tokio::io::duplex(100);
             actix_rt::spawn(async move {
-                // to its end in both directions, whoever ends first
+                // Copy to EOF in both directions, whichever side closes first.
                 drop(tokio::io::copy_bidirectional(&mut far, &mut stream).await);
             });
             Ok(Box::new(near) as Box<dyn ByteStream>)
@@ -262,13 +263,14 @@ async fn a_broker_that_does_not_answer_keeps_no_closed_producer() {
     producer.close(Duration::from_millis(1)).await;
     assert_eq!(delivery.await.unwrap_err(), ProduceError::Closed);
     let done = tokio::time::timeout(Duration::from_secs(30), ended(&watch)).await;
-    assert!(done.is_ok(), "the connection is still there");
+    assert!(done.is_ok(), "the connection is still open");
 }
 
 #[test]
 fn broken_connections_lose_nothing_and_repeat_nothing() {
     with_broker(|address| async move {
-        // leaders are found under the broker's own address, so the way there is the transport's
+        // Metadata advertises the broker's own address, so the transport must redirect to the
+        // proxy.
         let port: u16 =
             flaky(address.clone(), 20, 3_000).await.rsplit_once(':').unwrap().1.parse().unwrap();
         let mut config = ProducerConfig::new(&address);
@@ -289,7 +291,7 @@ fn broken_connections_lose_nothing_and_repeat_nothing() {
     });
 }
 
-/// Every connection goes to one port of this machine.
+/// A transport that redirects every connection to one local port.
 pub(super) struct Detour(pub(super) u16);
 
 impl Transport for Detour {

@@ -1,4 +1,4 @@
-//! What answers mean for the batches of a request.
+//! Handles Produce responses: completes, retries or splits batches.
 
 use std::collections::BTreeSet;
 
@@ -8,23 +8,24 @@ use super::batch::Batch;
 use super::{Accumulator, Identity, Output, Outputs, ProduceError};
 use crate::base::{Offset, Tick, TopicPartition};
 
-/// What the leader said about one batch of a request.
+/// The leader's response for one batch of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionAnswer {
     /// The partition the batch was for.
     pub partition: TopicPartition,
-    /// Kafka's error code; 0 is none.
+    /// Kafka's error code; 0 is success.
     pub code: i16,
     /// The offset of the batch's first record.
     pub base_offset: Offset,
-    /// The time the broker gave the records, or -1.
+    /// The broker's log append time, or -1.
     pub log_append_time: i64,
-    /// Whether the answer named a leader that was not known: there is no need to wait.
+    /// Whether the response named a new leader, so that the retry needs no backoff.
     pub new_leader: bool,
 }
 
 impl<W> Accumulator<W> {
-    /// A request was answered. A partition that the answer leaves out counts as not answered.
+    /// Handles a response. A partition that is missing from it is retried, as if there were no
+    /// response.
     pub fn on_answers(
         &mut self,
         now: Tick,
@@ -44,7 +45,7 @@ impl<W> Accumulator<W> {
         self.finish_flushes(out);
     }
 
-    /// A request with acks=0 is on its way: there is nothing more to learn.
+    /// Completes the batches of an acks=0 request once it has been sent.
     pub fn on_sent(&mut self, request: u64, out: &mut Outputs<W>) {
         for partition in self.finish_request(request) {
             let queue = self.partitions.get_mut(&partition);
@@ -55,7 +56,7 @@ impl<W> Accumulator<W> {
         self.finish_flushes(out);
     }
 
-    /// A request was not answered: the connection broke, or the time was up.
+    /// Handles a request that got no response because of a disconnect or a timeout.
     pub fn on_lost(&mut self, now: Tick, request: u64, out: &mut Outputs<W>) {
         for partition in self.finish_request(request) {
             out.push(Output::NeedMetadata(partition.topic.clone()));
@@ -87,7 +88,7 @@ impl<W> Accumulator<W> {
             return self.finish(request, partition, Ok(answer), out);
         };
         match error {
-            // written before, by an attempt whose answer was lost
+            // The batch was written by an earlier attempt whose response was lost.
             ResponseError::DuplicateSequenceNumber => {
                 self.finish(request, partition, Err(None), out);
             }
@@ -110,7 +111,7 @@ impl<W> Accumulator<W> {
         }
     }
 
-    /// `Err(None)` is a batch that was there before, at an offset nobody knows.
+    /// Completes an in-flight batch. `Err(None)` is a duplicate: written, but at an unknown offset.
     fn finish(
         &mut self,
         request: u64,
@@ -128,8 +129,8 @@ impl<W> Accumulator<W> {
         self.done(partition, batch, result, out);
     }
 
-    /// The leader expected another sequence. Behind a batch that is to be sent again that is no
-    /// surprise; for the oldest one it means that the leader's memory is another: begin anew.
+    /// Handles a sequence error. It is expected behind a batch that is being retried. For the
+    /// oldest batch it means that the leader's producer state differs, so the epoch must be bumped.
     fn out_of_order(
         &mut self,
         now: Tick,
@@ -156,7 +157,7 @@ impl<W> Accumulator<W> {
         if !batch.can_split() {
             return self.done(partition, batch, Err(ProduceError::Refused(error)), out);
         }
-        // both halves are counted under the number of the whole
+        // Both halves are tracked under the original batch's number.
         *self.outstanding.entry(batch.number()).or_insert(0) += 1;
         batch.split().into_iter().for_each(|half| queue.put_back(half));
         self.busy.insert(partition.clone());
@@ -176,7 +177,7 @@ impl<W> Accumulator<W> {
         }
     }
 
-    /// Lets the oldest batch of a partition go without its wait.
+    /// Skips the retry backoff of a partition's oldest batch.
     fn retry_now(&mut self, now: Tick, partition: &TopicPartition) {
         if let Some(queue) = self.partitions.get_mut(partition) {
             queue.no_wait(now.monotonic_ms);

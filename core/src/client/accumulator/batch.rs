@@ -1,4 +1,4 @@
-//! One batch, from its first record to its result.
+//! A producer batch, from its first record to its completion.
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
@@ -7,7 +7,7 @@ use super::{AccumulatorConfig, NewRecord};
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use crate::record::{BatchBuilder, BatchIter, Record, RecordIter};
 
-/// The place of a batch in the order of an idempotent producer's batches.
+/// The producer id, epoch and base sequence of an idempotent batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sequence {
     pub(super) id: ProducerId,
@@ -15,18 +15,18 @@ pub(super) struct Sequence {
     pub(super) base: i32,
 }
 
-/// Records of one partition that travel together.
+/// Records of one partition that are sent together.
 pub(super) struct Batch<W> {
-    /// The number of its first record, and the place of that record in the batch it was split from.
+    /// The number of the first record, and the offset within the original batch after a split.
     key: (u64, usize),
     pub(super) created_ms: u64,
     builder: BatchBuilder,
-    /// What was sent last; the builder is empty from then on.
+    /// The bytes and sequence of the last attempt. The builder is empty once this is set.
     encoded: Option<(Bytes, Option<Sequence>)>,
     waiters: Vec<(W, i64)>,
     pub(super) is_open: bool,
     pub(super) sequence: Option<Sequence>,
-    /// Which one of its partition it was when it was sent first.
+    /// The batch's position in the order in which its partition's batches were first sent.
     pub(super) turn: u64,
     pub(super) attempts: u32,
     pub(super) retry_at: u64,
@@ -75,7 +75,7 @@ impl<W> Batch<W> {
         self.waiters.push((waiter, timestamp));
     }
 
-    /// The bytes to send, with the batch's sequence in them.
+    /// Encodes the batch with its current sequence, reusing the last encoding if possible.
     pub(super) fn encode(&mut self, config: &AccumulatorConfig) -> Bytes {
         if let Some((bytes, sequence)) = &self.encoded {
             if *sequence == self.sequence {
@@ -95,12 +95,12 @@ impl<W> Batch<W> {
         bytes
     }
 
-    /// Whether there is anything to halve.
+    /// Whether the batch can be split in two.
     pub(super) fn can_split(&self) -> bool {
         self.len() > 1 && self.encoded.is_some()
     }
 
-    /// Two batches of half the records each, in order.
+    /// Splits the batch into two halves, in order.
     pub(super) fn split(self) -> [Self; 2] {
         let records = self.encoded.as_ref().map(|(bytes, _)| records_of(bytes)).unwrap_or_default();
         let middle = self.len() / 2;
@@ -128,14 +128,14 @@ impl<W> Batch<W> {
     }
 }
 
-/// The sequence `count` records further on; past the largest it goes on from zero.
+/// Advances a sequence by `count` records, wrapping to zero after `i32::MAX`.
 pub(super) fn after(sequence: Sequence, count: usize) -> Sequence {
     let sum = i64::from(sequence.base) + i64::try_from(count).unwrap_or(0);
     let base = i32::try_from(sum.rem_euclid(i64::from(i32::MAX) + 1)).unwrap_or(0);
     Sequence { base, ..sequence }
 }
 
-/// The records of a batch that this producer encoded, with their timestamps.
+/// Decodes a batch that this producer encoded into records and timestamps.
 fn records_of(bytes: &Bytes) -> Vec<(Record, i64)> {
     let Some(Ok(batch)) = BatchIter::new(bytes).next() else { return Vec::new() };
     let base = batch.header.base_timestamp;

@@ -1,4 +1,4 @@
-//! What a producer can be told.
+//! Batching and retry settings of the producer.
 
 use crate::client::Strategy;
 use crate::record::Compression;
@@ -6,34 +6,35 @@ use crate::record::Compression;
 /// The settings of an [`Accumulator`](super::Accumulator), with Kafka 4.3's defaults.
 #[derive(Clone, Debug)]
 pub struct AccumulatorConfig {
-    /// A batch goes when it has this many bytes (`batch.size`).
+    /// The size in bytes at which a batch is sent (`batch.size`).
     pub batch_size: usize,
-    /// A batch that is not full waits this long for more (`linger.ms`).
+    /// How long a batch that is not full waits for more records (`linger.ms`).
     pub linger_ms: u64,
-    /// A record has its result within this time (`delivery.timeout.ms`); a request under way is
-    /// waited for a little longer.
+    /// The deadline for delivering a record (`delivery.timeout.ms`). An in-flight request is still
+    /// awaited past it.
     pub delivery_timeout_ms: u64,
-    /// How often a batch is sent again (`retries`).
+    /// The maximum number of retries per batch (`retries`).
     pub retries: u32,
-    /// The first wait before a batch is sent again (`retry.backoff.ms`).
+    /// The initial backoff before a batch is retried (`retry.backoff.ms`).
     pub retry_backoff_ms: u64,
-    /// The longest such wait (`retry.backoff.max.ms`).
+    /// The maximum retry backoff (`retry.backoff.max.ms`).
     pub retry_backoff_max_ms: u64,
-    /// Requests under way to one broker (`max.in.flight.requests.per.connection`).
+    /// The limit on in-flight requests per broker (`max.in.flight.requests.per.connection`).
     pub max_in_flight: usize,
-    /// Bytes of one request, and of one record (`max.request.size`).
+    /// The size limit in bytes for a request, and for a single record (`max.request.size`).
     pub max_request_size: usize,
-    /// How long a record may wait for its topic to be known (`max.block.ms`).
+    /// How long a record may wait for its topic's metadata (`max.block.ms`).
     pub max_block_ms: u64,
-    /// How batches are packed (`compression.type`).
+    /// The compression codec for batches (`compression.type`).
     pub compression: Compression,
     /// The codec's level (`compression.gzip.level` and so on).
     pub compression_level: Option<i32>,
-    /// Whether each record is written once (`enable.idempotence`).
+    /// Whether the producer is idempotent, so that retries write no duplicates
+    /// (`enable.idempotence`).
     pub idempotent: bool,
     /// How records without key are spread (`partitioner.class`).
     pub strategy: Strategy,
-    /// Whether keys have no say (`partitioner.ignore.keys`).
+    /// Whether the partitioner ignores keys (`partitioner.ignore.keys`).
     pub ignore_keys: bool,
 }
 
@@ -59,7 +60,7 @@ impl Default for AccumulatorConfig {
 }
 
 impl AccumulatorConfig {
-    /// How long a batch rests before attempt `attempt` + 1: twice as long each time.
+    /// The exponential backoff before attempt `attempt` + 1.
     pub(super) fn backoff_ms(&self, attempt: u32) -> u64 {
         let factor = 1_u64.checked_shl(attempt.saturating_sub(1)).unwrap_or(u64::MAX);
         self.retry_backoff_ms.saturating_mul(factor).min(self.retry_backoff_max_ms)

@@ -1,4 +1,4 @@
-//! Why a record was not written.
+//! Producer errors.
 
 use std::fmt;
 
@@ -6,38 +6,38 @@ use kafka_protocol::error::ResponseError;
 
 use crate::wire::reason;
 
-/// Why a record was not written, or is not known to be.
+/// Why a record failed. After some errors, such as a timeout, it may still have been written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProduceError {
-    /// The record alone is larger than `max.request.size`.
+    /// The record is larger than `max.request.size` or `buffer.memory`.
     TooLarge {
-        /// Its size.
+        /// The record's size in bytes.
         size: usize,
-        /// The setting.
+        /// The limit that it exceeds, in bytes.
         limit: usize,
     },
     /// The topic, or the partition that the record names, did not appear within `max.block.ms`.
     UnknownPartition,
-    /// The buffer (`buffer.memory`) had no room within `max.block.ms`.
+    /// The buffer (`buffer.memory`) stayed full for `max.block.ms`.
     BufferFull,
-    /// No attempt succeeded within `delivery.timeout.ms`. With an error of the last one; without
-    /// one, the leader was not reached or did not answer.
+    /// No attempt succeeded within `delivery.timeout.ms`. Holds the last error code, or `None` if
+    /// the leader was unreachable or never responded.
     TimedOut(Option<ResponseError>),
-    /// The broker refused, and trying again does not help.
+    /// The broker rejected the record with a non-retriable error, or the retries are exhausted.
     Refused(ResponseError),
-    /// The producer was closed before.
+    /// The producer was closed before the record completed.
     Closed,
 }
 
 impl ProduceError {
-    /// The error that a response's code stands for.
+    /// Converts a response's error code.
     #[must_use]
     pub fn from_code(code: i16) -> Self {
         let unknown = ResponseError::Unknown(code);
         Self::Refused(ResponseError::try_from_code(code).unwrap_or(unknown))
     }
 
-    /// Whether the same record may be written when it is tried again.
+    /// Whether sending the same record again may succeed.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
@@ -54,18 +54,21 @@ impl fmt::Display for ProduceError {
             Self::TooLarge { size, limit } => {
                 write!(
                     f,
-                    "record of {size} bytes; {limit} is the most (max.request.size, buffer.memory)"
+                    "record too large: {size} bytes, limit {limit} (max.request.size, \
+                     buffer.memory)"
                 )
             }
             Self::UnknownPartition => {
-                f.write_str("topic or partition did not appear within max.block.ms")
+                f.write_str("topic or partition not found within max.block.ms")
             }
-            Self::BufferFull => f.write_str("buffer.memory had no room within max.block.ms"),
+            Self::BufferFull => {
+                f.write_str("buffer full: no space in buffer.memory within max.block.ms")
+            }
             Self::TimedOut(None) => {
-                f.write_str("leader not reached, or no answer, in all attempts")
+                f.write_str("leader unreachable or not responding in all attempts")
             }
             Self::TimedOut(Some(error)) => {
-                write!(f, "not written within delivery.timeout.ms: {}", reason(*error))
+                write!(f, "delivery timed out (delivery.timeout.ms): {}", reason(*error))
             }
             Self::Refused(error) => f.write_str(&reason(*error)),
             Self::Closed => f.write_str("producer is closed"),

@@ -1,17 +1,18 @@
-//! The producer as a machine: records become batches, batches requests, answers results.
+//! The producer state machine: it batches records, builds requests, and turns responses into
+//! results.
 //!
 //! ```text
 //! on_record ─► open batch ─► full, or linger is over ─► poll: one request for each leader
 //!                  ▲                                        │
-//!   (topic not     └── split, when the broker says ◄────────┤ on_answers, on_lost
+//!   (topic not     └── split, when the broker says ◄────────┤ on_response, on_no_response
 //!    known yet:         that it is too large                │
-//!    waits)             back in its place, to be sent again ◄┘
+//!    waits)             re-enqueued in order, for a retry ◄──┘
 //! ```
 //!
-//! What a producer promises: the records of a partition keep their order, also through retries; an
-//! idempotent producer writes each of them once; none is tried longer than
-//! `delivery.timeout.ms` after it was accepted. Memory is bounded by permits that travel with the
-//! waiter `W`: a record's permit is free again when its waiter has come back.
+//! Guarantees: the records of a partition keep their order, even across retries. An idempotent
+//! producer writes each record once. No record is retried later than `delivery.timeout.ms` after it
+//! was accepted. Memory is bounded by permits that the waiter `W` carries: a record's permit is
+//! released once its waiter is returned.
 
 mod answers;
 mod batch;
@@ -40,39 +41,40 @@ use queue::Queue;
 /// A record to be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewRecord {
-    /// The topic it goes to.
+    /// The destination topic.
     pub topic: String,
-    /// The partition it goes to; without one, the partitioner decides.
+    /// The destination partition; `None` lets the partitioner choose.
     pub partition: Option<i32>,
-    /// Milliseconds since 1970; without one, the time of acceptance.
+    /// The timestamp in milliseconds since the Unix epoch; `None` uses the time at which the
+    /// producer accepts the record.
     pub timestamp: Option<i64>,
     /// The key.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone.
+    /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
     /// The headers.
     pub headers: Vec<Header>,
 }
 
 impl NewRecord {
-    /// A record without a key.
+    /// Creates a record without a key.
     #[must_use]
     pub fn new(topic: impl Into<String>, value: impl Into<Bytes>) -> Self {
         let (topic, value) = (topic.into(), Some(value.into()));
         Self { topic, partition: None, timestamp: None, key: None, value, headers: Vec::new() }
     }
 
-    /// … with a key.
+    /// Sets the key.
     #[must_use]
     pub fn with_key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// Bytes of its fields, a little more than on the wire.
+    /// The estimated size of the record in bytes, slightly more than its encoded size.
     #[must_use]
     pub fn weight(&self) -> usize {
-        /// Room for lengths, deltas and attributes.
+        /// An allowance for lengths, deltas and attributes.
         const OVERHEAD: usize = 32;
         let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter();
@@ -81,12 +83,12 @@ impl NewRecord {
     }
 }
 
-/// Where a record went.
+/// The location of a record that was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
     /// The partition.
     pub partition: TopicPartition,
-    /// The offset; [`Offset::NONE`] with acks=0, or for a batch that had been written before.
+    /// The offset; [`Offset::NONE`] with acks=0, or if the batch was a duplicate.
     pub offset: Offset,
     /// The timestamp that the record has in the log.
     pub timestamp: i64,
@@ -95,43 +97,43 @@ pub struct RecordMetadata {
 /// One batch of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionBatch {
-    /// Where it goes.
+    /// The destination partition.
     pub partition: TopicPartition,
-    /// Its bytes.
+    /// The encoded batch.
     pub records: Bytes,
 }
 
-/// What the actor is to do.
+/// An action for the actor to perform.
 #[derive(Debug, PartialEq)]
 pub enum Output<W> {
-    /// Send these batches, at most one for a partition; the answer comes back under `id`.
+    /// Send these batches, at most one per partition, and report the response under `id`.
     Send {
-        /// Names the request.
+        /// The request id.
         id: u64,
         /// The leader of all these partitions.
         node: BrokerId,
         /// The batches.
         batches: Vec<PartitionBatch>,
     },
-    /// A record has its result.
+    /// A record has completed.
     Done {
-        /// Whoever waits for it.
+        /// The waiter that was passed in with the record.
         waiter: W,
-        /// Where it went, or why it did not.
+        /// The record's location, or the error.
         result: Result<RecordMetadata, ProduceError>,
     },
-    /// Ask the brokers about this topic.
+    /// Refresh the metadata of this topic.
     NeedMetadata(TopicName),
-    /// Ask for a producer id.
+    /// Request a producer id.
     NeedProducerId,
-    /// Everything that was accepted before flush `token` has its result.
+    /// All records accepted before the flush with this token have completed.
     Flushed(u64),
 }
 
 /// The outputs of one or more calls, in order.
 pub type Outputs<W> = Vec<Output<W>>;
 
-/// A record that waits until its topic is known.
+/// A record that waits for its topic's metadata.
 struct Unresolved<W> {
     number: u64,
     accepted_ms: u64,
@@ -141,12 +143,12 @@ struct Unresolved<W> {
 
 /// The records that wait for one topic, in order.
 struct Waiting<W> {
-    /// How many partitions the topic had when they were last looked at.
+    /// The topic's partition count when these records were last checked.
     partitions: usize,
     records: Vec<Unresolved<W>>,
 }
 
-/// The producer's id, as far as it is known.
+/// The state of the producer id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Identity {
     /// The producer is not idempotent.
@@ -156,7 +158,7 @@ enum Identity {
     Known(ProducerId, ProducerEpoch),
 }
 
-/// Records on their way, from acceptance to result.
+/// Tracks records from acceptance to completion.
 pub struct Accumulator<W> {
     config: AccumulatorConfig,
     partitioner: Partitioner,
@@ -164,25 +166,26 @@ pub struct Accumulator<W> {
     partitions: BTreeMap<TopicPartition, Queue<W>>,
     /// Partitions with batches to send.
     busy: BTreeSet<TopicPartition>,
-    /// The partitions of each request under way.
+    /// The broker and partitions of each in-flight request.
     requests: HashMap<u64, (BrokerId, Vec<TopicPartition>)>,
-    /// Requests under way to each broker.
+    /// The number of in-flight requests per broker.
     in_flight: HashMap<BrokerId, usize>,
     identity: Identity,
     next_number: u64,
     next_request: u64,
-    /// Records and batches without a result, by the number of their first record.
+    /// Counts the incomplete records and batches, by the number of their first record.
     outstanding: BTreeMap<u64, usize>,
-    /// Records before this number wait for no others.
+    /// Records numbered below this do not linger.
     hurried: u64,
-    /// When it was last looked at what can be sent.
+    /// The time of the last poll.
     polled_ms: u64,
-    /// Flushes that wait, each for everything before its number.
+    /// Pending flushes as (record number, token). Each waits for all records below its number.
     flushes: Vec<(u64, u64)>,
 }
 
 impl<W> Accumulator<W> {
-    /// An empty accumulator. `seed` decides where records without key begin.
+    /// Creates an empty accumulator. `seed` seeds the choice of partition for records without a
+    /// key.
     #[must_use]
     pub fn new(config: AccumulatorConfig, seed: u64) -> Self {
         let identity = if config.idempotent { Identity::Missing } else { Identity::NotNeeded };
@@ -205,13 +208,13 @@ impl<W> Accumulator<W> {
         }
     }
 
-    /// Whether every record has its result.
+    /// Whether every record has completed.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.outstanding.is_empty()
     }
 
-    /// Takes a record in.
+    /// Accepts a record.
     pub fn on_record(
         &mut self,
         now: Tick,
@@ -240,8 +243,8 @@ impl<W> Accumulator<W> {
         }
     }
 
-    /// Looks again at the records that wait for metadata. `failed` are the topics that the brokers
-    /// could not describe, with the error codes.
+    /// Re-examines the records that wait for metadata. `failed` lists the topics that could not be
+    /// described, with their error codes.
     pub fn on_metadata(
         &mut self,
         now: Tick,
@@ -263,8 +266,9 @@ impl<W> Accumulator<W> {
         self.finish_flushes(out);
     }
 
-    /// Places the records that wait for a topic if it has changed. Metadata may be there before
-    /// [`Self::on_metadata`] says so, and what comes then must not overtake them.
+    /// Batches the records that wait for a topic, if its partition count has changed. Metadata may
+    /// arrive before [`Self::on_metadata`] is called, and new records must not overtake the waiting
+    /// ones.
     fn place_waiting(&mut self, now: Tick, metadata: &Metadata, topic: &str) {
         let partitions = partitions_of(metadata, topic);
         let changed = self.unresolved.get(topic).is_some_and(|one| one.partitions != partitions);
@@ -279,18 +283,18 @@ impl<W> Accumulator<W> {
         }
     }
 
-    /// Topics that records wait for.
+    /// The topics whose metadata some records are waiting for.
     pub fn unresolved_topics(&self) -> impl Iterator<Item = &TopicName> {
         self.unresolved.keys()
     }
 
-    /// Takes the producer id that a broker gave.
+    /// Sets the producer id and epoch that a broker assigned.
     pub fn on_producer_id(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         self.identity = Identity::Known(id, epoch);
     }
 
-    /// A producer id was refused: with a retriable error it is asked for again, otherwise nothing
-    /// can be sent.
+    /// Handles a failed producer id request. A retriable error causes another request; any other
+    /// fails all records.
     pub fn on_producer_id_refused(&mut self, error: ProduceError, out: &mut Outputs<W>) {
         self.identity = Identity::Missing;
         if !error.is_retriable() {
@@ -298,7 +302,7 @@ impl<W> Accumulator<W> {
         }
     }
 
-    /// Lets everything go at once that is waiting for more to join it.
+    /// Makes all lingering batches ready to send.
     pub fn hurry(&mut self) {
         self.hurried = self.next_number;
         for partition in &self.busy {
@@ -308,14 +312,14 @@ impl<W> Accumulator<W> {
         }
     }
 
-    /// Lets everything go at once; [`Output::Flushed`] says when it has its results.
+    /// Makes all records ready to send. [`Output::Flushed`] is emitted once they have completed.
     pub fn on_flush(&mut self, token: u64, out: &mut Outputs<W>) {
         self.hurry();
         self.flushes.push((self.next_number, token));
         self.finish_flushes(out);
     }
 
-    /// Gives everything up that has no result.
+    /// Fails all incomplete records.
     pub fn abort(&mut self, error: ProduceError, out: &mut Outputs<W>) {
         for (_, waiting) in std::mem::take(&mut self.unresolved) {
             self.fail(waiting.records, error, out);
@@ -331,8 +335,8 @@ impl<W> Accumulator<W> {
         self.finish_flushes(out);
     }
 
-    /// Puts a record into the batch of its partition; gives it back if its topic or partition is
-    /// not known.
+    /// Appends a record to its partition's batch. Returns the record if its topic or partition is
+    /// unknown.
     fn place(
         &mut self,
         now: Tick,
@@ -367,7 +371,7 @@ impl<W> Accumulator<W> {
         queue.append(waiting.record, timestamp, waiting.waiter);
         let full = queue.close_full(self.config.batch_size);
         if joined {
-            // counted under the number of the batch from here on
+            // From here on, the record is tracked under the batch's number.
             self.settle(number);
         }
         self.busy.insert(partition);
@@ -382,7 +386,7 @@ impl<W> Accumulator<W> {
         }
     }
 
-    /// Gives every record of a batch its result.
+    /// Completes every record of a batch.
     fn done(
         &mut self,
         partition: &TopicPartition,

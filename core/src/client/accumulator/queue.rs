@@ -6,21 +6,21 @@ use super::NewRecord;
 use super::batch::{Batch, Sequence, after};
 use crate::base::{ProducerEpoch, ProducerId};
 
-/// So many batches of a producer are remembered by the leader (KIP-98).
+/// The number of batches per producer that a leader retains for deduplication (KIP-98).
 const REMEMBERED: u64 = 5;
 
-/// Batches of one partition: those to be sent, the last of them perhaps still open, and those
-/// under way.
+/// The batches of one partition: those waiting to be sent, of which the last may be open, and those
+/// in flight.
 pub(super) struct Queue<W> {
     waiting: VecDeque<Batch<W>>,
-    /// Each with the request it is in.
+    /// The in-flight batches, each with its request id.
     sent: Vec<(u64, Batch<W>)>,
-    /// Who this producer is for the partition, and the next sequence.
+    /// The producer id, epoch and next sequence for this partition.
     next: Option<Sequence>,
-    /// How many batches were sent for the first time.
+    /// The number of distinct batches sent so far, not counting retries.
     turns: u64,
-    /// The leader knows another order of things: begin anew under a higher epoch, once nothing is
-    /// under way.
+    /// Whether the leader's sequence state differs, so that the epoch must be bumped once nothing
+    /// is in flight.
     pub(super) bump: bool,
 }
 
@@ -31,7 +31,7 @@ impl<W> Default for Queue<W> {
 }
 
 impl<W> Queue<W> {
-    /// How many batches are to be sent.
+    /// The number of batches waiting to be sent.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
     }
@@ -44,7 +44,7 @@ impl<W> Queue<W> {
         self.waiting.front()
     }
 
-    /// Whether the last batch takes a record of this weight; one that does not is closed.
+    /// Whether the last batch can take a record of this size. If not, the batch is closed.
     pub(super) fn open_for(&mut self, weight: usize, batch_size: usize) -> bool {
         let Some(last) = self.waiting.back_mut().filter(|batch| batch.is_open) else {
             return false;
@@ -63,7 +63,7 @@ impl<W> Queue<W> {
         }
     }
 
-    /// Closes the open batch if it is full; whether it was.
+    /// Closes the open batch if it is full. Returns whether the last batch is closed.
     pub(super) fn close_full(&mut self, batch_size: usize) -> bool {
         let Some(last) = self.waiting.back_mut() else { return false };
         last.is_open &= last.size() < batch_size;
@@ -76,22 +76,23 @@ impl<W> Queue<W> {
         }
     }
 
-    /// Whether the oldest batch may be sent as far as the order of batches is concerned.
+    /// Whether the ordering rules allow the oldest waiting batch to be sent.
     pub(super) fn in_order(&self, max_in_flight: usize) -> bool {
         let Some(head) = self.waiting.front() else { return false };
         if self.sent.is_empty() {
             return true;
         }
-        // one that is sent again overtakes what came after it, and nothing that came before
+        // A retry may go out while newer batches are in flight, but not while older ones are.
         let oldest = self.sent.iter().all(|(_, sent)| sent.key() > head.key());
-        // the leader may know a batch that is sent again from an attempt whose answer was lost, but
-        // only for as long as few were written after it: nothing new goes behind one
+        // A retried batch may already be written. The leader detects the duplicate only while few
+        // batches follow it, so nothing new is sent behind a retry.
         let again = |sent: &Batch<W>| sent.sequence.is_some() && sent.attempts > 1;
-        // before it has seen the first one, it takes any: what overtakes that one would stay ahead
+        // Until the leader has seen the first batch it accepts any sequence, so a batch that
+        // overtook the first would stay out of order.
         let first = |sent: &Batch<W>| sent.sequence.is_some_and(|sequence| sequence.base == 0);
         let alone = |(_, sent): &(u64, Batch<W>)| again(sent) || first(sent);
-        // a leader remembers so many batches: one that it may have got must be among them for as
-        // long as it may come again, also if another leader answers those behind it first
+        // A batch that may be retried must stay within the leader's deduplication window, even if a
+        // new leader acknowledges later batches first.
         let forgotten = |(_, sent): &(u64, Batch<W>)| {
             sent.sequence.is_some() && self.turns - sent.turn >= REMEMBERED
         };
@@ -100,7 +101,8 @@ impl<W> Queue<W> {
         !self.bump && self.sent.len() < max_in_flight && (oldest || may_follow)
     }
 
-    /// Takes the oldest batch for request `id`; an idempotent producer's gets its sequence now.
+    /// Moves the oldest batch into request `id`, assigning its sequence if the producer is
+    /// idempotent.
     pub(super) fn send(&mut self, id: u64, identity: Option<(ProducerId, ProducerEpoch)>) {
         let Some(mut batch) = self.waiting.pop_front() else { return };
         batch.is_open = false;
@@ -126,44 +128,45 @@ impl<W> Queue<W> {
         next
     }
 
-    /// The batch that request `id` has just taken.
+    /// The batch that was just added to request `id`.
     pub(super) fn just_sent(&mut self, id: u64) -> Option<&mut Batch<W>> {
         self.sent.last_mut().filter(|(request, _)| *request == id).map(|(_, batch)| batch)
     }
 
-    /// Takes the batch of request `id` back.
+    /// Removes and returns the in-flight batch of request `id`.
     pub(super) fn take_sent(&mut self, id: u64) -> Option<Batch<W>> {
         let place = self.sent.iter().position(|(request, _)| *request == id)?;
         Some(self.sent.remove(place).1)
     }
 
-    /// Whether nothing older than this batch is without a result.
+    /// Whether all older batches have completed.
     pub(super) fn is_oldest(&self, batch: &Batch<W>) -> bool {
         let sent = self.sent.iter().map(|(_, batch)| batch);
         sent.chain(&self.waiting).all(|other| other.key() > batch.key())
     }
 
-    /// Puts a batch back into its place.
+    /// Re-enqueues a batch at its original position.
     pub(super) fn put_back(&mut self, mut batch: Batch<W>) {
         batch.is_open = false;
         let place = self.waiting.partition_point(|other| other.key() < batch.key());
         self.waiting.insert(place, batch);
     }
 
-    /// Lets the oldest batch go now.
+    /// Clears the retry backoff of the oldest batch.
     pub(super) fn no_wait(&mut self, now_ms: u64) {
         if let Some(head) = self.waiting.front_mut() {
             head.retry_at = now_ms;
         }
     }
 
-    /// Takes the batches out that were created before `limit` and wait to be sent.
+    /// Removes the waiting batches that were created at or before `limit`.
     pub(super) fn take_older_than(&mut self, limit: u64) -> Vec<Batch<W>> {
         let expired = self.waiting.iter().take_while(|batch| batch.created_ms <= limit).count();
         self.waiting.drain(..expired).collect()
     }
 
-    /// Begins anew under a higher epoch; whether there was one.
+    /// Bumps the producer epoch and resets the sequences. Returns false if the epochs are
+    /// exhausted.
     pub(super) fn begin_anew(&mut self) -> bool {
         self.bump = false;
         for batch in &mut self.waiting {

@@ -1,4 +1,4 @@
-//! What is sent when.
+//! Decides which batches to send, and when.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,13 @@ use super::{Accumulator, Identity, Output, Outputs, PartitionBatch, ProduceError
 use crate::base::{BrokerId, Tick, TopicPartition};
 use crate::client::Metadata;
 
-/// An idempotent producer may have this many batches of a partition under way: the leader
-/// remembers as many (KIP-98, KAFKA-5494).
+/// The limit on in-flight batches per partition for an idempotent producer. The leader retains that
+/// many for deduplication (KIP-98, KAFKA-5494).
 const MAX_IDEMPOTENT_IN_FLIGHT: usize = 5;
 
 impl<W> Accumulator<W> {
-    /// Gives up what is too old and sends what is ready. To be called after every input and when
-    /// [`next_deadline`](Self::next_deadline) has come.
+    /// Expires old records and sends ready batches. Call it after every input and at
+    /// [`next_deadline`](Self::next_deadline).
     pub fn poll(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs<W>) {
         self.polled_ms = now.monotonic_ms;
         self.expire(now, out);
@@ -30,7 +30,7 @@ impl<W> Accumulator<W> {
         let mut ready = self.ready(now, metadata, out);
         while !ready.is_empty() {
             ready.retain(|node, partitions| self.send_one(*node, partitions, out));
-            // a partition may have more than one batch to send
+            // A partition may have more than one batch to send.
             let more = |partition: &TopicPartition| self.may_send(now, partition);
             for partitions in ready.values_mut() {
                 partitions.retain(more);
@@ -49,8 +49,8 @@ impl<W> Accumulator<W> {
             let head = queue.head()?;
             let expiry = head.created_ms.saturating_add(self.config.delivery_timeout_ms);
             let ready = self.ready_at(queue.len(), head);
-            // what could go and did not is held up by something else, and goes when that has
-            // happened: an id for the producer, a leader, room for another request
+            // A batch that was ready at the last poll needs no timer: it is waiting for a producer
+            // id, a leader, or an in-flight slot.
             let is_next = ready > self.polled_ms && queue.in_order(self.max_in_flight());
             Some(if is_next { ready.min(expiry) } else { expiry })
         });
@@ -95,11 +95,11 @@ impl<W> Accumulator<W> {
         self.finish_flushes(out);
     }
 
-    /// Raises the epoch of the partitions whose order is lost and that have nothing under way.
+    /// Bumps the epoch of partitions that need it and have nothing in flight.
     fn begin_anew(&mut self) {
         for queue in self.partitions.values_mut() {
             if queue.bump && queue.in_flight() == 0 && !queue.begin_anew() {
-                // epochs are used up: the next poll asks for another id
+                // The epochs are exhausted, so the next poll requests a new producer id.
                 self.identity = Identity::Missing;
             }
         }
@@ -125,7 +125,7 @@ impl<W> Accumulator<W> {
                 None => out.push(Output::NeedMetadata(partition.topic.clone())),
             }
         }
-        // whoever comes first must not always come first
+        // Rotate the partitions so that none is always first.
         for partitions in ready.values_mut() {
             let turn = usize::try_from(self.next_request).unwrap_or(0) % partitions.len().max(1);
             partitions.rotate_left(turn);
@@ -133,8 +133,8 @@ impl<W> Accumulator<W> {
         ready
     }
 
-    /// Sends one request to a broker, with one batch of each partition as far as there is room;
-    /// whether the broker takes more.
+    /// Sends one request with a batch from each partition, up to `max.request.size`. Returns false,
+    /// without sending, if the broker is at its in-flight limit.
     fn send_one(
         &mut self,
         node: BrokerId,

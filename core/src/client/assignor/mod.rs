@@ -1,8 +1,8 @@
-//! How the partitions of a group are divided among its members (`partition.assignment.strategy`).
+//! Partition assignors (`partition.assignment.strategy`).
 //!
-//! The leader of a classic group runs one of these over what every member subscribed to. They
-//! decide as Kafka's own assignors do, and speak the same bytes (see [`protocol`]), so that Java
-//! members and ours can share a group.
+//! The leader of a classic group runs an assignor over the members' subscriptions. The assignors
+//! decide as Kafka's do and use the same wire format (see [`protocol`]), so that Java consumers and
+//! ours can share a group.
 
 pub mod protocol;
 mod range;
@@ -15,37 +15,38 @@ use crate::base::{TopicName, TopicPartition};
 
 pub use protocol::{ProtocolError, Subscription};
 
-/// One member, as the leader of its group sees it.
+/// A group member, as seen by the group leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Its id, given by the coordinator.
+    /// The member id, assigned by the coordinator.
     pub id: String,
-    /// Its own name, if it is a static member (`group.instance.id`).
+    /// The instance id of a static member (`group.instance.id`).
     pub instance_id: Option<String>,
-    /// The topics it wants.
+    /// The subscribed topics.
     pub topics: BTreeSet<TopicName>,
-    /// The partitions it has.
+    /// The partitions that the member owns.
     pub owned: Vec<TopicPartition>,
-    /// The generation in which it got them; -1 if it does not know.
+    /// The generation in which they were assigned; -1 if unknown.
     pub generation: i32,
 }
 
-/// How many partitions each topic has; a topic that does not exist is left out.
+/// The partition count of each topic. Topics that do not exist are omitted.
 pub type PartitionCounts = BTreeMap<TopicName, i32>;
 
-/// Who gets what, by member id. Every member has an entry.
+/// The assigned partitions by member id. Every member has an entry.
 pub type Assignment = BTreeMap<String, Vec<TopicPartition>>;
 
-/// Kafka's four ways to divide partitions.
+/// Kafka's four partition assignment strategies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Assignor {
-    /// Topic by topic, neighbouring partitions to the same member.
+    /// Gives each member a contiguous range of each topic's partitions.
     Range,
-    /// All partitions dealt like cards.
+    /// Deals out all partitions to the members in turn.
     RoundRobin,
-    /// Even, and with as little change as can be; members give up everything while it is decided.
+    /// Balances while moving as few partitions as possible. Eager: members revoke all partitions
+    /// during a rebalance.
     Sticky,
-    /// As sticky, but members keep what they are going to keep (KIP-429).
+    /// Like `Sticky`, but members revoke only the partitions that move (KIP-429).
     CooperativeSticky,
 }
 
@@ -54,7 +55,7 @@ impl Assignor {
     pub const ALL: [Self; 4] =
         [Self::Range, Self::RoundRobin, Self::Sticky, Self::CooperativeSticky];
 
-    /// The name that members agree on.
+    /// The protocol name used in JoinGroup.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -77,7 +78,7 @@ impl Assignor {
         self == Self::CooperativeSticky
     }
 
-    /// Divides the partitions.
+    /// Computes the assignment.
     #[must_use]
     pub fn assign(self, partitions: &PartitionCounts, members: &[Member]) -> Assignment {
         let mut members: Vec<&Member> = members.iter().collect();
@@ -94,7 +95,8 @@ impl Assignor {
     }
 }
 
-/// Static members first, by their own names: those do not change when a member comes back.
+/// Orders static members first, by instance id, which is stable across restarts. The others follow
+/// by member id.
 fn by_name(a: &Member, b: &Member) -> std::cmp::Ordering {
     match (&a.instance_id, &b.instance_id) {
         (Some(a), Some(b)) => a.cmp(b),
@@ -108,7 +110,7 @@ fn nothing_for(members: &[&Member]) -> Assignment {
     members.iter().map(|member| (member.id.clone(), Vec::new())).collect()
 }
 
-/// Every partition of every topic that someone wants, by topic and index.
+/// All partitions of all subscribed topics, sorted by topic and index.
 fn wanted(partitions: &PartitionCounts, members: &[&Member]) -> Vec<TopicPartition> {
     let topics: BTreeSet<&TopicName> = members.iter().flat_map(|m| &m.topics).collect();
     let counted = topics.into_iter().filter_map(|topic| Some((topic, *partitions.get(topic)?)));

@@ -1,7 +1,7 @@
-//! What members tell each other through the coordinator: Kafka's embedded consumer protocol.
+//! Kafka's embedded consumer protocol, which members exchange through the coordinator.
 //!
-//! Version 3, as Java writes it: a 16-bit version, then the message. Older and newer versions are
-//! read; what a version lacks has its default.
+//! Writes version 3, as Java does: a 16-bit version, then the message. Reads older and newer
+//! versions too; missing fields take their defaults.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,10 +19,10 @@ use crate::wire;
 /// The version that is written, and the highest that is known.
 const VERSION: i16 = 3;
 
-/// The kind of group that consumers form, as JoinGroup names it.
+/// The protocol type of consumer groups in JoinGroup.
 pub const PROTOCOL_TYPE: &str = "consumer";
 
-/// Why the bytes of another member cannot be used.
+/// Why another member's subscription or assignment cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProtocolError {
     /// A version below 0.
@@ -34,29 +34,29 @@ pub enum ProtocolError {
 impl fmt::Display for ProtocolError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Version(version) => write!(f, "consumer protocol has no version {version}"),
-            Self::Malformed => f.write_str("bytes are not the consumer protocol's"),
+            Self::Version(version) => write!(f, "invalid consumer protocol version {version}"),
+            Self::Malformed => f.write_str("malformed consumer protocol data"),
         }
     }
 }
 
 impl std::error::Error for ProtocolError {}
 
-/// What a member tells the leader of its group.
+/// The subscription that a member sends to its group leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
-    /// The topics it wants.
+    /// The subscribed topics.
     pub topics: Vec<TopicName>,
-    /// The partitions it has.
+    /// The partitions that the member owns.
     pub owned: Vec<TopicPartition>,
-    /// The generation in which it got them, or -1.
+    /// The generation in which they were assigned, or -1.
     pub generation: i32,
-    /// Its rack, if it has one.
+    /// The member's rack, if any.
     pub rack: Option<String>,
 }
 
 impl Subscription {
-    /// The bytes that go with `assignor` into JoinGroup.
+    /// Encodes the JoinGroup metadata for `assignor`.
     #[must_use]
     pub fn encode(&self, assignor: Assignor) -> Bytes {
         let mut grouped: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();
@@ -69,7 +69,7 @@ impl Subscription {
                 .with_topic(text(topic).into())
                 .with_partitions(partitions)
         });
-        // eager members have given everything up, so they own nothing
+        // Eager members have revoked everything, so they own nothing.
         let owned = if assignor.is_cooperative() { owned.collect() } else { Vec::new() };
         let message = ConsumerProtocolSubscription::default()
             .with_topics(self.topics.iter().map(|topic| text(topic)).collect())
@@ -80,8 +80,8 @@ impl Subscription {
         with_version(&message)
     }
 
-    /// What Java's sticky assignors put beside the subscription: the partitions of last time and
-    /// their generation, or the generation alone.
+    /// The user data of Java's sticky assignors: the previous assignment and its generation
+    /// (sticky), or only the generation (cooperative).
     fn user_data(
         &self,
         assignor: Assignor,
@@ -106,7 +106,7 @@ impl Subscription {
         Some(out.freeze())
     }
 
-    /// Reads what a member sent with `assignor`.
+    /// Decodes a member's JoinGroup metadata for `assignor`.
     ///
     /// # Errors
     /// The bytes are not a subscription.
@@ -130,7 +130,8 @@ impl Subscription {
         Ok(subscription)
     }
 
-    /// Bytes of another shape say nothing, as in Java: the member then owned nothing.
+    /// Reads the user data. Malformed data is ignored, as in Java: the member then has no previous
+    /// assignment.
     fn read_user_data(&mut self, assignor: Assignor, bytes: &[u8]) {
         match assignor {
             Assignor::Range | Assignor::RoundRobin => {}
@@ -148,7 +149,7 @@ impl Subscription {
         }
     }
 
-    /// The member that this subscription makes.
+    /// Converts the subscription into an assignor's `Member`.
     #[must_use]
     pub fn into_member(self, id: String, instance_id: Option<String>) -> Member {
         let topics = self.topics.into_iter().collect();
@@ -168,11 +169,11 @@ fn sticky_user_data(mut bytes: &[u8]) -> Option<(Vec<TopicPartition>, i32)> {
             owned.push(TopicPartition::new(TopicName::clone(&name), index));
         }
     }
-    // the first version of these bytes had no generation
+    // The first version of the user data has no generation.
     Some((owned, bytes.try_get_i32().unwrap_or(-1)))
 }
 
-/// The bytes that tell a member what it gets.
+/// Encodes a member's assignment for SyncGroup.
 #[must_use]
 pub fn encode_assignment(partitions: &[TopicPartition]) -> Bytes {
     let mut grouped: Vec<assigned::TopicPartition> = Vec::new();
@@ -190,7 +191,7 @@ pub fn encode_assignment(partitions: &[TopicPartition]) -> Bytes {
     with_version(&ConsumerProtocolAssignment::default().with_assigned_partitions(grouped))
 }
 
-/// Reads what the leader of the group gave to this member; no bytes at all mean nothing.
+/// Decodes the assignment from the group leader. Empty bytes are an empty assignment.
 ///
 /// # Errors
 /// The bytes are not an assignment.
@@ -211,7 +212,7 @@ pub fn decode_assignment(bytes: &Bytes) -> Result<Vec<TopicPartition>, ProtocolE
 fn with_version<T: Encodable>(message: &T) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(VERSION);
-    // every field is one that version 3 has, so there is nothing to refuse
+    // Version 3 has every field, so encoding should not fail.
     if message.encode(&mut out, VERSION).is_err() {
         out.clear();
     }

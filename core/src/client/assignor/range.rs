@@ -1,11 +1,11 @@
-//! Topic by topic, in runs of neighbours.
+//! The range assignor: contiguous partitions of each topic per member.
 
 use std::collections::BTreeSet;
 
 use super::{Assignment, Member, PartitionCounts, nothing_for};
 use crate::base::{TopicName, TopicPartition};
 
-/// `members` come in the order in which they are served.
+/// `members` must already be in assignment order.
 pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assignment {
     let mut assignment = nothing_for(members);
     let topics: BTreeSet<&TopicName> = members.iter().flat_map(|m| &m.topics).collect();
@@ -18,7 +18,7 @@ pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assig
         let (each, extra) = (count / takers.len(), count % takers.len());
         let mut next = 0;
         for (place, member) in takers.iter().enumerate() {
-            // the first ones take what does not divide
+            // The first members each take one of the remaining partitions.
             let share = each + usize::from(place < extra);
             let taken = (next..next + share).filter_map(|index| i32::try_from(index).ok());
             let taken = taken.map(|index| TopicPartition::new(TopicName::clone(topic), index));

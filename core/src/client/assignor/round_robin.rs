@@ -1,13 +1,13 @@
-//! One partition after the other, one member after the other.
+//! The round-robin assignor: deals out the partitions to the members in turn.
 
 use super::{Assignment, Member, PartitionCounts, nothing_for, wanted};
 
-/// `members` come in the order in which they are served.
+/// `members` must already be in assignment order.
 pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assignment {
     let mut assignment = nothing_for(members);
     let mut turn = members.iter().cycle();
     for partition in wanted(partitions, members) {
-        // someone wants every partition in the list, so a round finds a taker
+        // Every listed partition has a subscriber, so one round always finds one.
         let taker = turn.by_ref().take(members.len()).find(|m| m.topics.contains(&partition.topic));
         if let Some(member) = taker {
             assignment.entry(member.id.clone()).or_default().push(partition);

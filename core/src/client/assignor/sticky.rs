@@ -1,16 +1,16 @@
-//! Even, and with as little change as can be.
+//! The sticky assignor: balanced, with as few moves as possible.
 //!
-//! First everyone keeps what it has, as far as that is even; then what is left goes, one by one, to
-//! whoever has least. With equal subscriptions that is the whole story. When subscriptions differ,
-//! partitions then move from those who have more to those who have at least two fewer, until no
-//! single move makes it more even; each move lowers the sum of the squares, so this ends.
+//! First, each member keeps its partitions, as far as balance allows. The rest go one by one to the
+//! least loaded member. With identical subscriptions, that is all. Otherwise, partitions then move
+//! to members that have at least two fewer, until no single move improves the balance. Each move
+//! lowers the sum of the squared loads, so this terminates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Assignment, Member, PartitionCounts, wanted};
 use crate::base::TopicPartition;
 
-/// What each member has, by its place in the list of members.
+/// The partitions of each member, by its index in the member list.
 struct Shares<'a> {
     members: &'a [&'a Member],
     held: Vec<Vec<TopicPartition>>,
@@ -27,7 +27,7 @@ impl Shares<'_> {
         }
     }
 
-    /// The member with the fewest partitions among those who want this one; the first of equals.
+    /// The least loaded member that subscribes to this partition's topic. The first wins a tie.
     fn least_loaded(&self, partition: &TopicPartition) -> Option<usize> {
         let takers = self.members.iter().enumerate();
         let takers = takers.filter(|(_, member)| member.topics.contains(&partition.topic));
@@ -35,7 +35,7 @@ impl Shares<'_> {
     }
 }
 
-/// `members` come in the order in which they are served.
+/// `members` must already be in assignment order.
 pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assignment {
     let all = wanted(partitions, members);
     let mut shares = Shares { members, held: rightful(&all, members) };
@@ -47,7 +47,7 @@ pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assig
     let taken: BTreeSet<&TopicPartition> = shares.held.iter().flatten().collect();
     let mut left: Vec<TopicPartition> =
         all.iter().filter(|partition| !taken.contains(partition)).cloned().collect();
-    // those that few can take go first
+    // Assign the partitions with the fewest subscribers first.
     let takers = |partition: &TopicPartition| {
         members.iter().filter(|member| member.topics.contains(&partition.topic)).count()
     };
@@ -66,8 +66,8 @@ pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assig
     ids.zip(shares.held).collect()
 }
 
-/// What each member may go on with: partitions that exist, that it still wants, and that no member
-/// of a later generation claims. Two claims of one generation cancel each other.
+/// The partitions that each member may keep: they exist, it still subscribes to them, and no member
+/// of a later generation claims them. Two claims from the same generation cancel out.
 fn rightful(all: &[TopicPartition], members: &[&Member]) -> Vec<Vec<TopicPartition>> {
     let mut claims: BTreeMap<&TopicPartition, (i32, Option<usize>)> = BTreeMap::new();
     for (place, member) in members.iter().enumerate() {
@@ -98,8 +98,8 @@ fn rightful(all: &[TopicPartition], members: &[&Member]) -> Vec<Vec<TopicPartiti
     kept.collect()
 }
 
-/// Takes from each member what is beyond its even share; as many as the division leaves over may
-/// keep one more.
+/// Trims each member to its even share. As many members as the division's remainder may keep one
+/// extra.
 fn trim(shares: &mut Shares<'_>, total: usize) {
     let count = shares.members.len().max(1);
     let (least, mut extra) = (total / count, total % count);
@@ -122,8 +122,8 @@ fn even_out(shares: &mut Shares<'_>) {
     }
 }
 
-/// Moves partitions of one member to those who have at least two fewer; the last it got go first,
-/// since it has not begun on them.
+/// Moves partitions from one member to members that have at least two fewer. The most recently
+/// added go first, since the member has not started consuming them.
 fn shed(shares: &mut Shares<'_>, from: usize) -> bool {
     let mut moved = false;
     let held = shares.held.get(from).cloned().unwrap_or_default();
@@ -140,8 +140,8 @@ fn shed(shares: &mut Shares<'_>, from: usize) -> bool {
     moved
 }
 
-/// Leaves out what is still another member's: it must let go first, and the group divides again
-/// when it has.
+/// Omits partitions that another member still owns. That member must revoke them first, which
+/// triggers a second rebalance.
 pub(super) fn without_transfers(mut assignment: Assignment, members: &[&Member]) -> Assignment {
     let mut owners: BTreeMap<&TopicPartition, BTreeSet<&str>> = BTreeMap::new();
     for member in members {

@@ -1,4 +1,4 @@
-//! The assignors against kafka-clients 4.3, and what must hold whatever the group looks like.
+//! Tests of the assignors against kafka-clients 4.3, and of invariants for arbitrary groups.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use super::protocol::{decode_assignment, encode_assignment};
 use super::*;
 use crate::client::testing::{Fnv, Lcg};
 
-/// 300 groups made from one seed; the hash over what everyone gets, sorted.
+/// Hashes the sorted assignments of 300 groups generated from one seed.
 fn hash_of(assignor: Assignor, equal: bool) -> u64 {
     let (mut lcg, mut fnv) = (Lcg(7), Fnv::new());
     for _ in 0..300 {
@@ -136,7 +136,7 @@ fn same_topics(mut group: Group) -> Group {
     group
 }
 
-/// Who has what is written back into the members, as a group that goes on would.
+/// Stores an assignment as the members' owned partitions, as a completed rebalance does.
 fn settle(group: &mut Group, assignment: &Assignment, generation: i32) {
     for member in &mut group.members {
         member.owned = assignment[&member.id].clone();
@@ -154,7 +154,7 @@ fn check_complete(group: &Group, assignment: &Assignment) {
     }
 }
 
-/// No single move makes it more even.
+/// Checks that no single move would improve the balance.
 fn check_even(group: &Group, assignment: &Assignment) {
     for (id, partitions) in assignment {
         for partition in partitions {
@@ -202,7 +202,7 @@ proptest! {
         check_complete(&group, &second);
         check_even(&group, &second);
         let had: usize = group.members.iter().map(|member| member.owned.len()).sum();
-        prop_assert_eq!(kept(&group, &second), had, "who stays keeps everything");
+        prop_assert_eq!(kept(&group, &second), had, "remaining members keep all their partitions");
 
         settle(&mut group, &second, 2);
         let topics = group.partitions.keys().cloned().collect();
@@ -210,7 +210,7 @@ proptest! {
         let third = Assignor::Sticky.assign(&group.partitions, &group.members);
         check_even(&group, &third);
         let total: usize = third.values().map(Vec::len).sum();
-        prop_assert_eq!(kept(&group, &third), total - third["new"].len(), "only the new one gains");
+        prop_assert_eq!(kept(&group, &third), total - third["new"].len(), "only the new member gains partitions");
     }
 
     #[test]
@@ -221,7 +221,7 @@ proptest! {
             let owner = random.below(group.members.len() as u64) as usize;
             group.members[owner].owned.push(partition);
         }
-        // after two rounds everyone has let go of what it must, and the group is whole
+        // After two rounds all revocations are done, and every partition is assigned.
         for round in 0..3 {
             let before: BTreeMap<_, BTreeSet<_>> = group
                 .members

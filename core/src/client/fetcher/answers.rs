@@ -1,4 +1,4 @@
-//! What a fetch came to.
+//! Handles Fetch responses.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::{FetchError, Fetcher, Output, Outputs};
 use crate::base::{LeaderEpoch, Offset, ProducerId, Tick, TopicName, TopicPartition};
 
 impl Fetcher {
-    /// A broker has answered; whether there is something for the application.
+    /// Handles a Fetch response. Returns whether the application has something to take.
     pub fn on_fetched(
         &mut self,
         now: Tick,
@@ -32,7 +32,7 @@ impl Fetcher {
         let Some(known) = node.and_then(|node| self.nodes.get_mut(&node)) else { return false };
         known.fetching = false;
         if !known.session.on_answer(answer.error_code, answer.session_id, &answered) {
-            // a session that is gone is opened anew at once, anything else a little later
+            // An evicted session is reopened immediately; other errors back off.
             let gone = ResponseError::FetchSessionIdNotFound.code();
             known.not_before = if answer.error_code == gone { 0 } else { later };
             return false;
@@ -65,7 +65,7 @@ impl Fetcher {
         state.last_stable = Offset(data.last_stable_offset);
         state.log_start = Offset(data.log_start_offset);
         let bytes = data.records.clone().unwrap_or_default();
-        // a position under validation is fetched again once it is known to be good
+        // A position under validation is fetched again after it has been validated.
         if bytes.is_empty() || state.phase != Phase::Ready || state.next_fetch != from {
             return;
         }
@@ -74,7 +74,7 @@ impl Fetcher {
         let aborted = aborted.map(|a| (Offset(a.first_offset), ProducerId(a.producer_id.0)));
         match end.filter(|end| *end > from) {
             Some(end) => state.next_fetch = end,
-            // nothing that could be read: to ask again would bring the same
+            // No complete new batch: another fetch would return the same bytes.
             None => state.halted = true,
         }
         state.buffered = state.buffered.saturating_add(bytes.len());
@@ -96,7 +96,7 @@ impl Fetcher {
         state.not_before = later;
         match error {
             E::OffsetOutOfRange => {
-                // what was fetched before is still good; only an empty buffer decides
+                // Buffered data is still valid, so reset only once the buffer is empty.
                 if state.buffered > 0 || state.next_fetch != from {
                     return;
                 }
@@ -110,13 +110,13 @@ impl Fetcher {
             E::TopicAuthorizationFailed | E::CorruptMessage => {
                 let partition = partition.clone();
                 let told = FetchError::Refused { partition, error };
-                // the broker says so each time it is asked
+                // The broker repeats this error on every fetch, so queue it only once.
                 if !self.errors.contains(&told) {
                     self.errors.push_back(told);
                 }
             }
             E::UnknownServerError | E::OffsetNotAvailable => {}
-            // whatever else it is, the leader may have moved
+            // Any other error may mean that the leader has moved.
             _ => {
                 if error == E::FencedLeaderEpoch {
                     state.leader_epoch = LeaderEpoch::NONE;
@@ -126,7 +126,7 @@ impl Fetcher {
         }
     }
 
-    /// A fetch was not answered.
+    /// Handles a fetch that got no response.
     pub fn on_fetch_lost(&mut self, now: Tick, id: u64, out: &mut Outputs) {
         let node = self.under_way.get(&id).and_then(|request| request.node);
         let topics: BTreeSet<TopicName> =
@@ -137,7 +137,7 @@ impl Fetcher {
             known.not_before = later;
             known.session.on_lost();
         }
-        // whoever led these partitions may be gone
+        // The leader of these partitions may be down.
         out.extend(topics.into_iter().map(Output::NeedMetadata));
     }
 }

@@ -1,23 +1,23 @@
-//! What the reading half of a consumer can be told.
+//! Fetch settings of the consumer.
 
 use std::fmt;
 
-/// Where to begin in a partition without a position, or with one that is gone
+/// Where to start in a partition that has no position, or whose position is out of range
 /// (`auto.offset.reset`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ResetPolicy {
-    /// With the first record that is there.
+    /// Start at the earliest available record.
     Earliest,
-    /// With the next record that is written (Kafka's default).
+    /// Start at the next record to be written (Kafka's default).
     #[default]
     Latest,
-    /// Nowhere: the application is told.
+    /// Do not reset; report an error to the application.
     None,
-    /// With the first record that is at most so many milliseconds old (KIP-1106).
+    /// Start at the first record that is at most this many milliseconds old (KIP-1106).
     ByDuration(u64),
 }
 
-/// A value that `auto.offset.reset` cannot have.
+/// An invalid value for `auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownReset;
 
@@ -30,10 +30,10 @@ impl fmt::Display for UnknownReset {
 impl std::error::Error for UnknownReset {}
 
 impl ResetPolicy {
-    /// The policy that a setting names.
+    /// Parses a value of `auto.offset.reset`.
     ///
     /// # Errors
-    /// It names none.
+    /// The value is not a valid policy.
     pub fn from_name(name: &str) -> Result<Self, UnknownReset> {
         let name = name.to_ascii_lowercase();
         match name.as_str() {
@@ -48,8 +48,8 @@ impl ResetPolicy {
     }
 }
 
-/// The milliseconds of an ISO 8601 duration of days or less, as Java's `Duration.parse` reads it,
-/// given in lower case; none if it is negative or something else.
+/// Parses a lower-case ISO 8601 duration with units of days or less into milliseconds, like Java's
+/// `Duration.parse`. Returns `None` if it is negative or malformed.
 fn duration_ms(text: &str) -> Option<u64> {
     let mut rest = text.strip_prefix('p')?;
     let mut in_time = false;
@@ -81,22 +81,22 @@ fn duration_ms(text: &str) -> Option<u64> {
         rest = tail.strip_prefix(unit)?;
         fields += 1;
     }
-    // "p" and "pt" alone are no durations
+    // "p" and "pt" alone are not durations.
     (fields > 0).then_some(total)
 }
 
-/// Which records of transactions are read (`isolation.level`).
+/// Which transactional records are visible (`isolation.level`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IsolationLevel {
-    /// All of them.
+    /// All records, including those of open and aborted transactions.
     #[default]
     ReadUncommitted,
-    /// Those of transactions that were committed.
+    /// Only non-transactional records and those of committed transactions.
     ReadCommitted,
 }
 
 impl IsolationLevel {
-    /// The level that a setting names.
+    /// Parses a value of `isolation.level`.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
@@ -106,7 +106,7 @@ impl IsolationLevel {
         }
     }
 
-    /// How requests write it.
+    /// The level's code in requests.
     #[must_use]
     pub fn code(self) -> i8 {
         i8::from(self == Self::ReadCommitted)
@@ -116,24 +116,24 @@ impl IsolationLevel {
 /// The settings of a [`Fetcher`](super::Fetcher), with Kafka 4.3's defaults.
 #[derive(Clone, Debug)]
 pub struct FetcherConfig {
-    /// A broker waits until it has this many bytes to send (`fetch.min.bytes`).
+    /// The number of bytes that a broker waits for before it responds (`fetch.min.bytes`).
     pub min_bytes: i32,
-    /// Bytes of one answer, unless its first batch alone is larger (`fetch.max.bytes`).
+    /// The size limit for a response, unless its first batch alone is larger (`fetch.max.bytes`).
     pub max_bytes: i32,
-    /// Bytes of one partition in an answer, with the same exception
+    /// The size limit per partition in a response, unless the first batch alone is larger
     /// (`max.partition.fetch.bytes`).
     pub partition_max_bytes: i32,
-    /// How long a broker waits for enough to send (`fetch.max.wait.ms`).
+    /// How long a broker waits for `min_bytes` (`fetch.max.wait.ms`).
     pub max_wait_ms: i32,
-    /// Whether checksums are compared (`check.crcs`).
+    /// Whether batch checksums are verified (`check.crcs`).
     pub check_crcs: bool,
-    /// Which records of transactions are read (`isolation.level`).
+    /// Which transactional records are visible (`isolation.level`).
     pub isolation: IsolationLevel,
-    /// Where to begin without a position (`auto.offset.reset`).
+    /// The offset reset policy (`auto.offset.reset`).
     pub reset: ResetPolicy,
-    /// The wait before a request is sent again (`retry.backoff.ms`).
+    /// The backoff before a request is retried (`retry.backoff.ms`).
     pub retry_backoff_ms: u64,
-    /// With this many bytes waiting for the application, no more are asked for.
+    /// Fetching stops while this many bytes are buffered for the application.
     pub buffer_bytes: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Why a consumer cannot read on.
+//! Fetch errors.
 
 use std::fmt;
 
@@ -8,48 +8,48 @@ use crate::base::{Offset, TopicPartition};
 use crate::record::RecordError;
 use crate::wire::reason;
 
-/// Why there are no records from a partition. Each is told once, broken records until the
-/// application seeks past them.
+/// Why a partition cannot be consumed. Each error is reported once, except for corrupt records,
+/// which are reported until the application seeks past them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchError {
     /// No offset is committed, and `auto.offset.reset` is `none`.
     NoOffset(TopicPartition),
-    /// The position is not in the log, and `auto.offset.reset` is `none`.
+    /// The position is out of range, and `auto.offset.reset` is `none`.
     OffsetOutOfRange {
         /// The partition.
         partition: TopicPartition,
         /// The position.
         offset: Offset,
     },
-    /// Records before the position are gone (KIP-320), and `auto.offset.reset` is `none`.
+    /// The log was truncated below the position (KIP-320), and `auto.offset.reset` is `none`.
     Truncated {
         /// The partition.
         partition: TopicPartition,
         /// The position.
         offset: Offset,
-        /// Where the logs part, if that is known.
+        /// The offset at which the log diverges, if known.
         diverges_at: Option<Offset>,
     },
-    /// The bytes at the position cannot be read.
+    /// The records at the position are corrupt or cannot be decoded.
     Broken {
         /// The partition.
         partition: TopicPartition,
         /// The position.
         offset: Offset,
-        /// What is wrong with them.
+        /// The decoding error.
         error: RecordError,
     },
-    /// The broker refuses, and will refuse again.
+    /// The broker rejected the request with an error that a retry will not fix.
     Refused {
         /// The partition.
         partition: TopicPartition,
-        /// What the broker said.
+        /// The broker's error code.
         error: ResponseError,
     },
 }
 
 impl FetchError {
-    /// The partition that it is about.
+    /// The affected partition.
     #[must_use]
     pub fn partition(&self) -> &TopicPartition {
         match self {
@@ -69,13 +69,19 @@ impl fmt::Display for FetchError {
                 write!(f, "{partition} has no committed offset and no reset policy")
             }
             Self::OffsetOutOfRange { partition, offset } => {
-                write!(f, "offset {offset} of {partition} is out of range, and no reset policy")
+                write!(
+                    f,
+                    "offset {offset} of {partition} is out of range and there is no reset policy"
+                )
             }
             Self::Truncated { partition, offset, diverges_at: Some(end) } => {
-                write!(f, "log of {partition} was cut at {end}, before the position {offset}")
+                write!(
+                    f,
+                    "log of {partition} was truncated at offset {end}, before position {offset}"
+                )
             }
             Self::Truncated { partition, offset, diverges_at: None } => {
-                write!(f, "log of {partition} was cut before the position {offset}")
+                write!(f, "log of {partition} was truncated before position {offset}")
             }
             Self::Broken { partition, offset, error } => {
                 write!(f, "records of {partition} cannot be read at offset {offset}: {error}")

@@ -1,4 +1,4 @@
-//! What an answer brought for one partition, read record by record.
+//! Iterates over the records that one Fetch response returned for a partition.
 
 use std::collections::VecDeque;
 
@@ -9,21 +9,21 @@ use super::record::ConsumerRecord;
 use crate::base::{HashSet, LeaderEpoch, Offset, ProducerId, TopicPartition};
 use crate::record::{Batch, BatchHeader, BatchIter, RecordError, RecordIter, verify_crc};
 
-/// What one batch may take when it is unpacked.
+/// The size limit for a decompressed batch.
 const LARGEST_SECTION: usize = 1 << 30;
 
-/// The kind of a control record that ends a transaction without effect.
+/// The control record type of an abort marker.
 const ABORT: i16 = 0;
 
-/// The records of one partition in one answer.
+/// The records of one partition from one response.
 #[derive(Debug)]
 pub(super) struct Fetched {
     pub(super) partition: TopicPartition,
     bytes: Bytes,
-    /// Where in `bytes` the next batch begins.
+    /// The position of the next batch in `bytes`.
     at: usize,
     open: Option<(BatchHeader, RecordIter)>,
-    /// The next offset that is wanted, and the epoch of the last record before it.
+    /// The next offset to return, and the leader epoch of the record before it.
     pub(super) next: Offset,
     pub(super) epoch: LeaderEpoch,
     /// Aborted transactions, by their first offsets (KIP-98).
@@ -31,8 +31,8 @@ pub(super) struct Fetched {
     aborting: HashSet<ProducerId>,
 }
 
-/// The offset behind the last whole batch of `bytes`, if there is one, and how many bytes those
-/// batches have.
+/// The offset after the last complete batch in `bytes`, if any, and the total size of the complete
+/// batches.
 pub(super) fn reach(bytes: &[u8]) -> (Option<Offset>, usize) {
     let mut batches = BatchIter::new(bytes);
     let last = batches.by_ref().map_while(Result::ok).last();
@@ -59,12 +59,13 @@ impl Fetched {
         }
     }
 
-    /// Bytes that it holds until it is read to its end.
+    /// The bytes held in memory until all records are consumed.
     pub(super) fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The next record that the application is to see. After an error it stays where it is.
+    /// Returns the next record that is visible to the application. An error does not advance the
+    /// position.
     pub(super) fn next_record(
         &mut self,
         config: &FetcherConfig,
@@ -74,7 +75,7 @@ impl Fetched {
                 match records.next() {
                     Some(Ok(record)) => {
                         let offset = header.base_offset.plus(i64::from(record.offset_delta));
-                        // a batch is sent whole, also when it begins before what was asked for
+                        // Batches are sent whole, so one may start before the fetch offset.
                         if offset < self.next {
                             continue;
                         }
@@ -101,13 +102,13 @@ impl Fetched {
         }
     }
 
-    /// Opens the next batch that has something to read; false at the end.
+    /// Opens the next batch with visible records. Returns false at the end.
     fn open_next(&mut self, config: &FetcherConfig) -> Result<bool, RecordError> {
         let bytes = self.bytes.clone();
         while let Some(rest) = bytes.get(self.at..).filter(|rest| !rest.is_empty()) {
             let batch = match BatchIter::new(rest).next() {
                 Some(Ok(batch)) => batch,
-                // the last batch may be cut short, but not the only one
+                // A partial last batch is normal, unless it is the only one.
                 Some(Err(RecordError::Truncated { .. })) if self.at > 0 => break,
                 Some(Err(error)) => return Err(error),
                 None => break,
@@ -132,7 +133,7 @@ impl Fetched {
         Ok(false)
     }
 
-    /// Moves behind a batch: also where compaction has removed its last records.
+    /// Advances past a batch, even if compaction has removed its last records.
     fn pass(&mut self, header: &BatchHeader) {
         self.at += header.size_in_bytes();
         if header.next_offset() > self.next {
@@ -141,8 +142,8 @@ impl Fetched {
         }
     }
 
-    /// Whether the application sees the records of a batch: markers of transactions never, those
-    /// of aborted ones only where everything is read.
+    /// Whether a batch is visible to the application. Control batches never are, and aborted ones
+    /// only under `read_uncommitted`.
     fn is_wanted(
         &mut self,
         bytes: &Bytes,
@@ -168,7 +169,7 @@ impl Fetched {
     }
 }
 
-/// The kind of a control batch: what its first record's key says.
+/// The type of a control batch, from the key of its first record.
 fn marker(bytes: &Bytes, batch: &Batch<'_>) -> Result<Option<i16>, RecordError> {
     let mut records = RecordIter::of_batch(bytes, batch, LARGEST_SECTION)?;
     let Some(first) = records.next() else { return Ok(None) };

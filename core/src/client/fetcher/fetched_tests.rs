@@ -1,4 +1,4 @@
-//! Batches of every kind, read record by record.
+//! Tests of reading batches of every kind, record by record.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use super::*;
@@ -66,7 +66,7 @@ fn a_last_batch_that_is_cut_short_is_left_for_the_next_answer() {
     let mut cut = fetched(0, bytes.clone(), &[]);
     assert_eq!(offsets(&mut cut, &FetcherConfig::default()), [0]);
     assert_eq!(cut.next, Offset(1));
-    // one that is all there is can never be read
+    // A partial batch on its own can never be read.
     let mut alone = fetched(1, bytes[first..].to_vec(), &[]);
     let error = alone.next_record(&FetcherConfig::default()).unwrap().unwrap_err();
     assert!(matches!(error, RecordError::Truncated { .. }), "{error}");
@@ -83,7 +83,7 @@ fn a_broken_batch_is_an_error_each_time_and_nothing_before_it_is_lost() {
         assert!(matches!(error, RecordError::Crc { .. }), "{error}");
         assert_eq!(broken.next, Offset(1));
     }
-    // whoever does not look does not see
+    // Without CRC checks, the corruption goes unnoticed.
     let unchecked = FetcherConfig { check_crcs: false, ..FetcherConfig::default() };
     bytes[0][17] ^= 1;
     let mut broken = fetched(0, bytes[0].clone(), &[]);
@@ -100,7 +100,8 @@ fn markers_are_never_seen_and_move_the_position() {
 
 #[test]
 fn aborted_transactions_are_left_out_where_that_is_asked_for() {
-    // producer 7 aborts 0..=2, then commits 4; producer 8 commits 1; 9 is of no transaction
+    // Producer 7 aborts 0 and 2, then writes 4. Producer 8 commits 1. Offset 6 is
+    // non-transactional.
     let plain = batch(6, &["p"], Compression::None);
     let bytes = [
         transaction(0, 7, None),

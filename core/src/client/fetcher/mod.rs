@@ -1,4 +1,5 @@
-//! The reading half of a consumer as a machine: positions become requests, answers records.
+//! The consumer's fetch state machine: it turns positions into requests, and responses into
+//! records.
 //!
 //! ```text
 //! assign ─► Committed ─► Policy ─► Seek ─► Ready ─► Fetch ─► fetched bytes ─► take: records
@@ -7,11 +8,11 @@
 //!                             seek ─┘  └──────┘ out of range
 //! ```
 //!
-//! A partition is asked for behind what is already there, so that the next bytes are on their way
-//! while the application reads; memory is bounded by what each partition and all of them together
-//! may hold. A broker is asked only when all its partitions have room: one that is full would
-//! otherwise wait until the long poll for the others is over. Every jump gives a partition a new
-//! stamp, and answers to older questions are dropped.
+//! Each partition is prefetched from the end of its buffered data, so that the next bytes arrive
+//! while the application reads. Memory is bounded per partition and in total. A fetch goes to a
+//! broker only when all its partitions have buffer space; otherwise a full one would have to wait
+//! out the long poll for the others. Every seek or reset gives a partition a new version, and
+//! responses to older versions are dropped.
 
 mod answers;
 mod config;
@@ -38,77 +39,78 @@ use fetched::Fetched;
 use partition::{Partition, Phase};
 use session::{Ask, Session};
 
-/// An offset that is asked for: the timestamp that stands for it and the leader's epoch.
+/// A ListOffsets query for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetAsk {
     /// The partition.
     pub partition: TopicPartition,
-    /// -2 the first offset, -1 the last, otherwise that of the first record so young.
+    /// The target: -2 for the earliest offset, -1 for the latest, otherwise the first record at or
+    /// after this time.
     pub timestamp: i64,
-    /// The leader's epoch, as far as known.
+    /// The current leader epoch, if known.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// A position that is doubted.
+/// An OffsetForLeaderEpoch query that validates a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EpochAsk {
     /// The partition.
     pub partition: TopicPartition,
-    /// The epoch whose end is asked for.
+    /// The epoch whose end offset is requested.
     pub epoch: LeaderEpoch,
-    /// The leader's epoch, as far as known.
+    /// The current leader epoch, if known.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// What the actor is to do.
+/// An action for the actor to perform.
 #[derive(Debug, PartialEq)]
 pub enum Output {
-    /// Ask this broker for records and hand the answer to [`Fetcher::on_fetched`].
+    /// Send a Fetch request and pass the response to [`Fetcher::on_fetched`].
     Fetch {
-        /// Names the request.
+        /// The request id.
         id: u64,
-        /// Whom to ask.
+        /// The target broker.
         node: BrokerId,
-        /// What to ask, in any version from 4 to 12.
+        /// The request, valid in any version from 4 to 12.
         request: FetchRequest,
     },
-    /// Ask this broker for offsets and hand the answer to [`Fetcher::on_offsets`].
+    /// Send a ListOffsets request and pass the response to [`Fetcher::on_offsets`].
     ListOffsets {
-        /// Names the request.
+        /// The request id.
         id: u64,
-        /// Whom to ask.
+        /// The target broker.
         node: BrokerId,
-        /// What to ask.
+        /// The offsets to look up.
         asks: Vec<OffsetAsk>,
     },
-    /// Ask this broker where epochs end and hand the answer to [`Fetcher::on_epoch_ends`].
+    /// Send an OffsetForLeaderEpoch request and pass the response to [`Fetcher::on_epoch_ends`].
     EpochEnds {
-        /// Names the request.
+        /// The request id.
         id: u64,
-        /// Whom to ask.
+        /// The target broker.
         node: BrokerId,
-        /// What to ask.
+        /// The epochs to look up.
         asks: Vec<EpochAsk>,
     },
-    /// Ask the coordinator what the group committed and hand it to [`Fetcher::on_committed`].
+    /// Fetch the group's committed offsets and pass them to [`Fetcher::on_committed`].
     Committed {
-        /// Names the request.
+        /// The request id.
         id: u64,
-        /// Of which partitions.
+        /// The partitions whose offsets are needed.
         partitions: Vec<TopicPartition>,
     },
-    /// Who leads the partitions of this topic must be known.
+    /// Refresh this topic's metadata to find its leaders.
     NeedMetadata(TopicName),
 }
 
-/// What the actor is to do, in this order.
+/// The actions for the actor, in order.
 pub type Outputs = Vec<Output>;
 
-/// What is asked of one broker, or of the coordinator.
+/// An in-flight request to a broker or to the coordinator.
 #[derive(Debug)]
 struct UnderWay {
     node: Option<BrokerId>,
-    /// Each partition with its stamp and the offset it was asked from.
+    /// Each partition with its version and offset at the time of the request.
     partitions: Vec<(TopicPartition, u64, Offset)>,
 }
 
@@ -119,26 +121,26 @@ struct Node {
     not_before: u64,
 }
 
-/// The machine.
+/// The fetch state machine.
 #[derive(Debug)]
 pub struct Fetcher {
     config: FetcherConfig,
     partitions: BTreeMap<TopicPartition, Partition>,
     nodes: BTreeMap<BrokerId, Node>,
-    /// What was fetched and is not read yet, in the order in which it came.
+    /// Fetched data that is not consumed yet, in arrival order.
     fetched: VecDeque<Fetched>,
     under_way: HashMap<u64, UnderWay>,
     next_id: u64,
     next_stamp: u64,
     errors: VecDeque<FetchError>,
-    /// Partitions read since the application last asked for more.
+    /// The partitions consumed from since the application's last poll began.
     touched: BTreeSet<TopicPartition>,
-    /// There is room that there was not when the machine was last polled.
+    /// Whether buffer space was freed since the state machine was last polled.
     drained: bool,
 }
 
 impl Fetcher {
-    /// A fetcher with nothing to read.
+    /// Creates a fetcher without an assignment.
     #[must_use]
     pub fn new(config: FetcherConfig) -> Self {
         Self {
@@ -155,14 +157,14 @@ impl Fetcher {
         }
     }
 
-    /// Its settings.
+    /// The fetcher's settings.
     #[must_use]
     pub fn config(&self) -> &FetcherConfig {
         &self.config
     }
 
-    /// Reads these partitions and no others. Those that were read before keep their positions;
-    /// the others begin with what their group has `committed`, or as the reset policy says.
+    /// Replaces the assignment. Retained partitions keep their positions. New ones start at the
+    /// group's committed offset if `committed` is set, or else follow the reset policy.
     pub fn assign(&mut self, wanted: &BTreeSet<TopicPartition>, committed: bool) {
         self.partitions.retain(|partition, _| wanted.contains(partition));
         self.fetched.retain(|fetched| wanted.contains(&fetched.partition));
@@ -176,18 +178,18 @@ impl Fetcher {
         }
     }
 
-    /// The partitions that are read.
+    /// The assigned partitions.
     pub fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
         self.partitions.keys()
     }
 
-    /// Whether a partition is read.
+    /// Whether a partition is assigned.
     #[must_use]
     pub fn is_assigned(&self, partition: &TopicPartition) -> bool {
         self.partitions.contains_key(partition)
     }
 
-    /// Goes on at this position; false if the partition is not read.
+    /// Seeks to a position. Returns false if the partition is not assigned.
     pub fn seek(&mut self, partition: &TopicPartition, to: Position) -> bool {
         let stamp = self.stamp();
         let Some(state) = self.partitions.get_mut(partition) else { return false };
@@ -197,7 +199,8 @@ impl Fetcher {
         true
     }
 
-    /// Goes on where `to` says; false if the partition is not read.
+    /// Seeks to the beginning, the end or a timestamp. Returns false if the partition is not
+    /// assigned.
     pub fn seek_to(&mut self, partition: &TopicPartition, to: SeekTo) -> bool {
         let stamp = self.stamp();
         let Some(state) = self.partitions.get_mut(partition) else { return false };
@@ -206,13 +209,13 @@ impl Fetcher {
         true
     }
 
-    /// What was fetched from a place that the partition has left is of no use.
+    /// Discards the data and errors buffered for a partition's previous position.
     fn left_behind(&mut self, partition: &TopicPartition) {
         self.fetched.retain(|fetched| fetched.partition != *partition);
         self.errors.retain(|error| error.partition() != partition);
     }
 
-    /// Holds a partition back, or lets it go on; false if it is not read.
+    /// Pauses or resumes a partition. Returns false if it is not assigned.
     pub fn pause(&mut self, partition: &TopicPartition, paused: bool) -> bool {
         let state = self.partitions.get_mut(partition);
         state.is_some_and(|state| {
@@ -221,34 +224,33 @@ impl Fetcher {
         })
     }
 
-    /// The partitions that are held back.
+    /// The paused partitions.
     pub fn paused(&self) -> impl Iterator<Item = &TopicPartition> {
         self.partitions.iter().filter(|(_, state)| state.paused).map(|(partition, _)| partition)
     }
 
-    /// Where the application is in a partition, once that is known.
+    /// The position in a partition, once it is known.
     #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<Position> {
         self.partitions.get(partition)?.known()
     }
 
-    /// Where the application is in every partition in which that is known.
+    /// The positions of all partitions that have one.
     #[must_use]
     pub fn positions(&self) -> BTreeMap<TopicPartition, Position> {
         let known = self.partitions.iter();
         known.filter_map(|(name, state)| Some((name.clone(), state.known()?))).collect()
     }
 
-    /// Where the application was when it last asked for more: what it was given before that, it
-    /// has dealt with.
+    /// The positions at the start of the application's last poll. Records before them count as
+    /// processed.
     #[must_use]
     pub fn done(&self) -> BTreeMap<TopicPartition, Position> {
         let known = self.partitions.iter();
         known.filter_map(|(name, state)| Some((name.clone(), state.done?))).collect()
     }
 
-    /// How many records a reader of this level still has before it in a partition, as far as the
-    /// last answer told.
+    /// The consumer lag in a partition at this isolation level, according to the last response.
     #[must_use]
     pub fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         let state = self.partitions.get(partition)?;
@@ -259,13 +261,13 @@ impl Fetcher {
         (end.0 >= 0).then_some(end.0.saturating_sub(state.known()?.offset.0).max(0))
     }
 
-    /// The first offset of a partition, as far as the last answer told.
+    /// The log start offset of a partition, according to the last response.
     #[must_use]
     pub fn log_start(&self, partition: &TopicPartition) -> Option<Offset> {
         Some(self.partitions.get(partition)?.log_start).filter(|start| start.0 >= 0)
     }
 
-    /// The application asks for more: what it was given before, it has dealt with.
+    /// Notes that the application polls again, so all records returned before count as processed.
     pub fn on_asked(&mut self) {
         for partition in std::mem::take(&mut self.touched) {
             if let Some(state) = self.partitions.get_mut(&partition) {
@@ -274,7 +276,7 @@ impl Fetcher {
         }
     }
 
-    /// Whether [`take`](Self::take) has something to give.
+    /// Whether [`take`](Self::take) has records or an error to return.
     #[must_use]
     pub fn has_records(&self) -> bool {
         let ready = |fetched: &Fetched| {
@@ -284,11 +286,11 @@ impl Fetcher {
         !self.errors.is_empty() || self.fetched.iter().any(ready) || self.broken().is_some()
     }
 
-    /// Up to `limit` records, whatever partition they are from; each partition's in order.
+    /// Takes up to `limit` records from any partitions, in order within each partition.
     ///
     /// # Errors
-    /// A partition cannot be read. Where its records are broken, it is told again and again, until
-    /// the application seeks or pauses; but only when there is nothing else to give.
+    /// A partition cannot be read. Corrupt records are reported on every call until the application
+    /// seeks or pauses, but only when there are no other records to return.
     pub fn take(&mut self, limit: usize) -> Result<Vec<ConsumerRecord>, FetchError> {
         if let Some(error) = self.errors.pop_front() {
             return Err(error);
@@ -335,7 +337,7 @@ impl Fetcher {
         }
     }
 
-    /// What is wrong with a partition that the application wants and that cannot be read.
+    /// The corruption error of the first unpaused partition that has one.
     fn broken(&self) -> Option<&FetchError> {
         let wanted = self.partitions.values().filter(|state| !state.paused);
         wanted.filter_map(|state| state.broken.as_ref()).next()
@@ -351,13 +353,14 @@ impl Fetcher {
         self.next_id
     }
 
-    /// Whether the application has made room, so that a [`poll`](Self::poll) may ask for more.
+    /// Whether the application has freed buffer space, so that a [`poll`](Self::poll) may fetch
+    /// more.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.drained
     }
 
-    /// Says what is to be asked now.
+    /// Emits the requests that are due.
     pub fn poll(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs) {
         self.drained = false;
         self.apply_policy(now);
@@ -366,7 +369,7 @@ impl Fetcher {
         self.fetch(now, metadata, out);
     }
 
-    /// When to poll again at the latest, in monotonic milliseconds, if nothing happens before.
+    /// The time of the next poll if no event comes first, in monotonic milliseconds.
     #[must_use]
     pub fn next_deadline(&self, now: Tick) -> Option<u64> {
         let partitions = self.partitions.values().filter(|state| !state.asking);
@@ -437,7 +440,7 @@ impl Fetcher {
         out.push(Output::Fetch { id, node, request });
     }
 
-    /// The requests that give the sessions back to the brokers.
+    /// Returns the requests that close the fetch sessions.
     #[must_use]
     pub fn close(&mut self) -> Vec<(BrokerId, FetchRequest)> {
         self.partitions.clear();

@@ -1,4 +1,4 @@
-//! How a partition comes to its position: from its group, from the reset policy, from the leader.
+//! Resolves a partition's position from the committed offset, the reset policy, or the leader.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::base::{BrokerId, LeaderEpoch, Offset, Tick, TopicName, TopicPartition
 use crate::client::Metadata;
 
 impl Fetcher {
-    /// Partitions that nobody has given a position begin where the policy says.
+    /// Applies the reset policy to partitions that have no position.
     pub(super) fn apply_policy(&mut self, now: Tick) {
         for (partition, state) in &mut self.partitions {
             if state.phase != Phase::Policy {
@@ -27,14 +27,15 @@ impl Fetcher {
         }
     }
 
-    /// A new leader may not have what the position stands on (KIP-320), nor what was fetched behind
-    /// it: that is fetched again, so that the position stays where it is while the leader is asked.
+    /// Starts validating positions after a leader change (KIP-320). The new leader may lack the
+    /// records before the position, or those buffered after it. The buffer is dropped and fetched
+    /// again, so that the position stays fixed during validation.
     pub(super) fn follow_leaders(&mut self, metadata: &Metadata, out: &mut Outputs) {
         let mut doubted = Vec::new();
         for (partition, state) in &mut self.partitions {
             let known = metadata.partition(partition);
             if known.and_then(|known| known.leader).is_none() {
-                // an idle topic without a leader is asked for again after the retry backoff
+                // A topic without a leader is refreshed again after the retry backoff.
                 out.push(Output::NeedMetadata(TopicName::clone(&partition.topic)));
                 continue;
             }
@@ -58,7 +59,7 @@ impl Fetcher {
         }
     }
 
-    /// Asks for the positions that are not known, each of whoever knows it.
+    /// Requests the unknown positions from the coordinator or from the leaders.
     pub(super) fn ask_offsets(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs) {
         let mut committed = Vec::new();
         let mut offsets: BTreeMap<BrokerId, Vec<OffsetAsk>> = BTreeMap::new();
@@ -117,8 +118,8 @@ impl Fetcher {
         id
     }
 
-    /// The partitions of a request that are still where they were when it was sent, each with the
-    /// offset it was asked from.
+    /// Removes an in-flight request. Returns its partitions whose version is unchanged, each with
+    /// the requested offset.
     pub(super) fn answered(&mut self, id: u64) -> BTreeMap<TopicPartition, Offset> {
         let Some(request) = self.under_way.remove(&id) else { return BTreeMap::new() };
         let mut answered = BTreeMap::new();
@@ -131,7 +132,8 @@ impl Fetcher {
         answered
     }
 
-    /// [`answered`](Self::answered) for questions about offsets: they may be asked again.
+    /// [`finish_request`](Self::finish_request) for offset lookups. Also allows new lookups for
+    /// those partitions.
     fn told(&mut self, id: u64) -> BTreeMap<TopicPartition, Offset> {
         let told = self.answered(id);
         for partition in told.keys() {
@@ -142,7 +144,7 @@ impl Fetcher {
         told
     }
 
-    /// What the group has committed: each partition's position, if it has one.
+    /// Applies the group's committed offsets. Partitions without one follow the reset policy.
     pub fn on_committed(&mut self, id: u64, offsets: &BTreeMap<TopicPartition, Position>) {
         for partition in self.told(id).into_keys() {
             let stamp = self.stamp();
@@ -157,7 +159,7 @@ impl Fetcher {
         }
     }
 
-    /// What a leader says about offsets.
+    /// Handles a ListOffsets response.
     pub fn on_offsets(
         &mut self,
         now: Tick,
@@ -180,13 +182,13 @@ impl Fetcher {
                 let stamp = self.stamp();
                 let Some(state) = self.partitions.get_mut(&partition) else { continue };
                 if found.offset < 0 {
-                    // nothing is so young: what is written next will be
+                    // No record is that recent, so start at the end of the log.
                     state.jump(Phase::Seek(SeekTo::End), stamp);
                     continue;
                 }
                 let epoch = LeaderEpoch(found.leader_epoch);
                 let leader = state.leader_epoch.max(epoch);
-                // what the leader itself has just said needs no second word
+                // An offset from the leader itself needs no validation.
                 state.move_to(Position::at(Offset(found.offset)), leader, stamp);
                 state.position.epoch = epoch;
                 state.done = Some(state.position);
@@ -195,7 +197,7 @@ impl Fetcher {
         self.rest(now, missing.keys());
     }
 
-    /// What a leader says about the ends of epochs.
+    /// Handles an OffsetForLeaderEpoch response.
     pub fn on_epoch_ends(
         &mut self,
         now: Tick,
@@ -246,7 +248,7 @@ impl Fetcher {
         }
     }
 
-    /// A leader refused: it is asked again a little later, unless that is of no use.
+    /// Handles a lookup error: retries after the backoff, unless the error is permanent.
     fn on_refused(
         &mut self,
         now: Tick,
@@ -257,7 +259,7 @@ impl Fetcher {
         let (later, stamp) = (self.later(now), self.stamp());
         let Some(state) = self.partitions.get_mut(partition) else { return };
         state.not_before = later;
-        // UNSUPPORTED_FOR_MESSAGE_FORMAT and the like will not change
+        // UNSUPPORTED_FOR_MESSAGE_FORMAT and the like are permanent.
         if !error.is_retriable() && error != ResponseError::UnknownServerError {
             state.jump(Phase::Lost, stamp);
             let partition = partition.clone();
@@ -267,7 +269,7 @@ impl Fetcher {
         }
     }
 
-    /// A request about offsets was not answered.
+    /// Handles an offset lookup that got no response.
     pub fn on_offsets_lost(&mut self, now: Tick, id: u64, out: &mut Outputs) {
         let of_leader = self.under_way.get(&id).is_some_and(|request| request.node.is_some());
         let partitions = self.told(id);

@@ -1,27 +1,27 @@
-//! One partition that is read: where it stands and what it waits for.
+//! The fetch state of one assigned partition.
 
 use super::FetchError;
 use super::config::ResetPolicy;
 use crate::base::{LeaderEpoch, Offset, Tick};
 
-/// The next offset that is read, and the epoch of the record before it, as far as known.
+/// A consumer position: the next offset to read, and the leader epoch of the preceding record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The next offset.
     pub offset: Offset,
-    /// The epoch of the record before it; none if it is not known.
+    /// The leader epoch of the preceding record; `LeaderEpoch::NONE` if unknown.
     pub epoch: LeaderEpoch,
 }
 
 impl Position {
-    /// An offset about which nothing else is known.
+    /// A position without a known leader epoch.
     #[must_use]
     pub fn at(offset: Offset) -> Self {
         Self { offset, epoch: LeaderEpoch::NONE }
     }
 }
 
-/// Where a partition is to be read from, when that is not an offset.
+/// A seek target that the leader resolves to an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeekTo {
     /// The first record.
@@ -33,7 +33,7 @@ pub enum SeekTo {
 }
 
 impl SeekTo {
-    /// What ListOffsets calls it.
+    /// The timestamp that represents this target in ListOffsets.
     pub(super) fn timestamp(self) -> i64 {
         match self {
             Self::End => -1,
@@ -42,7 +42,7 @@ impl SeekTo {
         }
     }
 
-    /// What a policy means now; none if the application must say.
+    /// The target of a reset policy at this time; `None` if the application must seek itself.
     pub(super) fn by(policy: ResetPolicy, now: Tick) -> Option<Self> {
         match policy {
             ResetPolicy::Earliest => Some(Self::Beginning),
@@ -56,46 +56,46 @@ impl SeekTo {
     }
 }
 
-/// What a partition needs before it can be read.
+/// The step that a partition must complete before it can be fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// What its group has committed.
+    /// Waiting for the group's committed offset.
     Committed,
-    /// The policy that says where to begin.
+    /// Waiting for the reset policy to be applied.
     Policy,
-    /// The offset that this stands for.
+    /// Waiting for the leader to resolve this target to an offset.
     Seek(SeekTo),
-    /// The word of the leader that the log before the position is what it was.
+    /// Waiting for the leader to confirm that the log was not truncated below the position.
     Validate,
-    /// Nothing: it is read.
+    /// The position is valid, and the partition is fetched.
     Ready,
-    /// The word of the application: it has no position and gets none.
+    /// There is no position until the application seeks.
     Lost,
 }
 
 #[derive(Debug)]
 pub(super) struct Partition {
     pub(super) phase: Phase,
-    /// Grows with every jump: what was asked before is of no use.
+    /// Changes on every seek or reset, which invalidates earlier requests.
     pub(super) stamp: u64,
     pub(super) paused: bool,
-    /// Where the application is; known in the phases `Validate` and `Ready`.
+    /// The application's position; valid in the phases `Validate` and `Ready`.
     pub(super) position: Position,
-    /// As far as the application had come when it last asked for more.
+    /// The position at the start of the application's last poll.
     pub(super) done: Option<Position>,
-    /// Behind what was fetched and is not read yet.
+    /// The next fetch offset, after all buffered data.
     pub(super) next_fetch: Offset,
-    /// Bytes fetched and not read yet.
+    /// The bytes fetched but not yet consumed.
     pub(super) buffered: usize,
-    /// A request about it is under way.
+    /// Whether an offset lookup for the partition is in flight.
     pub(super) asking: bool,
-    /// Not asked about before this time, in monotonic milliseconds.
+    /// The end of the retry backoff, in monotonic milliseconds.
     pub(super) not_before: u64,
-    /// Its bytes cannot be read: not fetched until the application seeks.
+    /// Set if the data is corrupt. The partition is not fetched until the application seeks.
     pub(super) broken: Option<FetchError>,
-    /// What came last has no whole batch: not fetched until that is read.
+    /// Whether the last response had no complete batch. Fetching stops until that data is consumed.
     pub(super) halted: bool,
-    /// The leader epoch that the position was last seen under.
+    /// The latest known leader epoch of the partition.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) high_watermark: Offset,
     pub(super) last_stable: Offset,
@@ -123,7 +123,7 @@ impl Partition {
         }
     }
 
-    /// Leaves everything behind that belongs to the position so far.
+    /// Enters a new phase and clears all state tied to the previous position.
     pub(super) fn jump(&mut self, phase: Phase, stamp: u64) {
         self.phase = phase;
         self.stamp = stamp;
@@ -137,7 +137,7 @@ impl Partition {
         }
     }
 
-    /// Jumps to a position, which is validated if its epoch is known and older than the leader's.
+    /// Moves to a position, which is validated if its epoch is known and older than the leader's.
     pub(super) fn move_to(&mut self, position: Position, leader: LeaderEpoch, stamp: u64) {
         let doubtful = position.epoch.0 >= 0 && leader > position.epoch;
         self.jump(if doubtful { Phase::Validate } else { Phase::Ready }, stamp);
@@ -147,7 +147,7 @@ impl Partition {
         self.leader_epoch = leader;
     }
 
-    /// Whether its records are asked for.
+    /// Whether the partition should be fetched.
     pub(super) fn is_fetched(&self) -> bool {
         let readable = self.broken.is_none() && !self.halted;
         self.phase == Phase::Ready && !self.paused && readable

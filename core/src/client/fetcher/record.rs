@@ -1,28 +1,28 @@
-//! What a consumer reads.
+//! The record type that a consumer returns.
 
 use bytes::Bytes;
 
 use crate::base::{LeaderEpoch, Offset, TopicName, TopicPartition};
 use crate::record::{BatchHeader, Header, Record, TimestampType};
 
-/// One record, as it lies in its partition.
+/// A record read from a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
-    /// Its topic.
+    /// The topic name.
     pub topic: TopicName,
-    /// Its partition.
+    /// The partition index.
     pub partition: i32,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Milliseconds since 1970.
+    /// The timestamp, in milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// Who set the timestamp.
+    /// Whether the producer or the broker set the timestamp.
     pub timestamp_type: TimestampType,
-    /// The epoch of the leader that wrote it.
+    /// The leader epoch in which the record was written.
     pub leader_epoch: LeaderEpoch,
-    /// The key, or none.
+    /// The key, if any.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone.
+    /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
     /// The headers in the producer's order.
     pub headers: Vec<Header>,
@@ -48,7 +48,7 @@ impl ConsumerRecord {
         }
     }
 
-    /// The partition it lies in.
+    /// The record's topic and partition.
     #[must_use]
     pub fn topic_partition(&self) -> TopicPartition {
         TopicPartition::new(TopicName::clone(&self.topic), self.partition)

@@ -1,5 +1,4 @@
-//! The consumer's end of a fetch session (KIP-227): after the first request, only what changed is
-//! said.
+//! The client side of a fetch session (KIP-227). After the first request, only changes are sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +9,14 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::base::{LeaderEpoch, Offset, TopicName, TopicPartition};
 
-/// What is asked of one partition.
+/// The fetch parameters of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ask {
-    /// The offset to begin with.
+    /// The fetch offset.
     pub offset: Offset,
-    /// The epoch of the leader that is asked, as far as known.
+    /// The current leader epoch, if known.
     pub leader_epoch: LeaderEpoch,
-    /// Bytes at most.
+    /// The size limit for the partition, in bytes.
     pub max_bytes: i32,
 }
 
@@ -25,13 +24,13 @@ pub(super) struct Ask {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Session {
     id: i32,
-    /// That of the next request; 0 opens a new session.
+    /// The session epoch of the next request; 0 opens a new session.
     epoch: i32,
     partitions: BTreeMap<TopicPartition, Ask>,
 }
 
 impl Session {
-    /// The request that asks for these partitions, and no others.
+    /// Builds the full or incremental request that fetches exactly these partitions.
     pub(super) fn request(&mut self, asks: BTreeMap<TopicPartition, Ask>) -> FetchRequest {
         let full = self.epoch == 0;
         let said = |partition: &TopicPartition, ask: &Ask| {
@@ -68,7 +67,7 @@ impl Session {
         request
     }
 
-    /// Takes note of an answer; whether it can be used.
+    /// Updates the session from a response. Returns whether the response is usable.
     pub(super) fn on_answer(
         &mut self,
         code: i16,
@@ -82,7 +81,7 @@ impl Session {
             return false;
         }
         if self.epoch == 0 {
-            // an answer to a full request is about every partition of it
+            // The response to a full request must cover all of its partitions.
             let complete = self.partitions.keys().all(|partition| answered.contains(partition));
             (self.id, self.epoch) = if complete && id != 0 { (id, 1) } else { (0, 0) };
             return complete;
@@ -98,13 +97,13 @@ impl Session {
         true
     }
 
-    /// The request did not arrive, or its answer did not: the session begins anew, and its old
-    /// self is closed by the broker.
+    /// Handles a lost request or response. The next request is full, which makes the broker close
+    /// the old session.
     pub(super) fn on_lost(&mut self) {
         self.epoch = 0;
     }
 
-    /// The request that gives the session back to the broker, if there is one.
+    /// The request that closes the session, if one is open.
     pub(super) fn close(&mut self) -> Option<FetchRequest> {
         let id = std::mem::take(&mut self.id);
         self.epoch = 0;

@@ -1,4 +1,4 @@
-//! What a session says, and when it begins anew.
+//! Tests of incremental fetch requests and session resets.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use super::*;
@@ -60,7 +60,7 @@ fn a_session_that_is_lost_begins_anew() {
         session.request(asks(&[(0, 2), (1, 2)]));
         session
     };
-    // a broker that never heard of it has nothing to close
+    // The broker does not know the session, so there is none to close.
     let mut session = open();
     assert!(!session.on_answer(ResponseError::FetchSessionIdNotFound.code(), 0, &all(0)));
     let request = session.request(asks(&[(0, 2), (1, 2)]));
@@ -74,11 +74,11 @@ fn a_session_that_is_lost_begins_anew() {
     let request = session.request(asks(&[(0, 2)]));
     assert_eq!((request.session_id, request.session_epoch), (77, 0));
     assert!(forgotten(&request).is_empty());
-    // an answer about a partition that was not asked for is not this session's
+    // A response with an unrequested partition does not belong to this session.
     let mut session = open();
     assert!(!session.on_answer(0, 77, &all(3)));
     assert_eq!(session.request(asks(&[(0, 2)])).session_epoch, 0);
-    // an answer to a full request that leaves a partition out
+    // A response to a full request that omits a partition is unusable.
     let mut session = Session::default();
     session.request(asks(&[(0, 1), (1, 2)]));
     assert!(!session.on_answer(0, 77, &all(1)));

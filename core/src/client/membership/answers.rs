@@ -1,4 +1,4 @@
-//! What the coordinator says.
+//! Handles the coordinator's responses.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
@@ -9,7 +9,7 @@ use crate::client::Metadata;
 use crate::client::assignor::{Assignor, Member, Subscription, protocol};
 
 impl Membership {
-    /// The answer to a JoinGroup; none if it did not come.
+    /// Handles a JoinGroup response; `None` if there was no response.
     pub fn on_joined(
         &mut self,
         now: Tick,
@@ -23,7 +23,7 @@ impl Membership {
         let Some(answer) = answer else { return self.again(now, true, out) };
         if let Some(error) = ResponseError::try_from_code(answer.error_code) {
             if error == ResponseError::MemberIdRequired {
-                // the id is taken, and used at once (KIP-394)
+                // Rejoin immediately with the assigned member id (KIP-394).
                 self.member_id = answer.member_id.as_str().to_owned();
                 return self.join(out);
             }
@@ -45,7 +45,7 @@ impl Membership {
             return self.sync(assignor, Vec::new(), out);
         }
         let members = answer.members.iter().filter_map(|member| {
-            // a member that says nothing readable wants nothing
+            // A member whose subscription cannot be decoded gets no partitions.
             let said = Subscription::decode(&member.metadata, assignor).ok()?;
             let instance = member.group_instance_id.as_ref().map(|id| id.as_str().to_owned());
             Some(said.into_member(member.member_id.as_str().to_owned(), instance))
@@ -56,7 +56,8 @@ impl Membership {
         out.push(Output::NeedTopics(topics));
     }
 
-    /// What the group's topics have is known, as far as they exist: the leader divides them.
+    /// Computes the assignment as group leader, once the metadata of the group's topics has
+    /// arrived.
     pub fn on_topics(&mut self, metadata: &Metadata, out: &mut Outputs) {
         let (Stage::Choosing(members), Some(assignor)) = (&self.stage, self.assignor) else {
             return;
@@ -80,7 +81,7 @@ impl Membership {
         out.push(Output::Sync { id, assignor, assignments });
     }
 
-    /// The answer to a SyncGroup; none if it did not come.
+    /// Handles a SyncGroup response; `None` if there was no response.
     pub fn on_synced(
         &mut self,
         now: Tick,
@@ -98,12 +99,12 @@ impl Membership {
         let Ok(assigned) = protocol::decode_assignment(&answer.assignment) else {
             return self.fail(ResponseError::InconsistentGroupProtocol, out);
         };
-        // what the leader knows of a subscription may be older than the subscription
+        // The leader may have used an older subscription, so the assignment is taken as is.
         self.stage = Stage::Synced(assigned.into_iter().collect());
         self.heartbeat_at = now.monotonic_ms.saturating_add(self.config.heartbeat_interval_ms);
     }
 
-    /// The answer to a Heartbeat of `generation`; none if it did not come.
+    /// Handles the response to a Heartbeat sent in `generation`; `None` if there was no response.
     pub fn on_heartbeat(
         &mut self,
         now: Tick,
@@ -134,7 +135,7 @@ impl Membership {
         }
     }
 
-    /// What the coordinator has against the member itself, whichever request brought it up.
+    /// Handles a membership error from any coordinator request.
     pub fn on_member_error(&mut self, error: ResponseError, out: &mut Outputs) {
         use ResponseError as E;
         match error {
@@ -147,7 +148,7 @@ impl Membership {
         }
     }
 
-    /// The group cannot be joined at all.
+    /// Fails the membership permanently: the group cannot be joined.
     pub fn on_refused(&mut self, error: ResponseError, out: &mut Outputs) {
         self.fail(error, out);
     }
@@ -164,7 +165,7 @@ impl Membership {
             E::CoordinatorNotAvailable | E::NotCoordinator => self.again(now, true, out),
             E::RebalanceInProgress => {
                 self.again(now, false, out);
-                // somebody came or went meanwhile: the next generation is already forming
+                // The membership changed, and the next generation is already forming.
                 self.retry_at = now.monotonic_ms;
             }
             E::UnknownServerError => self.again(now, false, out),
@@ -172,7 +173,7 @@ impl Membership {
         }
     }
 
-    /// Joins again a little later.
+    /// Rejoins after the retry backoff.
     fn again(&mut self, now: Tick, lost: bool, out: &mut Outputs) {
         self.stage = Stage::Idle;
         self.rejoin = true;
@@ -184,7 +185,7 @@ impl Membership {
 
     fn fail(&mut self, error: ResponseError, out: &mut Outputs) {
         self.failed = true;
-        // it is not a member that the coordinator would hear
+        // The coordinator would no longer accept this member's requests.
         self.stage = Stage::Idle;
         self.generation = -1;
         self.leads = false;

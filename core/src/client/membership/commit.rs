@@ -1,11 +1,11 @@
-//! When offsets are committed on their own (`enable.auto.commit`).
+//! Schedules automatic offset commits (`enable.auto.commit`).
 
 use std::collections::BTreeMap;
 
 use crate::base::{Tick, TopicPartition};
 use crate::client::fetcher::Position;
 
-/// Commits in turns of `auto.commit.interval.ms` what has changed since the last.
+/// Commits the changed offsets every `auto.commit.interval.ms`.
 #[derive(Clone, Debug)]
 pub struct AutoCommit {
     interval_ms: u64,
@@ -14,20 +14,20 @@ pub struct AutoCommit {
 }
 
 impl AutoCommit {
-    /// The first turn is one interval from now.
+    /// Schedules the first commit one interval from now.
     #[must_use]
     pub fn new(interval_ms: u64, now: Tick) -> Self {
         let next_at = now.monotonic_ms.saturating_add(interval_ms);
         Self { interval_ms, next_at, committed: BTreeMap::new() }
     }
 
-    /// When the next turn is, in monotonic milliseconds.
+    /// The time of the next commit, in monotonic milliseconds.
     #[must_use]
     pub fn next_deadline(&self) -> u64 {
         self.next_at
     }
 
-    /// What is to be committed now, of what is `done`; none if it is not time, or nothing is new.
+    /// The offsets in `done` to commit now. `None` if no commit is due or nothing has changed.
     pub fn due(
         &mut self,
         now: Tick,
@@ -43,14 +43,14 @@ impl AutoCommit {
         (!due.is_empty()).then_some(due)
     }
 
-    /// Lets a turn pass, if it is time: there is nobody to commit to.
+    /// Skips a due commit, for when the member cannot commit.
     pub fn skip(&mut self, now: Tick) {
         if now.monotonic_ms >= self.next_at {
             self.next_at = now.monotonic_ms.saturating_add(self.interval_ms);
         }
     }
 
-    /// What was given out was not committed: the next turn has all of it again.
+    /// Notes a failed commit, so that the next one includes all offsets again.
     pub fn on_failed(&mut self) {
         self.committed.clear();
     }

@@ -1,26 +1,27 @@
-//! What the grouping half of a consumer can be told.
+//! Group settings of the consumer.
 
 use crate::client::assignor::Assignor;
 
 /// The settings of a [`Membership`](super::Membership), with Kafka 4.3's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipConfig {
-    /// The group (`group.id`).
+    /// The group id (`group.id`).
     pub group: String,
-    /// The member's own name, if it is a static member (`group.instance.id`).
+    /// The instance id, which makes this a static member (`group.instance.id`).
     pub instance_id: Option<String>,
-    /// How partitions are divided, the most wanted way first
-    /// (`partition.assignment.strategy`).
+    /// The supported assignors, in order of preference (`partition.assignment.strategy`).
     pub assignors: Vec<Assignor>,
-    /// A member that is not heard of for so long is given up (`session.timeout.ms`).
+    /// How long the coordinator waits for a heartbeat before it removes the member
+    /// (`session.timeout.ms`).
     pub session_timeout_ms: u64,
-    /// How often a member is heard of (`heartbeat.interval.ms`).
+    /// The interval between heartbeats (`heartbeat.interval.ms`).
     pub heartbeat_interval_ms: u64,
-    /// A member whose application asks for nothing for so long leaves (`max.poll.interval.ms`).
+    /// The member leaves the group if the application does not poll for this long
+    /// (`max.poll.interval.ms`).
     pub max_poll_interval_ms: u64,
-    /// The wait before a request is sent again (`retry.backoff.ms`).
+    /// The backoff before a request is retried (`retry.backoff.ms`).
     pub retry_backoff_ms: u64,
-    /// Where the member is (`client.rack`).
+    /// The member's rack (`client.rack`).
     pub rack: Option<String>,
 }
 
@@ -40,8 +41,8 @@ impl MembershipConfig {
         }
     }
 
-    /// Whether members keep what they have while the group rebalances: only if every way to
-    /// divide partitions allows it (KIP-429).
+    /// Whether members keep their partitions during a rebalance, which requires every assignor to
+    /// be cooperative (KIP-429).
     pub(super) fn is_cooperative(&self) -> bool {
         !self.assignors.is_empty() && self.assignors.iter().all(|a| a.is_cooperative())
     }

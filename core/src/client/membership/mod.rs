@@ -1,15 +1,15 @@
-//! A member of a classic group as a machine: when it joins, what it gives up, what it takes over.
+//! The state machine of a classic group member: joining, revoking and assigning partitions.
 //!
 //! ```text
-//!          rejoin                      leader: what topics have
-//! Idle ──────────► GivingUp ─► Joining ─────────► Choosing ─► Syncing ─► Synced
-//!  ▲                (revoked, or lost)    follower ──────────────▲          │ application asks
-//!  └──────────────── TakingOver ◄──── GivingUp (cooperative: what moves) ◄──┘
+//!          rejoin                      leader: topic metadata
+//! Idle ──────────► Revoking ─► Joining ─────────► Choosing ─► Syncing ─► Synced
+//!  ▲                (revoked, or lost)    follower ──────────────▲          │ application polls
+//!  └──────────────── Assigning ◄───── Revoking (cooperative: what moves) ◄──┘
 //! ```
 //!
-//! What an application was given is not taken from it while it is at work: partitions change hands
-//! only while it asks for records. Meanwhile heartbeats keep the membership alive, until the
-//! application has been away for longer than `max.poll.interval.ms`.
+//! Partitions are revoked and assigned only while the application is inside a poll, never while it
+//! is processing records. In between, heartbeats keep the membership alive until the application
+//! has not polled for `max.poll.interval.ms`.
 
 mod answers;
 mod commit;
@@ -27,69 +27,69 @@ use crate::base::{Tick, TopicName, TopicPartition};
 pub use commit::AutoCommit;
 pub use config::MembershipConfig;
 
-/// Partitions, in order.
+/// A sorted set of partitions.
 pub type Partitions = BTreeSet<TopicPartition>;
 
-/// Who a member is to its coordinator.
+/// A member's identity in its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The generation; -1 outside of one.
+    /// The generation id; -1 if the member is not in a generation.
     pub generation: i32,
-    /// The id that the coordinator gave; empty without one.
+    /// The member id that the coordinator assigned; empty if there is none.
     pub member_id: String,
-    /// The member's own name, if it is a static member.
+    /// The instance id of a static member.
     pub instance_id: Option<String>,
 }
 
-/// What the actor is to do.
+/// An action for the actor to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Read these no more, tell the listener, and then call [`Membership::on_given_up`].
+    /// Stop fetching these partitions, notify the listener, then call [`Membership::on_revoked`].
     GiveUp {
-        /// What is given up.
+        /// The partitions to revoke.
         partitions: Partitions,
-        /// Whether others may have them already: what was read of them cannot be committed.
+        /// Whether other members may own them already, so that their offsets cannot be committed.
         lost: bool,
     },
-    /// Read these and no others, tell the listener, and then call [`Membership::on_taken_over`].
+    /// Fetch exactly these partitions, notify the listener, then call [`Membership::on_assigned`].
     TakeOver {
-        /// All that the member has now.
+        /// The member's complete assignment.
         all: Partitions,
-        /// What is new of it.
+        /// The newly assigned partitions.
         added: Partitions,
     },
-    /// Send JoinGroup and hand the answer to [`Membership::on_joined`].
+    /// Send JoinGroup and pass the response to [`Membership::on_joined`].
     Join {
-        /// Names the request.
+        /// The request id.
         id: u64,
         /// The subscription for each assignor.
         protocols: Vec<(Assignor, Bytes)>,
     },
-    /// Learn how many partitions these topics have, and call [`Membership::on_topics`].
+    /// Refresh the metadata of these topics, then call [`Membership::on_topics`].
     NeedTopics(BTreeSet<TopicName>),
-    /// Send SyncGroup and hand the answer to [`Membership::on_synced`].
+    /// Send SyncGroup and pass the response to [`Membership::on_synced`].
     Sync {
-        /// Names the request.
+        /// The request id.
         id: u64,
         /// The assignor that the group agreed on.
         assignor: Assignor,
-        /// What each member gets, from the leader.
+        /// Each member's assignment; empty unless this member is the group leader.
         assignments: Vec<(String, Bytes)>,
     },
-    /// Send Heartbeat and hand the answer to [`Membership::on_heartbeat`].
+    /// Send Heartbeat and pass the response to [`Membership::on_heartbeat`].
     Heartbeat,
-    /// Send LeaveGroup for this member; nobody waits for the answer.
+    /// Send LeaveGroup for this member. The response is not needed.
     Leave(Identity),
-    /// The group's coordinator is to be looked for again.
+    /// Rediscover the group coordinator.
     CoordinatorLost,
-    /// The member can go no further; the application must know.
+    /// Report a fatal membership error to the application.
     Fatal(ResponseError),
 }
 
-/// What the actor is to do, in this order.
+/// The actions for the actor, in order.
 pub type Outputs = Vec<Output>;
 
-/// What follows when partitions have been given up.
+/// The step that follows a revocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Next {
     Join,
@@ -97,7 +97,7 @@ enum Next {
     Leave,
 }
 
-/// Where the member is.
+/// The member's stage in the rebalance protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
     Idle,
@@ -109,7 +109,7 @@ enum Stage {
     TakingOver(Partitions),
 }
 
-/// The machine.
+/// The group membership state machine.
 #[derive(Debug)]
 pub struct Membership {
     config: MembershipConfig,
@@ -119,32 +119,32 @@ pub struct Membership {
     /// The assignor that the group agreed on.
     assignor: Option<Assignor>,
     leads: bool,
-    /// The topics that are wanted, and those that the group was told of.
+    /// The subscribed topics, and those sent in the last JoinGroup.
     topics: BTreeSet<TopicName>,
     told: BTreeSet<TopicName>,
-    /// What the member has.
+    /// The partitions that the member owns.
     owned: Partitions,
-    /// What it got last, and in which generation: sticky assignors are told of it.
+    /// The last assignment and its generation, which are reported to sticky assignors.
     last: (Partitions, i32),
-    /// The group has others in the member's place: what it has may be theirs.
+    /// Whether the member fell out of its generation, so that others may own its partitions.
     lost: bool,
     rejoin: bool,
-    /// The application has been away for too long.
+    /// Whether the application has exceeded `max.poll.interval.ms`.
     away: bool,
     failed: bool,
-    /// Not joined before this time, in monotonic milliseconds.
+    /// The earliest time for the next join, in monotonic milliseconds.
     retry_at: u64,
     heartbeat_at: u64,
     heartbeat_under_way: bool,
-    /// The topics of the whole group, for its leader, and how many partitions they had when it
-    /// divided them.
+    /// For the group leader: the topics of the whole group, and their partition counts at the last
+    /// assignment.
     led: BTreeSet<TopicName>,
     counts: PartitionCounts,
     next_id: u64,
 }
 
 impl Membership {
-    /// A member of nothing that wants nothing.
+    /// Creates a member that has not joined and has no subscription.
     #[must_use]
     pub fn new(config: MembershipConfig) -> Self {
         Self {
@@ -171,13 +171,13 @@ impl Membership {
         }
     }
 
-    /// Its settings.
+    /// The membership settings.
     #[must_use]
     pub fn config(&self) -> &MembershipConfig {
         &self.config
     }
 
-    /// Who it is to its coordinator.
+    /// The member's identity in its group.
     #[must_use]
     pub fn identity(&self) -> Identity {
         Identity {
@@ -187,42 +187,42 @@ impl Membership {
         }
     }
 
-    /// What it has.
+    /// The partitions that the member owns.
     #[must_use]
     pub fn owned(&self) -> &Partitions {
         &self.owned
     }
 
-    /// The topics it wants.
+    /// The subscribed topics.
     #[must_use]
     pub fn topics(&self) -> &BTreeSet<TopicName> {
         &self.topics
     }
 
-    /// The topics of the whole group, if this member divides them.
+    /// The topics of the whole group, if this member is the group leader.
     pub fn led_topics(&self) -> impl Iterator<Item = &TopicName> {
         self.led.iter().filter(|_| self.leads)
     }
 
-    /// Whether partitions are changing hands: the application gets no records meanwhile.
+    /// Whether partitions are being revoked or assigned. The application gets no records meanwhile.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         matches!(self.stage, Stage::GivingUp(..) | Stage::TakingOver(_))
     }
 
-    /// Wants these topics and no others; with none at all, the member leaves its group.
+    /// Replaces the subscription. With no topics, the member leaves its group.
     pub fn subscribe(&mut self, topics: BTreeSet<TopicName>) {
         self.failed &= topics == self.topics;
         self.topics = topics;
         self.rejoin |= self.topics != self.told;
     }
 
-    /// Asks for a new division of the group's partitions.
+    /// Requests a rebalance.
     pub fn rejoin(&mut self) {
         self.rejoin = true;
     }
 
-    /// Takes note of what topics have: the member that divides them must know.
+    /// Makes the group leader rejoin if a topic has appeared or a partition count has changed.
     pub fn on_metadata(&mut self, metadata: &Metadata) {
         let stable = matches!(self.stage, Stage::Idle | Stage::Synced(_) | Stage::TakingOver(_));
         if self.leads && stable && self.generation >= 0 {
@@ -235,8 +235,8 @@ impl Membership {
         }
     }
 
-    /// Says what is to be done now. `inside` says that the application waits for records, and
-    /// `since`, in monotonic milliseconds, when it last did.
+    /// Emits the actions that are due. `in_poll` is whether the application is waiting for records,
+    /// and `last_poll_at` is when it last did, in monotonic milliseconds.
     pub fn poll(&mut self, now: Tick, inside: bool, since: u64, out: &mut Outputs) {
         if self.failed {
             return;
@@ -257,7 +257,7 @@ impl Membership {
         }
     }
 
-    /// When to poll again at the latest, in monotonic milliseconds, if nothing happens before.
+    /// The time of the next poll if no event comes first, in monotonic milliseconds.
     #[must_use]
     pub fn next_deadline(&self, inside: bool, since: u64) -> Option<u64> {
         if self.failed || self.topics.is_empty() {
@@ -271,7 +271,7 @@ impl Membership {
         [joins, beats, leaves].into_iter().flatten().min()
     }
 
-    /// Whether the application has to poll before the member can go on.
+    /// Whether the application must poll before the member can proceed.
     #[must_use]
     pub fn awaits_application(&self) -> bool {
         let idle = matches!(self.stage, Stage::Idle) && self.rejoin && !self.topics.is_empty();
@@ -286,8 +286,8 @@ impl Membership {
         since.saturating_add(self.config.max_poll_interval_ms)
     }
 
-    /// Leaves when the application has been away for too long, as others should have its
-    /// partitions. A static member only falls silent: it may come back in time (KIP-345).
+    /// Leaves the group once `max.poll.interval.ms` is exceeded, so that others get the partitions.
+    /// A static member only stops its heartbeats, as it may return in time (KIP-345).
     fn watch(&mut self, now: Tick, inside: bool, since: u64, out: &mut Outputs) {
         if inside {
             self.away = false;
@@ -302,7 +302,7 @@ impl Membership {
         }
     }
 
-    /// Leaves the group that nothing is wanted of.
+    /// Revokes all partitions and leaves the group, once the subscription is empty.
     fn part(&mut self, out: &mut Outputs) {
         if matches!(self.stage, Stage::GivingUp(..) | Stage::TakingOver(_)) {
             return;
@@ -318,7 +318,7 @@ impl Membership {
         self.stage = Stage::GivingUp(owned, Next::Leave);
     }
 
-    /// Leaves the group, if it is in one and is not to be expected back.
+    /// Leaves the group. Only a dynamic member that has joined sends LeaveGroup.
     pub fn leave(&mut self, out: &mut Outputs) {
         if self.is_member() && self.config.instance_id.is_none() {
             out.push(Output::Leave(self.identity()));
@@ -328,7 +328,7 @@ impl Membership {
         (self.lost, self.rejoin) = (false, !self.topics.is_empty());
     }
 
-    /// The coordinator does not know the member, or was told to forget it.
+    /// Resets the member id, after the coordinator rejected it or the member left.
     fn forget_member(&mut self) {
         self.member_id.clear();
         self.forget_generation();
@@ -339,13 +339,14 @@ impl Membership {
         self.leads = false;
         self.rejoin = true;
         self.lost = !self.owned.is_empty();
-        // an assignment that was not taken over is not this member's any more
+        // Discard an assignment that has not been applied yet.
         if !self.is_handing_over() {
             self.stage = Stage::Idle;
         }
     }
 
-    /// Heartbeats are sent in a generation, except where the coordinator waits for something else.
+    /// Whether to send heartbeats: within a generation, but not while joining or syncing, nor after
+    /// the poll interval has expired.
     fn beats(&self) -> bool {
         let waits =
             matches!(self.stage, Stage::Joining(_) | Stage::Choosing(_) | Stage::Syncing(_));
@@ -361,7 +362,7 @@ impl Membership {
         }
     }
 
-    /// Gives up what the way to join asks for, and joins.
+    /// Revokes the partitions that the rebalance protocol requires, then joins.
     fn begin(&mut self, out: &mut Outputs) {
         self.rejoin = false;
         let lost = std::mem::take(&mut self.lost);
@@ -385,7 +386,7 @@ impl Membership {
         let id = self.id();
         self.told = self.topics.clone();
         let protocols = self.config.assignors.iter().map(|assignor| {
-            // the sticky assignor is told of what was given up a moment ago
+            // The eager sticky assignor needs the partitions that were just revoked.
             let (owned, generation) = match assignor {
                 Assignor::Sticky => (&self.last.0, self.last.1),
                 _ => (&self.owned, self.last.1),
@@ -403,14 +404,14 @@ impl Membership {
         out.push(Output::Join { id, protocols });
     }
 
-    /// The application is there: what was assigned becomes the member's own.
+    /// Applies the new assignment, now that the application is polling.
     fn settle(&mut self, assigned: Partitions, out: &mut Outputs) {
         let given: Partitions = self.owned.difference(&assigned).cloned().collect();
         if given.is_empty() {
             self.take_over(assigned, out);
             return;
         }
-        // those who get them can have them with the next generation
+        // Rejoin, so that the next generation can assign the revoked partitions to others.
         self.owned.retain(|partition| assigned.contains(partition));
         self.rejoin = true;
         out.push(Output::GiveUp { partitions: given.clone(), lost: false });
@@ -425,7 +426,7 @@ impl Membership {
         self.stage = Stage::TakingOver(assigned);
     }
 
-    /// The listener has dealt with what was given up.
+    /// Continues after the listener has handled a revocation.
     pub fn on_given_up(&mut self, out: &mut Outputs) {
         match std::mem::replace(&mut self.stage, Stage::Idle) {
             Stage::GivingUp(_, Next::Join) if self.lost || self.topics.is_empty() => {
@@ -441,7 +442,7 @@ impl Membership {
         }
     }
 
-    /// The listener has dealt with what was taken over.
+    /// Continues after the listener has handled an assignment.
     pub fn on_taken_over(&mut self) {
         if matches!(self.stage, Stage::TakingOver(_)) {
             self.stage = Stage::Idle;
@@ -459,14 +460,14 @@ fn counted(metadata: &Metadata, topic: &TopicName) -> Option<i32> {
     i32::try_from(metadata.topic(topic)?.partitions.len()).ok()
 }
 
-/// What each topic has; those that do not exist are left out.
+/// The partition count of each topic. Topics that do not exist are omitted.
 fn count(metadata: &Metadata, topics: &BTreeSet<TopicName>) -> PartitionCounts {
     let counted =
         topics.iter().filter_map(|topic| Some((topic.clone(), counted(metadata, topic)?)));
     counted.collect()
 }
 
-/// What the leader tells the coordinator.
+/// Encodes the group leader's assignments for SyncGroup.
 fn encoded(assignment: &BTreeMap<String, Vec<TopicPartition>>) -> Vec<(String, Bytes)> {
     let each = assignment.iter();
     each.map(|(id, given)| (id.clone(), protocol::encode_assignment(given))).collect()

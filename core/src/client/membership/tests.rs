@@ -1,4 +1,4 @@
-//! Joining, giving up, taking over; and what a member does when its coordinator disagrees.
+//! Tests of joining, revoking and assigning, and of coordinator errors.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -26,7 +26,7 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// A cluster in which topic `t` has so many partitions.
+/// Metadata in which topic `t` has this many partitions.
 fn metadata(partitions: i32) -> Metadata {
     let partitions = (0..partitions)
         .map(|index| MetadataResponsePartition::default().with_partition_index(index));
@@ -77,7 +77,7 @@ impl World {
         std::mem::take(&mut self.out)
     }
 
-    /// The application has been away since the beginning.
+    /// Polls the state machine as if the application had not polled since time 0.
     fn poll_outside(&mut self) -> Outputs {
         self.member.poll(Tick::at(self.now), false, 0, &mut self.out);
         std::mem::take(&mut self.out)
@@ -95,7 +95,7 @@ impl World {
         std::mem::take(&mut self.out)
     }
 
-    /// Joins as a follower and gets `indexes`, up to where the application has to come.
+    /// Joins as a follower and is assigned `indexes`. Stops where the application must poll.
     #[track_caller]
     fn follows(&mut self, id: u64, generation: i32, assignor: Assignor, indexes: &[i32]) {
         let out = self.joined(id, &joined(generation, "other", assignor));
@@ -144,7 +144,7 @@ fn an_eager_member_gives_everything_up_before_it_joins_again() {
     let mut world = World::settled(&[Assignor::Range], None, &[0, 1]);
     assert_eq!(world.heartbeat(None), []);
     assert_eq!(world.heartbeat(Some(ResponseError::RebalanceInProgress)), []);
-    // not while the application is at work
+    // Nothing is revoked while the application is processing records.
     assert_eq!(world.poll_outside(), []);
     assert!(world.member.awaits_application());
     let partitions = set(&[0, 1]);
@@ -172,7 +172,7 @@ fn a_cooperative_member_gives_up_only_what_goes_to_others() {
     let added = set(&[2]);
     assert_eq!(world.given_up(), [Output::TakeOver { all: set(&[1, 2]), added }]);
     world.member.on_taken_over();
-    // the next generation gives what was given up to others
+    // The next generation assigns the revoked partition to another member.
     world.joins();
 }
 
@@ -191,7 +191,7 @@ fn a_sticky_member_says_what_it_had_although_it_gave_it_up() {
 fn the_leader_divides_what_there_is_and_divides_again_when_that_changes() {
     let mut world = World::new(&[Assignor::Range], None);
     let id = world.joins();
-    // the id comes first (KIP-394)
+    // The first join only obtains a member id (KIP-394).
     let out = world.joined(id, &refused(ResponseError::MemberIdRequired));
     let [Output::Join { id, .. }] = out[..] else { panic!("{out:?}") };
     let wants = |names: &[&str]| Subscription {
@@ -249,7 +249,8 @@ fn an_application_that_stays_away_loses_its_place() {
     assert_eq!(world.poll_outside(), [Output::Leave(identity)]);
     assert_eq!(world.poll_outside(), []);
     assert_eq!(world.poll(), [Output::GiveUp { partitions: set(&[0]), lost: true }]);
-    // a static member falls silent: its place is kept while the session lasts
+    // A static member only stops its heartbeats, and keeps its assignment until the session
+    // expires.
     let mut world = World::settled(&[Assignor::Range], Some("one"), &[0]);
     world.now = 300_000;
     assert_eq!(world.poll_outside(), []);
@@ -271,7 +272,7 @@ fn a_coordinator_that_is_gone_is_looked_for_and_asked_again() {
     world.now = 200;
     let id = world.joins();
     assert_eq!(world.joined(id, &refused(ResponseError::CoordinatorLoadInProgress)), []);
-    // and an answer that comes late is nobody's
+    // A late response to an earlier request is ignored.
     world.now = 300;
     world.joins();
     assert_eq!(world.joined(id, &joined(7, "me", Assignor::Range)), []);
@@ -296,7 +297,7 @@ fn a_refusal_that_does_not_pass_is_told_once() {
         assert_eq!(world.joined(id, &refused(error)), [Output::Fatal(error)]);
         assert_eq!(world.poll(), []);
         assert_eq!(world.member.next_deadline(true, 0), None);
-        // other topics are another try
+        // A different subscription allows another attempt.
         world.member.subscribe(topics(&["u"]));
         world.joins();
     }
@@ -312,14 +313,14 @@ fn a_member_that_wants_nothing_leaves() {
     let mut world = World::settled(&[Assignor::Range], None, &[0]);
     let identity = world.member.identity();
     world.member.subscribe(topics(&[]));
-    // the application says so itself: nobody has to poll
+    // An explicit unsubscribe takes effect without a poll.
     let partitions = set(&[0]);
     assert_eq!(world.poll_outside(), [Output::GiveUp { partitions, lost: false }]);
     assert_eq!(world.given_up(), [Output::Leave(identity)]);
     assert_eq!(world.poll(), []);
     world.member.subscribe(topics(&["t"]));
     world.joins();
-    // a static member is expected back
+    // A static member sends no LeaveGroup.
     let mut world = World::settled(&[Assignor::Range], Some("one"), &[]);
     world.member.subscribe(topics(&[]));
     assert_eq!(world.poll(), []);
@@ -335,7 +336,7 @@ fn a_generation_that_ends_while_it_begins_is_joined_again_at_once() {
     let answer = SyncGroupResponse::default().with_error_code(code);
     world.member.on_synced(Tick::at(0), id, Some(&answer), &mut world.out);
     world.joins();
-    // a subscription that changes meanwhile is told with the next join
+    // A subscription change during the join is sent with the next join.
     let mut world = World::new(&[Assignor::Range], None);
     let id = world.joins();
     world.member.subscribe(topics(&["t", "u"]));

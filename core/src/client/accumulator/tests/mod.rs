@@ -1,4 +1,4 @@
-//! The accumulator, rule by rule; and as a whole against a model of a broker.
+//! Tests of the accumulator: each rule, and the whole against a broker model.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 mod model;
@@ -36,7 +36,7 @@ fn record(value: &'static str) -> NewRecord {
     }
 }
 
-/// An accumulator for topic `t`, with its clock and what it has put out.
+/// An accumulator for topic `t`, with its clock and outputs.
 struct Bench {
     machine: Accumulator<u32>,
     metadata: Metadata,
@@ -51,7 +51,7 @@ impl Bench {
         Self { machine, metadata: metadata(1), now: Tick::at(1_000), out: Vec::new() }
     }
 
-    /// With a producer that the leader knows: its first record was written, alone in a request.
+    /// A producer that the leader already knows: its first record has been written.
     fn known() -> Self {
         let mut bench = Self::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
         assert_eq!(sent(&bench.record("first", 9)), [(0, 1, 0)]);
@@ -146,10 +146,10 @@ fn a_full_batch_goes_at_once_and_five_are_under_way() {
     for waiter in 0..16 {
         requests.extend(sent(&bench.record("0123456789", waiter)));
     }
-    // a leader that knows nothing of a producer takes any of its batches for the first one
+    // The first batch goes alone: a leader without producer state accepts any sequence.
     assert_eq!(requests, [(0, 2, 0)]);
     let requests = sent(&bench.answer(0, 0, 0));
-    // the sixth batch of the others waits for an answer
+    // Five batches are in flight, so the sixth waits for a response.
     assert_eq!(requests, [(1, 2, 2), (2, 2, 4), (3, 2, 6), (4, 2, 8), (5, 2, 10)]);
     assert_eq!(sent(&bench.answer(1, 0, 2)), [(6, 2, 12)]);
 }
@@ -160,7 +160,7 @@ fn no_more_is_sent_than_a_leader_remembers_behind_one_without_an_answer() {
     for waiter in 0..7 {
         bench.record("a", waiter);
     }
-    // another leader may answer these while the one before says nothing
+    // A new leader may acknowledge these while the old one has not responded.
     for (request, offset) in [(3, 3), (4, 4), (5, 5)] {
         assert_eq!(sent(&bench.answer(request, 0, offset)), []);
     }
@@ -202,7 +202,7 @@ fn retries_keep_the_order_and_the_sequence() {
     let not_leader = ResponseError::NotLeaderOrFollower.code();
     let outputs = bench.answer(1, not_leader, -1);
     assert_eq!(outputs, [Output::NeedMetadata("t".into())]);
-    // what came later is out of order then, and waits for its turn
+    // The later batches are then out of order, and wait to be retried in sequence.
     let out_of_order = ResponseError::OutOfOrderSequenceNumber.code();
     assert_eq!(bench.answer(2, out_of_order, -1), []);
     assert_eq!(bench.answer(3, out_of_order, -1), []);
@@ -224,7 +224,7 @@ fn one_that_is_sent_again_waits_for_its_elders() {
     assert_eq!(results(&bench.answer(3, 45, -1)), []);
     let outputs = bench.answer(4, 0, 1);
     assert_eq!((results(&outputs), sent(&outputs)), (vec![(0, 1)], vec![(5, 1, 2)]));
-    // it had been written when the connection broke
+    // The batch had been written before the connection broke.
     let duplicate = ResponseError::DuplicateSequenceNumber.code();
     assert_eq!(results(&bench.answer(5, duplicate, -1)), [(1, -1)]);
     assert_eq!(sent(&bench.after(100)), [(6, 1, 3)]);
@@ -255,7 +255,7 @@ fn a_batch_that_is_too_large_is_halved_and_its_sequences_with_it() {
     let outputs = bench.answer(1, 0, 0);
     assert_eq!((results(&outputs), sent(&outputs)), (vec![(0, 0), (1, 1)], vec![(2, 3, 2)]));
     assert_eq!(sent(&bench.answer(2, too_large, -1)), [(3, 1, 2)]);
-    // one record cannot be halved
+    // A single record cannot be split.
     let outputs = bench.answer(3, too_large, -1);
     assert_eq!((results(&outputs), sent(&outputs)), (vec![(2, -2)], vec![(4, 2, 3)]));
     assert_eq!(results(&bench.answer(4, 0, 2)), [(3, 2), (4, 3)]);

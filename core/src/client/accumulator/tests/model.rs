@@ -1,5 +1,5 @@
-//! Any order of records, answers, errors and broken connections: each record is written once and in
-//! order, and has one result.
+//! Model test: under any interleaving of records, responses, errors and disconnects, each record is
+//! written once, in order, and gets one result.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -12,8 +12,8 @@ use crate::record::RecordIter;
 
 const PARTITIONS: i32 = 3;
 
-/// What a leader remembers of an idempotent producer: its epoch, and the batches it wrote last,
-/// each as base sequence, last sequence and offset.
+/// A leader's state for an idempotent producer: its epoch, and its latest batches as base sequence,
+/// last sequence and offset.
 #[derive(Default)]
 struct Memory {
     epoch: i16,
@@ -22,7 +22,7 @@ struct Memory {
 }
 
 impl Memory {
-    /// Writes a batch as a leader does; the error code and the offset.
+    /// Appends a batch as a leader does. Returns the error code and the offset.
     fn write(&mut self, bytes: &Bytes, largest: i32) -> (i16, i64) {
         let batch = BatchIter::new(bytes).next().unwrap().unwrap();
         let header = batch.header;
@@ -101,7 +101,7 @@ impl World {
             match output {
                 Output::Send { id, batches, .. } => self.connection.push_back((id, batches)),
                 Output::Done { waiter, result } => {
-                    let result = result.expect("nothing is given up");
+                    let result = result.expect("no record fails");
                     let known = (result.partition, result.offset.0);
                     assert!(self.results.insert(waiter, known).is_none(), "two results");
                 }
@@ -149,7 +149,7 @@ impl World {
         self.run(out);
     }
 
-    /// Some of what was sent is written, and no answer arrives.
+    /// Breaks the connection: some in-flight requests are written, and none gets a response.
     fn disconnect(&mut self) {
         let written = self.random.below(self.connection.len() as u64 + 1);
         let requests = std::mem::take(&mut self.connection);
@@ -197,10 +197,10 @@ fn each_once_and_in_order(seed: u64) -> Result<(), TestCaseError> {
     prop_assert!(world.machine.is_idle());
     prop_assert_eq!(world.results.len(), count as usize);
     let written: usize = world.partitions.values().map(|memory| memory.log.len()).sum();
-    prop_assert_eq!(written, count as usize, "each once");
+    prop_assert_eq!(written, count as usize, "each record is written once");
     for memory in world.partitions.values() {
         prop_assert!(memory.log.is_sorted(), "{:?}", memory.log);
-        prop_assert_eq!(memory.epoch, 0, "an order that is kept needs no other epoch");
+        prop_assert_eq!(memory.epoch, 0, "no epoch bump is needed while the order is kept");
     }
     for (value, (partition, offset)) in &world.results {
         let log = &world.partitions[partition].log;
@@ -209,8 +209,8 @@ fn each_once_and_in_order(seed: u64) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// A batch was written, its answer lost, and its second attempt refused while later ones were
-/// written: the leader must not be made to forget it.
+/// A batch is written, its response is lost, and its retry is rejected. Later batches must not push
+/// it out of the leader's deduplication window.
 #[test]
 fn nothing_new_goes_behind_a_batch_that_is_sent_again() {
     each_once_and_in_order(17_644_865_285_686_606_902).unwrap();

@@ -1,4 +1,4 @@
-//! Positions, answers and jumps; and whatever happens, each record once and in order.
+//! Tests of positions, responses and seeks, and of in-order delivery without duplicates.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use kafka_protocol::error::ResponseError;
@@ -34,7 +34,7 @@ fn name() -> StrBytes {
     StrBytes::from_static_str("t")
 }
 
-/// Who leads each partition, and in which epoch.
+/// Metadata with the given leader and epoch for each partition.
 fn metadata(leaders: &[(i32, i32)]) -> Metadata {
     let partitions = leaders.iter().zip(0..).map(|((leader, epoch), index)| {
         MetadataResponsePartition::default()
@@ -61,7 +61,7 @@ fn records(base: i64, count: i64) -> bytes::Bytes {
     records_of(LeaderEpoch(1), base, count)
 }
 
-/// [`records`] that a leader of this epoch wrote.
+/// Like [`records`], written in the given leader epoch.
 fn records_of(epoch: LeaderEpoch, base: i64, count: i64) -> bytes::Bytes {
     let mut builder = BatchBuilder::new();
     for offset in base..base + count {
@@ -116,7 +116,7 @@ fn poll(fetcher: &mut Fetcher, at: u32, metadata: &Metadata) -> Outputs {
     out
 }
 
-/// The only fetch of `out`: its id and what it says.
+/// The only fetch in `out`: its id, and its partitions with their offsets.
 #[track_caller]
 fn the_fetch(out: &Outputs) -> (u64, Vec<(i32, i64)>) {
     let mut fetches = out.iter().filter_map(|output| match output {
@@ -139,7 +139,7 @@ fn taken(fetcher: &mut Fetcher, limit: usize) -> Vec<i64> {
     fetcher.take(limit).unwrap().iter().map(|record| record.offset.0).collect()
 }
 
-/// A fetcher that reads partition 0 from offset 5, with its first fetch under way.
+/// A fetcher at offset 5 of partition 0, with its first fetch in flight.
 fn reading(reset: ResetPolicy, leaders: &Metadata) -> (Fetcher, u64) {
     let mut fetcher = fetcher(reset);
     fetcher.assign(&set(&[0]), false);
@@ -162,14 +162,14 @@ fn a_partition_begins_where_the_policy_says() {
         fetcher.assign(&set(&[0]), false);
         let (id, asked) = the_lookup(&poll(&mut fetcher, 1_000, &leaders));
         assert_eq!(asked, timestamp);
-        assert_eq!(poll(&mut fetcher, 1_001, &leaders), [], "one question is enough");
+        assert_eq!(poll(&mut fetcher, 1_001, &leaders), [], "only one lookup is in flight");
         assert_eq!(fetcher.position(&tp(0)), None);
         let mut out = Outputs::new();
         fetcher.on_offsets(Tick::at(1_002), id, &offset(0, 0, 7), &mut out);
         assert_eq!(fetcher.position(&tp(0)).map(|p| p.offset), Some(Offset(7)));
         assert_eq!(the_fetch(&poll(&mut fetcher, 1_003, &leaders)).1, [(0, 7)]);
     }
-    // nothing is so young: from the end
+    // No record is that recent, so start at the end.
     let mut fetcher = fetcher(ResetPolicy::ByDuration(1));
     fetcher.assign(&set(&[0]), false);
     let (id, _) = the_lookup(&poll(&mut fetcher, 1_000, &leaders));
@@ -202,7 +202,7 @@ fn what_a_group_committed_comes_first() {
     let out = poll(&mut fetcher, 1, &leaders);
     assert!(matches!(&out[0], Output::ListOffsets { asks, .. } if asks[0].partition == tp(0)));
     assert_eq!(the_fetch(&out).1, [(1, 9)]);
-    assert_eq!(fetcher.done(), committed, "what is committed may be committed again");
+    assert_eq!(fetcher.done(), committed, "committed offsets count as processed");
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn records_come_in_order_and_more_are_asked_for_meanwhile() {
     assert_eq!(the_fetch(&poll(&mut fetcher, 1, &leaders)).1, [(0, 8)]);
     assert_eq!(taken(&mut fetcher, 2), [5, 6]);
     assert_eq!(fetcher.position(&tp(0)).map(|p| p.offset), Some(Offset(7)));
-    assert_eq!(fetcher.done()[&tp(0)].offset, Offset(5), "what was given may be under way");
+    assert_eq!(fetcher.done()[&tp(0)].offset, Offset(5), "returned records may be unprocessed");
     fetcher.on_asked();
     assert_eq!(fetcher.done()[&tp(0)], Position { offset: Offset(7), epoch: LeaderEpoch(1) });
     assert!(!fetcher.has_room());
@@ -238,10 +238,10 @@ fn a_partition_that_is_full_is_waited_for() {
     let answer = fetched(1, vec![data(0, 0, Some(records(0, 3))), data(1, 0, None)]);
     fetcher.on_fetched(Tick::at(0), *id, &answer, &mut Outputs::new());
     fetcher.on_fetched(Tick::at(0), *other, &fetched(1, vec![data(2, 0, None)]), &mut vec![]);
-    // broker 1 is not asked for partition 1 alone: its long poll would hold up partition 0
+    // Partition 1 is not fetched alone from broker 1: its long poll would delay partition 0.
     let out = poll(&mut fetcher, 0, &leaders);
     assert!(matches!(&out[..], [Output::Fetch { node: BrokerId(2), .. }]), "{out:?}");
-    // a partition that is held back holds up nobody
+    // A paused partition does not block the others.
     assert!(fetcher.pause(&tp(0), true));
     assert!(taken(&mut fetcher, 9).is_empty());
     assert!(matches!(&poll(&mut fetcher, 0, &leaders)[..], [Output::Fetch { .. }]));
@@ -300,7 +300,7 @@ fn a_new_leader_is_asked_whether_the_log_is_the_same() {
         fetcher.on_epoch_ends(Tick::at(102), *id, &epoch_end(0, epoch, end), &mut Outputs::new());
         assert_eq!(the_fetch(&poll(&mut fetcher, 102, &new)).1, [(0, goes_on_at)]);
     }
-    // without a policy, the application decides
+    // Without a reset policy, the application gets the error.
     let (mut fetcher, _) = reading(ResetPolicy::None, &old);
     let out = poll(&mut fetcher, 1, &new);
     let [Output::EpochEnds { id, .. }] = &out[..] else { panic!("{out:?}") };
@@ -323,13 +323,13 @@ fn broken_records_are_told_until_the_application_seeks_past_them() {
     let (broken, good) = (Some(bytes.into()), Some(records(0, 2)));
     let answer = fetched(3, vec![data(0, 0, broken), data(1, 0, good)]);
     fetcher.on_fetched(Tick::at(0), id, &answer, &mut Outputs::new());
-    // what can be read comes first, of both
+    // The readable records of both partitions come first.
     assert_eq!(taken(&mut fetcher, 9), [0, 0, 1]);
     for _ in 0..2 {
         let error = fetcher.take(9).unwrap_err();
         assert!(matches!(error, FetchError::Broken { offset: Offset(1), .. }), "{error}");
     }
-    // the other partition is still read
+    // The other partition is still fetched.
     assert_eq!(the_fetch(&poll(&mut fetcher, 0, &leaders)).1, [(1, 2)]);
     assert!(fetcher.seek(&tp(0), Position::at(Offset(2))));
     assert!(taken(&mut fetcher, 9).is_empty());
@@ -344,7 +344,7 @@ fn a_broker_that_is_gone_is_asked_again_a_little_later() {
     assert_eq!(out, [Output::NeedMetadata("t".into())]);
     assert_eq!(poll(&mut fetcher, 109, &leaders), []);
     assert_eq!(the_fetch(&poll(&mut fetcher, 110, &leaders)).1, [(0, 5)]);
-    // and one whose leader nobody knows is looked for
+    // A partition without a known leader triggers a metadata refresh.
     let nobody = metadata(&[(-1, 1)]);
     let mut lost = self::fetcher(ResetPolicy::Latest);
     lost.assign(&set(&[0]), false);

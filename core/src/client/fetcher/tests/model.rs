@@ -1,16 +1,16 @@
-//! Any order of answers, losses, pauses and changes of leaders: what the application gets is the
-//! log from its position on, without holes or repeats.
+//! Model test: under any interleaving of responses, losses, pauses and leader changes, the
+//! application gets the log from its position on, without gaps or duplicates.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Records of each partition.
+/// The number of records in each partition.
 const LENGTH: i64 = 60;
 const PARTITIONS: i32 = 3;
-/// Records that each leader wrote before the next one came.
+/// The number of records written in each leader epoch.
 const OF_ONE_EPOCH: i64 = 20;
-/// The leader that wrote the last ones.
+/// The leader epoch of the last records.
 const LAST_EPOCH: i32 = 3;
 
 /// The epoch of a record.
@@ -47,7 +47,7 @@ struct World {
     leaders: Vec<(i32, i32)>,
     wanted: Vec<i64>,
     under_way: Vec<Output>,
-    /// What each broker's session is about.
+    /// The fetch session state: the offset for each broker and partition.
     sessions: BTreeMap<(i32, i32), i64>,
     now: u32,
 }
@@ -78,7 +78,7 @@ impl World {
         self.under_way.extend(out.into_iter().filter(|o| !matches!(o, Output::NeedMetadata(_))));
     }
 
-    /// A broker keeps what a session said, as the real ones do.
+    /// Serves a fetch, keeping session state as a real broker does.
     fn fetch(&mut self, node: i32, request: &FetchRequest, count: i64) -> FetchResponse {
         if request.session_epoch == 0 {
             self.sessions.retain(|(of, _), _| *of != node);
@@ -95,7 +95,7 @@ impl World {
             if leader != node {
                 return data(*index, ResponseError::NotLeaderOrFollower.code(), None);
             }
-            // whole batches of five records
+            // Whole batches of five records.
             let base = from - from % 5;
             let batches = (base..(base + count * 5).min(LENGTH)).step_by(5);
             let bytes =
@@ -126,7 +126,7 @@ impl World {
                 let end = i64::from(epoch) * OF_ONE_EPOCH;
                 self.fetcher.on_epoch_ends(now, id, &epoch_end(index, epoch, end), &mut out);
             }
-            Output::Committed { .. } | Output::NeedMetadata(_) => unreachable!("not asked for"),
+            Output::Committed { .. } | Output::NeedMetadata(_) => unreachable!("never in flight"),
         }
     }
 
@@ -145,7 +145,7 @@ impl World {
     }
 
     fn take(&mut self, limit: usize) {
-        for record in self.fetcher.take(limit).expect("nothing is broken") {
+        for record in self.fetcher.take(limit).expect("no record is corrupt") {
             let wanted = &mut self.wanted[record.partition as usize];
             assert_eq!(record.offset.0, *wanted, "partition {}", record.partition);
             assert!(!self.fetcher.paused().any(|paused| paused.partition == record.partition));
@@ -184,7 +184,7 @@ proptest! {
         for index in 0..PARTITIONS {
             world.step(Step::Pause(index, false));
         }
-        // and in the end, everything is read
+        // In the end, all records are consumed.
         for _ in 0..500 {
             world.poll();
             while !world.under_way.is_empty() {
