@@ -186,7 +186,7 @@ impl Asker {
         let done = to.iter().filter(|(topic, index, _)| is_done(topic, *index));
         if let Some(offsets) = named(done.map(|(topic, index, offset)| At(topic, *index, *offset)))
         {
-            tracing::info!(%group, offsets, client, %address, "group offsets set");
+            tracing::info!(%group, offsets, client, %address, "offsets of a group set");
         }
     }
 
@@ -198,7 +198,7 @@ impl Asker {
             parts.map(|it| format!("{}-{}", topic.name.as_str(), it.partition_index))
         });
         if let Some(of) = named(parts) {
-            tracing::info!(%group, of, client, %address, "group offsets deleted");
+            tracing::info!(%group, of, client, %address, "offsets of a group deleted");
         }
     }
 

@@ -102,7 +102,7 @@ pub(super) async fn bind_controllers(settings: &Settings) -> Result<Option<Bound
     match open(std::slice::from_ref(listener), settings).await {
         Ok(bound) => Ok(Some(reachable(bound, quorum))),
         Err(error) if quorum.voters.len().max(quorum.bootstrap.len()) < 2 => {
-            tracing::warn!(%error, "cannot bind the controller listener: no other node can join this one");
+            tracing::warn!(%error, "controller listener not bound: no other node can join");
             Ok(None)
         }
         Err(error) => Err(error),

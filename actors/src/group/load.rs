@@ -79,7 +79,7 @@ impl GroupCoordinatorActor {
         self.loading.skipped += 1;
         if self.loading.skipped <= NAMED {
             let partition = self.partition;
-            tracing::warn!(partition, %offset, %why, "skipping unreadable record in the offsets topic");
+            tracing::warn!(partition, %offset, %why, "skipping unreadable offsets topic record");
         }
     }
 

@@ -60,13 +60,9 @@ impl OffsetsLog for OffsetsPartition {
     fn trim(&self, before: Offset) {
         let partition = self.partition.clone();
         let reply = ReplyPort::new(move |done: Result<Offset, Refusal>| match done {
-            Ok(start) => {
-                tracing::debug!(%partition, %start, "advanced the start offset of the offsets log")
-            }
+            Ok(start) => tracing::debug!(%partition, %start, "trimmed the offsets log"),
             // The log keeps its size until the next rewrite.
-            Err(refusal) => {
-                tracing::warn!(%partition, %refusal, "cannot advance the start offset of the offsets log")
-            }
+            Err(refusal) => tracing::warn!(%partition, %refusal, "cannot trim the offsets log"),
         });
         self.partitions.send(&self.partition, TrimLog { before, reply });
     }

@@ -42,7 +42,7 @@ impl PartitionActor {
                 WakeReason::Expired => {}
                 WakeReason::Crowded => {
                     let spec = self.cell.spec.load();
-                    tracing::debug!(partition = %spec.partition, "too many long polls on this partition");
+                    tracing::debug!(partition = %spec.partition, "too many long polls");
                 }
             },
         }

@@ -276,7 +276,7 @@ fn give_up<A: Actor<Context = Context<A>>>(
         }
         LastResort::Offline(offline) => {
             watch.kind.given_up();
-            tracing::error!(actor = name, %reason, "actor failed permanently, its component is offline");
+            tracing::error!(actor = name, %reason, "actor failed permanently and is offline");
             offline(reason);
         }
         LastResort::EndBroker => {

@@ -161,7 +161,7 @@ impl Slot {
                     rolled = done.rolled;
                     if let Some(damage) = done.damage {
                         let partition = self.log.log().partition();
-                        tracing::warn!(%partition, %damage, "received corrupt records from the leader");
+                        tracing::warn!(%partition, %damage, "corrupt records from the leader");
                     }
                 })
             }
@@ -175,13 +175,13 @@ impl Slot {
                         %partition, end, to,
                         "truncating committed records: the leader lacks them, data is lost"
                     ),
-                    false => tracing::info!(%partition, end, to, "truncating: log diverges from the leader"),
+                    false => tracing::info!(%partition, end, to, "truncating diverged log"),
                 }
                 self.log.truncate_in(dir, now, common).map(drop)
             }
             Step::Restart(at) => {
                 let partition = self.log.log().partition();
-                tracing::info!(%partition, at = at.0, "truncating the whole log: the leader has no records before this offset");
+                tracing::info!(%partition, at = at.0, "truncating fully: behind leader's start");
                 self.log.restart_at(dir, now, *at)
             }
         });

@@ -198,7 +198,7 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
         // loss.
         let kept = log_dir.set_aside(&spec.partition, new_id())?;
         let (partition, kept) = (&spec.partition, kept.display());
-        tracing::warn!(%partition, topic_id = %other, %kept, "quarantined a log that has another topic id");
+        tracing::warn!(%partition, topic_id = %other, %kept, "quarantined another topic's log");
         there = false;
     }
     let mut state = log_dir.state_of(&spec.partition);
