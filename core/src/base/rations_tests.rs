@@ -129,7 +129,7 @@ proptest! {
             }
             for id in given.drain(..) {
                 let at = waiting.iter().position(|(waits, _)| *waits == id);
-                let (_, bytes) = waiting.remove(at.expect("only waiting requests are granted, once"));
+                let (_, bytes) = waiting.remove(at.expect("requested, and granted once"));
                 let large = |bytes: u64| bytes > size / LARGE;
                 let passed = |(other, others): &(PieceId, u64)| {
                     *other < id && large(*others) == large(bytes)
@@ -139,7 +139,7 @@ proptest! {
             }
             prop_assert!(rations.given <= size);
             prop_assert_eq!(rations.waiting(), waiting.len());
-            prop_assert!(waiting.is_empty() || !held.is_empty(), "requests wait but no grant is held");
+            prop_assert!(waiting.is_empty() || !held.is_empty(), "waiters but no grant");
         }
         while let Some(id) = held.pop() {
             rations.on_return(id, &mut given);

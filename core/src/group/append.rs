@@ -295,7 +295,7 @@ impl GroupCoordinator {
         let done = self.appends.in_flight.take().expect("a completed append was in flight");
         self.rewrite_appended(&result, out);
         if let Err(failure) = result {
-            tracing::warn!(error = %failure, operations = done.len(), "failed to write group records");
+            tracing::warn!(error = %failure, operations = done.len(), "group write failed");
         }
         self.settle(now, done, result.map(|_| ()), out);
         self.maybe_rewrite(out);

@@ -83,7 +83,7 @@ impl GroupCoordinator {
     ) {
         let Some(group) = self.groups.get_mut(id) else { return };
         if group.pending_join.remove(member).is_some() {
-            tracing::debug!(group = %id, member = %member, "pending member did not rejoin with its id");
+            tracing::debug!(group = %id, member = %member, "pending member did not rejoin");
             if group.is(GroupState::PreparingRebalance) && group.has_all_joined() {
                 self.complete_join(now, id, out);
             }

@@ -38,7 +38,7 @@ impl MemberMemory {
         let minute = now.monotonic_ms / 60_000 + 1;
         if self.said.swap(minute, Ordering::Relaxed) != minute {
             let held = self.held.load(Ordering::Relaxed);
-            tracing::warn!(group = %group, size, held, "rejecting group member: member memory limit exceeded");
+            tracing::warn!(group = %group, size, held, "group member memory limit exceeded");
         }
     }
 
