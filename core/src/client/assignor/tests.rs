@@ -210,7 +210,7 @@ proptest! {
         let third = Assignor::Sticky.assign(&group.partitions, &group.members);
         check_even(&group, &third);
         let total: usize = third.values().map(Vec::len).sum();
-        prop_assert_eq!(kept(&group, &third), total - third["new"].len(), "only the new member gains partitions");
+        prop_assert_eq!(kept(&group, &third), total - third["new"].len(), "only the new one gains");
     }
 
     #[test]
