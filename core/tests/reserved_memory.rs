@@ -1,6 +1,6 @@
-//! However a frame is damaged, decoding it reserves memory in proportion to the frame, plus a
-//! fixed sum: an announced count alone reserves nothing.
-#![expect(unsafe_code, reason = "a counting allocator has to be one")]
+//! Tests that decoding any corrupt frame allocates memory proportional to the frame plus a
+//! constant: a declared element count alone allocates nothing.
+#![expect(unsafe_code, reason = "a counting allocator needs unsafe")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -38,7 +38,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// The most bytes held at once while `work` runs.
+/// The peak number of bytes allocated while `work` runs.
 fn peak(work: impl FnOnce()) -> usize {
     let before = HELD.get();
     PEAK.set(before);
@@ -46,8 +46,8 @@ fn peak(work: impl FnOnce()) -> usize {
     PEAK.get() - before
 }
 
-/// Three nested arrays of the largest believed count, each element of at most 256 bytes, would
-/// take 192 MiB; no message has such elements on every level.
+/// Three nested arrays at the largest trusted count, with elements of at most 256 bytes, would take
+/// 192 MiB; no message has such elements on every level.
 const FIXED: usize = 64 << 20;
 
 fn check<T: Message + Decodable + HeaderVersion + 'static>(
@@ -95,7 +95,7 @@ fn check_all(frame: &Bytes) -> Result<(), TestCaseError> {
     check::<DescribeTopicPartitionsRequest>(frame)
 }
 
-/// Bytes in which counts are likely: zeros, small numbers, and the largest ones.
+/// Generates bytes that are likely to parse as counts: zeros, small numbers and maximum values.
 fn suspicious() -> impl Strategy<Value = Bytes> {
     let piece = prop_oneof![
         4 => Just(vec![0]),

@@ -1,27 +1,27 @@
-//! The topic-level settings a log obeys, by Kafka's names.
+//! The topic-level settings that apply to a log, under Kafka's names.
 
 /// Settings of one log; each field is the topic configuration of that name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// `segment.bytes`: the size at which a new segment is started.
+    /// `segment.bytes`: the size at which a new segment is rolled.
     pub segment_bytes: u32,
-    /// `segment.ms`: the age at which a new segment is started; negative means never.
+    /// `segment.ms`: the age at which a new segment is rolled; negative means never.
     pub segment_ms: i64,
-    /// `segment.jitter.ms`: the most that is taken off `segment.ms`, at random per segment.
+    /// `segment.jitter.ms`: the maximum per-segment jitter subtracted from `segment.ms`.
     pub segment_jitter_ms: i64,
-    /// `segment.index.bytes`: the size at which an index is full and a new segment is started.
+    /// `segment.index.bytes`: the index size at which a new segment is rolled.
     pub segment_index_bytes: u32,
-    /// `index.interval.bytes`: an index entry is added about every so many bytes.
+    /// `index.interval.bytes`: the approximate number of log bytes between index entries.
     pub index_interval_bytes: u32,
-    /// `retention.ms`: how long records are kept; -1 means for ever.
+    /// `retention.ms`: how long records are retained; -1 means no limit.
     pub retention_ms: i64,
-    /// `retention.bytes`: how much is kept; -1 means everything.
+    /// `retention.bytes`: how many bytes are retained; -1 means no limit.
     pub retention_bytes: i64,
     /// `file.delete.delay.ms`: how long a deleted segment's files remain.
     pub file_delete_delay_ms: u64,
-    /// `flush.messages`: records after which a sync is due.
+    /// `flush.messages`: the number of records after which a flush is due.
     pub flush_messages: u64,
-    /// `flush.ms`: milliseconds after which a sync is due.
+    /// `flush.ms`: the milliseconds after which a flush is due.
     pub flush_ms: u64,
     /// Whether `cleanup.policy` includes `delete`.
     pub delete: bool,

@@ -1,8 +1,8 @@
-//! Memory for old records that are read past the page cache.
+//! A buffer pool for reading old records with direct I/O, bypassing the page cache.
 //!
-//! What is read through the page cache takes fresh memory for every byte and pushes out what others
-//! use. On a machine that lends its free memory out, fresh memory is what stalls all of its cores.
-//! These buffers are used again and again instead.
+//! Reading through the page cache allocates fresh pages for every byte and evicts pages that others
+//! use. On a VM that returns free memory to its host, faulting in fresh pages stalls all cores.
+//! These buffers are reused instead.
 
 use std::fmt;
 use std::io;
@@ -15,36 +15,37 @@ use parking_lot::Mutex;
 
 use super::DiskFile;
 
-/// What positions, lengths and addresses of a direct read are multiples of.
+/// The alignment of the position, length and address of a direct read.
 const BLOCK: u64 = 4096;
-/// Buffers in this process, lent or kept. When they are used up reads go through the page cache.
+/// The limit on all buffers of the process, in use or idle. Beyond it, reads go through the page
+/// cache.
 const MOST_BYTES: usize = 64 << 20;
-/// Of buffers that nobody uses, these are kept.
+/// The limit on idle buffers kept for reuse.
 const KEPT_BYTES: usize = 16 << 20;
-/// A longer read goes through the page cache: one of a consumer whose `max.partition.fetch.bytes`
-/// is larger, or of batches as large.
+/// The largest direct read. Longer reads (a larger `max.partition.fetch.bytes`, or very large
+/// batches) go through the page cache.
 const LARGEST: usize = 8 << 20;
-/// Buffers are multiples of this, so that one fits the next read as well.
+/// Buffer sizes are rounded up to a multiple of this, so that a buffer also fits the next read.
 const STEP: usize = 256 << 10;
 
 static POOL: Mutex<Pool> = Mutex::new(Pool { free: Vec::new(), bytes: 0 });
 
 struct Pool {
     free: Vec<MmapMut>,
-    /// All buffers, lent or free.
+    /// The total size of all buffers, in use or free.
     bytes: usize,
 }
 
 impl Pool {
-    /// The shortest free buffer of at least `len` bytes.
+    /// Takes the smallest free buffer of at least `len` bytes.
     fn fitting(&mut self, len: usize) -> Option<MmapMut> {
         let free = self.free.iter().enumerate().filter(|(_, map)| map.len() >= len);
         let (at, _) = free.min_by_key(|(_, map)| map.len())?;
         Some(self.free.swap_remove(at))
     }
 
-    /// Counts a new buffer of `len` bytes in, for which free ones that are too short may have to
-    /// go. False if too many are lent.
+    /// Accounts for a new buffer of `len` bytes, evicting free buffers that are too small if
+    /// necessary. Returns false if too many buffers are in use.
     fn reserve(&mut self, len: usize, gone: &mut Vec<MmapMut>) -> bool {
         while self.bytes + len > MOST_BYTES {
             let Some(map) = self.free.pop() else { return false };
@@ -55,7 +56,7 @@ impl Pool {
         true
     }
 
-    /// Keeps a buffer, or returns it if enough are kept.
+    /// Keeps a buffer for reuse, or returns it to be unmapped if enough are idle.
     fn take_back(&mut self, map: MmapMut) -> Option<MmapMut> {
         let kept: usize = self.free.iter().map(|map| map.len()).sum();
         if kept + map.len() <= KEPT_BYTES {
@@ -67,8 +68,8 @@ impl Pool {
     }
 }
 
-/// A buffer of at least `len` bytes, unless too many are out. Memory is mapped and unmapped outside
-/// the lock, which the threads of the cores take as well.
+/// Returns a buffer of at least `len` bytes, unless too many are in use. Memory is mapped and
+/// unmapped outside the lock, because the per-core threads take that lock too.
 fn lend(pool: &Mutex<Pool>, len: usize) -> Option<MmapMut> {
     let size = len.next_multiple_of(STEP);
     let mut gone = Vec::new();
@@ -89,7 +90,7 @@ fn lend(pool: &Mutex<Pool>, len: usize) -> Option<MmapMut> {
     map.ok()
 }
 
-/// A buffer that goes back to the pool when its last reader is done.
+/// A buffer that returns to the pool when its last reader drops it.
 struct Lent {
     map: Option<MmapMut>,
     filled: usize,
@@ -110,7 +111,7 @@ impl Drop for Lent {
     }
 }
 
-/// A file of which a range is in this process's memory.
+/// A file with one byte range buffered in this process's memory.
 pub(super) struct HeldFile {
     file: Arc<dyn DiskFile>,
     from: u64,
@@ -118,8 +119,8 @@ pub(super) struct HeldFile {
 }
 
 impl HeldFile {
-    /// Reads the range past the page cache. `None` where that cannot be done: it is too long, too
-    /// much memory is lent, or the file system does not know how.
+    /// Reads the range with direct I/O. Returns `None` if the range is too long, the pool is
+    /// exhausted, or the file system does not support direct I/O.
     pub(super) fn read(file: &Arc<dyn DiskFile>, position: u64, end: u64) -> Option<Self> {
         let from = position - position % BLOCK;
         let wanted = usize::try_from(end.checked_sub(from)?).ok()?;
@@ -137,7 +138,7 @@ impl HeldFile {
         Some(Self { file: Arc::clone(file), from, bytes: Bytes::from_owner(lent) })
     }
 
-    /// What is held from `position` on; empty if that is not in the range.
+    /// The buffered bytes from `position` on; empty if `position` is outside the range.
     fn held_from(&self, position: u64) -> &[u8] {
         let at = position.checked_sub(self.from).and_then(|at| usize::try_from(at).ok());
         at.and_then(|at| self.bytes.get(at..)).unwrap_or_default()
@@ -146,7 +147,7 @@ impl HeldFile {
 
 impl fmt::Debug for HeldFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "HeldFile({} bytes at {} of {:?})", self.bytes.len(), self.from, self.file)
+        write!(f, "BufferedFile({} bytes at {} of {:?})", self.bytes.len(), self.from, self.file)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Ranges of a real file in memory of our own.
+//! Tests of direct reads from a real file into pooled buffers.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -14,11 +14,11 @@ fn file(dir: &Path, len: usize) -> (Arc<dyn DiskFile>, Vec<u8>) {
     (file, content)
 }
 
-/// None where the temporary directory's file system has no direct reads.
+/// Returns `None` if the temporary directory's file system does not support direct I/O.
 fn held(file: &Arc<dyn DiskFile>, position: u64, end: u64) -> Option<HeldFile> {
     let mut block = MmapMut::map_anon(4096).unwrap();
     file.read_direct(&mut block, 0).ok()?;
-    Some(HeldFile::read(file, position, end).expect("the file system can"))
+    Some(HeldFile::read(file, position, end).expect("direct I/O is supported"))
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn a_range_is_held_and_the_rest_is_the_files() {
         assert_eq!(held.held(position, range.len()).unwrap(), content[range.clone()]);
         assert!(held.held(position, range.len() + 1).is_none());
         assert!(position < 4096 || held.held(position - 4096, range.len()).is_none());
-        // reads that begin before it, and end behind it
+        // Reads that start before the buffered range or end after it.
         let from = range.start.saturating_sub(10_000);
         for from in [from, range.start, range.end - 1] {
             let mut buf = vec![0; content.len()];
@@ -50,7 +50,7 @@ fn what_is_too_long_or_not_there_is_not_held() {
     assert!(HeldFile::read(&file, 0, LARGEST as u64 + 1).is_none());
 }
 
-/// How many buffers are free, and the bytes of all.
+/// Returns the number of free buffers and the total size of all buffers.
 fn state(pool: &Mutex<Pool>) -> (usize, usize) {
     let pool = pool.lock();
     (pool.free.len(), pool.bytes)
@@ -68,14 +68,14 @@ fn the_pool_has_a_bound_and_uses_buffers_again() {
     let again = lend(&pool, large - STEP + 1).unwrap();
     assert_eq!(again.as_ptr(), address);
     out.push(again);
-    // only so many are kept
+    // The number of idle buffers is bounded.
     let gone = out.drain(..).filter_map(|map| pool.lock().take_back(map)).count();
     assert_eq!((gone, state(&pool)), (9, (3, 60 * STEP)));
-    // free ones that are too short give way
+    // Free buffers that are too small are evicted.
     pool.lock().bytes = MOST_BYTES;
     assert_eq!(lend(&pool, large + 1).unwrap().len(), large + STEP);
     assert_eq!(state(&pool), (1, MOST_BYTES - 19 * STEP));
-    // the shortest that fits
+    // The smallest buffer that fits is chosen.
     pool.lock().free.push(MmapMut::map_anon(2 * STEP).unwrap());
     assert_eq!(lend(&pool, STEP).unwrap().len(), 2 * STEP);
 }

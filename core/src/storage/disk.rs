@@ -1,8 +1,8 @@
-//! The seam between logs and the operating system.
+//! The file system abstraction between logs and the operating system.
 //!
-//! Two implementations: [`RealDisk`](super::RealDisk), with a variant that never syncs
+//! There are two implementations: [`RealDisk`](super::RealDisk), with a variant that never syncs
 //! ([`ScratchDisk`](super::ScratchDisk)), and [`CrashDisk`](super::crash::CrashDisk) for tests,
-//! which keeps written and synced bytes apart and can lose power at any call.
+//! which tracks written and synced bytes separately and can simulate a power loss at any call.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -17,49 +17,49 @@ use super::DiskSpace;
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// Must exist; only read.
+    /// Read-only; the file must exist.
     Read,
-    /// Must exist; read and written.
+    /// Read-write; the file must exist.
     Write,
-    /// Created if missing; read and written.
+    /// Read-write; the file is created if missing.
     Create,
-    /// Created if missing, emptied if not; read and written.
+    /// Read-write; the file is created if missing and truncated otherwise.
     Truncate,
 }
 
-/// One name in a directory.
+/// One directory entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
     /// The name, without its directory. Names that are not UTF-8 are not listed.
     pub name: String,
-    /// Whether it is a directory.
+    /// Whether the entry is a directory.
     pub is_dir: bool,
-    /// Size in bytes of a file.
+    /// The file size in bytes.
     pub len: u64,
 }
 
-/// What the file system knows of one file.
+/// The file system's metadata for one file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileStat {
     /// Size in bytes.
     pub len: u64,
     /// Last modification, in milliseconds since the Unix epoch.
     pub modified_ms: i64,
-    /// Whether it is a directory.
+    /// Whether the path is a directory.
     pub is_dir: bool,
 }
 
 /// A held lock file; dropping it releases the lock.
 pub trait DirLock: Send + Sync + fmt::Debug {
-    /// Makes everything durable that the file system of the lock file holds (`syncfs`): cheaper
-    /// than a sync for each of thousands of files. Fails if anything could not be written since
-    /// the lock was taken. Only where [`Disk::syncs_file_system`].
+    /// Syncs the whole file system that holds the lock file (`syncfs`), which is cheaper than an
+    /// fsync for each of thousands of files. Fails if any write-back has failed since the lock was
+    /// taken. Only available if [`Disk::syncs_file_system`].
     fn sync_file_system(&self) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }
 
-/// A file system, as far as logs need one. All calls block and may come from any thread.
+/// The file system operations that logs need. All calls block and may be made from any thread.
 pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// Creates `dir` and its missing parents.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
@@ -67,73 +67,73 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>>;
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
-    /// Renames a file or directory, replacing a file that is there.
+    /// Renames a file or directory, replacing an existing file.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a directory with all that is in it.
+    /// Removes a directory recursively.
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()>;
-    /// Makes the names in `dir` durable (`fsync` of a directory).
+    /// Makes the entries of `dir` durable (`fsync` of a directory).
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Size and time of a file or directory; `None` if there is none of that name.
+    /// Returns the size and modification time of a file or directory; `None` if it does not exist.
     fn stat(&self, path: &Path) -> io::Result<Option<FileStat>>;
-    /// Takes the lock file `path`; `None` if it is held, in this process or another.
+    /// Acquires the lock file `path`; `None` if this or another process holds it.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DirLock>>>;
 
-    /// Another one each time the machine is started; what was written but not synced before may be
-    /// lost after that. None where that is not known.
+    /// The kernel's boot id, or `None` if unknown. It changes with every reboot, after which
+    /// unsynced writes may have been lost.
     fn boot_id(&self) -> Option<String> {
         None
     }
 
-    /// The path without links; the path itself where there are none.
+    /// The canonical path, with symbolic links resolved.
     fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
         Ok(path.to_owned())
     }
 
-    /// Where the file system is mounted that `path` lies in, or would; `None` if that is not known.
+    /// The mount point of the file system that contains, or would contain, `path`; `None` if
+    /// unknown.
     fn mounted_at(&self, path: &Path) -> Option<PathBuf> {
         let _ = path;
         None
     }
 
-    /// Where the system is told to mount a file system that `path` would lie in, if that is not
-    /// mounted yet.
+    /// The mount point of a file system that is configured to contain `path` but is not mounted
+    /// yet.
     fn awaits_mount(&self, path: &Path) -> Option<PathBuf> {
         let _ = path;
         None
     }
 
-    /// Whether [`DirLock::sync_file_system`] works and tells of all that failed.
+    /// Whether [`DirLock::sync_file_system`] works and reports every failure.
     fn syncs_file_system(&self) -> bool {
         false
     }
 
-    /// How much room there is where `path` lies; `None` where that cannot be told, or does not
-    /// matter.
+    /// The free and total space of the file system of `path`; `None` if unknown or irrelevant.
     fn space(&self, path: &Path) -> Option<DiskSpace> {
         let _ = path;
         None
     }
 
-    /// How many bytes may be written and not yet be on the disks before the system makes whoever
-    /// writes wait.
+    /// How many dirty bytes the kernel allows before it throttles writers.
     fn dirty_allowance(&self) -> u64 {
         u64::MAX
     }
 
-    /// How often the calling thread has slept so far, if that is known. It sleeps when it waits for
-    /// a disk, but not when it waits for a processor.
+    /// The number of voluntary context switches of the calling thread, if known. Waiting for a disk
+    /// counts, waiting for a CPU does not.
     fn thread_sleeps(&self) -> Option<u64> {
         None
     }
 
-    /// Whether there is a file or directory of that name.
+    /// Whether a file or directory exists at `path`.
     fn exists(&self, path: &Path) -> io::Result<bool> {
         Ok(self.stat(path)?.is_some())
     }
 
-    /// The whole content of a small file; `None` if there is none, an error beyond `limit` bytes.
+    /// Reads a small file completely. Returns `None` if it does not exist, and an error if it
+    /// exceeds `limit` bytes.
     fn read_small(&self, path: &Path, limit: usize) -> io::Result<Option<Vec<u8>>> {
         let file = match self.open(path, OpenMode::Read) {
             Ok(file) => file,
@@ -142,7 +142,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
         };
         let len = usize::try_from(file.len()?).unwrap_or(usize::MAX);
         if len > limit {
-            let what = format!("{len} bytes are more than the {limit} expected");
+            let what = format!("file of {len} bytes exceeds the limit of {limit}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         let mut content = vec![0; len];
@@ -152,7 +152,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     }
 }
 
-/// An open file. Reads and writes name their position, so one handle serves many threads.
+/// An open file. Reads and writes are positional, so threads can share one handle.
 pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Reads until `buf` is full or the file ends; returns the bytes read.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
@@ -160,50 +160,50 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn write_at(&self, bufs: &[IoSlice<'_>], position: u64) -> io::Result<()>;
     /// The file's size.
     fn len(&self) -> io::Result<u64>;
-    /// Cuts or extends the file.
+    /// Truncates or extends the file.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Takes room on the disk for bytes behind the file's end, whose size stays (`fallocate`).
+    /// Preallocates disk space past the end of the file without changing its size (`fallocate`).
     fn reserve(&self, from: u64, len: u64) -> io::Result<()> {
         let _ = (from, len);
         Ok(())
     }
-    /// Has the disk take bytes that were written, and waits until it has; that makes them durable
-    /// only together with a sync.
+    /// Writes dirty pages of the range back to the disk and waits for completion. They are only
+    /// durable after a sync.
     fn write_back(&self, _from: u64, _len: u64) -> io::Result<()> {
         Ok(())
     }
     /// Makes content and size durable (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
-    /// The descriptor, for `sendfile`; `None` if the file is not the operating system's.
+    /// The file descriptor, for `sendfile`; `None` for a simulated file.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
 
-    /// Whether the byte at `position` can be had without waiting for a device. True where that
-    /// cannot be told.
+    /// Whether the byte at `position` is in the page cache, so that reading it will not block. True
+    /// if unknown.
     fn is_resident(&self, _position: u64) -> bool {
         true
     }
 
-    /// What is read of this file is all that is wanted: the system need not read on behind it.
+    /// Advises the kernel to disable read-ahead for this file.
     fn no_read_ahead(&self) {}
 
-    /// Reads past the system's cache until `buf` is full or the file ends; returns the bytes read.
-    /// Address and length of `buf` and the position are multiples of 4,096.
+    /// Reads with direct I/O until `buf` is full or the file ends; returns the bytes read. The
+    /// address and length of `buf` and the position must be multiples of 4,096.
     ///
     /// # Errors
-    /// When the file cannot be read, or not in this way.
+    /// Fails if the file cannot be read or does not support direct I/O.
     fn read_direct(&self, _buf: &mut [u8], _position: u64) -> io::Result<usize> {
         Err(io::Error::from(io::ErrorKind::Unsupported))
     }
 
-    /// These bytes, if they are in this process's memory.
+    /// Returns the given range if it is buffered in this process's memory.
     fn held(&self, _position: u64, _len: usize) -> Option<Bytes> {
         None
     }
 
-    /// Begins to bring bytes that will be wanted soon into memory, and does not wait for them.
+    /// Starts prefetching a range into the page cache without waiting for it.
     fn will_need(&self, _position: u64, _len: u64) {}
 
-    /// Whether the file has no bytes.
+    /// Whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }

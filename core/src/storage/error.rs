@@ -1,4 +1,4 @@
-//! What can go wrong between a log and its disk.
+//! Storage errors.
 
 use std::fmt;
 use std::io;
@@ -8,121 +8,122 @@ use std::sync::Arc;
 use super::{DiskSpace, MetadataFault, StartRefusal, Trouble};
 use crate::base::Offset;
 
-/// Why a log, an index or a log directory could not do what was asked.
+/// Why an operation on a log, an index or a log directory failed.
 #[derive(Debug)]
 pub enum StorageError {
-    /// The operating system refused. What that says about the disk is [`StorageError::trouble`].
+    /// An I/O error. [`StorageError::trouble`] classifies what it means for the disk.
     Io {
-        /// What was being done, as a verb: `write`, `open` …
+        /// The failed operation, as a verb: `write`, `open` …
         action: &'static str,
-        /// To which file or directory.
+        /// The affected file or directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// An earlier write or sync failed in this log directory; it refuses writes until re-opened.
+    /// An earlier write or sync failed in this log directory; it rejects writes until it is
+    /// reopened.
     Offline {
         /// The log directory.
         dir: PathBuf,
-        /// The failure that took it offline.
+        /// The failure that took the directory offline.
         reason: Arc<str>,
     },
-    /// The offset asked for is not in the log.
+    /// The requested offset is not in the log.
     OffsetOutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         requested: Offset,
-        /// Where the log starts.
+        /// The log start offset.
         start: Offset,
-        /// One past the last offset.
+        /// The log end offset.
         end: Offset,
     },
-    /// A batch does not continue the log.
+    /// A batch's offsets do not follow the log end offset.
     OutOfOrder {
-        /// The base offset that the log expected at least.
+        /// The lowest acceptable base offset.
         expected: Offset,
-        /// The base offset that came.
+        /// The batch's base offset.
         got: Offset,
     },
-    /// The sizes given for the batches do not add up to the bytes given.
+    /// The batch sizes do not add up to the length of the buffer.
     SizeMismatch {
         /// Sum of the batches' sizes.
         batches: u64,
-        /// Length of the bytes.
+        /// The length of the buffer.
         bytes: u64,
     },
-    /// A file holds something that cannot be there.
+    /// A file has invalid contents.
     Corrupt {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// Where in the file.
+        /// The byte position of the corruption.
         position: u64,
-        /// What is wrong.
+        /// The kind of corruption.
         problem: Problem,
     },
-    /// The records at an offset are damaged; those behind them can be read.
+    /// The records at an offset are corrupt; later records can still be read.
     Damaged {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// Where in the file the damage begins.
+        /// The byte position where the corruption starts.
         position: u64,
-        /// What is wrong.
+        /// The kind of corruption.
         problem: Problem,
         /// The first offset that cannot be read.
         from: Offset,
-        /// The first offset behind the damage.
+        /// The first offset after the corrupt range.
         next: Offset,
     },
-    /// Another process holds the directory.
+    /// Another process holds the directory's lock.
     Locked {
         /// The log directory.
         dir: PathBuf,
     },
-    /// A checkpoint or properties file could not be understood.
+    /// A checkpoint or properties file could not be parsed.
     Malformed {
-        /// The file.
+        /// The malformed file.
         path: PathBuf,
-        /// Line number, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What was expected there.
+        /// A description of what the line should contain.
         expected: &'static str,
     },
-    /// The directory belongs to someone else.
+    /// The directory belongs to another node or cluster.
     WrongOwner {
         /// The `meta.properties` file.
         path: PathBuf,
         /// The key that differs.
         key: &'static str,
-        /// What the file says.
+        /// The value in the file.
         found: String,
-        /// What this process is.
+        /// This broker's value.
         expected: String,
     },
-    /// The metadata log cannot be gone on with.
+    /// The metadata log is unusable.
     Metadata(MetadataFault),
-    /// Log directories and metadata disagree; nothing was changed.
+    /// The log directories and the metadata are inconsistent; nothing was changed.
     Refused(Box<StartRefusal>),
 }
 
-/// What is wrong with a stored batch or index entry.
+/// The kind of corruption in a stored batch or index entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
     /// The file ends inside a batch.
     Truncated,
-    /// A header that is not one of a batch in format 2.
+    /// The bytes are not a batch header of message format 2.
     Header,
-    /// A whole message of format 0 or 1, which brokers wrote before Kafka 0.11.
+    /// A valid message of format 0 or 1, which brokers wrote before Kafka 0.11.
     OldFormat,
     /// The checksum does not match.
     Checksum,
-    /// Offsets that go back.
+    /// The offsets are out of order.
     Offsets,
     /// An offset that does not fit in 32 bits relative to the segment's base offset.
     OffsetOverflow,
     /// Records that cannot be decompressed or decoded.
     Records,
-    /// Batches that should stand here are not there.
+    /// Expected batches are missing.
     Missing,
-    /// An index whose size is not a whole number of entries or whose entries go back.
+    /// An index whose size is not a whole number of entries, or whose entries are out of order.
     Index,
 }
 
@@ -135,7 +136,7 @@ impl fmt::Display for Problem {
                 "message format 0 or 1 is not supported: upgrade it with Kafka 3 first"
             }
             Self::Checksum => "checksum mismatch",
-            Self::Offsets => "offsets go back",
+            Self::Offsets => "offsets are out of order",
             Self::OffsetOverflow => "offset too far from the segment's base offset",
             Self::Records => "records cannot be decoded",
             Self::Missing => "batches are missing",
@@ -145,29 +146,29 @@ impl fmt::Display for Problem {
 }
 
 impl StorageError {
-    /// Wraps what the operating system said about `path`.
+    /// Wraps an I/O error on `path`.
     pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         Self::Io { action, path: path.to_owned(), source }
     }
 
-    /// No broker can start on `dir`, as its disk is full.
+    /// The error for a broker that cannot start on `dir` because the disk is full.
     #[must_use]
     pub fn no_start(dir: &Path, space: DiskSpace) -> Self {
         let why = format!(
-            "the disk is full, {space}. Make some room on it and start again; do not remove files \
-             in the directory"
+            "disk full, {space}. Free some space and start again; do not remove files in the \
+             directory"
         );
         Self::io("start on", dir, io::Error::new(io::ErrorKind::StorageFull, why))
     }
 
-    /// Whether the log directory itself is unusable after this error, as opposed to a request that
-    /// asked for something impossible, a shortage that passes, or a full disk.
+    /// Whether this error makes the log directory unusable, unlike an invalid request, a transient
+    /// resource shortage or a full disk.
     #[must_use]
     pub fn is_fatal_to_dir(&self) -> bool {
         matches!(self, Self::Offline { .. }) || self.trouble() == Some(Trouble::Damage)
     }
 
-    /// What the operating system's error says about the disk; `None` if this is none.
+    /// The class of the underlying I/O error; `None` if this is not an I/O error.
     #[must_use]
     pub fn trouble(&self) -> Option<Trouble> {
         match self {
@@ -176,18 +177,18 @@ impl StorageError {
         }
     }
 
-    /// Whether the same may succeed a little later, with nothing changed meanwhile.
+    /// Whether the error is transient, so that an identical retry may succeed later.
     #[must_use]
     pub fn may_pass(&self) -> bool {
         matches!(self.trouble(), Some(Trouble::Shortage | Trouble::Full))
     }
 
-    /// Passes over an error that may pass, for what can be done later as well.
+    /// Ignores a transient error, for work that can be retried later.
     pub(crate) fn unless_it_passes(self) -> Result<(), Self> {
         if self.may_pass() { Ok(()) } else { Err(self) }
     }
 
-    /// The same error for somebody else whom it concerns.
+    /// Copies the error, to report it to another affected caller.
     pub(crate) fn again(&self) -> Self {
         match self {
             Self::Io { action, path, source } => {
@@ -215,20 +216,20 @@ impl fmt::Display for StorageError {
                 write!(f, "log directory {} is offline: {reason}", dir.display())
             }
             Self::OffsetOutOfRange { requested, start, end } => {
-                write!(f, "offset {requested} is outside the log, which has {start} to {end}")
+                write!(f, "offset {requested} is out of range: the log spans {start} to {end}")
             }
             Self::OutOfOrder { expected, got } => {
                 write!(f, "batch with base offset {got} cannot follow offset {expected}")
             }
             Self::SizeMismatch { batches, bytes } => {
-                write!(f, "batches of {batches} bytes in all were given as {bytes} bytes")
+                write!(f, "batch sizes add up to {batches} bytes, but the buffer has {bytes} bytes")
             }
             Self::Corrupt { path, position, problem } => {
                 write!(f, "{} is corrupt at byte {position}: {problem}", path.display())
             }
             Self::Damaged { path, position, problem, from, next } => write!(
                 f,
-                "offsets {from} to {} cannot be read: {} is damaged at byte {position}: {problem}",
+                "offsets {from} to {} cannot be read: {} is corrupt at byte {position}: {problem}",
                 next.0 - 1,
                 path.display()
             ),

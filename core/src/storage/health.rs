@@ -1,4 +1,4 @@
-//! Whether a log directory may still be written to.
+//! The health of a log directory: whether it still accepts writes.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -10,34 +10,35 @@ use parking_lot::Mutex;
 use super::room::{Room, Turn};
 use super::{Disk, DiskLayer, OpenMode, RoomRules, StorageError, Trouble};
 
-/// Shared by a log directory and all its logs: the first failure of the disk takes it offline.
+/// Health state shared by a log directory and all its logs. The first disk failure takes the
+/// directory offline.
 ///
-/// After a failed `fsync` the kernel may have dropped the dirty pages and forgotten the error, so
-/// trying again would report success for bytes that are lost. The directory therefore refuses
-/// every write until it is opened, and recovered, again.
+/// After a failed `fsync` the kernel may have dropped the dirty pages and cleared the error, so a
+/// retry would report success for lost data. The directory therefore rejects every write until it
+/// is reopened and recovered.
 ///
-/// A shortage of the process, or a disk without room, is no such failure. What could not be written
-/// then is refused as a whole, and the next may go in again.
+/// A resource shortage in the process or a full disk is not a disk failure. The affected write is
+/// rejected as a whole, and the next one may succeed.
 ///
-/// Where [room is kept](Self::keep_room), clients' records are refused before the disk is full, and
-/// everything else goes on.
+/// With the [free space guard](Self::enable_space_guard), client records are rejected before the
+/// disk is full, while all other writes continue.
 #[derive(Debug)]
 pub struct DirHealth {
     dir: PathBuf,
     offline: AtomicBool,
     reason: Mutex<Option<Arc<str>>>,
-    /// Writes are being refused although the directory is online.
+    /// Whether writes are failing although the directory is online.
     refusing: AtomicBool,
-    /// How often records began to be refused.
+    /// How many times the directory has started to reject records.
     refusals: AtomicU64,
-    /// The log says that they are.
+    /// Whether the current rejection episode has been logged.
     told: AtomicBool,
-    /// What is kept free on the disk, if anything.
+    /// The free space guard, if enabled.
     room: OnceLock<Room>,
 }
 
 impl DirHealth {
-    /// A healthy directory.
+    /// Creates the state of a healthy directory.
     #[must_use]
     pub fn new(dir: &Path) -> Arc<Self> {
         Arc::new(Self {
@@ -51,8 +52,8 @@ impl DirHealth {
         })
     }
 
-    /// From now on so much room is kept on the disk of this directory, which is returned as its
-    /// logs are to use it. Does nothing where the disk does not tell how full it is.
+    /// Enables the free space guard and returns the disk that this directory's logs must use. Does
+    /// nothing if the disk does not report its free space.
     #[must_use]
     pub fn keep_room(self: &Arc<Self>, disk: &Arc<dyn Disk>, rules: RoomRules) -> Arc<dyn Disk> {
         let Some(room) = Room::new(disk, &self.dir, rules) else { return Arc::clone(disk) };
@@ -63,7 +64,7 @@ impl DirHealth {
         Arc::new(RoomyDisk { disk: Arc::clone(disk), health: Arc::clone(self) })
     }
 
-    /// The log directory this is about.
+    /// The path of the log directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -75,7 +76,7 @@ impl DirHealth {
         self.offline.load(Ordering::Acquire)
     }
 
-    /// `Err(Offline)` once the disk has failed.
+    /// Returns `Err(Offline)` once the disk has failed.
     pub fn check(&self) -> Result<(), StorageError> {
         if !self.is_offline() {
             return Ok(());
@@ -84,7 +85,8 @@ impl DirHealth {
         Err(StorageError::Offline { dir: self.dir.clone(), reason })
     }
 
-    /// [`Self::check`] for records of clients, which are the first to be refused.
+    /// Like [`Self::check`], but also fails when free space is low. For client records, which are
+    /// rejected first.
     pub fn check_room(&self) -> Result<(), StorageError> {
         self.check()?;
         match self.room.get().filter(|room| room.is_low()) {
@@ -93,7 +95,7 @@ impl DirHealth {
         }
     }
 
-    /// Takes the directory offline; the first reason stays. Returns the error for the caller.
+    /// Takes the directory offline, keeping the first reason. Returns the error to the caller.
     pub fn fail(&self, error: StorageError) -> StorageError {
         let mut reason = self.reason.lock();
         if reason.is_none() {
@@ -101,7 +103,7 @@ impl DirHealth {
             tracing::error!(
                 dir = %self.dir.display(),
                 reason = %text,
-                "log directory goes offline: it refuses writes until the broker is restarted"
+                "log directory is offline: it rejects writes until the broker is restarted"
             );
             *reason = Some(text);
         }
@@ -109,8 +111,8 @@ impl DirHealth {
         error
     }
 
-    /// Takes the directory offline if an error says that the disk has failed. Not for syncs, whose
-    /// failure always says so. Returns the error for the caller.
+    /// Takes the directory offline if the error indicates a disk failure, and returns the error to
+    /// the caller. Not for sync errors, which are always fatal.
     pub fn judge(&self, error: StorageError) -> StorageError {
         match error.trouble() {
             Some(Trouble::Damage) => self.fail(error),
@@ -122,17 +124,17 @@ impl DirHealth {
         }
     }
 
-    /// Looks how much room there is: from now on records are refused, or taken again; true if they
-    /// are refused.
+    /// Polls the free space and starts or stops rejecting records. Returns whether they are
+    /// rejected.
     fn look_for_room(&self) -> bool {
         let Some(room) = self.room.get() else { return false };
         match room.look() {
             Some(Turn::Low(space)) => self.say_refused(|dir| {
                 tracing::warn!(
                     %dir,
-                    "no room on the disk, {space}: records are refused until there is more. \
-                     Reading and deleting go on: lower retention, delete records or topics, or \
-                     give the disk more room, and do not remove files in the directory"
+                    "disk full, {space}: rejecting records until space is freed. Fetches and \
+                     deletes still work: lower retention, delete records or topics, or grow the \
+                     disk, and do not remove files in the directory"
                 );
             }),
             Some(Turn::Enough) => self.say_taken(),
@@ -141,8 +143,8 @@ impl DirHealth {
         room.is_low()
     }
 
-    /// Looks how much room there is, and puts by what is missing of the reserve. To be done every
-    /// few seconds, where that may block.
+    /// Polls the free space and refills the reserve file. Call it every few seconds from a thread
+    /// that may block.
     pub fn look_after_room(&self) {
         self.look_for_room();
         if let Some(room) = self.room.get() {
@@ -150,19 +152,19 @@ impl DirHealth {
         }
     }
 
-    /// So many bytes of the disk were taken ahead.
+    /// Records that `bytes` of disk space were preallocated.
     pub(crate) fn took(&self, bytes: u64) {
         if let Some(room) = self.room.get() {
             room.took(bytes);
         }
     }
 
-    /// Whether so many bytes can be taken ahead without bringing the disk near its limit.
+    /// Whether `bytes` can be preallocated without getting close to the free space limit.
     pub(crate) fn can_spare(&self, bytes: u64) -> bool {
         self.room.get().is_none_or(|room| room.can_spare(bytes))
     }
 
-    /// A write was refused.
+    /// Records that a write failed with a transient error.
     fn refused(&self, trouble: Trouble, error: &StorageError) {
         if trouble == Trouble::Full {
             self.look_for_room();
@@ -174,21 +176,22 @@ impl DirHealth {
             if trouble == Trouble::Full {
                 tracing::warn!(
                     %dir, %error,
-                    "no room on the disk: records are refused until there is some. Lower \
-                     retention, delete records or topics, or give the disk more room"
+                    "disk full: rejecting records until space is freed. Lower retention, delete \
+                     records or topics, or grow the disk"
                 );
             } else {
                 tracing::warn!(
                     %dir, %error,
-                    "files cannot be opened or written just now: records are refused until they \
-                     can. Raise the limits of this process (ulimit -n, LimitNOFILE, memory)"
+                    "out of file descriptors or memory: rejecting records until files can be \
+                     opened and written again. Raise the limits of this process (ulimit -n, \
+                     LimitNOFILE, memory)"
                 );
             }
         });
     }
 
-    /// Has it said that records are refused, unless it was, and less often if that comes and goes:
-    /// a disk that is nearly full takes one batch and refuses the next, for hours.
+    /// Logs that records are rejected, once per episode and exponentially less often if the state
+    /// flaps: a nearly full disk can accept one batch and reject the next for hours.
     fn say_refused(&self, say: impl FnOnce(std::path::Display<'_>)) {
         if self.told.load(Ordering::Relaxed) {
             return;
@@ -199,39 +202,39 @@ impl DirHealth {
         }
     }
 
-    /// Says that records are taken, if it was said that they are not.
+    /// Logs that writes are accepted again, if the rejection was logged.
     fn say_taken(&self) {
         if !self.is_refusing() && self.told.swap(false, Ordering::Relaxed) {
-            tracing::info!(dir = %self.dir.display(), "records are taken again");
+            tracing::info!(dir = %self.dir.display(), "disk space or resources recovered: accepting writes again");
         }
     }
 
-    /// Whether records are refused for want of room, or of something else that may return.
+    /// Whether records are rejected because of low disk space or another transient shortage.
     #[must_use]
     pub fn is_refusing(&self) -> bool {
         self.is_full() || self.room.get().is_some_and(Room::is_low)
     }
 
-    /// Why nothing can begin here, if there is not even room for the broker's own writes.
+    /// The error that prevents startup if even the broker's own writes find no space.
     #[must_use]
     pub fn no_start(&self) -> Option<StorageError> {
         let space = self.room.get()?.space().filter(|_| self.is_full())?;
         Some(StorageError::no_start(&self.dir, space))
     }
 
-    /// Whether not even the broker's own writes find room, or whatever else is missing.
+    /// Whether even the broker's own writes fail, for lack of disk space or another resource.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.refusing.load(Ordering::Relaxed)
     }
 
-    /// Looks whether a little can be written now.
+    /// Probes whether a small write succeeds now.
     pub fn has_room(&self, disk: &dyn Disk) -> bool {
         let path = self.dir.join("room.tmp");
         let tried = disk
             .open(&path, OpenMode::Truncate)
             .and_then(|file| file.write_at(&[IoSlice::new(&[0; 4096])], 0));
-        // if it cannot be removed either, the next try takes its place
+        // If the removal fails, the next probe overwrites the file.
         drop(disk.remove_file(&path));
         if tried.is_ok() {
             self.wrote(0);
@@ -239,7 +242,7 @@ impl DirHealth {
         tried.is_ok()
     }
 
-    /// So many bytes were written.
+    /// Records a successful write of `bytes`.
     pub(crate) fn wrote(&self, bytes: usize) {
         if self.room.get().is_some_and(|room| room.wrote(bytes)) {
             self.look_for_room();
@@ -251,8 +254,8 @@ impl DirHealth {
     }
 }
 
-/// The disk of a log directory that keeps room: what is written without any is written again, with
-/// a piece of the reserve.
+/// The disk of a log directory with a free space guard. A write that hits a full disk is retried
+/// after releasing a chunk of the reserve file.
 #[derive(Clone, Debug)]
 struct RoomyDisk {
     disk: Arc<dyn Disk>,
@@ -268,7 +271,7 @@ impl DiskLayer for RoomyDisk {
         let room = self.health.room.get().filter(|_| Trouble::of(error) == Trouble::Full);
         let is_given = room.is_some_and(|room| room.give_up_some(bytes));
         if is_given {
-            // clients must not get the rest of it
+            // Client records must not use up the rest of the released chunk.
             self.health.look_for_room();
         }
         is_given

@@ -1,4 +1,4 @@
-//! Disks that lie over another one, and change a few of its calls.
+//! Disk wrappers that intercept some calls to an inner disk.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, OpenMode};
 
-/// What is asked of a disk.
+/// A call to a disk.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum DiskCall<'a> {
@@ -20,7 +20,7 @@ pub enum DiskCall<'a> {
     List(&'a Path),
     /// [`Disk::open`].
     Open(&'a Path, OpenMode),
-    /// [`Disk::rename`], from the first name to the second.
+    /// [`Disk::rename`], from the first path to the second.
     Rename(&'a Path, &'a Path),
     /// [`Disk::remove_file`].
     RemoveFile(&'a Path),
@@ -35,7 +35,7 @@ pub enum DiskCall<'a> {
 }
 
 impl<'a> DiskCall<'a> {
-    /// What it is about; the old name, if that changes.
+    /// The path that the call operates on; for a rename, the old path.
     #[must_use]
     pub fn path(&self) -> &'a Path {
         match *self {
@@ -52,7 +52,7 @@ impl<'a> DiskCall<'a> {
     }
 }
 
-/// What is asked of an open file.
+/// A call to an open file.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum FileCall<'a> {
@@ -70,31 +70,31 @@ pub enum FileCall<'a> {
     Sync,
 }
 
-/// A disk over another one: each call comes to it first, then to the one below.
+/// A wrapper around another disk. Each call reaches the layer first and then the inner disk.
 pub trait DiskLayer: Clone + fmt::Debug + Send + Sync + 'static {
-    /// The disk below.
+    /// The wrapped disk.
     fn below(&self) -> &dyn Disk;
 
-    /// Comes before a call; one that fails goes no further.
+    /// A hook that runs before each call. If it fails, the inner disk is not called.
     ///
     /// # Errors
-    /// The call's.
+    /// The error that the call is to fail with.
     fn before(&self, call: DiskCall<'_>) -> io::Result<()> {
         let _ = call;
         Ok(())
     }
 
-    /// As [`Self::before`], for a file: its path and itself, as it is below.
+    /// Like [`Self::before`], for a call to a file. Receives the path and the inner disk's file.
     ///
     /// # Errors
-    /// The call's.
+    /// The error that the call is to fail with.
     fn before_file(&self, path: &Path, file: &dyn DiskFile, call: FileCall<'_>) -> io::Result<()> {
         let _ = (path, file, call);
         Ok(())
     }
 
-    /// Comes after a call of the disk below that failed, with how many bytes it was to write; true
-    /// if it is to be made again. A sync is not.
+    /// Whether to retry a failed call to the inner disk that was to write `bytes`. Syncs are never
+    /// retried.
     fn again(&self, error: &io::Error, bytes: usize) -> bool {
         let _ = (error, bytes);
         false
@@ -110,7 +110,7 @@ pub trait DiskLayer: Clone + fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// Whether the disk below is told to make anything durable.
+    /// Whether syncs are forwarded to the inner disk.
     fn syncs(&self) -> bool {
         true
     }
@@ -121,7 +121,7 @@ pub trait DiskLayer: Clone + fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// Makes a call that writes so many bytes, as often as the layer wants it.
+/// Makes a call that writes `bytes`, and retries it for as long as the layer says so.
 fn insist<T>(
     layer: &impl DiskLayer,
     bytes: usize,

@@ -1,10 +1,10 @@
-//! The lock file of a directory, as the operating system's.
+//! A directory's lock file, using the operating system's locks.
 //!
-//! Two kinds of locks are taken, as neither does all. Kafka (Java) takes the one of `fcntl`, which
-//! belongs to the process: it is lost when *any* descriptor of the file is closed, and does not
-//! tell two openers in one process apart. That of `flock` belongs to the open file, and Java does
-//! not see it. So that no descriptor is closed beside the one that counts, a file that this process
-//! holds is not even opened a second time.
+//! Two kinds of lock are taken because neither is sufficient. Kafka (Java) uses the `fcntl` lock,
+//! which belongs to the process: it is lost when *any* descriptor of the file is closed, and it
+//! does not exclude two openers in one process. The `flock` lock belongs to the open file, but Java
+//! does not see it. To avoid closing a second descriptor, this process never reopens a lock file
+//! that it holds.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -18,20 +18,20 @@ use rustix::io::Errno;
 use super::DirLock;
 use super::patience::patiently;
 
-/// A file by device and number, whatever names lead to it.
+/// Identifies a file by device and inode number, regardless of its path.
 type Inode = (u64, u64);
 
 /// The lock files that this process holds.
 static HELD: Mutex<Vec<Inode>> = Mutex::new(Vec::new());
 
-/// A lock that is held.
+/// A held lock.
 #[derive(Debug)]
 struct LockFile {
     file: Option<File>,
     inode: Inode,
 }
 
-/// Takes the lock file `path`; `None` if somebody holds it, here or in another process.
+/// Acquires the lock file `path`; `None` if this or another process holds it.
 pub(super) fn take(path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
     let mut held = HELD.lock();
     match fs::metadata(path) {
@@ -51,7 +51,7 @@ pub(super) fn take(path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
     Ok(Some(Box::new(LockFile { file: Some(file), inode })))
 }
 
-/// Takes both locks, or on a file system where they are one (NFS, SMB, 9P) that one.
+/// Takes both locks, or only one on file systems where they are the same lock (NFS, SMB, 9P).
 fn lock(file: &File) -> io::Result<bool> {
     let exclusive = FlockOperation::NonBlockingLockExclusive;
     let taken = |result| match result {
@@ -65,7 +65,7 @@ fn lock(file: &File) -> io::Result<bool> {
     if taken(flock(file, exclusive))? {
         return Ok(true);
     }
-    // is it the first lock that stands against the second?
+    // Check whether our own `fcntl` lock is what blocks the `flock`.
     fcntl_lock(file, FlockOperation::NonBlockingUnlock)?;
     if !taken(flock(file, exclusive))? {
         return Ok(false);
@@ -85,7 +85,7 @@ impl DirLock for LockFile {
 
 impl Drop for LockFile {
     fn drop(&mut self) {
-        // closed before another may open it
+        // Close the file before another thread may open it.
         let mut held = HELD.lock();
         self.file = None;
         held.retain(|inode| *inode != self.inode);

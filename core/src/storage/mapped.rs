@@ -1,57 +1,58 @@
-//! What was looked at of an index file, in memory.
+//! An in-memory cache of the index file blocks that lookups have touched.
 //!
-//! A file that is mapped itself ends the process (`SIGBUS`) when a page of it cannot be read, or
-//! was cut off by somebody else. So the map here is an anonymous one, as long as the file, and is
-//! filled by reads, which can fail: a block at a time, where look-ups come by. A binary search
-//! comes by few of them, and what nobody looks at takes no memory.
+//! Mapping the file itself would kill the process (`SIGBUS`) if a page is unreadable or the file is
+//! truncated externally. So this is an anonymous mapping of the file's length, filled on demand,
+//! one block at a time, by ordinary reads that can fail. A binary search touches few blocks, and
+//! untouched blocks use no memory.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use memmap2::{MmapMut, MmapOptions};
 
-/// Read at a time: a page, or what whole entries take of it.
+/// The unit of reading: one page, rounded down to whole entries.
 const BLOCK: usize = 4096;
-/// Blocks that all indexes of the process hold together: 64 MiB.
+/// The maximum number of cached blocks across all indexes of the process: 64 MiB.
 const MOST: usize = 16_384;
 
-/// Blocks held now.
+/// The number of blocks currently cached.
 static HELD: AtomicUsize = AtomicUsize::new(0);
 
-/// The blocks that were looked at of one file of entries.
+/// The cached blocks of one index file.
 #[derive(Debug)]
 pub(crate) struct Mapped {
     memory: MmapMut,
-    /// Bytes of a block; entries do not cross its end.
+    /// The block size in bytes; entries never span blocks.
     block: usize,
-    /// A bit for each block that was read.
+    /// A bitmap of the cached blocks.
     held: Vec<u64>,
-    /// Whether it was looked at since [`Self::rest`].
+    /// Whether the cache was used since the last [`Self::check_idle`].
     used: bool,
 }
 
 impl Mapped {
-    /// Room for the first `len` bytes of a file whose entries have `entry` bytes. None if the
-    /// process holds enough, or the system has no memory for it: look-ups then read the file.
+    /// Creates a cache for the first `len` bytes of a file with `entry` bytes per entry. Returns
+    /// `None` if the process-wide limit is reached or the mapping fails; lookups then read the
+    /// file.
     pub(crate) fn of(len: usize, entry: usize) -> Option<Self> {
         if HELD.load(Ordering::Relaxed) >= MOST {
             return None;
         }
         let block = BLOCK / entry * entry;
-        // a file that is written to grows on
+        // Leave space for the file to grow.
         let len = len.next_power_of_two().max(block);
         let memory = MmapOptions::new().len(len).no_reserve_swap().map_anon().ok()?;
         let held = vec![0; len.div_ceil(block).div_ceil(64)];
         Some(Self { memory, block, held, used: true })
     }
 
-    /// Whether it has room for so many bytes, and may hold another block.
+    /// Whether the cache covers `len` bytes and may load another block.
     pub(crate) fn serves(&self, len: usize) -> bool {
         self.memory.len() >= len && HELD.load(Ordering::Relaxed) <= MOST
     }
 
-    /// The bytes from `at`, where an entry begins, to the end of its block or to `end`, where the
-    /// file ends. `read` is asked to fill a block that was not looked at yet.
+    /// Returns the bytes from the entry at `at` to the end of its block or to the end of the file,
+    /// `end`. Calls `read` to fill a block that is not cached yet.
     pub(crate) fn get(
         &mut self,
         at: usize,
@@ -81,7 +82,7 @@ impl Mapped {
         }
     }
 
-    /// The file has grown behind `end`: the block that was its last is read again.
+    /// Invalidates the last block after the file has grown past `end`.
     pub(crate) fn grown_behind(&mut self, end: usize) {
         let number = end / self.block;
         if self.holds(number)
@@ -92,7 +93,7 @@ impl Mapped {
         }
     }
 
-    /// Whether nobody has looked at it since this was asked last.
+    /// Whether the cache has been unused since the previous call.
     pub(crate) fn rest(&mut self) -> bool {
         !std::mem::take(&mut self.used)
     }

@@ -1,33 +1,33 @@
 //! Segment files, indexes, checkpoints and recovery, behind the trait [`Disk`].
 //!
-//! Everything here is Kafka's own layout, byte for byte, so that Kafka's tools read our files and
-//! either broker opens the other's directory:
+//! The on-disk layout matches Kafka's byte for byte, so Kafka's tools can read these files and
+//! either broker can open the other's directory:
 //!
 //! ```text
 //! <log.dirs entry>/                         LogDir
 //!   .lock                                   held while a process has the directory open
-//!   .kafka_cleanshutdown                    present only after an orderly stop
-//!   .boot                                   the start of the machine in which it was last used
-//!   meta.properties                         who owns the directory
-//!   ottla.directories                       where each log directory lay at the last start
-//!   ottla.reserve                           room for the broker when others have filled the disk
-//!   recovery-point-offset-checkpoint        up to where each partition is known to be on disk
-//!   log-start-offset-checkpoint             where each partition begins
+//!   .kafka_cleanshutdown                    present only after a clean shutdown
+//!   .boot                                   kernel boot id when the directory was last used
+//!   meta.properties                         the owning cluster and node
+//!   ottla.directories                       the path of each log directory at the last start
+//!   ottla.reserve                           space released for broker writes on a full disk
+//!   recovery-point-offset-checkpoint        each partition's last flushed offset
+//!   log-start-offset-checkpoint             each partition's log start offset
 //!   replication-offset-checkpoint           each partition's high watermark
 //!   <topic>-<partition>/                    Log
-//!     00000000000000000000.log              batches, one after the other
+//!     00000000000000000000.log              record batches, back to back
 //!     00000000000000000000.index            offset -> position, sparse
 //!     00000000000000000000.timeindex        timestamp -> offset, sparse
 //!     00000000000000000042.snapshot         producer state (opaque here)
-//!     00000000000000000042.log.aside        batches that a recovery has taken out of the log
-//!     leader-epoch-checkpoint               where each leader epoch began
+//!     00000000000000000042.log.aside        a segment quarantined by recovery
+//!     leader-epoch-checkpoint               the start offset of each leader epoch
 //!     partition.metadata                    the topic's id
-//!     ottla.moved                           names the log directory that has the log now
-//!   <topic>-<partition>.<uuid>-future/      a copy of a log that comes from another log directory
+//!     ottla.moved                           the log directory that this log was moved to
+//!   <topic>-<partition>.<uuid>-future/      a future replica, copied from another log directory
 //! ```
 //!
-//! A [`Log`] is owned by one actor and does bounded work per call. What takes long is handed out:
-//! [`FlushJob`]s (fsync) and [`DeleteJob`]s run on another thread, recovery runs in
+//! A [`Log`] is owned by one actor and does bounded work per call. Slow work is offloaded:
+//! [`FlushJob`]s (fsync) and [`DeleteJob`]s run on another thread, and recovery runs in
 //! [`LogDir::open_each`].
 #![deny(clippy::indexing_slicing)]
 

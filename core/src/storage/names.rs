@@ -1,5 +1,4 @@
-//! Names of files and directories, as Kafka's `LogFileUtils`, `LocalLog` and `UnifiedLog` make
-//! them.
+//! File and directory names, as built by Kafka's `LogFileUtils`, `LocalLog` and `UnifiedLog`.
 
 use crate::base::{Offset, TopicPartition};
 
@@ -17,15 +16,15 @@ pub const SNAPSHOT: &str = "snapshot";
 pub const DELETED: &str = ".deleted";
 /// Added to a segment that the cleaner is writing.
 pub const CLEANED: &str = ".cleaned";
-/// Added to a cleaned segment that is about to take its original's place.
+/// Added to a cleaned segment that is about to replace the original.
 pub const SWAP: &str = ".swap";
-/// Added to a file of batches that is kept, but no longer part of its log.
+/// Added to a quarantined segment file, which is kept but is no longer part of its log.
 pub const ASIDE: &str = ".aside";
-/// Ends the name of a partition's directory that is to be deleted.
+/// Suffix of a partition directory that is scheduled for deletion.
 pub const DELETE_DIR: &str = "-delete";
-/// Ends the name of a partition's directory that a move between directories is filling.
+/// Suffix of a future replica's directory, which a move between log directories is filling.
 pub const FUTURE_DIR: &str = "-future";
-/// Ends the name of a partition's directory that this broker no longer is a replica of.
+/// Suffix of the directory of a partition that is no longer assigned to this broker.
 pub const STRAY_DIR: &str = "-stray";
 /// The file with a topic's id.
 pub const PARTITION_METADATA: &str = "partition.metadata";
@@ -33,11 +32,11 @@ pub const PARTITION_METADATA: &str = "partition.metadata";
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// The directory of the metadata log; not a topic's.
 pub const METADATA_LOG_DIR: &str = "__cluster_metadata-0";
-/// The file that names the log directory which a partition's log was copied to.
+/// The marker file that names the log directory to which a partition's log was moved.
 pub const MOVED: &str = "ottla.moved";
-/// Digits that make the name of a directory unique.
+/// The number of hex digits that make a directory name unique.
 const UNIQUE: usize = 32;
-/// The longest name of a file.
+/// The maximum length of a file name.
 const MAX_NAME: usize = 255;
 
 /// `%020d.suffix`.
@@ -46,10 +45,10 @@ pub fn segment_file(base_offset: Offset, suffix: &str) -> String {
     format!("{:020}.{suffix}", base_offset.0)
 }
 
-/// What a file in a partition's directory is.
+/// The kind of a file in a partition directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
-    /// Batches.
+    /// A segment's record batches.
     Log(Offset),
     /// Offset index.
     Index(Offset),
@@ -59,19 +58,19 @@ pub enum FileKind {
     TxnIndex(Offset),
     /// Producer state up to this offset.
     Snapshot(Offset),
-    /// To be deleted.
+    /// A file scheduled for deletion.
     Deleted,
-    /// Left over from cleaning that did not finish.
+    /// A leftover of interrupted log cleaning.
     Cleaned,
-    /// A cleaned file that was about to take its original's place.
+    /// A cleaned file that was about to replace the original.
     Swap,
-    /// Batches that were set aside: no longer part of the log.
+    /// A quarantined segment that is no longer part of the log.
     Aside(Offset),
-    /// Something else.
+    /// Any other file.
     Other,
 }
 
-/// Tells what `name` is.
+/// Classifies a file by its name.
 #[must_use]
 pub fn classify(name: &str) -> FileKind {
     if name.ends_with(DELETED) {
@@ -101,29 +100,29 @@ pub fn classify(name: &str) -> FileKind {
     }
 }
 
-/// What a directory inside a log directory is.
+/// The kind of a subdirectory of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DirKind {
     /// A partition's log.
     Partition(TopicPartition),
-    /// A deleted partition's log, on its way out.
+    /// A deleted partition's log that awaits removal.
     Delete,
-    /// A copy that a move between directories was filling.
+    /// A future replica of a move between log directories.
     Future,
-    /// A partition this broker no longer is a replica of.
+    /// A partition that is no longer assigned to this broker.
     Stray,
-    /// Something else; left alone.
+    /// Any other directory, which is left alone.
     Other,
 }
 
-/// Tells what the directory `name` is.
+/// Classifies a directory by its name.
 #[must_use]
 pub fn classify_dir(name: &str) -> DirKind {
-    // the metadata log is the controller's, which opens it by its name
+    // The metadata log belongs to the controller, which opens it by name.
     if name == METADATA_LOG_DIR {
         return DirKind::Other;
     }
-    // `topic.<32 hex digits>-delete`: the topic's own name may end in the same word
+    // Match `topic.<32 hex digits>-delete` in full, because a topic name may end in the same word.
     let unique = |suffix: &str| {
         name.strip_suffix(suffix)
             .and_then(|rest| rest.rsplit_once('.'))
@@ -151,35 +150,34 @@ pub fn classify_dir(name: &str) -> DirKind {
     }
 }
 
-/// The name a deleted partition's directory gets: `topic-N.<uuid>-delete`, the topic cut so that
-/// the name stays within 255 bytes (`UnifiedLog.logDeleteDirName`).
+/// The name for a deleted partition's directory: `topic-N.<uuid>-delete`, with the topic shortened
+/// to keep the name within 255 bytes (`UnifiedLog.logDeleteDirName`).
 #[must_use]
 pub fn delete_dir(partition: &TopicPartition, unique: uuid::Uuid) -> String {
     unique_dir(partition, unique, DELETE_DIR)
 }
 
-/// The name a directory gets that belongs to no partition of this broker: `topic-N.<uuid>-stray`.
+/// The name for a directory that belongs to no partition of this broker: `topic-N.<uuid>-stray`.
 #[must_use]
 pub fn stray_dir(partition: &TopicPartition, unique: uuid::Uuid) -> String {
     unique_dir(partition, unique, STRAY_DIR)
 }
 
-/// The name of a directory in which a partition's log is copied from another log directory:
-/// `topic-N.<uuid>-future` (`UnifiedLog.logFutureDirName`).
+/// The name for a future replica's directory: `topic-N.<uuid>-future`
+/// (`UnifiedLog.logFutureDirName`).
 #[must_use]
 pub fn future_dir(partition: &TopicPartition, unique: uuid::Uuid) -> String {
     unique_dir(partition, unique, FUTURE_DIR)
 }
 
-/// Whether [`future_dir`] has room for the whole name of the partition, from which it is known
-/// again.
+/// Whether the full partition name fits in a [`future_dir`] name, so that it can be parsed back.
 #[must_use]
 pub fn has_future_dir(partition: &TopicPartition) -> bool {
     let partition = partition.dir_name();
     partition.len() + 1 + UNIQUE + FUTURE_DIR.len() <= MAX_NAME
 }
 
-/// The partition that a [`future_dir`] is of.
+/// Parses the partition from a [`future_dir`] name.
 #[must_use]
 pub fn partition_of_future(name: &str) -> Option<TopicPartition> {
     let (partition, _) = name.strip_suffix(FUTURE_DIR)?.rsplit_once('.')?;
@@ -192,7 +190,7 @@ pub fn partition_of_future(name: &str) -> Option<TopicPartition> {
 fn unique_dir(partition: &TopicPartition, unique: uuid::Uuid, ending: &str) -> String {
     let suffix = format!("-{}.{}{ending}", partition.partition, unique.simple());
     let keep = partition.topic.len().min(MAX_NAME.saturating_sub(suffix.len()));
-    // topic names are ASCII; a name that is not is kept whole rather than cut inside a character
+    // Topic names are ASCII. Any other name is kept whole rather than split inside a character.
     let topic = partition.topic.get(..keep).unwrap_or(&partition.topic);
     format!("{topic}{suffix}")
 }

@@ -1,4 +1,4 @@
-//! Names that Kafka writes are understood, and ours are Kafka's.
+//! Tests that Kafka's file names are parsed and that ours match them.
 
 use super::*;
 

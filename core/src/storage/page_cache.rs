@@ -1,5 +1,4 @@
-//! What was written and is only in the system's memory yet: how much that may be, how the disk
-//! gets it, and whether a writer has had to wait.
+//! Dirty pages in the page cache: their limit, explicit write-back, and detecting a blocked writer.
 #![expect(unsafe_code, reason = "no safe wrapper has these calls; argued at each block")]
 
 use std::fs;
@@ -7,11 +6,11 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::Path;
 
-/// Where Linux shows the limits of control groups.
+/// The cgroup mount point on Linux.
 const CGROUPS: &str = "/sys/fs/cgroup";
 
-/// How many bytes may be dirty before the system makes whoever writes wait, with some room for what
-/// others write.
+/// How many bytes may be dirty before the kernel throttles writers, less a margin for other
+/// processes.
 pub(super) fn allowance() -> u64 {
     let system = rustix::system::sysinfo();
     let memory = system.totalram.saturating_mul(system.mem_unit.into());
@@ -22,8 +21,8 @@ pub(super) fn allowance() -> u64 {
     waits_from(memory, number) / 10 * 9
 }
 
-/// From how many dirty bytes on Linux makes writers wait: halfway between its two thresholds, each
-/// of which is set in bytes or else as a part of the memory.
+/// The number of dirty bytes at which Linux throttles writers: halfway between its two thresholds,
+/// each set either in bytes or as a percentage of memory.
 fn waits_from(memory: u64, setting: impl Fn(&'static str) -> Option<u64>) -> u64 {
     let threshold = |bytes, ratio, default| match setting(bytes) {
         Some(bytes) if bytes > 0 => bytes,
@@ -34,8 +33,8 @@ fn waits_from(memory: u64, setting: impl Fn(&'static str) -> Option<u64>) -> u64
     background.min(all) / 2 + all / 2
 }
 
-/// What the control groups of a process, given as in `/proc/self/cgroup`, allow it of memory.
-/// Only those of version 2 have a share of their own in what may be dirty.
+/// The memory limits of a process's cgroups, given the contents of `/proc/self/cgroup`. Only cgroup
+/// v2 has per-group dirty page limits.
 fn limits(own: &str, read: impl Fn(&Path) -> Option<String>) -> impl Iterator<Item = u64> {
     let own = own.lines().find_map(|line| line.strip_prefix("0::/"));
     let groups = own.map(|own| Path::new(CGROUPS).join(own));
@@ -46,11 +45,11 @@ fn limits(own: &str, read: impl Fn(&Path) -> Option<String>) -> impl Iterator<It
     limits.into_iter()
 }
 
-/// Has the disk take a part of a file, and waits until it has. Where that is not known, nothing is
-/// done: the system writes it later.
+/// Writes a range of a file back to the disk and waits for completion. Does nothing where that is
+/// unsupported; the kernel then writes it later.
 pub(super) fn write_back(file: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
     let (Ok(from), Ok(len)) = (from.try_into(), len.try_into()) else { return Ok(()) };
-    // in two steps, for what is waited for at once takes precedence over what others read
+    // Use two calls, because write-back that is waited for at once takes priority over other reads.
     for step in [libc::SYNC_FILE_RANGE_WRITE, libc::SYNC_FILE_RANGE_WAIT_BEFORE] {
         loop {
             // SAFETY: the call takes numbers only, and the descriptor is open while it is borrowed.
@@ -76,7 +75,7 @@ pub(super) fn thread_sleeps() -> Option<u64> {
         let mut usage: libc::rusage = std::mem::zeroed();
         (libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage) == 0).then_some(usage)
     };
-    // A sandbox that does not count them says 0 for ever.
+    // A sandbox that does not count context switches always reports 0.
     u64::try_from(usage?.ru_nvcsw).ok().filter(|count| *count > 0)
 }
 
@@ -94,7 +93,7 @@ mod tests {
         };
         let own = "1:name=systemd:/x\n0::/system.slice/log.service\n";
         assert_eq!(limits(own, files).min(), Some(1000));
-        // as a container sees itself
+        // The view from inside a container.
         assert_eq!(limits("0::/\n", files).min(), Some(3000));
         assert_eq!(limits("3:memory:/docker/1\n", files).min(), None);
         assert!(allowance() > 0);

@@ -1,4 +1,4 @@
-//! Waiting until descriptors and memory can be had again.
+//! Retries with backoff while the process is out of file descriptors or memory.
 
 use std::cell::Cell;
 use std::io;
@@ -9,28 +9,28 @@ use rustix::io::Errno;
 
 use super::Trouble;
 
-/// The first pause; doubled up to [`LONGEST_PAUSE`].
+/// The initial backoff, doubled up to [`MAX_BACKOFF`].
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
-/// How long a thread waits for one file, in all. Whoever may free descriptors has looked several
-/// times by then.
+/// The total time a thread waits for one file. By then, the components that can free descriptors
+/// have checked several times.
 const LONGEST: Duration = Duration::from_secs(10);
 
 thread_local! {
     static MAY_WAIT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Calls that met a shortage.
+/// The number of calls that hit a resource shortage.
 static SHORTAGES: AtomicU64 = AtomicU64::new(0);
 
-/// This thread may block: from now on it waits for a file that cannot be opened only because
-/// descriptors or memory are used up. All others are told at once.
+/// Marks this thread as allowed to block: it retries opening a file while descriptors or memory are
+/// exhausted. Other threads get the error immediately.
 pub fn let_thread_wait() {
     MAY_WAIT.set(true);
 }
 
-/// Does `work` on a thread that may block, but is told at once of a shortage: for work with a log
-/// whose open files are the ones that have to be closed.
+/// Runs `work` with retries disabled on a thread that may block. For work on a log whose own open
+/// files must be closed to end the shortage.
 pub fn without_patience<T>(work: impl FnOnce() -> T) -> T {
     struct Restore(bool);
     impl Drop for Restore {
@@ -47,22 +47,22 @@ pub(super) fn may_wait() -> bool {
     MAY_WAIT.get()
 }
 
-/// Whether a file could not be opened because this process, or the system, has as many open as it
-/// may. No other call says that.
+/// Whether opening a file failed on the per-process or system-wide descriptor limit. No other call
+/// returns these errors.
 pub(super) fn no_descriptor(error: &io::Error) -> bool {
     let number = error.raw_os_error().map(Errno::from_raw_os_error);
     matches!(number, Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// How often a file could not be opened for want of descriptors or memory. If that has grown,
-/// whoever keeps files open for later should close some.
+/// How many times opening a file failed for lack of descriptors or memory. When this grows,
+/// components that cache open files should close some.
 #[must_use]
 pub fn shortages() -> u64 {
     SHORTAGES.load(Ordering::Relaxed)
 }
 
-/// Makes a call, again after a pause if there is a shortage and this thread may wait.
-#[expect(clippy::disallowed_methods, reason = "only threads that may block come here to wait")]
+/// Makes a call, and retries it with backoff on a resource shortage if this thread may block.
+#[expect(clippy::disallowed_methods, reason = "only threads that may block sleep here")]
 pub(super) fn patiently<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut pause = FIRST_PAUSE;
     let mut waited = Duration::ZERO;

@@ -1,7 +1,7 @@
 //! The operating system's file system.
 #![expect(
     clippy::disallowed_methods,
-    reason = "this file is what the ban on std::fs sends everyone to"
+    reason = "this file is the sanctioned wrapper around std::fs"
 )]
 
 use std::fs::{self, File, OpenOptions};
@@ -21,32 +21,32 @@ use super::{
     DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, OpenMode, lock_file, page_cache,
 };
 
-/// The most slices handed to one `pwritev`.
+/// The maximum number of slices passed to one `pwritev`.
 const MAX_SLICES: usize = 64;
 
-/// Long writes go out in pieces that end where a multiple of this does.
+/// Long writes are split into chunks that end at multiples of this size.
 ///
-/// A file system with large folios sizes a new folio by what is left to write. Pieces of four pages
-/// come from the allocator's per-processor lists, whose pages are warm; a megabyte in one call
-/// takes single large blocks, which are cold, and which in a virtual machine the host has taken
-/// back and must supply again page by page. On such a machine a megabyte took 0.4 to 0.5 ms in
-/// pieces of 16 KB, and 2.1 to 2.5 ms in one.
+/// A file system with large folios sizes a new folio by the remaining length of the write.
+/// Four-page chunks come from the allocator's per-CPU lists, whose pages are warm. A megabyte in
+/// one call takes large cold blocks, which the host of a VM has reclaimed and must fault back in
+/// page by page. On such a machine a megabyte took 0.4 to 0.5 ms in 16 KB chunks, and 2.1 to 2.5 ms
+/// in one call.
 const PIECE: usize = 16 * 1024;
 
-/// Read directly at once, so that nobody else who needs the device waits long. A short answer to
-/// a reader of old records mostly takes one such read.
+/// The size of one direct read, bounded so that other I/O on the device does not wait long. A short
+/// fetch response of old records usually takes one such read.
 const DIRECT_CHUNK: usize = 384 * 1024;
 
-/// What the system mounts when it starts.
+/// The table of file systems mounted at boot.
 const FSTAB: &str = "/etc/fstab";
 
-/// The mount points of such a table that keep data and are mounted without being asked for.
+/// The mount points in an fstab that are persistent and mounted automatically.
 fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
     table.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
         let (point, kind, options) = (fields.next()?, fields.next()?, fields.next().unwrap_or(""));
         let asked_for = options.split(',').any(|option| option == "noauto");
-        // a blank in a name is written as its number
+        // fstab escapes a space in a path as its octal code.
         let point = PathBuf::from(point.replace("\\040", " "));
         (point.is_absolute() && !asked_for && kind != "tmpfs").then_some(point)
     })
@@ -69,7 +69,7 @@ impl Disk for RealDisk {
         for entry in patiently(|| fs::read_dir(dir))? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            // a file may vanish between the two calls: another thread deletes old segments
+            // A file may vanish between the two calls, because another thread deletes old segments.
             let metadata = match entry.metadata() {
                 Ok(metadata) => metadata,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -111,7 +111,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        // the parent of a path of one name is the empty path
+        // The parent of a single-component path is the empty path.
         let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
         patiently(|| File::open(dir))?.sync_all()
     }
@@ -153,7 +153,7 @@ impl Disk for RealDisk {
         let volume = rustix::fs::statvfs(path).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
         let space = DiskSpace { free: bytes(volume.f_bavail), total: bytes(volume.f_blocks) };
-        // a file system without blocks has no size
+        // A pseudo file system reports no blocks.
         (space.total > 0).then_some(space)
     }
 
@@ -185,8 +185,8 @@ impl Disk for RealDisk {
     }
 }
 
-/// Whether `syncfs` of this release of Linux tells of everything that failed: of file contents it
-/// does since 5.8, of what the file system itself has to write (its journal) since 5.17.
+/// Whether `syncfs` reports every failure on this Linux release. It reports data write-back errors
+/// since 5.8, and errors of the file system's own writes (its journal) since 5.17.
 fn tells_of_failed_syncs(release: &str) -> bool {
     let mut numbers = release.split(['.', '-', '+']).map(str::parse::<u32>);
     match (numbers.next(), numbers.next()) {
@@ -254,12 +254,13 @@ impl DiskFile for RealFile {
         let mut byte = [0];
         let mut bufs = [IoSliceMut::new(&mut byte)];
         let read = rustix::io::preadv2(&self.0, &mut bufs, position, ReadWriteFlags::NOWAIT);
-        // any other error is met again by whoever reads
+        // Any other error will be reported by the actual read.
         !matches!(read, Err(Errno::AGAIN))
     }
 
     fn read_direct(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        // the flag belongs to an open file, and this one is also written to and sent from
+        // Reopen the file: `O_DIRECT` applies per open file, and this one also serves writes and
+        // `sendfile`.
         let path = format!("/proc/self/fd/{}", self.0.as_raw_fd());
         let flag = i32::try_from(OFlags::DIRECT.bits()).unwrap_or(0);
         let file = OpenOptions::new().read(true).custom_flags(flag).open(path)?;
@@ -268,7 +269,7 @@ impl DiskFile for RealFile {
             let count = file.read_at(chunk, position + read as u64)?;
             read += count;
             if count < chunk.len() {
-                // the file's end
+                // End of file.
                 break;
             }
         }
@@ -276,7 +277,7 @@ impl DiskFile for RealFile {
     }
 
     fn no_read_ahead(&self) {
-        // advice: a file system may not know it
+        // This is only advice, which a file system may not support.
         _ = rustix::fs::fadvise(&self.0, 0, None, Advice::Random);
     }
 
@@ -293,7 +294,7 @@ fn piece_at(position: u64, remaining: usize) -> usize {
     if remaining < 2 * PIECE { remaining } else { PIECE - into }
 }
 
-/// Up to [`MAX_SLICES`] slices on the stack, of which a partial write has taken the front.
+/// Up to [`MAX_SLICES`] slices on the stack, which advance past partial writes.
 struct Slices<'a> {
     slices: [IoSlice<'a>; MAX_SLICES],
     first: usize,
@@ -334,7 +335,7 @@ impl<'a> Slices<'a> {
         front
     }
 
-    /// Forgets the first `count` bytes, and empty slices at the front.
+    /// Skips the first `count` bytes and any leading empty slices.
     fn advance(&mut self, mut count: usize) {
         while self.first < self.len {
             let Some(front) = self.slices.get_mut(self.first) else { break };

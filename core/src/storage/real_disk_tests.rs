@@ -1,4 +1,4 @@
-//! Writes in pieces.
+//! Tests of chunked writes.
 
 use std::io::IoSlice;
 
@@ -49,6 +49,6 @@ fn mount_points_are_read_from_the_systems_table() {
                  /swap none swap sw 0 0\n\n";
     let points: Vec<PathBuf> = mount_points(table).collect();
     assert_eq!(points, [PathBuf::from("/"), PathBuf::from("/mnt/two words")]);
-    // the root is always mounted, and so is the file system of a directory that is there
+    // The root is always mounted, as is the file system of any existing directory.
     assert_eq!(RealDisk.awaits_mount(Path::new("/")), None);
 }

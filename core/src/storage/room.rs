@@ -1,10 +1,10 @@
-//! Room on the disk of a log directory: what clients leave to the broker, and what the broker has
-//! put by for a disk that others have filled.
+//! Free space management for a log directory: a minimum that clients must leave to the broker, and
+//! a reserve file for when other programs fill the disk.
 //!
-//! Below a limit of free space clients' records are refused, so that the broker can go on writing
-//! what it needs itself: metadata, committed offsets, checkpoints. Another program may use up that
-//! space as well. Then the broker lives on `ottla.reserve`, a file that is only there to be given
-//! up: each write of its own that finds no room frees a piece of it and is made again.
+//! Below the minimum, client records are rejected so that the broker can still write its own data:
+//! metadata, committed offsets and checkpoints. Another program may use up that space too. The
+//! broker then draws on `ottla.reserve`, a file that exists only to be shrunk: each internal write
+//! that hits a full disk releases a chunk of it and is retried.
 
 use std::fmt;
 use std::io;
@@ -16,32 +16,32 @@ use parking_lot::Mutex;
 
 use super::{Disk, OpenMode, StorageError};
 
-/// The file that is given up when there is no room.
+/// The reserve file, which is shrunk when the disk is full.
 pub(super) const RESERVE: &str = "ottla.reserve";
-/// Neither the limit nor the reserve takes more than this part of a disk.
+/// The free space minimum and the reserve are each capped at the disk size divided by this.
 const MOST: u64 = 16;
-/// The reserve is given up in so many pieces.
+/// The number of chunks in which the reserve is released.
 const PIECES: u64 = 16;
-/// The least that is given up at once.
+/// The smallest chunk released at once.
 const LEAST_PIECE: u64 = 64 << 10;
 
-/// How much room there is on a file system.
+/// The free and total space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Bytes that this process may still use.
+    /// The bytes available to this process.
     pub free: u64,
-    /// Bytes of the whole file system.
+    /// The size of the file system in bytes.
     pub total: u64,
 }
 
 impl fmt::Display for DiskSpace {
-    /// `1.5 MB of 24 MB free`
+    /// Formats as `1.5 MB of 24 MB free`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {} free", Size(self.free), Size(self.total))
     }
 }
 
-/// Bytes as people read them.
+/// A byte count in human-readable form.
 struct Size(u64);
 
 impl fmt::Display for Size {
@@ -60,17 +60,17 @@ impl fmt::Display for Size {
     }
 }
 
-/// How much room is kept on the disk of a log directory.
+/// How much space is kept free on the disk of a log directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RoomRules {
-    /// With less free space than this, in bytes, records of clients are refused.
+    /// The free space, in bytes, below which client records are rejected.
     pub least_free: u64,
-    /// How many bytes are put by for a disk that others have filled.
+    /// The size in bytes of the reserve file, for when other programs fill the disk.
     pub reserve: u64,
 }
 
 impl RoomRules {
-    /// What they come to on a disk of this size: a small one is not to be kept empty.
+    /// Caps both values for a disk of this size, so that a small disk stays usable.
     #[must_use]
     pub fn on(self, disk: DiskSpace) -> Self {
         let most = disk.total / MOST;
@@ -78,42 +78,42 @@ impl RoomRules {
     }
 }
 
-/// The room of one log directory.
+/// Tracks the free space and the reserve file of one log directory.
 pub(super) struct Room {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     rules: RoomRules,
-    /// Records of clients are refused.
+    /// Whether free space is low, so that client records are rejected.
     low: AtomicBool,
-    /// How many bytes may be written before free space has to be looked at again.
+    /// How many bytes may be written before the free space must be polled again.
     left: Apart,
-    /// The size of the reserve.
+    /// The current size of the reserve file.
     held: Mutex<u64>,
-    /// Some of it was given up, which is not for clients.
+    /// Whether part of the reserve was released; clients must not use that space.
     given: AtomicBool,
 }
 
-/// Changed with every write, by all cores: nothing that they read lies beside it.
+/// A counter on its own cache line, because all cores update it on every write.
 #[repr(align(128))]
 struct Apart(AtomicI64);
 
 impl fmt::Debug for Room {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Room").field("dir", &self.dir).finish_non_exhaustive()
+        f.debug_struct("SpaceGuard").field("dir", &self.dir).finish_non_exhaustive()
     }
 }
 
-/// What a look at free space has changed.
+/// A state change caused by polling the free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
-    /// From now on records are refused.
+    /// Free space has become low: records are rejected from now on.
     Low(DiskSpace),
-    /// From now on they are taken again.
+    /// Free space has recovered: records are accepted again.
     Enough,
 }
 
 impl Room {
-    /// The room of `dir`; none where the file system does not tell how much there is.
+    /// Creates the guard for `dir`; `None` if the file system does not report its free space.
     pub(super) fn new(disk: &Arc<dyn Disk>, dir: &Path, rules: RoomRules) -> Option<Self> {
         let rules = rules.on(disk.space(dir)?);
         let held = disk.stat(&dir.join(RESERVE)).ok().flatten().map_or(0, |file| file.len);
@@ -128,42 +128,42 @@ impl Room {
         })
     }
 
-    /// Whether records of clients are refused.
+    /// Whether client records are rejected.
     pub(super) fn is_low(&self) -> bool {
         self.low.load(Ordering::Relaxed)
     }
 
-    /// How much there is now.
+    /// The current free and total space.
     pub(super) fn space(&self) -> Option<DiskSpace> {
         self.disk.space(&self.dir)
     }
 
-    /// The refusal of a record.
+    /// The error with which a record is rejected.
     pub(super) fn refusal(&self) -> StorageError {
-        let free = self.space().map(|space| format!("only {space}"));
-        let why = free.unwrap_or_else(|| "too little is free".to_owned());
+        let free = self.space().map(|space| format!("disk full, only {space}"));
+        let why = free.unwrap_or_else(|| "disk full".to_owned());
         StorageError::io("write to", &self.dir, io::Error::new(io::ErrorKind::StorageFull, why))
     }
 
-    /// So many bytes were written; true if it is time to look how much room is left.
+    /// Records a write of `bytes`. Returns true if it is time to poll the free space.
     pub(super) fn wrote(&self, bytes: usize) -> bool {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         self.left.0.fetch_sub(bytes, Ordering::Relaxed) < bytes && !self.is_low()
     }
 
-    /// So many bytes are taken that nothing was written to.
+    /// Records that `bytes` were preallocated.
     pub(super) fn took(&self, bytes: u64) {
         self.left.0.fetch_sub(bytes.min(i64::MAX as u64).cast_signed(), Ordering::Relaxed);
     }
 
-    /// Looks how much is free. What was given up of the reserve has to be free as well before there
-    /// is enough again, and a little more, so that not every deletion brings a few records.
+    /// Polls the free space. To leave the low state, there must also be space to refill the
+    /// reserve, plus some hysteresis so that not every deletion admits a few records.
     pub(super) fn look(&self) -> Option<Turn> {
         let space = self.space()?;
         let RoomRules { least_free, reserve } = self.rules;
         let missing = match reserve.saturating_sub(*self.held.lock()) {
             0 => 0,
-            // the piece that was given up last is free, and not for clients
+            // The most recently released chunk counts as free space, but is not for clients.
             missing => missing + self.piece(),
         };
         let was_low = self.is_low();
@@ -177,19 +177,19 @@ impl Room {
         }
         let left = space.free.saturating_sub(least_free).min(i64::MAX as u64);
         self.left.0.store(left.cast_signed(), Ordering::Relaxed);
-        // two threads may look at once: one of them tells
+        // Two threads may poll at once; only one reports the transition.
         let changed = was_low != is_low && self.low.swap(is_low, Ordering::Relaxed) == was_low;
         changed.then_some(if is_low { Turn::Low(space) } else { Turn::Enough })
     }
 
-    /// Whether so many bytes can be taken ahead without bringing the limit near.
+    /// Whether `bytes` can be preallocated without getting close to the minimum.
     pub(super) fn can_spare(&self, bytes: u64) -> bool {
         self.space()
             .is_none_or(|space| space.free / 2 > bytes.saturating_add(self.rules.least_free))
     }
 
-    /// Puts by what is missing of the reserve, if there is enough room for it, or gives back what
-    /// is too much. Blocks.
+    /// Grows the reserve file to its configured size if there is enough space, or shrinks it if it
+    /// is too large. Blocks.
     pub(super) fn refill(&self) {
         let mut held = self.held.lock();
         let RoomRules { least_free, reserve: wanted } = self.rules;
@@ -200,7 +200,8 @@ impl Room {
             return;
         }
         let sized = self.disk.open(&self.dir.join(RESERVE), OpenMode::Create).and_then(|file| {
-            // its size says what it really has, also after a crash in between
+            // Allocate first, so that the file size never overstates the allocated space, even
+            // after a crash.
             if missing > 0 {
                 file.reserve(0, wanted)?;
             }
@@ -211,20 +212,20 @@ impl Room {
                 self.took(missing);
                 *held = wanted;
             }
-            // not every file system can do it
+            // Not every file system supports `fallocate`.
             Err(error) => {
-                tracing::debug!(dir = %self.dir.display(), %error, "no reserve can be put by");
+                tracing::debug!(dir = %self.dir.display(), %error, "cannot allocate the reserve file");
             }
         }
     }
 
-    /// How much is given up at once.
+    /// The number of bytes released at once.
     fn piece(&self) -> u64 {
         (self.rules.reserve / PIECES).max(LEAST_PIECE)
     }
 
-    /// Frees a piece of the reserve for a write of so many bytes; false if nothing is left of it,
-    /// or if the write is so large that it can only be clients' records.
+    /// Releases a chunk of the reserve for a write of `bytes`. Returns false if the reserve is
+    /// exhausted, or if the write is so large that it can only be client records.
     pub(super) fn give_up_some(&self, bytes: usize) -> bool {
         let piece = self.piece();
         let mut held = self.held.lock();
@@ -235,7 +236,7 @@ impl Room {
         let path = self.dir.join(RESERVE);
         let cut = self.disk.open(&path, OpenMode::Write).and_then(|file| file.set_len(rest));
         if cut.is_err() {
-            // where not even that is possible, all of it goes
+            // If even truncation fails, release the whole reserve.
             drop(self.disk.remove_file(&path));
         }
         *held = if cut.is_ok() { rest } else { 0 };

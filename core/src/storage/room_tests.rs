@@ -1,4 +1,4 @@
-//! A small disk that somebody else fills.
+//! Tests with a small disk that another program fills.
 
 use std::sync::atomic::AtomicU64;
 
@@ -8,7 +8,7 @@ use crate::storage::{DirHealth, DiskCall, DiskFile, DiskLayer, FileCall};
 
 const MB: u64 = 1 << 20;
 
-/// A disk of 16 MB on which somebody else has a big file.
+/// A 16 MB disk on which another program has a large file.
 #[derive(Clone, Debug)]
 struct Small {
     disk: CrashDisk,
@@ -93,7 +93,7 @@ fn a_small_disk_is_not_kept_empty() {
     health.look_after_room();
     let refused = health.check_room().unwrap_err();
     assert!(refused.may_pass());
-    assert_eq!(refused.to_string(), "cannot write to /d: only 1023 KB of 16 MB free");
+    assert_eq!(refused.to_string(), "cannot write to /d: disk full, only 1023 KB of 16 MB free");
     assert!(health.check().is_ok() && health.is_refusing() && !health.is_full());
     disk.set_free(MB + MB / 4 - 1);
     health.look_after_room();
@@ -119,14 +119,14 @@ fn the_broker_lives_on_its_reserve_when_others_have_filled_the_disk() {
     let disk = Small::new();
     let (health, own) = kept(&disk);
     disk.set_free(0);
-    assert!(write(&own, 2 << 20).is_err(), "it is not for records");
-    // nothing was known of it before
+    assert!(write(&own, 2 << 20).is_err(), "the reserve is not for records");
+    // The full disk has not been detected before this write.
     write(&own, 4_000).expect("there is a reserve");
     assert!(health.check_room().is_err());
     let written = (0..).take_while(|_| write(&own, 4_000).is_ok()).count();
     assert!((200..270).contains(&written), "{written}");
     assert_eq!(disk.disk.stat(&Path::new("/d").join(RESERVE)).unwrap().unwrap().len, 0);
-    // until there is room for all of it as well
+    // Records stay rejected until there is also space to refill the whole reserve.
     disk.set_free(2 * MB);
     health.look_after_room();
     assert!(health.check_room().is_err());
@@ -143,7 +143,7 @@ fn without_a_limit_the_reserve_is_not_for_clients_either() {
     let (health, own) = kept_by(&disk, 0);
     disk.set_free(6_000);
     health.look_after_room();
-    write(&own, 5_000).expect("there is room");
+    write(&own, 5_000).expect("there is free space");
     assert!(health.check_room().is_ok());
     write(&own, 5_000).expect("there is a reserve");
     assert!(health.check_room().is_err());

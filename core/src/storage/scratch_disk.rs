@@ -1,11 +1,11 @@
-//! The operating system's file system, for data that nobody wants after a loss of power.
+//! The real file system, for data that need not survive a power loss.
 
 use std::path::Path;
 
 use super::{Disk, DiskLayer, DiskSpace, RealDisk};
 
-/// [`RealDisk`] without a sync: what a test's broker writes outlives its process, as the kernel has
-/// it, and is gone with its directory soon.
+/// [`RealDisk`] without syncs. What a test broker writes survives its process in the page cache,
+/// and its directory is deleted soon anyway.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScratchDisk;
 
@@ -18,7 +18,7 @@ impl DiskLayer for ScratchDisk {
         false
     }
 
-    /// Nothing is kept free for what is gone soon.
+    /// No free space is reserved for temporary data.
     fn space(&self, _: &Path) -> Option<DiskSpace> {
         None
     }

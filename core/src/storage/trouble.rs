@@ -1,33 +1,33 @@
-//! What an error of the operating system says about the disk it was met on: sorted here, once.
+//! The single place where I/O errors are classified by what they mean for the disk.
 
 use std::io::{self, ErrorKind};
 
 use rustix::io::Errno;
 
-/// What an error of the operating system says about the disk.
+/// What an I/O error means for the disk.
 ///
-/// A sync that fails is [`Trouble::Damage`] whatever its error: see
+/// A failed sync counts as [`ErrorClass::DiskFailure`] regardless of its error code: see
 /// [`DirHealth`](super::DirHealth).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Trouble {
-    /// Descriptors, memory or the like are used up just now. The disk has nothing to do with it,
+    /// File descriptors, memory or a similar resource are temporarily exhausted. The disk is fine,
     /// and the same call may succeed a moment later.
     Shortage,
-    /// There is no room: on the disk, in a quota, or under a limit on the size of files. What the
-    /// disk has is as good as before, and room may come back.
+    /// The disk is full, or a quota or file size limit is reached. Existing data is intact, and
+    /// space may be freed.
     Full,
-    /// Anything else: the disk is not to be trusted with more.
+    /// Any other error: the disk can no longer be trusted with writes.
     Damage,
 }
 
 impl Trouble {
-    /// Sorts an error.
+    /// Classifies an error.
     #[must_use]
     pub fn of(error: &io::Error) -> Self {
         match error.raw_os_error() {
             Some(number) => Self::of_errno(Errno::from_raw_os_error(number)),
-            // Errors without a number are made by this process.
+            // Errors without an errno originate in this process.
             None => Self::of_kind(error.kind()),
         }
     }

@@ -1,4 +1,4 @@
-//! Files with writes that no sync has covered.
+//! Files with unsynced writes.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,30 +6,30 @@ use std::sync::Arc;
 
 use super::{Disk, DiskFile, OpenMode};
 
-/// The disk gets a full file in pieces of so many bytes.
+/// A closed segment is written back in chunks of this size.
 const PIECE: u32 = 8 << 20;
 
-/// A file that a sync must cover.
+/// A file that needs a sync.
 ///
-/// An error of writing a file back is told to whoever had it open then, and to others only as long
-/// as the system remembers the file. So a file that was written to stays open until it is synced.
+/// The kernel reports a write-back error to handles that were open at the time, and to others only
+/// while the inode stays cached. So a written file stays open until it is synced.
 #[derive(Debug)]
 pub(crate) enum Unsynced {
-    /// Open since it was written to.
+    /// A file that has stayed open since it was written.
     Open(Arc<dyn DiskFile>),
-    /// As [`Self::Open`], and written to its end, which is here.
+    /// Like [`Self::Open`], for a file that is complete at the given size.
     Full(Arc<dyn DiskFile>, u32),
-    /// Written by a process that has ended, or one whose loss is noticed when it is read.
+    /// A file written by an earlier process, or one whose loss is detected on read.
     Closed(PathBuf),
 }
 
 impl Unsynced {
-    /// Makes it durable. One that was closed may have been removed since.
+    /// Makes the file durable. A closed file may have been removed in the meantime.
     pub(crate) fn sync(&self, disk: &dyn Disk) -> io::Result<()> {
         match self {
             Self::Open(file) => file.sync_data(),
             Self::Full(file, size) => {
-                // a sync alone gives the disk all of it, and whoever else needs the disk waits
+                // A plain fsync would queue the whole file at once and stall other I/O on the disk.
                 for from in (0..*size).step_by(PIECE as usize) {
                     file.write_back(from.into(), PIECE.into())?;
                 }

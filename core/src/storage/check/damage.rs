@@ -1,4 +1,4 @@
-//! Where a log is damaged: for whoever must know before the log is opened.
+//! Finds corruption in a log before it is opened.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,29 +10,29 @@ use crate::storage::names::{self, FileKind};
 use crate::storage::segment::{Part, Survey};
 use crate::storage::{Disk, OpenMode, Problem, StorageError};
 
-/// Offsets of a log that cannot be read, and why.
+/// A range of offsets that cannot be read, and the cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDamage {
-    /// The file of batches.
+    /// The segment file.
     pub path: PathBuf,
-    /// Where in the file the first bytes stand that are no whole batch.
+    /// The byte position of the first bytes that are not a valid batch.
     pub position: u64,
-    /// How many bytes there are of them; 0 if the batches are missing altogether
+    /// The length of the corrupt range; 0 if the batches are missing altogether
     /// ([`Problem::Missing`]).
     pub bytes: u64,
-    /// What is wrong with the first of them.
+    /// The problem at the start of the range.
     pub problem: Problem,
     /// The first offset that cannot be read.
     pub from: Offset,
-    /// Where whole batches go on, in this file or a later one. None if none follows: then this may
-    /// be no more than the torn end of what was written last.
+    /// The offset of the next valid batch, in this file or a later one. `None` if there is none, in
+    /// which case this may just be a torn tail.
     pub next: Option<Offset>,
 }
 
 impl fmt::Display for LogDamage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { path, position, problem, from, next, .. } = self;
-        write!(f, "{} is damaged at byte {position} ({problem}): ", path.display())?;
+        write!(f, "{} is corrupt at byte {position} ({problem}): ", path.display())?;
         match next {
             Some(next) => write!(f, "offsets {from} to {} cannot be read", next.0 - 1),
             None => write!(f, "nothing from offset {from} on can be read"),
@@ -40,15 +40,15 @@ impl fmt::Display for LogDamage {
     }
 }
 
-/// Reads the whole log in a partition's directory `dir`, without opening it, and says where it is
-/// damaged, from front to back. Changes nothing. A directory that is not there has no damage.
+/// Reads the whole log in the partition directory `dir` without opening or changing it, and returns
+/// its corrupt ranges in order. A missing directory has none.
 ///
-/// Opening a log cuts off an end that is torn, as a loss of power leaves it. In a log of which each
-/// append was synced before the next one was made (the metadata log), nothing but the last append
-/// can be torn: damage with a `next` is no torn end there, but lost entries.
+/// Opening a log truncates a torn tail, such as a power loss leaves. If every append was synced
+/// before the next (as in the metadata log), only the last append can be torn, so corruption with a
+/// `next` means lost entries.
 ///
 /// # Errors
-/// When a file cannot be read.
+/// Fails if a file cannot be read.
 pub fn find_damage(disk: &dyn Disk, dir: &Path) -> Result<Vec<LogDamage>, StorageError> {
     let there = disk.exists(dir).map_err(|error| StorageError::io("stat", dir, error))?;
     let files = if there { disk.list(dir) } else { Ok(Vec::new()) };
@@ -70,12 +70,12 @@ pub fn find_damage(disk: &dyn Disk, dir: &Path) -> Result<Vec<LogDamage>, Storag
 
 struct Found {
     damages: Vec<LogDamage>,
-    /// One past the last offset of the whole batches so far.
+    /// One past the last offset of the valid batches seen so far.
     end: Option<Offset>,
 }
 
 impl Found {
-    /// A whole batch follows what was found.
+    /// Records that a valid batch at `at` follows the corruption found so far.
     fn goes_on(&mut self, at: Offset) {
         for damage in self.damages.iter_mut().rev() {
             if damage.next.is_some() {

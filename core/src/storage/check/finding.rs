@@ -1,4 +1,4 @@
-//! What can be wrong with a log directory, and what to do about it.
+//! The problems that a log directory can have, and their remedies.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,19 +8,19 @@ use crate::base::{Offset, TopicPartition};
 use crate::partition::SnapshotError;
 use crate::storage::{Problem, StorageError};
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Good to know.
+    /// Informational only.
     Note,
-    /// A broker deals with it by itself, or it does no harm yet.
+    /// The broker repairs the problem by itself, or it is harmless so far.
     Warning,
     /// Records are lost or cannot be read, or a broker will not start.
     Error,
 }
 
 impl Severity {
-    /// Its name.
+    /// The severity's display name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -31,165 +31,165 @@ impl Severity {
     }
 }
 
-/// Something that is not as it should be.
+/// A problem found by the check.
 #[derive(Debug)]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity of the problem.
     pub severity: Severity,
-    /// The file or directory.
+    /// The affected file or directory.
     pub path: PathBuf,
-    /// What it is.
+    /// The kind of problem.
     pub wrong: Wrong,
 }
 
-/// What is wrong with a file or directory.
+/// The kind of problem with a file or directory.
 #[derive(Debug)]
 pub enum Wrong {
-    /// It cannot be read, or is not of its form.
+    /// The file is unreadable or malformed.
     Storage(StorageError),
     /// A process has the directory open.
     InUse,
-    /// The directory was not closed in order.
+    /// The directory was not shut down cleanly.
     Unclean,
-    /// There are logs, but nothing says whose they are.
+    /// The directory has logs but no `meta.properties`.
     NoMeta,
-    /// A log that no broker's metadata named when it was last started.
+    /// A stray log that was not in the broker's metadata at its last start.
     Stray,
-    /// Bytes of a segment that are no whole batches.
+    /// A range of a segment that does not consist of valid batches.
     Batches {
-        /// Of which partition.
+        /// The affected partition.
         partition: TopicPartition,
-        /// Where in the file.
+        /// The byte position in the file.
         position: u64,
-        /// How many bytes.
+        /// The length of the range in bytes.
         bytes: u64,
-        /// What is wrong with the first of them.
+        /// The problem at the start of the range.
         problem: Problem,
         /// The first offset that cannot be read.
         from: Offset,
-        /// Where the log goes on; none if this is its end.
+        /// The next readable offset; `None` at the end of the log.
         next: Option<Offset>,
-        /// Whether it is the end of a log that was being written.
+        /// Whether this is the torn tail of a log that was being written.
         torn: bool,
     },
-    /// The same in more places of the file.
+    /// The file has more corrupt ranges than are reported.
     MorePlaces {
-        /// How many.
+        /// The number of unreported ranges.
         count: usize,
     },
-    /// Offsets between two segments that neither has.
+    /// A gap in the offsets between two segments.
     Hole {
-        /// The first offset that is not there.
+        /// The first missing offset.
         from: Offset,
-        /// Where the log goes on.
+        /// The first offset after the gap.
         next: Offset,
-        /// How many such holes there are in the log.
+        /// The number of such gaps in the log.
         count: usize,
     },
-    /// Batches that a recovery has taken out of the log.
+    /// A segment that recovery has quarantined.
     Aside {
-        /// How many bytes.
+        /// The segment's size in bytes.
         bytes: u64,
     },
-    /// A segment begins before the one in front of it ends.
+    /// A segment starts before the previous one ends.
     Overlap {
-        /// Where the one in front ends.
+        /// The end offset of the previous segment.
         expected: Offset,
-        /// Where this one begins.
+        /// The base offset of this segment.
         begins: Offset,
     },
     /// A segment has no index of this kind.
     NoIndex,
-    /// An index entry that leads to no batch, or to another one.
+    /// An index entry that points to no batch or to the wrong batch.
     IndexEntry {
-        /// Its number, from 0.
+        /// The entry's number, starting at 0.
         entry: usize,
     },
-    /// An index whose segment is gone.
+    /// An index without a segment file.
     Orphan,
-    /// A snapshot of producers that cannot be read.
+    /// An unreadable producer state snapshot.
     Snapshot(SnapshotError),
-    /// A snapshot, or a leader epoch, of an offset that the log does not reach.
+    /// A snapshot or leader epoch whose offset is beyond the log end offset.
     BehindEnd {
-        /// The offset.
+        /// The offset of the snapshot or epoch.
         offset: Offset,
-        /// Where the log ends.
+        /// The log end offset.
         end: Offset,
     },
-    /// Leader epochs that do not rise.
+    /// The leader epochs are not increasing.
     Epochs,
-    /// A checkpoint that says more than there is.
+    /// A checkpointed offset is beyond the log end offset.
     Checkpoint {
-        /// Of which partition.
+        /// The affected partition.
         partition: TopicPartition,
-        /// What it says.
+        /// The checkpointed offset.
         offset: Offset,
-        /// Where the log starts.
+        /// The log start offset.
         start: Offset,
-        /// Where it ends.
+        /// The log end offset.
         end: Offset,
     },
 }
 
 impl Wrong {
-    /// What to do.
+    /// The recommended action for the operator.
     #[must_use]
     pub fn advice(&self) -> Cow<'static, str> {
         Cow::Borrowed(match self {
             Self::Storage(StorageError::Io { .. }) => {
-                "look at the disk and at who owns the file; the broker needs to read and write it"
+                "check the disk and the file's owner; the broker needs to read and write it"
             }
             Self::Storage(StorageError::Malformed { .. }) => {
-                "compare the file with a good one, or move it away: the broker writes it anew"
+                "compare the file with a good one, or move it away: the broker rewrites it"
             }
             Self::Storage(StorageError::Corrupt { problem: Problem::Index, .. })
             | Self::IndexEntry { .. } => {
-                "stop the broker and delete the index: it is built anew from the segment"
+                "stop the broker and delete the index: it is rebuilt from the segment"
             }
             Self::Storage(_) => "see the message",
             Self::InUse => "check the broker with --bootstrap-server, or stop it for a full check",
             Self::Unclean => "no action needed: the broker recovers the logs when it starts",
             Self::NoMeta => {
-                "start the broker with the node.id of these logs, or put meta.properties back"
+                "start the broker with the node.id of these logs, or restore meta.properties"
             }
             Self::Stray => "delete it when you are sure that its records are not needed",
             Self::Batches { torn: true, .. } => {
-                "no action needed: the broker cuts the end off when it recovers the log"
+                "no action needed: the broker truncates the torn tail during recovery"
             }
             Self::Batches { problem: Problem::OldFormat, .. } => {
                 "start Kafka 3 on the directory once to rewrite it"
             }
             Self::Batches { partition, .. } if partition.topic.starts_with("__") => {
-                "bring the segment back from a replica or a backup; the broker goes on behind it"
+                "restore the segment from a replica or a backup; the broker skips the corrupt range"
             }
             Self::Batches { partition, next: Some(next), .. } => {
                 return Cow::Owned(format!(
-                    "bring the segment back from a replica or a backup, or let each group GROUP go \
-                     on behind it: ottla consumer-groups --bootstrap-server HOST:PORT \
+                    "restore the segment from a replica or a backup, or move each group GROUP \
+                     past the corrupt range: ottla consumer-groups --bootstrap-server HOST:PORT \
                      --group GROUP --topic {}:{} --reset-offsets --to-offset {next} --execute",
                     partition.topic, partition.partition
                 ));
             }
             Self::Batches { .. } => {
-                "bring the segment back from a replica or a backup; new records go behind it"
+                "restore the segment from a replica or a backup; new records are appended after it"
             }
-            Self::MorePlaces { .. } => "bring the segment back from a replica or a backup",
+            Self::MorePlaces { .. } => "restore the segment from a replica or a backup",
             Self::Hole { .. } => {
                 "no action needed if the topic is or was compacted, or if you deleted segments: \
-                 consumers go on behind it"
+                 consumers skip the gap"
             }
             Self::Aside { .. } => {
-                "see what is in it with ottla dump-log; delete it when nobody needs that"
+                "inspect it with ottla dump-log; delete it if its records are not needed"
             }
             Self::Overlap { .. } => "keep the segment with more batches and move the other away",
-            Self::NoIndex => "no action needed: the broker builds it again when it opens the log",
+            Self::NoIndex => "no action needed: the broker rebuilds it when it opens the log",
             Self::Orphan => "no action needed: the broker deletes it when it opens the log",
             Self::Snapshot(_) | Self::BehindEnd { .. } => {
-                "stop the broker and delete the file: the state is built anew from the segments"
+                "stop the broker and delete the file: the state is rebuilt from the segments"
             }
-            Self::Epochs => "stop the broker and bring the file back from a replica",
+            Self::Epochs => "stop the broker and restore the file from a replica",
             Self::Checkpoint { .. } => {
-                "find out whether segments were deleted by hand; bring them back, or move the \
+                "check whether segments were deleted manually; restore them, or move the \
                  checkpoint file away"
             }
         })
@@ -201,41 +201,41 @@ impl fmt::Display for Wrong {
         match self {
             Self::Storage(error) => error.fmt(f),
             Self::InUse => f.write_str("a broker has the directory open"),
-            Self::Unclean => f.write_str("the directory was not closed cleanly"),
+            Self::Unclean => f.write_str("the directory was not shut down cleanly"),
             Self::NoMeta => f.write_str("there are logs, but no meta.properties"),
-            Self::Stray => f.write_str("a log that belongs to no topic"),
+            Self::Stray => f.write_str("a stray log that belongs to no topic"),
             Self::Batches { position, problem, bytes, torn: true, .. } => {
                 write!(f, "{problem} at byte {position}; {bytes} bytes from there to the end")
             }
             Self::Batches { position, problem, bytes, from, next, .. } => {
-                write!(f, "{problem} at byte {position}; {bytes} bytes are damaged, and ")?;
+                write!(f, "{problem} at byte {position}; {bytes} bytes are corrupt, and ")?;
                 match next {
                     Some(next) if next <= from => f.write_str("no record is lost"),
                     Some(next) => write!(f, "offsets {from} to {} cannot be read", next.0 - 1),
                     None => write!(f, "nothing from offset {from} on can be read"),
                 }
             }
-            Self::MorePlaces { count } => write!(f, "damaged in {count} more places"),
+            Self::MorePlaces { count } => write!(f, "corrupt in {count} more places"),
             Self::Hole { from, next, count } => {
-                write!(f, "no offsets {from} to {}", next.0 - 1)?;
-                if *count > 1 { write!(f, ", and {} more such holes", count - 1) } else { Ok(()) }
+                write!(f, "offsets {from} to {} are missing", next.0 - 1)?;
+                if *count > 1 { write!(f, ", and {} more gaps", count - 1) } else { Ok(()) }
             }
             Self::Aside { bytes } => {
-                write!(f, "{bytes} bytes that a recovery set aside: they are not in the log")
+                write!(f, "{bytes} bytes quarantined by recovery: they are not in the log")
             }
             Self::Overlap { expected, begins } => {
-                write!(f, "begins at offset {begins}, but the segment in front ends at {expected}")
+                write!(f, "starts at offset {begins}, but the previous segment ends at {expected}")
             }
             Self::NoIndex => f.write_str("the index is missing"),
-            Self::IndexEntry { entry } => write!(f, "entry {entry} does not lead to its batch"),
+            Self::IndexEntry { entry } => write!(f, "entry {entry} does not point to its batch"),
             Self::Orphan => f.write_str("an index without its segment"),
             Self::Snapshot(error) => error.fmt(f),
             Self::BehindEnd { offset, end } => {
-                write!(f, "is about offset {offset}, but the log ends at {end}")
+                write!(f, "refers to offset {offset}, but the log ends at {end}")
             }
-            Self::Epochs => f.write_str("leader epochs do not rise"),
+            Self::Epochs => f.write_str("leader epochs are not increasing"),
             Self::Checkpoint { partition, offset, start, end } => {
-                write!(f, "says {offset} of {partition}, whose log has {start} to {end}")
+                write!(f, "has offset {offset} for {partition}, whose log spans {start} to {end}")
             }
         }
     }

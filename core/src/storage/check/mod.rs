@@ -1,7 +1,7 @@
-//! Looks at a log directory without opening it: what is wrong, and where. Nothing is written.
+//! A read-only check of a log directory that reports what is wrong and where, without opening it.
 //!
-//! It reads what [`LogDir::open`](super::LogDir::open) and the recovery of logs read, with the same
-//! code, but changes nothing: a batch that recovery would cut off is a [`Finding`] here.
+//! The check reads the same files with the same code as [`LogDir::open`](super::LogDir::open) and
+//! log recovery, but changes nothing: a batch that recovery would truncate becomes a [`Finding`].
 
 mod damage;
 mod finding;
@@ -21,32 +21,33 @@ use crate::base::{Offset, TopicPartition};
 pub use damage::{LogDamage, find_damage};
 pub use finding::{Finding, Severity, Wrong};
 
-/// What a look at a log directory has found.
+/// The result of checking a log directory.
 #[derive(Debug, Default)]
 pub struct Checked {
-    /// What is wrong, in the order in which it was found.
+    /// The problems, in the order they were found.
     pub findings: Vec<Finding>,
-    /// Whose the directory is, if it says so.
+    /// The directory's `meta.properties`, if present.
     pub meta: Option<MetaProperties>,
-    /// The partitions whose logs lie in it.
+    /// The partitions that have logs in the directory.
     pub partitions: Vec<TopicPartition>,
-    /// Segments that were read.
+    /// The number of segments read.
     pub segments: u64,
-    /// Whole batches in them.
+    /// The number of valid batches in those segments.
     pub batches: u64,
-    /// Bytes of whole batches.
+    /// The total size of the valid batches.
     pub bytes: u64,
 }
 
-/// What is known of a directory while its logs are looked at.
+/// The state shared while a directory's logs are checked.
 struct Context<'a> {
     disk: &'a dyn Disk,
-    /// Whose log is looked at.
+    /// The partition being checked.
     partition: TopicPartition,
-    /// A process has it open, or it was not closed in order: its newest batches may be torn.
+    /// Whether the newest batches may be torn, because the directory is in use or was not shut down
+    /// cleanly.
     may_be_torn: bool,
     in_use: bool,
-    /// Told how many bytes of segments have been dealt with since it was told last.
+    /// A progress callback that receives the segment bytes processed since its last call.
     read: &'a dyn Fn(u64),
 }
 
@@ -60,8 +61,8 @@ impl Checked {
     }
 }
 
-/// The bytes of all segments in a log directory, as far as it can be listed: what
-/// [`check_dir_with`] will read.
+/// The total size of all listable segments in a log directory, which is what [`check_dir_with`]
+/// will read.
 #[must_use]
 pub fn segment_bytes(disk: &dyn Disk, path: &Path) -> u64 {
     let entries = disk.list(path).unwrap_or_default();
@@ -80,14 +81,14 @@ fn is_log(name: &str) -> bool {
     matches!(names::classify_dir(name), DirKind::Partition(_)) || name == METADATA_LOG_DIR
 }
 
-/// Looks at everything in a log directory.
+/// Checks everything in a log directory.
 #[must_use]
 pub fn check_dir(disk: &dyn Disk, path: &Path) -> Checked {
     check_dir_with(disk, path, &|_| {})
 }
 
-/// [`check_dir`], which tells `read` again and again how many more bytes of segments it has dealt
-/// with.
+/// Like [`check_dir`], but repeatedly calls `read` with the number of additional segment bytes
+/// processed.
 #[must_use]
 pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Checked {
     let mut checked = Checked::default();
@@ -139,7 +140,7 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
     checked
 }
 
-/// Whether a process has the directory open. Only a lock file that is there is tried.
+/// Whether a process has the directory open. Never creates the lock file.
 fn in_use(disk: &dyn Disk, path: &Path, checked: &mut Checked) -> bool {
     let lock = path.join(LOCK);
     if !disk.exists(&lock).unwrap_or(false) {
@@ -177,7 +178,8 @@ fn checkpoints(
         };
         for (partition, offset) in entries {
             let Some((start, end)) = logs.get(&partition) else { continue };
-            // between the file and the log a broker that runs has gone on
+            // A running broker may have advanced between our reads of the log and of the
+            // checkpoint.
             if offset <= *end || context.in_use {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! One partition's directory.
+//! Checks one partition directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -23,7 +23,7 @@ struct Files {
     aside: Vec<(String, u64)>,
 }
 
-/// Looks at a partition's files; where its log begins and ends, if there is one.
+/// Checks a partition's files. Returns the start and end offsets of its log, if it has one.
 pub(super) fn check(
     context: &Context<'_>,
     dir: &Path,
@@ -64,7 +64,7 @@ fn list(context: &Context<'_>, dir: &Path) -> Result<Files, StorageError> {
             FileKind::TimeIndex(base) => drop(files.time_indexes.insert(base)),
             FileKind::Snapshot(base) => drop(files.snapshots.insert(base)),
             FileKind::Aside(_) => files.aside.push((entry.name.clone(), entry.len)),
-            // the broker removes what an interrupted deletion or cleaning left
+            // The broker removes leftovers of an interrupted deletion or cleaning.
             FileKind::TxnIndex(_)
             | FileKind::Deleted
             | FileKind::Cleaned
@@ -114,7 +114,7 @@ fn snapshots(context: &Context<'_>, dir: &Path, files: &Files, end: Offset, chec
         let path = dir.join(names::segment_file(*offset, names::SNAPSHOT));
         let content = match context.disk.read_small(&path, MAX_SNAPSHOT) {
             Ok(Some(content)) => content,
-            // the broker has just deleted it
+            // A running broker has just deleted the snapshot.
             Ok(None) => continue,
             Err(error) => {
                 checked.failed(&path, StorageError::io("read", &path, error));

@@ -1,4 +1,4 @@
-//! One segment: its batches, and whether its indexes lead to them.
+//! Checks one segment: its batches, and whether its indexes point to them.
 
 use std::path::Path;
 
@@ -9,22 +9,22 @@ use crate::storage::names;
 use crate::storage::segment::{Damage, Part, Survey};
 use crate::storage::{OpenMode, StorageError};
 
-/// Which index files there are.
+/// Which index files exist.
 pub(super) struct Indexes {
     pub(super) offset: bool,
     pub(super) time: bool,
 }
 
-/// A segment to look at.
+/// A segment to check.
 pub(super) struct Segment {
     pub(super) base: Offset,
     pub(super) len: u64,
-    /// Base offset of the next one; none if this is the last.
+    /// The base offset of the next segment; `None` for the last one.
     pub(super) next: Option<Offset>,
     pub(super) indexes: Indexes,
 }
 
-/// Looks at a segment; one past its last offset.
+/// Checks a segment and returns one past its last offset.
 pub(super) fn check(
     context: &Context<'_>,
     dir: &Path,
@@ -37,7 +37,7 @@ pub(super) fn check(
     let path = place.path(base, names::LOG);
     let file = match place.open(base, names::LOG, OpenMode::Read) {
         Ok(file) => file,
-        // the broker has just deleted it
+        // A running broker has just deleted the segment.
         Err(_) if context.in_use && !context.disk.exists(&path).unwrap_or(true) => return None,
         Err(error) => {
             checked.failed(&path, error);
@@ -64,7 +64,7 @@ pub(super) fn check(
             }
         }
     }
-    // Progress counts what is not a whole batch, too.
+    // Progress also counts bytes that are not valid batches.
     (context.read)(len - u64::from(seen.told));
     checked.segments += 1;
     let is_whole = seen.damages.is_empty();
@@ -77,7 +77,7 @@ pub(super) fn check(
             checked.add(Severity::Warning, &place.path(base, suffix), Wrong::NoIndex);
         }
     }
-    // where a segment is damaged, entries lead nowhere because of it
+    // In a corrupt segment, dangling index entries are only a symptom.
     if is_whole && !context.in_use {
         if let Some(entry) = entries.wrong() {
             let path = place.path(base, names::INDEX);
@@ -90,15 +90,15 @@ pub(super) fn check(
     Some(survey.end_offset())
 }
 
-/// The most places of one file that are reported.
+/// The maximum number of corrupt ranges reported per file.
 const PLACES: usize = 20;
 
-/// What was seen of a segment.
+/// The scan state of one segment.
 struct Seen {
-    /// The progress that was told.
+    /// The position up to which progress was reported.
     told: u32,
     damages: Vec<Damage>,
-    /// Damage beyond what is reported.
+    /// The number of corrupt ranges beyond the reporting limit.
     more: usize,
 }
 
@@ -126,7 +126,7 @@ impl Seen {
         for damage in &self.damages {
             let next = damage.next.or(segment_behind);
             let torn = next.is_none() && context.may_be_torn;
-            // what a broker was just writing is no damage
+            // A write in progress on a running broker is not corruption.
             if torn && context.in_use {
                 continue;
             }
@@ -148,10 +148,10 @@ impl Seen {
     }
 }
 
-/// The entries of an offset index, each of which must lead to the batch whose last offset it names.
+/// The entries of an offset index. Each must point to the batch whose last offset it holds.
 struct OffsetEntries {
     entries: Vec<OffsetEntry>,
-    /// The first that has not been met.
+    /// The first entry not yet matched against a batch.
     next: usize,
     wrong: Option<usize>,
 }
@@ -179,7 +179,7 @@ impl OffsetEntries {
         found
     }
 
-    /// The next batch of the segment.
+    /// Matches the entries against the segment's next batch.
     fn see(&mut self, base: Offset, position: u32, last: Offset) {
         while let Some(entry) = self.entries.get(self.next).filter(|e| e.position <= position) {
             let leads_here =
@@ -196,7 +196,7 @@ impl OffsetEntries {
     }
 }
 
-/// A time index's entries must rise and stay within the segment.
+/// Checks that a time index's entries increase and stay within the segment.
 fn time_index(place: Place<'_>, base: Offset, end: Offset, checked: &mut Checked) {
     let path = place.path(base, names::TIME_INDEX);
     match IndexFile::<TimeEntry>::read_all(place, base) {

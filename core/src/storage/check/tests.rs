@@ -1,4 +1,4 @@
-//! Directories that are whole, and the same with damage done to them.
+//! Tests of the check on intact and corrupted directories.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -63,7 +63,7 @@ impl Fixture {
         file.write_at(&[IoSlice::new(bytes)], at).unwrap();
     }
 
-    /// Looks, and is told about every byte once.
+    /// Runs the check and verifies that progress counts every byte once.
     fn check(&self) -> Checked {
         let read = Cell::new(0);
         let add = |bytes| read.set(read.get() + bytes);
@@ -97,7 +97,7 @@ fn a_directory_that_was_closed_is_whole() {
     assert_eq!(checked.partitions, [TopicPartition::new("t", 0)]);
     assert_eq!(checked.segments, fixture.segments.len() as u64);
     assert_eq!(checked.batches, 100);
-    // nothing was written: the mark of the orderly stop is still there
+    // Nothing was written: the clean shutdown marker is still there.
     assert!(RealDisk.exists(&fixture.dir.path().join(CLEAN_SHUTDOWN)).unwrap());
 }
 
@@ -123,7 +123,7 @@ fn an_unclean_stop_is_no_damage() {
 fn damage_in_a_segment_is_found_where_it_is() {
     let fixture = Fixture::new(true);
     let first = fixture.file(fixture.segments[0], names::LOG);
-    // inside the records of the second batch
+    // Corrupt the records of the second batch.
     let batch =
         BatchHeader::parse(&RealDisk.read_small(&first, 1 << 20).unwrap().unwrap()).unwrap();
     let second = batch.size_in_bytes() as u64;
@@ -142,11 +142,11 @@ fn indexes_must_lead_to_their_batches() {
     let fixture = Fixture::new(true);
     let index = fixture.file(fixture.segments[0], names::INDEX);
     let good = RealDisk.read_small(&index, 1 << 20).unwrap().unwrap();
-    assert!(good.len() >= 24, "too few entries to damage");
-    // the position of the second entry, moved by a byte
+    assert!(good.len() >= 24, "too few entries to corrupt");
+    // Shift the position of the second entry by one byte.
     let position = u32::from_be_bytes(good[12..16].try_into().unwrap()) + 1;
     fixture.write(&index, 12, &position.to_be_bytes());
-    assert_eq!(errors(&fixture.check()), ["warning: entry 1 does not lead to its batch"]);
+    assert_eq!(errors(&fixture.check()), ["warning: entry 1 does not point to its batch"]);
     fixture.write(&index, 12, &good[..4]);
     let back = errors(&fixture.check());
     assert!(back[0].contains("index entries are out of order"), "{back:?}");
@@ -162,7 +162,7 @@ fn segments_must_not_overlap_nor_vanish_under_a_checkpoint() {
     let between = Offset(second.0 - 2);
     fixture.write(&fixture.file(between, names::LOG), 0, &copy);
     let found = errors(&fixture.check());
-    assert!(found[0].starts_with(&format!("error: begins at offset {between}")), "{found:?}");
+    assert!(found[0].starts_with(&format!("error: starts at offset {between}")), "{found:?}");
     RealDisk.remove_file(&fixture.file(between, names::LOG)).unwrap();
 
     let last = *fixture.segments.last().unwrap();
@@ -171,8 +171,8 @@ fn segments_must_not_overlap_nor_vanish_under_a_checkpoint() {
     }
     let found = errors(&fixture.check());
     let says = |text: &str| found.iter().any(|found| found.contains(text));
-    assert!(says("says 200 of t-0"), "{found:?}");
-    assert!(says("is about offset 200, but the log ends at"), "{found:?}");
+    assert!(says("has offset 200 for t-0"), "{found:?}");
+    assert!(says("refers to offset 200, but the log ends at"), "{found:?}");
 }
 
 #[test]
@@ -210,9 +210,9 @@ fn damage_is_told_from_a_torn_end_and_from_a_hole() {
     let content = RealDisk.read_small(&of(first), 1 << 20).unwrap().unwrap();
     let size = BatchHeader::parse(&content).unwrap().size_in_bytes() as u64;
 
-    // the third batch has another length than it should
+    // Corrupt the length field of the third batch.
     fixture.write(&of(first), 2 * size + 10, &[9]);
-    // the last batch of all is cut
+    // Truncate the very last batch.
     let file = RealDisk.open(&of(last), OpenMode::Write).unwrap();
     let len = file.len().unwrap();
     file.set_len(len - 1).unwrap();

@@ -1,4 +1,4 @@
-//! The disk for tests keeps its own promises.
+//! Tests that the simulated disk keeps its guarantees.
 
 use std::io::IoSlice;
 
@@ -68,7 +68,7 @@ fn a_removed_directory_is_gone_with_all_that_lay_in_it() {
     assert!(disk.list(inner).is_err());
 }
 
-/// A journaling file system undoes the rename alone.
+/// A journaling file system rolls back only the rename.
 #[test]
 fn a_directory_whose_new_name_is_lost_keeps_what_lies_in_it() {
     let disk = CrashDisk::new();

@@ -1,4 +1,4 @@
-//! A disk for tests on which any call can fail with any error of the operating system.
+//! A test disk on which any call can fail with any errno.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 use crate::storage::{Disk, DiskCall, DiskFile, DiskLayer, FileCall};
 
-/// Another disk, of which some calls fail and do nothing, but for writes, which leave their first
-/// half. Every call counts, those that only look as well. Clones are the same disk.
+/// A disk wrapper on which selected calls fail without effect, except that writes leave their first
+/// half. Every call is counted, including read-only ones. Clones share the same state.
 #[derive(Clone)]
 pub struct ErrnoDisk {
     inner: Arc<dyn Disk>,
@@ -20,51 +20,51 @@ pub struct ErrnoDisk {
 #[derive(Debug, Default)]
 struct Script {
     calls: u64,
-    /// The first call that fails, and the first that does not any more.
+    /// The half-open range of call numbers that fail.
     from: u64,
     to: u64,
     errno: i32,
     which: Which,
 }
 
-/// Which calls fail; the others go well.
+/// Which kinds of call fail; the others succeed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Which {
     #[default]
     All,
-    /// Those that need a new descriptor.
+    /// Calls that need a new file descriptor.
     Opens,
-    /// Those that need room on the disk.
+    /// Calls that need disk space.
     Writes,
 }
 
 impl ErrnoDisk {
-    /// A disk on which all goes well.
+    /// Wraps a disk, initially without faults.
     #[must_use]
     pub fn over(inner: Arc<dyn Disk>) -> Self {
         Self { inner, script: Arc::default() }
     }
 
-    /// How many calls there were.
+    /// The number of calls so far.
     #[must_use]
     pub fn calls(&self) -> u64 {
         self.script.lock().calls
     }
 
-    /// Lets `count` calls from number `from` on, counted from 0, fail with an error number.
+    /// Makes `count` calls fail with `errno`, starting at call number `from` (counted from 0).
     pub fn fail(&self, from: u64, count: u64, errno: i32) {
         let mut script = self.script.lock();
         (script.from, script.to, script.errno) = (from, from.saturating_add(count), errno);
         script.which = Which::All;
     }
 
-    /// As [`Self::fail`], but calls that need no new descriptor go well.
+    /// Like [`Self::fail`], but only calls that need a new file descriptor fail.
     pub fn fail_opens(&self, from: u64, count: u64, errno: i32) {
         self.fail(from, count, errno);
         self.script.lock().which = Which::Opens;
     }
 
-    /// As [`Self::fail`], but only writes fail: the disk is full.
+    /// Like [`Self::fail`], but only writes fail, as on a full disk.
     pub fn fail_writes(&self, from: u64, count: u64, errno: i32) {
         self.fail(from, count, errno);
         self.script.lock().which = Which::Writes;

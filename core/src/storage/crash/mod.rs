@@ -1,10 +1,10 @@
-//! A disk for tests that keeps written and synced bytes apart and can lose power at any call.
+//! A test disk that tracks written and synced bytes separately and can lose power at any call.
 //!
-//! Everything is in memory. Each file remembers what its last sync covered and every write since;
-//! each directory remembers which of its names are durable and every change since. Losing power
-//! keeps, of each, what was synced and a first part of the rest, the last write of it torn. That is
-//! what POSIX promises and no more: data is durable by `sync_data`, a name by `sync_dir` of its
-//! directory, and neither by the other.
+//! Everything is in memory. Each file keeps its synced contents and every write since; each
+//! directory keeps its durable entries and every change since. A power loss preserves the synced
+//! state plus a prefix of the pending operations, with the last write torn. This is exactly what
+//! POSIX guarantees: `sync_data` makes data durable, `sync_dir` makes a directory's entries
+//! durable, and neither implies the other.
 
 mod errno;
 mod file;
@@ -23,29 +23,29 @@ use self::tree::{State, Tree};
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};
 use crate::base::HashMap;
 
-/// What goes wrong at a call.
+/// A fault to inject at a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Power is lost: this call and all after it do nothing and fail.
+    /// A power loss: this call and all later ones fail without effect.
     PowerLoss,
-    /// This call, if it is a write, writes half of its bytes and fails: the disk is full.
+    /// A full disk: if this call is a write, it writes half of its bytes and fails.
     NoSpace,
-    /// This call fails and does nothing.
+    /// This call fails without effect.
     Error,
 }
 
-/// What is found when the machine starts again.
+/// Which data survives a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survival {
     /// Everything that was written: only the process died (`kill -9`).
     Written,
-    /// Only what was synced.
+    /// Only synced data.
     Synced,
-    /// What was synced and, of each file and directory, a part of the rest that this seed picks.
+    /// Synced data plus, for each file and directory, a prefix of the rest chosen by this seed.
     Random(u64),
 }
 
-/// A disk in memory. Clones are the same disk.
+/// An in-memory disk. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct CrashDisk {
     state: Arc<Mutex<State>>,
@@ -58,25 +58,25 @@ impl CrashDisk {
         Self::default()
     }
 
-    /// How many calls have changed or synced something so far.
+    /// The number of mutating or syncing calls so far.
     #[must_use]
     pub fn calls(&self) -> u64 {
         self.state.lock().calls
     }
 
-    /// Lets the call with this number, counted from 0 as [`CrashDisk::calls`] does, go wrong.
+    /// Injects a fault at the given call, numbered from 0 as in [`CrashDisk::calls`].
     pub fn fault_at(&self, call: u64, fault: Fault) {
         self.state.lock().faults.insert(call, fault);
     }
 
-    /// The disk as it is found after the power came back. This one is dead from now on.
+    /// Returns the disk as it is after a restart. All further calls to this disk fail.
     #[must_use]
     pub fn restart(&self, survival: Survival) -> Self {
         self.state.lock().dead = true;
         self.copy(survival)
     }
 
-    /// Another disk with what would survive of this one now, which goes on working.
+    /// Returns a new disk with what would survive a crash now. This disk keeps working.
     #[must_use]
     pub fn copy(&self, survival: Survival) -> Self {
         let state = self.state.lock();
@@ -90,7 +90,7 @@ impl CrashDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Counts a call that changes something; fails if it is to fail.
+    /// Counts a mutating call and applies any fault injected for it.
     fn call<T>(&self, run: impl FnOnce(&mut Tree) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.state.lock();
         match state.next_fault()? {
@@ -99,7 +99,7 @@ impl CrashDisk {
         }
     }
 
-    /// A call that only looks.
+    /// Runs a read-only call.
     fn look<T>(&self, run: impl FnOnce(&Tree) -> io::Result<T>) -> io::Result<T> {
         let state = self.state.lock();
         if state.dead { Err(power_lost()) } else { run(&state.tree) }

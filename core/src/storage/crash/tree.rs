@@ -1,4 +1,4 @@
-//! What a [`CrashDisk`](super::CrashDisk) holds: files and directories, each by its number.
+//! The contents of a [`CrashDisk`](super::CrashDisk): files and directories by inode number.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,10 +10,10 @@ use super::{Fault, Locks, Survival};
 use crate::base::HashMap;
 use crate::storage::disk::{DirEntry, FileStat};
 
-/// What a disk writes as a whole.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
-/// The disk and what is to happen to it.
+/// The disk's contents and its scheduled faults.
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) tree: Tree,
@@ -21,18 +21,19 @@ pub(super) struct State {
     pub(super) faults: HashMap<u64, Fault>,
     pub(super) locks: Locks,
     pub(super) dead: bool,
-    /// How often the power was lost.
+    /// The number of power losses so far.
     pub(super) boots: u64,
 }
 
-/// The number of the directory that all others are in.
+/// The inode number of the root directory.
 const ROOT: u64 = 0;
 
 /// Files and directories.
 #[derive(Debug)]
 pub(super) struct Tree {
     files: HashMap<u64, FileData>,
-    /// Those that were removed, too, for the removal may be lost: no name leads to them.
+    /// All directories, including removed and unreachable ones, because a crash may undo the
+    /// removal.
     dirs: BTreeMap<u64, DirData>,
     next_inode: u64,
 }
@@ -46,11 +47,11 @@ impl Default for Tree {
 
 #[derive(Debug, Default)]
 struct FileData {
-    /// What a sync has covered.
+    /// The contents as of the last sync.
     synced: Vec<u8>,
-    /// What was done since.
+    /// The operations since the last sync.
     pending: Vec<Op>,
-    /// What a reader sees.
+    /// The contents that a reader sees.
     live: Vec<u8>,
 }
 
@@ -60,7 +61,7 @@ enum Op {
     SetLen(usize),
 }
 
-/// What a name stands for.
+/// The target of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Node {
     File(u64),
@@ -74,7 +75,7 @@ struct DirData {
     live: BTreeMap<String, Node>,
 }
 
-/// One change of a directory's names, atomic as in any journaling file system.
+/// One change to a directory's entries, atomic as in any journaling file system.
 #[derive(Clone, Debug)]
 enum Change {
     Add(String, Node),
@@ -98,8 +99,8 @@ impl Op {
         }
     }
 
-    /// The first `count` bytes of a write; with `zeros` the file still grows to its full size, and
-    /// what is missing begins with a sector, which a disk writes as a whole.
+    /// Keeps only the first `count` bytes of a write. With `zeros` the file still grows to its full
+    /// size, and the lost part starts at a sector boundary, because sectors are written atomically.
     fn torn(&self, count: usize, zeros: bool) -> Self {
         match self {
             Self::Write(at, bytes) => {
@@ -141,7 +142,7 @@ fn not_found() -> io::Error {
     io::Error::from(io::ErrorKind::NotFound)
 }
 
-/// A path's directory and name.
+/// Splits a path into its directory and name.
 fn split(path: &Path) -> io::Result<(&Path, String)> {
     let name = path.file_name().and_then(|name| name.to_str()).ok_or_else(not_found)?;
     Ok((path.parent().unwrap_or_else(|| Path::new("")), name.to_owned()))
@@ -284,10 +285,10 @@ impl Tree {
         Ok(())
     }
 
-    /// What is left after a loss of power.
+    /// Returns the tree that survives a power loss.
     pub(super) fn survive(&self, survival: Survival, dice: &mut Rng) -> Self {
         let mut tree = Self { next_inode: self.next_inode, ..Self::default() };
-        // in the order of their numbers, so that a seed gives the same disk each time
+        // Iterate in inode order, so that a seed always gives the same disk.
         let inodes: BTreeMap<_, _> = self.files.iter().collect();
         for (inode, file) in inodes {
             let content = file.survive(survival, dice);

@@ -1,4 +1,4 @@
-//! Whether the machine was started again since a log directory was last in use.
+//! Detects whether the machine has rebooted since a log directory was last used.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,26 +8,26 @@ use parking_lot::Mutex;
 use super::layout;
 use crate::storage::{Disk, StorageError};
 
-/// Holds the id that the machine had since its start.
+/// The file that stores the kernel's boot id.
 const BOOT: &str = ".boot";
-/// The largest that is read.
+/// The size limit for reading that file.
 const MAX_FILE: usize = 1 << 10;
 
-/// This start of the machine, beside the one in which the directory was last used.
+/// The current boot, compared with the one in which the directory was last used.
 #[derive(Debug)]
 pub(super) struct Boot {
-    /// What was not synced before may be lost.
+    /// Whether the machine rebooted, so that unsynced writes may be lost.
     lost_power: bool,
-    /// The id to write down once every log has been recovered.
+    /// The boot id to persist once every log has been recovered.
     pending: Mutex<Option<String>>,
-    /// Others do not know of the loss yet.
+    /// Whether other brokers have yet to learn of the loss.
     is_secret: AtomicBool,
 }
 
 impl Boot {
-    /// Compares the two. Where nothing is known, nothing was lost.
+    /// Compares the stored boot id with the current one. If either is unknown, no loss is assumed.
     pub(super) fn look(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
-        // a file that makes no sense is as good as none
+        // Treat an unreadable file as missing.
         let before = layout::read_text(disk, &dir.join(BOOT), MAX_FILE).unwrap_or_default();
         let now = disk.boot_id().filter(|now| *now != before.trim());
         let lost_power = now.is_some() && !before.is_empty();
@@ -42,19 +42,20 @@ impl Boot {
         self.lost_power
     }
 
-    /// While others do not know of the loss, it is not written down as dealt with.
+    /// While other brokers do not know of the loss, the new boot id is not persisted.
     pub(super) fn keep_secret(&self, is_secret: bool) {
         self.is_secret.store(is_secret, Ordering::Relaxed);
     }
 
-    /// Every log has been recovered: what is lost from now on is another loss.
+    /// Persists the boot id once every log has been recovered, so that this loss is not detected
+    /// again.
     pub(super) fn write_down(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         if self.is_secret.load(Ordering::Relaxed) {
             return Ok(());
         }
         let mut pending = self.pending.lock();
         if let Some(id) = &*pending {
-            // a full disk keeps it for the next time
+            // On a full disk the id stays pending for the next attempt.
             layout::write_atomically(disk, &dir.join(BOOT), id.as_bytes())?;
             *pending = None;
         }

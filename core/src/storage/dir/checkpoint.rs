@@ -18,19 +18,19 @@ use crate::storage::{Disk, StorageError};
 /// The largest checkpoint file that is read: well over 200,000 partitions.
 const MAX_FILE: usize = 64 << 20;
 
-/// Which checkpoint file.
+/// Identifies a checkpoint file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checkpoint {
-    /// `recovery-point-offset-checkpoint`: up to where a log is on disk.
+    /// `recovery-point-offset-checkpoint`: the offset up to which a log is flushed.
     RecoveryPoint,
-    /// `log-start-offset-checkpoint`: where a log begins, if not at 0.
+    /// `log-start-offset-checkpoint`: the log start offset, if not 0.
     LogStart,
     /// `replication-offset-checkpoint`: the high watermark.
     HighWatermark,
 }
 
 impl Checkpoint {
-    /// All of them.
+    /// All checkpoint files.
     pub const ALL: [Self; 3] = [Self::RecoveryPoint, Self::LogStart, Self::HighWatermark];
     pub(super) const COUNT: usize = Self::ALL.len();
 
@@ -52,18 +52,18 @@ impl Checkpoint {
         }
     }
 
-    /// What a broker does without the file.
+    /// Describes the consequence of ignoring the file.
     fn fall_back(self) -> &'static str {
         match self {
-            Self::RecoveryPoint => "every log that was not closed cleanly is scanned whole",
+            Self::RecoveryPoint => "every log that was not shut down cleanly is scanned in full",
             Self::LogStart => "each log starts at its first segment; deleted records may reappear",
             Self::HighWatermark => "high watermarks start at each log's start offset",
         }
     }
 }
 
-/// Reads a checkpoint file. One that is not there is empty; one that makes no sense is ignored with
-/// a warning that says what follows.
+/// Reads a checkpoint file. A missing file counts as empty; a malformed one is ignored with a
+/// warning that states the consequence.
 pub(super) fn read_or_warn(
     disk: &dyn Disk,
     dir: &Path,
@@ -71,14 +71,14 @@ pub(super) fn read_or_warn(
 ) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
     match read(disk, dir, which) {
         Err(error @ StorageError::Malformed { .. }) => {
-            tracing::warn!(%error, "ignoring a checkpoint file: {}", which.fall_back());
+            tracing::warn!(%error, "ignoring a malformed checkpoint file: {}", which.fall_back());
             Ok(BTreeMap::new())
         }
         other => other,
     }
 }
 
-/// Reads a checkpoint file. One that is not there is empty.
+/// Reads a checkpoint file. A missing file counts as empty.
 pub(in crate::storage) fn read(
     disk: &dyn Disk,
     dir: &Path,

@@ -1,4 +1,4 @@
-//! A log directory from open to close.
+//! Tests of a log directory's lifecycle.
 
 use super::*;
 use crate::storage::crash::{CrashDisk, ErrnoDisk, Fault, Survival};
@@ -50,7 +50,7 @@ fn another_brokers_directory_is_refused() {
     assert!(matches!(open_as_other(), Err(StorageError::WrongOwner { key: "node.id", .. })));
     let peeked = LogDir::peek(&RealDisk, dir.path()).unwrap().unwrap();
     assert_eq!(peeked.directory_id, Uuid::from_u128(7));
-    // a start that was refused for its node.id leaves one that holds no logs
+    // A start that was rejected for its `node.id` leaves a directory without logs.
     std::fs::remove_dir(&log).unwrap();
     assert_eq!(open_as_other().unwrap().meta().node_id, 2);
 }
@@ -88,7 +88,7 @@ fn checkpoints_and_the_clean_mark_survive_in_kafkas_form() {
     let state = opened.state_of(&partition);
     assert_eq!(state.recovery_point, Offset(29_886));
     drop(opened);
-    assert!(!open(dir.path()).unwrap().was_clean(), "the mark is good for one start");
+    assert!(!open(dir.path()).unwrap().was_clean(), "the marker is valid for one start");
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn a_full_disk_puts_off_that_a_start_is_written_down() {
     let disk = disk.restart(Survival::Synced);
     let dir = open(&disk);
     let written = || layout::read_text(&disk, Path::new("/data/.boot"), 9).unwrap();
-    // its file is created before it is written
+    // Skip the call that creates the file, and fail the write.
     disk.fault_at(disk.calls() + 1, Fault::NoSpace);
     dir.write_checkpoints().unwrap_err();
     assert_eq!(written(), "0");
@@ -211,7 +211,7 @@ fn a_volume_on_a_file_system_that_is_only_read_can_be_started_on() {
     let path = Path::new("/mnt/data");
     for (errno, starts) in [(EINVAL, true), (EIO, false)] {
         let disk = ErrnoDisk::over(Arc::new(CrashDisk::new()));
-        // it is looked for, made, and the names in /mnt and then in / are synced
+        // The calls are: stat, create, sync of `/mnt`, sync of `/`.
         disk.fail(3, 1, errno);
         assert_eq!(create(&disk, path).is_ok(), starts);
         assert_eq!(disk.calls(), 4);

@@ -1,4 +1,4 @@
-//! A partition's `leader-epoch-checkpoint`: where each leader's records begin (KIP-101).
+//! A partition's `leader-epoch-checkpoint`: the start offset of each leader epoch (KIP-101).
 //!
 //! ```text
 //! 0            version
@@ -22,11 +22,11 @@ const MAX_FILE: usize = 16 << 20;
 pub struct EpochStart {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Where its records begin.
+    /// The offset of the epoch's first record.
     pub start_offset: Offset,
 }
 
-/// Reads a partition's leader epochs; none if there is no file.
+/// Reads a partition's leader epochs; empty if there is no file.
 pub fn read_leader_epochs(
     disk: &dyn Disk,
     partition_dir: &Path,
@@ -35,7 +35,7 @@ pub fn read_leader_epochs(
     let text = layout::read_text(disk, &path, MAX_FILE)?;
     let lines: Vec<String> = text.lines().map(str::to_owned).collect();
     if !text.is_empty() && !text.ends_with('\n') {
-        let expected = "a last line that ends";
+        let expected = "a newline at the end of the file";
         return Err(StorageError::Malformed { path, line: lines.len(), expected });
     }
     let mut epochs = Vec::new();
@@ -66,7 +66,8 @@ pub fn write_leader_epochs(
     }
     let path = partition_dir.join(LEADER_EPOCH_CHECKPOINT);
     match epochs {
-        // of a log that is new: torn by a crash, it is found again in the log's few batches
+        // A new log's file is written in place: if a crash tears it, it is rebuilt from the few
+        // batches.
         [EpochStart { start_offset: Offset::ZERO, .. }] => {
             layout::write_new(disk, &path, text.as_bytes())
         }

@@ -1,4 +1,4 @@
-//! Small text files: read whole, replaced whole.
+//! Small text files that are read and replaced as a whole.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use crate::base::TopicId;
 use crate::storage::names::PARTITION_METADATA;
 use crate::storage::{Disk, OpenMode, StorageError};
 
-/// Replaces a file so that a reader, or a crash, finds the old content or the new: written beside
-/// it, synced, renamed over it, and the name synced.
+/// Replaces a file atomically, so that a reader or a crash sees either the old or the new content:
+/// writes a temporary file, syncs it, renames it, and syncs the directory.
 pub(super) fn write_atomically(
     disk: &dyn Disk,
     path: &Path,
@@ -20,8 +20,8 @@ pub(super) fn write_atomically(
     synced.map_err(|error| StorageError::io("sync", path, error))
 }
 
-/// Replaces a file in the same way, but leaves the syncs to a later flush of its directory: one
-/// partition's small file is not worth two syncs of its own.
+/// Replaces a file in the same way but leaves the syncs to a later flush of its directory, because
+/// one partition's small file is not worth two fsyncs.
 pub(in crate::storage) fn write_unsynced(
     disk: &dyn Disk,
     path: &Path,
@@ -30,7 +30,7 @@ pub(in crate::storage) fn write_unsynced(
     replace(disk, path, content, false)
 }
 
-/// Writes a file that is not there yet, or whose loss costs nothing: a crash may leave a part.
+/// Writes a file in place, so a crash may leave it partial. For files that are new or expendable.
 pub(super) fn write_new(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StorageError> {
     let written = disk
         .open(path, OpenMode::Truncate)
@@ -51,7 +51,7 @@ fn replace(disk: &dyn Disk, path: &Path, content: &[u8], sync: bool) -> Result<(
     renamed.map_err(|error| StorageError::io("rename", &beside, error))
 }
 
-/// The lines of a text file; none if there is no file.
+/// Reads the lines of a text file; empty if there is no file.
 pub(super) fn read_lines(
     disk: &dyn Disk,
     path: &Path,
@@ -60,7 +60,7 @@ pub(super) fn read_lines(
     Ok(read_text(disk, path, limit)?.lines().map(str::to_owned).collect())
 }
 
-/// A file's text; empty if there is no such file.
+/// Reads a text file; empty if there is no file.
 pub(in crate::storage) fn read_text(
     disk: &dyn Disk,
     path: &Path,
@@ -75,8 +75,8 @@ pub(in crate::storage) fn read_text(
     })
 }
 
-/// The entries of a checkpoint file with their line numbers, its two first lines checked
-/// (`CheckpointFile`). An empty file has none: Kafka makes one when it starts.
+/// Validates the two header lines of a checkpoint file (`CheckpointFile`) and returns the entries
+/// with their line numbers. An empty file, which Kafka creates at startup, has no entries.
 pub(super) fn checkpoint_entries<'a>(
     path: &Path,
     lines: &'a [String],
@@ -95,11 +95,11 @@ pub(super) fn checkpoint_entries<'a>(
     if entries.len() == count {
         Ok(entries)
     } else {
-        Err(malformed(2, "as many entries as it says"))
+        Err(malformed(2, "a count that matches the number of entries"))
     }
 }
 
-/// Writes a partition's `partition.metadata`: which topic, by id, the directory belongs to.
+/// Writes `partition.metadata`, which holds the id of the topic that the directory belongs to.
 ///
 /// ```text
 /// version: 0
@@ -111,12 +111,12 @@ pub fn write_partition_metadata(
     topic: TopicId,
 ) -> Result<(), StorageError> {
     let text = format!("version: 0\ntopic_id: {}", base64_uuid(topic));
-    // what is torn makes no sense, and is taken for missing
+    // A torn file fails to parse and is treated as missing.
     write_new(disk, &partition_dir.join(PARTITION_METADATA), text.as_bytes())
 }
 
-/// Reads a partition's `partition.metadata`; `None` if there is none, or one that makes no sense:
-/// it is not synced when it is made, and the metadata log knows the id.
+/// Reads a partition's `partition.metadata`; `None` if it is missing or malformed. That is
+/// tolerated because the file is not synced on creation and the metadata log has the id.
 pub fn read_partition_metadata(
     disk: &dyn Disk,
     partition_dir: &Path,
@@ -130,7 +130,7 @@ pub fn read_partition_metadata(
     let id = lines.get(1).and_then(|line| line.strip_prefix("topic_id:"));
     let id = version.and(id).and_then(|id| parse_base64_uuid(id.trim()));
     if id.is_none() && !lines.is_empty() {
-        tracing::warn!(path = %path.display(), "ignoring a file that does not name a topic's id");
+        tracing::warn!(path = %path.display(), "ignoring a partition.metadata file without a valid topic id");
     }
     Ok(id)
 }

@@ -9,7 +9,7 @@
 //! version=1
 //! ```
 //!
-//! Version 0, from the time of ZooKeeper, has `broker.id` for `node.id` and no `directory.id`.
+//! Version 0, from ZooKeeper mode, has `broker.id` instead of `node.id` and no `directory.id`.
 
 use std::path::{Path, PathBuf};
 
@@ -21,10 +21,10 @@ use crate::storage::{Disk, StorageError};
 
 const FILE: &str = "meta.properties";
 const MAX_FILE: usize = 64 << 10;
-/// base64 with the alphabet for names and addresses (RFC 4648 section 5), as `Uuid.toString` uses.
+/// The URL-safe base64 alphabet (RFC 4648 section 5), as used by `Uuid.toString`.
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// Whose a log directory is.
+/// The owner and id of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
     /// `cluster.id`.
@@ -35,10 +35,10 @@ pub struct MetaProperties {
     pub directory_id: Uuid,
 }
 
-/// A UUID as Kafka writes it: 22 characters of base64.
+/// Formats a UUID as Kafka does: 22 base64 characters.
 #[must_use]
 pub fn base64_uuid(id: Uuid) -> String {
-    // 128 bits are 21 digits of 6 bits and one of 2, which stands at the top of its digit
+    // 128 bits make 21 digits of 6 bits, and 2 bits that fill the top of the last digit.
     let bits = id.as_u128();
     (0..22)
         .map(|digit| {
@@ -52,7 +52,7 @@ pub fn base64_uuid(id: Uuid) -> String {
         .collect()
 }
 
-/// Reads a UUID as Kafka writes it.
+/// Parses a UUID in Kafka's base64 format.
 #[must_use]
 pub fn parse_base64_uuid(text: &str) -> Option<Uuid> {
     let text = text.trim_end_matches('=');
@@ -68,7 +68,7 @@ pub fn parse_base64_uuid(text: &str) -> Option<Uuid> {
     Some(Uuid::from_u128(bits))
 }
 
-/// Where a directory says whose it is.
+/// The path of a directory's `meta.properties`.
 pub(super) fn path(dir: &Path) -> PathBuf {
     dir.join(FILE)
 }
@@ -106,8 +106,8 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>
     Ok(Some(MetaProperties { cluster_id, node_id, directory_id }))
 }
 
-/// Reads the file and checks that it names `owner`; writes one if there is none, if it has no
-/// `directory.id` yet, or if it names another node of the cluster that has kept nothing there.
+/// Reads the file and checks that it names `owner`. Writes a new one if it is missing, has no
+/// `directory.id` yet, or names another node of the cluster that has stored nothing here.
 pub(super) fn load_or_create(
     disk: &dyn Disk,
     dir: &Path,
@@ -152,13 +152,13 @@ pub(super) fn load_or_create(
     Ok(meta)
 }
 
-/// Removes the file for good.
+/// Durably removes the file.
 pub(super) fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
     let removed = disk.remove_file(&path(dir)).and_then(|()| disk.sync_dir(dir));
     removed.map_err(|error| StorageError::io("remove", &path(dir), error))
 }
 
-/// Whether anything was ever kept in a directory, be it the metadata alone.
+/// Whether a directory holds any log, including the metadata log.
 fn holds_logs(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let entries = disk.list(dir).map_err(|error| StorageError::io("list", dir, error))?;
     Ok(entries.iter().any(|entry| {
@@ -167,7 +167,7 @@ fn holds_logs(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     }))
 }
 
-/// A moment as `java.util.Date` prints it, in UTC: `Sat Nov 21 04:40:30 UTC 2026`.
+/// Formats a time as `java.util.Date` does, in UTC: `Sat Nov 21 04:40:30 UTC 2026`.
 fn java_date(wall_ms: i64) -> String {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];

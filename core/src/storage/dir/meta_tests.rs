@@ -1,4 +1,4 @@
-//! What Kafka 4.3 writes, byte for byte.
+//! Tests that the output matches Kafka 4.3 byte for byte.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! One entry of `log.dirs`: who owns it, whether it was closed in order, what its checkpoints say.
+//! One entry of `log.dirs`: its owner, its clean shutdown marker and its checkpoints.
 
 mod boot;
 mod checkpoint;
@@ -34,10 +34,10 @@ pub(super) use moved::where_to;
 
 /// The lock file's name.
 pub(super) const LOCK: &str = ".lock";
-/// The mark of an orderly stop.
+/// The clean shutdown marker.
 pub(super) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
-/// Who opens a log directory.
+/// The identity of the broker that opens a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// `node.id`.
@@ -46,7 +46,7 @@ pub struct Owner {
     pub cluster_id: String,
 }
 
-/// An open log directory. Shared by all who own logs in it.
+/// An open log directory, shared by the owners of all its logs.
 #[derive(Debug)]
 pub struct LogDir {
     env: LogEnv,
@@ -60,26 +60,26 @@ pub struct LogDir {
     checkpoints: Mutex<Checkpoints>,
     progress: Arc<RecoveryProgress>,
     stale: Mutex<Vec<PathBuf>>,
-    /// Copies of logs that an earlier process was making.
+    /// Future replicas left by an earlier process.
     futures: Mutex<Vec<(TopicPartition, PathBuf)>>,
-    /// Deleted partitions' directories and when they may go, by the monotonic clock.
+    /// Deleted partitions' directories, each with the monotonic time at which it may be removed.
     deletions: Mutex<Vec<(u64, PathBuf)>>,
-    /// Held while checkpoint files are written: two writers would share the file beside them.
+    /// Held while checkpoint files are written, because two writers would share the temporary file.
     writing: Mutex<()>,
     lock: Box<dyn DirLock>,
 }
 
-/// The checkpoint files' content, and which of them have changed since they were written.
+/// The contents of the checkpoint files, and which of them are dirty.
 #[derive(Debug, Default)]
 struct Checkpoints {
     entries: [BTreeMap<TopicPartition, Offset>; Checkpoint::COUNT],
     changed: [bool; Checkpoint::COUNT],
-    /// Logs that are gone, but still in the files.
+    /// Deleted logs that still appear in the files on disk.
     gone: HashSet<TopicPartition>,
 }
 
 impl Checkpoints {
-    /// The logs that are gone, and will not be in the files that are written next.
+    /// The deleted logs that will be absent from the next checkpoint files written.
     fn no_longer_named(&self) -> HashSet<TopicPartition> {
         let named = |partition: &TopicPartition| {
             self.entries.iter().any(|entries| entries.contains_key(partition))
@@ -89,8 +89,8 @@ impl Checkpoints {
 }
 
 impl LogDir {
-    /// Opens a log directory, which is created if missing: takes its lock, checks whose it is,
-    /// reads its checkpoints, and takes the mark of an orderly stop away.
+    /// Opens a log directory, creating it if missing: takes its lock, verifies its owner, reads its
+    /// checkpoints and removes the clean shutdown marker.
     ///
     /// A directory without `meta.properties` gets one, with `fresh_id` as its `directory.id`.
     pub fn open(
@@ -119,7 +119,7 @@ impl LogDir {
         let gone = named.filter(|named| partitions.binary_search(named).is_err());
         checkpoints.gone = gone.cloned().collect();
         let progress = Arc::new(RecoveryProgress::of_logs(partitions.len()));
-        // after an orderly stop there is nothing to recover
+        // After a clean shutdown there is nothing to recover.
         let unopened =
             if was_clean { HashSet::default() } else { partitions.iter().cloned().collect() };
         let health = DirHealth::new(path);
@@ -141,65 +141,66 @@ impl LogDir {
         })
     }
 
-    /// From now on so much room is kept on its disk; to be said before its logs are opened.
+    /// Enables the free space guard on this directory's disk. Call it before opening any log.
     pub fn keep_room(&mut self, rules: RoomRules) {
         self.env.disk = self.env.health.keep_room(&self.env.disk, rules);
     }
 
-    /// Reads whose a directory is without opening it; `None` if it has no `meta.properties` yet.
-    /// The first directory that has one decides the cluster's id.
+    /// Reads a directory's `meta.properties` without opening it; `None` if there is none yet. The
+    /// first directory that has one determines the cluster id.
     pub fn peek(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>, StorageError> {
         meta::load(disk, path)
     }
 
-    /// Lets a directory that is not open, and holds no records, belong to nobody again.
+    /// Removes `meta.properties` from a directory that is not open and holds no records, so that it
+    /// has no owner.
     pub fn disown(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
         meta::remove(disk, path)
     }
 
-    /// The directory.
+    /// The directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whose it is.
+    /// The contents of `meta.properties`.
     #[must_use]
     pub fn meta(&self) -> &MetaProperties {
         &self.meta
     }
 
-    /// Whether it was closed in order the last time.
+    /// Whether the last shutdown was clean.
     #[must_use]
     pub fn was_clean(&self) -> bool {
         self.was_clean
     }
 
-    /// The partitions found in it when it was opened.
+    /// The partitions found when the directory was opened.
     #[must_use]
     pub fn partitions(&self) -> &[TopicPartition] {
         &self.partitions
     }
 
-    /// What its logs share.
+    /// The environment shared by the directory's logs.
     #[must_use]
     pub fn env(&self) -> &LogEnv {
         &self.env
     }
 
-    /// Whether it may be written to.
+    /// The directory's health, which decides whether it accepts writes.
     #[must_use]
     pub fn health(&self) -> &Arc<DirHealth> {
         &self.env.health
     }
 
-    /// How far recovery is.
+    /// The progress of recovery.
     #[must_use]
     pub fn progress(&self) -> &Arc<RecoveryProgress> {
         &self.progress
     }
 
-    /// Where a partition's log lies.
+    /// The path of a partition's directory.
     #[must_use]
     pub fn partition_dir(&self, partition: &TopicPartition) -> PathBuf {
         self.path.join(partition.dir_name())
@@ -208,26 +209,26 @@ impl LogDir {
     /// Whether a partition has a directory.
     ///
     /// # Errors
-    /// When the file system does not say.
+    /// Fails if the `stat` call fails.
     pub fn has_partition_dir(&self, partition: &TopicPartition) -> Result<bool, StorageError> {
         let path = self.partition_dir(partition);
         self.env.disk.exists(&path).map_err(|error| StorageError::io("stat", &path, error))
     }
 
-    /// Whether the machine was started again since this directory was last in use, and what was not
-    /// synced then may be lost.
+    /// Whether the machine rebooted after an unclean shutdown of this directory, so that unsynced
+    /// writes may be lost.
     #[must_use]
     pub fn lost_power(&self) -> bool {
         !self.was_clean && self.boot.lost_power()
     }
 
-    /// As long as other brokers do not know that this directory has [lost power](Self::lost_power),
-    /// the next start has to know it again.
+    /// Sets whether other brokers have yet to learn that this directory [lost
+    /// power](Self::lost_power). While that is so, the next start must detect the loss again.
     pub fn keep_loss_secret(&self, is_secret: bool) {
         self.boot.keep_secret(is_secret);
     }
 
-    /// What the checkpoints say of a partition, for [`super::OpenLog`].
+    /// A partition's checkpointed state, for [`super::OpenLog`].
     #[must_use]
     pub fn state_of(&self, partition: &TopicPartition) -> LogState {
         let point = self.checkpoint(Checkpoint::RecoveryPoint, partition);
@@ -242,20 +243,20 @@ impl LogDir {
         }
     }
 
-    /// What a checkpoint says of a partition.
+    /// A partition's offset in one checkpoint.
     #[must_use]
     pub fn checkpoint(&self, which: Checkpoint, partition: &TopicPartition) -> Option<Offset> {
         let checkpoints = self.checkpoints.lock();
         checkpoints.entries.get(which.index()).and_then(|map| map.get(partition)).copied()
     }
 
-    /// Notes what a checkpoint should say; [`LogDir::write_checkpoints`] writes it. `None` takes
-    /// the partition out.
+    /// Updates a checkpoint entry in memory; [`LogDir::write_checkpoints`] persists it. `None`
+    /// removes the partition.
     pub fn note(&self, which: Checkpoint, partition: &TopicPartition, offset: Option<Offset>) {
         let mut checkpoints = self.checkpoints.lock();
         let Some(map) = checkpoints.entries.get_mut(which.index()) else { return };
         let changed = match offset {
-            // most partitions are idle: look before cloning the name
+            // Most partitions are idle, so compare before cloning the name.
             Some(offset) if map.get(partition) == Some(&offset) => false,
             Some(offset) => {
                 map.insert(partition.clone(), offset);
@@ -268,14 +269,15 @@ impl LogDir {
         }
     }
 
-    /// Notes a log's recovery point and start, and that it has been opened.
+    /// Records a log's recovery point and log start offset, and marks it as opened.
     pub fn note_log(&self, log: &Log) {
         self.unopened.lock().remove(log.partition());
         self.note(Checkpoint::RecoveryPoint, log.partition(), Some(log.recovery_point()));
         self.note(Checkpoint::LogStart, log.partition(), log.log_start_to_checkpoint());
     }
 
-    /// Writes the checkpoint files that have changed. Blocks on a sync; call it where that may be.
+    /// Writes the checkpoint files that have changed. Blocks on fsync, so call it from a thread
+    /// that may block.
     pub fn write_checkpoints(&self) -> Result<(), StorageError> {
         self.env.health.check()?;
         let _alone = self.writing.lock();
@@ -291,7 +293,7 @@ impl LogDir {
             };
             let written = checkpoint::write(&*self.env.disk, &self.path, which, &entries);
             if let Err(error) = written {
-                // it is written with the next ones
+                // Mark the file dirty again so that the next call retries it.
                 if let Some(flag) = self.checkpoints.lock().changed.get_mut(which.index()) {
                     *flag = true;
                 }
@@ -306,11 +308,11 @@ impl LogDir {
         Ok(())
     }
 
-    /// A new log takes the name of this partition: what the checkpoint files still say of an older
-    /// one must not be taken for its own after a crash. Blocks on a sync if they say anything.
+    /// Clears the checkpoint entries of an older log of the same name, so that they are not applied
+    /// to the new log after a crash. Blocks on fsync if there are any.
     ///
     /// # Errors
-    /// When they cannot be written.
+    /// Fails if the checkpoint files cannot be written.
     pub fn begin_anew(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         if !self.checkpoints.lock().gone.remove(partition) {
             return Ok(());
@@ -320,19 +322,20 @@ impl LogDir {
         self.write_checkpoints()
     }
 
-    /// Truncates a log after its recovery point on disk was lowered: the records that will be
-    /// written there would otherwise pass for checked ones after a crash. Blocks on a sync.
+    /// Truncates a log after lowering its recovery point on disk. Otherwise recovery after a crash
+    /// would skip the records later written at those offsets. Blocks on fsync.
     pub fn truncate(&self, log: &mut Log, now: Tick, offset: Offset) -> Result<bool, StorageError> {
         if offset >= log.log_end_offset() {
             return Ok(false);
         }
-        // the batch that holds the offset goes as a whole
+        // The batch that contains the offset is removed as a whole.
         let end = log.batch_start(offset)?;
         self.lower_checkpoints(log, end)?;
         log.truncate_to(now, end)
     }
 
-    /// Empties a log, which then goes on at `offset`; as [`LogDir::truncate`].
+    /// Empties a log and restarts it at `offset`, with the same precautions as
+    /// [`LogDir::truncate`].
     pub fn truncate_fully(
         &self,
         log: &mut Log,
@@ -353,26 +356,26 @@ impl LogDir {
         self.write_checkpoints()
     }
 
-    /// Makes everything in the directory durable at once; only where
+    /// Makes everything in the directory durable with one call. Requires
     /// [`Disk::syncs_file_system`].
     ///
     /// # Errors
-    /// When that fails; the directory is offline then.
+    /// Fails if the sync fails, which takes the directory offline.
     pub fn sync_file_system(&self) -> Result<(), StorageError> {
         self.env.health.check()?;
         let synced = self.lock.sync_file_system();
         synced.map_err(|e| self.env.health.fail(StorageError::io("sync", &self.path, e)))
     }
 
-    /// Marks the directory as closed in order. Call it last, when every log was closed, noted and
-    /// synced. Nothing is marked if the directory is offline, or if logs that needed recovery were
-    /// never opened.
+    /// Writes the clean shutdown marker. Call it last, after every log has been closed,
+    /// checkpointed and synced. No marker is written if the directory is offline, or if logs that
+    /// needed recovery were never opened.
     pub fn mark_clean(&self, broker_epoch: i64) -> Result<(), StorageError> {
         self.write_checkpoints()?;
         let unopened = self.unopened.lock().len();
         if unopened > 0 {
             let dir = self.path.display();
-            tracing::warn!(%dir, unopened, "not marked as closed: logs were not recovered");
+            tracing::warn!(%dir, unopened, "not writing the clean shutdown marker: some logs were not recovered");
             return Ok(());
         }
         let content = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
@@ -380,11 +383,12 @@ impl LogDir {
         layout::write_atomically(&*self.env.disk, &path, content.as_bytes())
     }
 
-    /// Takes a deleted partition's log out of the way: its directory is renamed at once and removed
-    /// after `file.delete.delay.ms`.
+    /// Deletes a partition's log: its directory is renamed at once and removed after
+    /// `file.delete.delay.ms`.
     ///
-    /// The new name is not synced, as many logs may go at once. Should the old one come back after
-    /// a loss of power, the topic's id in it tells, and [`LogDir::set_aside`] moves it.
+    /// The rename is not synced, because many logs may be deleted at once. If the old name
+    /// reappears after a power loss, its topic id identifies it and [`LogDir::mark_stray`] renames
+    /// it.
     pub fn delete_log(&self, log: Log, unique: Uuid, now: Tick) -> Result<(), StorageError> {
         let partition = log.partition().clone();
         let delay = log.config().file_delete_delay_ms;
@@ -393,7 +397,8 @@ impl LogDir {
         self.delete_unopened(&partition, delay, unique, now)
     }
 
-    /// [`LogDir::delete_log`] for a log that is not open; its files go after `delay_ms`.
+    /// Like [`LogDir::delete_log`], for a log that is not open. Its files are removed after
+    /// `delay_ms`.
     pub fn delete_unopened(
         &self,
         partition: &TopicPartition,
@@ -406,9 +411,8 @@ impl LogDir {
         Ok(())
     }
 
-    /// Renames a partition's directory that belongs to another topic of the same name, or to none,
-    /// so that a new one can take its place. It is kept as `topic-N.<uuid>-stray`, as Kafka keeps
-    /// it.
+    /// Renames a partition directory that belongs to another topic of the same name, or to no
+    /// topic, to make way for a new one. As in Kafka, it is kept as `topic-N.<uuid>-stray`.
     pub fn set_aside(
         &self,
         partition: &TopicPartition,
@@ -417,8 +421,8 @@ impl LogDir {
         self.rename_log(partition, &names::stray_dir(partition, unique))
     }
 
-    /// Renames a partition's directory that was there when this one was opened and belongs to no
-    /// topic, durably: it does not count as found any more. It is kept as [`Self::set_aside`] does.
+    /// Like [`Self::mark_stray`], for a directory found at startup that belongs to no topic. The
+    /// rename is synced, and the partition is dropped from the list of those found.
     pub fn leave_out(
         &mut self,
         partition: &TopicPartition,
@@ -445,14 +449,14 @@ impl LogDir {
         Ok(to)
     }
 
-    /// When the next deleted partition's directory may be removed, by the monotonic clock.
+    /// The monotonic time at which the next deleted partition's directory may be removed.
     #[must_use]
     pub fn next_deletion_ms(&self) -> Option<u64> {
         self.deletions.lock().iter().map(|(due, _)| *due).min()
     }
 
-    /// The deleted partitions' directories that may be removed now, including those that an earlier
-    /// process left.
+    /// Returns a job that removes the deleted partitions' directories that are due, including those
+    /// left by an earlier process.
     pub fn take_deletions(&self, now: Tick) -> Option<DeleteJob> {
         let mut dirs = std::mem::take(&mut *self.stale.lock());
         let mut deletions = self.deletions.lock();
@@ -469,18 +473,18 @@ impl LogDir {
     }
 }
 
-/// Creates a log directory that is missing, durably.
+/// Durably creates a log directory if it is missing.
 fn create(disk: &dyn Disk, path: &Path) -> std::io::Result<()> {
-    // one that has this has been in use, and was made durable before
+    // A directory with `meta.properties` has been in use and is already durable.
     if disk.exists(&meta::path(path))? {
         return Ok(());
     }
     disk.create_dir_all(path)?;
-    // each name on the way there must survive as surely as what will lie at its end
+    // Every ancestor's entry must be as durable as the data below it.
     for parent in path.ancestors().skip(1) {
         let synced = disk.sync_dir(parent);
-        // nothing was made in one that may not be looked into, or that is only read: a file system
-        // for reading, on which others are mounted, knows no sync
+        // Nothing was created in an unreadable or read-only ancestor, and a read-only file system
+        // that only hosts mount points does not support fsync.
         let is_foreign = |error: &std::io::Error| {
             use ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
             matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput)
@@ -490,14 +494,14 @@ fn create(disk: &dyn Disk, path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// What lies in a log directory.
+/// The contents of a log directory.
 #[derive(Default)]
 struct Scan {
-    /// Logs.
+    /// The partitions that have logs.
     partitions: Vec<TopicPartition>,
-    /// What an earlier process was to delete.
+    /// Directories that an earlier process scheduled for deletion.
     stale: Vec<PathBuf>,
-    /// Copies that it was making.
+    /// Future replicas left by an earlier process.
     futures: Vec<(TopicPartition, PathBuf)>,
 }
 
@@ -519,8 +523,8 @@ fn scan(disk: &dyn Disk, path: &Path) -> Result<Scan, StorageError> {
     Ok(scan)
 }
 
-/// Whether the mark of an orderly stop was there. It is removed, durably, before anything is
-/// written: a crash from now on is not orderly.
+/// Durably removes the clean shutdown marker and returns whether it existed. This precedes any
+/// write, so that a later crash is seen as unclean.
 fn take_clean_mark(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
     let mark = path.join(CLEAN_SHUTDOWN);
     let there = disk.exists(&mark).map_err(|error| StorageError::io("stat", &mark, error))?;

@@ -1,4 +1,4 @@
-//! A partition's log whose copy in another log directory takes its place.
+//! Replacing a partition's log with its future replica in another log directory.
 
 use std::path::{Path, PathBuf};
 
@@ -10,28 +10,29 @@ use crate::base::{Offset, Tick, TopicPartition};
 use crate::storage::names::{self, MOVED};
 use crate::storage::{Disk, Log, StorageError};
 
-/// The log directory in which a copy was about to take the place of a partition's log.
+/// Reads the move marker: the id of the log directory whose future replica was about to replace
+/// this log.
 pub(in crate::storage) fn where_to(disk: &dyn Disk, partition_dir: &Path) -> Option<Uuid> {
     let text = read_text(disk, &partition_dir.join(MOVED), 64).ok()?;
     parse_base64_uuid(text.trim())
 }
 
 impl LogDir {
-    /// The copies that an earlier process was making in this directory, once.
+    /// Takes the future replicas that an earlier process left in this directory.
     #[must_use]
     pub fn take_futures(&self) -> Vec<(TopicPartition, PathBuf)> {
         std::mem::take(&mut *self.futures.lock())
     }
 
-    /// Keeps a copy for the next time that [`take_futures`](Self::take_futures) is asked.
+    /// Stores a future replica for the next call to [`take_futures`](Self::take_futures).
     pub fn keep_future(&self, partition: TopicPartition, path: PathBuf) {
         self.futures.lock().push((partition, path));
     }
 
-    /// Gives a copy up: its directory is renamed, and removed with the next deletions.
+    /// Discards a future replica: its directory is renamed now and removed with the next deletions.
     ///
     /// # Errors
-    /// When it cannot be renamed.
+    /// Fails if the directory cannot be renamed.
     pub fn discard_future(
         &self,
         partition: &TopicPartition,
@@ -47,12 +48,12 @@ impl LogDir {
         Ok(())
     }
 
-    /// Lets the copy in `path`, a directory of `to`, take the place of a partition's log in this
-    /// one. The copy is whole, closed and on its disk, and nobody writes to either. Blocks on
-    /// syncs.
+    /// Replaces a partition's log in this directory with the future replica at `path` in `to`. The
+    /// future replica must be complete, closed and synced, and neither log may be written to.
+    /// Blocks on fsync.
     ///
     /// # Errors
-    /// When it cannot; the log is then what it was.
+    /// On failure the original log remains current.
     pub(in crate::storage) fn hand_over(
         &self,
         to: &Self,
@@ -61,7 +62,8 @@ impl LogDir {
     ) -> Result<(), StorageError> {
         let (log, path) = copy;
         let partition = log.partition();
-        // what they say counts from the moment when the copy has its name
+        // Write the target's checkpoints first: they apply as soon as the future replica is
+        // renamed.
         to.begin_anew(partition)?;
         to.note_log(log);
         to.note(Checkpoint::HighWatermark, partition, high_watermark);
@@ -80,20 +82,20 @@ impl LogDir {
         moved
     }
 
-    /// Gives a copy the name of its partition, durably.
+    /// Durably renames a future replica to its partition's name.
     fn take_in(&self, path: &Path, partition: &TopicPartition) -> Result<(), StorageError> {
         let place = self.partition_dir(partition);
         let renamed = self.env.disk.rename(path, &place);
         renamed.map_err(|error| self.env.health.judge(StorageError::io("rename", path, error)))?;
         self.env.disk.sync_dir(&self.path).map_err(|error| {
-            // what is said of the failure matters more than whether this helps
+            // The rollback is best effort; reporting the sync failure matters more.
             drop(self.env.disk.rename(&place, path));
             self.env.health.fail(StorageError::io("sync", &self.path, error))
         })
     }
 
-    /// A partition's log in this directory is the one that counts, whatever was planned. Were the
-    /// mark still there at the next start, the copy might be taken for it.
+    /// Removes the move marker, so that the log in this directory remains current. With the marker
+    /// present, the next start might choose the future replica.
     fn unmark(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         let home = self.partition_dir(partition);
         let mark = home.join(MOVED);
@@ -106,11 +108,11 @@ impl LogDir {
     }
 }
 
-/// Finishes what a process that ended was about to do: where the copy of a log has taken its place
-/// in another of these directories, the log itself goes.
+/// Completes moves interrupted by a crash: deletes each log that a future replica in another of
+/// these directories has already replaced.
 ///
 /// # Errors
-/// When it cannot be renamed.
+/// Fails if a replaced log cannot be renamed.
 pub fn settle_moves(
     dirs: &mut [LogDir],
     now: Tick,
@@ -133,7 +135,7 @@ pub fn settle_moves(
     for (at, partition) in old {
         let Some(dir) = dirs.get_mut(at) else { continue };
         let path = dir.path.display();
-        tracing::info!(%partition, from = %path, "its copy in another log directory counts");
+        tracing::info!(%partition, from = %path, "completing an interrupted move: deleting a log that its future replica has replaced");
         dir.delete_unopened(&partition, 0, unique(), now)?;
         dir.partitions.retain(|found| *found != partition);
     }

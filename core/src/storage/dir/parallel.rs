@@ -1,4 +1,4 @@
-//! Opening many logs over several threads (`num.recovery.threads.per.data.dir`).
+//! Opens many logs in parallel (`num.recovery.threads.per.data.dir`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,8 +10,8 @@ use crate::base::{Tick, TopicPartition};
 use crate::storage::{LogConfig, OpenLog, RecoveryProgress, let_thread_wait};
 
 impl LogDir {
-    /// Calls `open` once for each of `partitions`, on `threads` threads, and returns what each call
-    /// returned, in the order of `partitions`. `config_of` gives each log its settings.
+    /// Calls `open` once for each of `partitions` on `threads` threads, and returns the results in
+    /// the order of `partitions`. `config_of` supplies each log's settings.
     pub fn open_each<T: Send>(
         &self,
         partitions: &[TopicPartition],
@@ -40,11 +40,11 @@ impl LogDir {
                 opened.lock().push((at, result));
             }
         };
-        // one log, or one thread, needs no other
+        // The calling thread works too, so one log or one thread needs no workers.
         let helpers = threads.min(partitions.len()).saturating_sub(1);
         std::thread::scope(|scope| {
             for _ in 0..helpers {
-                // whom the system does not give, the others do without
+                // If a worker thread cannot be spawned, the others take over its share.
                 let helper = std::thread::Builder::new().spawn_scoped(scope, || {
                     let_thread_wait();
                     work();

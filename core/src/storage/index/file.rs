@@ -1,4 +1,4 @@
-//! A file of fixed-size rising entries with a tail in memory.
+//! A file of fixed-size ascending entries with an in-memory tail.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
@@ -11,12 +11,12 @@ use crate::storage::names::{CLEANED, segment_file};
 use crate::storage::unsynced::Unsynced;
 use crate::storage::{Disk, DiskFile, OpenMode, StorageError, Trouble};
 
-/// The largest index that is read whole: as many entries as a segment can have.
+/// The largest index that is read in full, enough for all the entries a segment can have.
 const MAX_FILE: usize = 512 << 20;
-/// Entries kept in memory before they are written together.
+/// The number of entries buffered in memory before they are written together.
 const TAIL: usize = 64;
 
-/// Where a log's files are.
+/// The location of a log's files.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Place<'a> {
     /// The file system.
@@ -45,44 +45,43 @@ impl Place<'_> {
 
 /// One entry of an index.
 pub(crate) trait Entry: Copy + PartialEq + std::fmt::Debug {
-    /// Bytes on disk.
+    /// The size of an entry on disk, in bytes.
     const SIZE: usize;
     /// The file's suffix.
     const SUFFIX: &'static str;
-    /// Appends the bytes to `out`.
+    /// Appends the encoded entry to `out`.
     fn encode(self, out: &mut Vec<u8>);
-    /// Reads the bytes at the start of `bytes`.
+    /// Decodes an entry from the start of `bytes`.
     fn decode(bytes: &[u8]) -> Option<Self>;
-    /// Whether this is what a preallocated file holds where nothing was written.
+    /// Whether the entry is all zeros, like the unwritten part of a preallocated file.
     fn is_blank(self) -> bool;
-    /// Whether this entry may stand after `previous`.
+    /// Whether this entry may follow `previous`.
     fn follows(self, previous: Self) -> bool;
-    /// Whether this entry may stand anywhere.
+    /// Whether the entry's values are in range.
     fn is_sane(self) -> bool;
 }
 
-/// An index: entries on file, then entries in memory.
+/// An index: entries in the file, followed by entries in memory.
 #[derive(Debug)]
 pub(crate) struct IndexFile<E> {
     pub(super) map: Option<Mapped>,
-    /// The file, from its first write until a sync covers it.
+    /// The file handle, kept from the first write until the next sync.
     file: Option<Arc<dyn DiskFile>>,
-    /// Entries on file.
+    /// The number of entries in the file.
     pub(super) written: u32,
-    /// Entries not on file yet.
+    /// The entries not yet written to the file.
     pub(super) tail: Vec<E>,
     last: Option<E>,
-    /// Whether `written` and `last` are known: closed segments are looked at when first needed.
+    /// Whether `written` and `last` are known. Closed segments' indexes are loaded lazily.
     loaded: bool,
-    /// Whether the file may hold what a sync has not covered.
+    /// Whether the file may have unsynced writes.
     dirty: bool,
-    /// Whether the file's pages were written or read of late, so that a look-up finds them in
-    /// memory.
+    /// Whether the file was recently written or read, so that its pages are in the page cache.
     warm: bool,
 }
 
 impl<E: Entry> IndexFile<E> {
-    /// The index of a new segment. Its file is made when it is first written.
+    /// Creates the index of a new segment. Its file is created on the first write.
     pub(crate) fn new() -> Self {
         Self {
             map: None,
@@ -96,12 +95,12 @@ impl<E: Entry> IndexFile<E> {
         }
     }
 
-    /// An index whose file is there and is read when first needed.
+    /// Creates an index for an existing file, which is loaded lazily.
     pub(crate) fn on_disk() -> Self {
         Self { loaded: false, dirty: false, warm: false, ..Self::new() }
     }
 
-    /// Reads how many entries the file has and what the last one is; checks that it can be.
+    /// Reads the file's entry count and last entry, and sanity-checks them.
     pub(crate) fn load(&mut self, place: Place<'_>, base: Offset) -> Result<(), StorageError> {
         if self.loaded {
             return Ok(());
@@ -117,7 +116,7 @@ impl<E: Entry> IndexFile<E> {
         let last_entry = entries.checked_sub(1).map(|at| read_entry::<E>(&*file, at));
         let (written, last) = match last_entry.transpose().map_err(unreadable)? {
             None => (0, None),
-            // a file of Kafka's that was not closed ends in zeros
+            // An index that Kafka did not close cleanly ends in zeros.
             Some(last) if last.is_blank() && entries > 1 => {
                 blank_tail::<E>(&*file, entries).map_err(unreadable)?
             }
@@ -136,7 +135,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// Every entry on file, which must rise: for a look at it that changes nothing.
+    /// Reads all entries in the file and verifies their order, for read-only checks.
     pub(crate) fn read_all(place: Place<'_>, base: Offset) -> Result<Vec<E>, StorageError> {
         let mut index = Self::on_disk();
         index.load(place, base)?;
@@ -156,18 +155,18 @@ impl<E: Entry> IndexFile<E> {
         Ok(entries)
     }
 
-    /// How many entries there are. Meaningful once loaded.
+    /// The number of entries. Only valid once loaded.
     pub(crate) fn entries(&self) -> u32 {
         self.written.saturating_add(u32::try_from(self.tail.len()).unwrap_or(u32::MAX))
     }
 
-    /// The last entry. Meaningful once loaded.
+    /// The last entry. Only valid once loaded.
     pub(crate) fn last(&self) -> Option<E> {
         self.last
     }
 
-    /// Adds an entry that follows the last one; entries that do not are dropped, as a look-up can
-    /// do without any entry.
+    /// Appends an entry. Out-of-order entries are dropped, since lookups work without any
+    /// particular entry.
     pub(crate) fn push(&mut self, entry: E) {
         if !entry.is_sane() || self.last.is_some_and(|last| !entry.follows(last)) {
             return;
@@ -209,8 +208,8 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// Puts a new file, with the entries that are in memory, in place of the one that is there.
-    /// Readers of that one keep it.
+    /// Replaces the file with a new one that holds the in-memory entries. Open handles keep reading
+    /// the old file.
     pub(crate) fn replace_file(
         &mut self,
         place: Place<'_>,
@@ -236,12 +235,12 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// The entries stay in memory: the file could not be written, and is not to be trusted.
+    /// Keeps the entries in memory, because the file could not be written and cannot be trusted.
     pub(crate) fn keep_in_memory(&mut self) {
         self.dirty = false;
     }
 
-    /// The file, to be written to: it stays open until it is synced.
+    /// Returns the file for writing. It stays open until it is synced.
     fn writable(
         &mut self,
         place: Place<'_>,
@@ -256,8 +255,8 @@ impl<E: Entry> IndexFile<E> {
         Ok(file)
     }
 
-    /// Frees what only look-ups and writes need; entries not on file must have been written. A file
-    /// with writes that no sync has covered stays open.
+    /// Frees the resources used by lookups and writes; the tail must already be written. A file
+    /// with unsynced writes stays open.
     pub(crate) fn release(&mut self) {
         if self.tail.is_empty() {
             self.tail = Vec::new();
@@ -269,20 +268,20 @@ impl<E: Entry> IndexFile<E> {
         }
     }
 
-    /// Closes the file, whatever it has.
+    /// Closes the file, even if it has unsynced writes.
     pub(crate) fn close(&mut self) {
         self.release();
         self.file = None;
     }
 
-    /// Gives back the memory of look-ups if there were none since this was called last.
+    /// Frees the lookup cache if it has been unused since the previous call.
     pub(crate) fn rest(&mut self) {
         if self.map.as_mut().is_some_and(Mapped::rest) {
             self.map = None;
         }
     }
 
-    /// The file, if a look-up might have to wait for its pages; nothing where there is none.
+    /// Returns the file if a lookup might block on reading its pages, and `None` otherwise.
     pub(crate) fn cold_file(
         &self,
         place: Place<'_>,
@@ -294,12 +293,13 @@ impl<E: Entry> IndexFile<E> {
         open::<E>(place, base, OpenMode::Read).map(Some)
     }
 
-    /// The file's pages are in memory now.
+    /// Records that the file's pages are now in the page cache.
     pub(crate) fn warmed(&mut self) {
         self.warm = true;
     }
 
-    /// Writes what a sync is to cover: all that can fail before [`Self::take_unsynced`].
+    /// Writes the entries that the next sync must cover. Does all the fallible work before
+    /// [`Self::take_unsynced`].
     pub(crate) fn prepare_sync(
         &mut self,
         place: Place<'_>,
@@ -307,7 +307,7 @@ impl<E: Entry> IndexFile<E> {
     ) -> Result<(), StorageError> {
         if self.dirty && self.loaded {
             self.write_tail(place, base)?;
-            // most logs are idle most of the time: give the memory back
+            // Most logs are idle most of the time, so free the buffer.
             self.tail = Vec::new();
         }
         Ok(())
@@ -322,7 +322,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// The file, if it may hold bytes that no sync has covered; they count as covered from now on.
+    /// Returns the file if it may have unsynced writes, and marks it clean.
     pub(crate) fn take_unsynced(&mut self, place: Place<'_>, base: Offset) -> Option<Unsynced> {
         if !self.dirty || !self.loaded {
             return None;
@@ -332,7 +332,7 @@ impl<E: Entry> IndexFile<E> {
         Some(self.file.take().map_or_else(closed, Unsynced::Open))
     }
 
-    /// Cuts the index to its first entries for which `keep` holds.
+    /// Truncates the index to the leading entries that satisfy `keep`.
     pub(crate) fn truncate(
         &mut self,
         place: Place<'_>,
@@ -356,7 +356,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// Forgets everything, to be built anew. What the file holds is overwritten or cut.
+    /// Clears the index for a rebuild, truncating any existing file.
     pub(crate) fn reset(&mut self, place: Place<'_>, base: Offset) -> Result<(), StorageError> {
         *self = Self::new();
         let path = place.path(base, E::SUFFIX);
@@ -367,7 +367,7 @@ impl<E: Entry> IndexFile<E> {
         }
     }
 
-    /// Cuts the file behind so many entries.
+    /// Truncates the file to `entries` entries.
     pub(super) fn cut(
         &mut self,
         place: Place<'_>,
@@ -384,7 +384,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// Cuts the index behind so many entries of those on file, the last of which is given.
+    /// Truncates the index to the first `entries` entries in the file, of which `last` is the last.
     pub(super) fn keep_first(
         &mut self,
         place: Place<'_>,
@@ -397,7 +397,7 @@ impl<E: Entry> IndexFile<E> {
     }
 }
 
-/// Opens an index file. One that is gone is as good as one that is wrong: it can be built anew.
+/// Opens an index file. A missing file is reported as corrupt, so that it gets rebuilt.
 pub(super) fn open<E: Entry>(
     place: Place<'_>,
     base: Offset,
@@ -413,18 +413,18 @@ pub(super) fn open<E: Entry>(
     })
 }
 
-/// The error of an index that is not what it must be: it is built anew from the segment.
+/// The error for a corrupt index, which is then rebuilt from the segment.
 pub(super) fn corrupt(path: &Path, position: u64) -> StorageError {
     StorageError::Corrupt { path: path.to_owned(), position, problem: Problem::Index }
 }
 
-/// The error of an index that cannot be read. The segment has all that was in it, so a bad sector
-/// here is no more than a damaged index; a shortage is none.
+/// The error for an unreadable index. A bad sector counts as mere index corruption, since the index
+/// can be rebuilt from the segment; transient errors stay I/O errors.
 pub(super) fn unreadable(path: &Path, error: io::Error) -> StorageError {
     if Trouble::of(&error) != Trouble::Damage {
         return StorageError::io("read", path, error);
     }
-    tracing::warn!(path = %path.display(), %error, "an index cannot be read");
+    tracing::warn!(path = %path.display(), %error, "cannot read an index file");
     corrupt(path, 0)
 }
 
@@ -435,7 +435,7 @@ pub(super) fn read_entry<E: Entry>(file: &dyn DiskFile, at: u32) -> io::Result<E
     E::decode(bytes).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 
-/// Reads all of `bytes`; an error if the file ends before.
+/// Fills `bytes` completely; fails if the file ends first.
 pub(super) fn read_exact(file: &dyn DiskFile, bytes: &mut [u8], position: u64) -> io::Result<()> {
     if file.read_at(bytes, position)? < bytes.len() {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -443,7 +443,7 @@ pub(super) fn read_exact(file: &dyn DiskFile, bytes: &mut [u8], position: u64) -
     Ok(())
 }
 
-/// Where the entries end in a file that ends in zeros, and the last of them.
+/// Finds the entry count and the last entry of a file with trailing zeros.
 fn blank_tail<E: Entry>(file: &dyn DiskFile, entries: u32) -> io::Result<(u32, Option<E>)> {
     let (mut low, mut high) = (0, entries);
     while low < high {

@@ -1,4 +1,4 @@
-//! Finding entries of an index.
+//! Index lookups.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use crate::base::Offset;
 use crate::storage::mapped::Mapped;
 use crate::storage::{DiskFile, OpenMode, StorageError};
 
-/// Read at a time where a whole index is walked over; as many bytes as whole entries of both kinds.
+/// The read size for scanning a whole index; a multiple of both entry sizes.
 const CHUNK: usize = 24 * 2048;
 
 impl<E: Entry> IndexFile<E> {
-    /// The last entry for which `holds` does; it must hold for a first part of the entries only.
+    /// The last entry that satisfies `holds`, which must be true for a prefix of the entries only.
     pub(crate) fn last_where(
         &mut self,
         place: Place<'_>,
@@ -27,7 +27,7 @@ impl<E: Entry> IndexFile<E> {
         count.checked_sub(1).map(|at| self.on_file(place, base, at)).transpose()
     }
 
-    /// The first entry for which `holds` does not, or the `nth` behind it.
+    /// The first entry that does not satisfy `holds`, or the `nth` entry after it.
     pub(crate) fn beyond(
         &mut self,
         place: Place<'_>,
@@ -48,7 +48,7 @@ impl<E: Entry> IndexFile<E> {
         }
     }
 
-    /// How many entries at the start of those on file satisfy `holds`.
+    /// The number of leading entries in the file that satisfy `holds`.
     pub(super) fn count_on_file(
         &mut self,
         place: Place<'_>,
@@ -68,7 +68,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(low)
     }
 
-    /// An entry on file.
+    /// Reads one entry of the file.
     pub(super) fn on_file(
         &mut self,
         place: Place<'_>,
@@ -78,7 +78,7 @@ impl<E: Entry> IndexFile<E> {
         self.look_at(place, base, at, &mut None)
     }
 
-    /// An entry on file; `file` is opened if it is not in memory.
+    /// Reads one entry of the file, opening `file` only on a cache miss.
     fn look_at(
         &mut self,
         place: Place<'_>,
@@ -111,13 +111,13 @@ impl<E: Entry> IndexFile<E> {
         };
         let entry = found.map(E::decode);
         let entry = entry.map_err(|error| unreadable(&place.path(base, E::SUFFIX), error))?;
-        // zeros stand where what was written did not reach the disk
+        // Zeros appear where a write never reached the disk.
         let whole = entry.filter(|entry| at == 0 || !entry.is_blank());
         whole.ok_or_else(|| corrupt(&place.path(base, E::SUFFIX), start as u64))
     }
 
-    /// The last of the entries that rise from the front without a fault and for which `keep` holds,
-    /// found by looking at each: after an unclean stop what was not synced may be anything.
+    /// The last entry of the longest prefix that is valid, ascending and satisfies `keep`. The scan
+    /// is linear, because unsynced entries may hold garbage after an unclean shutdown.
     pub(crate) fn last_trusted(
         &mut self,
         place: Place<'_>,
@@ -127,7 +127,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(self.trusted(place, base, keep)?.1)
     }
 
-    /// Cuts the index behind [`IndexFile::last_trusted`].
+    /// Truncates the index after [`IndexFile::last_trusted`].
     pub(crate) fn keep_trusted(
         &mut self,
         place: Place<'_>,
@@ -138,7 +138,7 @@ impl<E: Entry> IndexFile<E> {
         self.keep_first(place, base, trusted)
     }
 
-    /// How many entries can be trusted, of those on file, and the last of them.
+    /// The number of trusted entries in the file, and the last of them.
     fn trusted(
         &mut self,
         place: Place<'_>,

@@ -1,9 +1,9 @@
 //! Sparse indexes beside a segment: offset to position, timestamp to offset.
 //!
-//! Both are files of fixed-size entries in rising order. New entries wait in a short tail in memory
-//! and reach the file by plain writes; look-ups read what they need of the file into memory. Kafka
-//! maps 10 MB of sparse file for each index up front; we never do, but we read such files and
-//! ignore their tail of zeros.
+//! Both are files of fixed-size entries in ascending order. New entries collect in a short
+//! in-memory tail and are appended with plain writes; lookups read only the parts of the file they
+//! need. Kafka preallocates and maps a 10 MB sparse file per index. Ottla does not, but it reads
+//! such files and ignores their trailing zeros.
 
 mod file;
 mod lookup;

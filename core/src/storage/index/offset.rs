@@ -1,4 +1,4 @@
-//! The offset index: where in the segment a batch starts.
+//! The offset index, which maps offsets to batch positions in the segment.
 //!
 //! ```text
 //! 0                4                8
@@ -18,9 +18,9 @@ use crate::storage::names;
 /// One entry of an offset index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
-    /// Last offset of the batch, less the segment's base offset.
+    /// The batch's last offset minus the segment's base offset.
     pub(crate) relative_offset: u32,
-    /// Where the batch starts.
+    /// The byte position of the batch.
     pub(crate) position: u32,
 }
 
@@ -57,7 +57,7 @@ impl Entry for OffsetEntry {
 }
 
 impl IndexFile<OffsetEntry> {
-    /// The entry from which to look for `offset`: the last one not after it.
+    /// The entry at which to start searching for `offset`: the last one not after it.
     pub(crate) fn entry_before(
         &mut self,
         place: Place<'_>,
@@ -72,8 +72,8 @@ impl IndexFile<OffsetEntry> {
         self.last_where(place, base, |entry| i64::from(entry.relative_offset) <= target)
     }
 
-    /// Where a read from `offset` ends at the latest: behind the batch that holds it, and behind
-    /// `max_bytes` from its start. None if that may be behind the last entry.
+    /// An upper bound on the end position of a read from `offset`, covering both the batch that
+    /// contains it and `max_bytes` from its start. `None` if that may be past the last entry.
     pub(crate) fn reach(
         &mut self,
         place: Place<'_>,
@@ -83,8 +83,8 @@ impl IndexFile<OffsetEntry> {
     ) -> Result<Option<u64>, StorageError> {
         let target = offset.0.saturating_sub(base.0);
         let before = |entry: &OffsetEntry| i64::from(entry.relative_offset) < target;
-        // older Kafkas made one entry for a set of batches, at its start: so it is the second one
-        // before which the batch begins and ends
+        // Older Kafka versions wrote one entry per set of batches, at its start, so only the second
+        // entry is certain to come after the batch.
         let second = self.beyond(place, base, 1, before)?;
         Ok(second.map(|second| u64::from(second.position) + u64::from(max_bytes)))
     }

@@ -7,8 +7,9 @@
 //! +--------------------------------+----------------+
 //! ```
 //!
-//! An entry says: no record before this offset's batch end is younger than this timestamp. Both
-//! columns rise. The last entry of a rolled segment is its largest timestamp (`TimeIndex`).
+//! An entry guarantees that no record up to the end of its offset's batch has a later timestamp.
+//! Both columns ascend. The last entry of a rolled segment holds its largest timestamp
+//! (`TimeIndex`).
 
 use super::file::{Entry, IndexFile, Place};
 use crate::base::Offset;
@@ -20,7 +21,7 @@ use crate::storage::names;
 pub(crate) struct TimeEntry {
     /// The largest timestamp so far.
     pub(crate) timestamp: i64,
-    /// Last offset of the batch that has it, less the segment's base offset.
+    /// The last offset of the batch with that timestamp, minus the segment's base offset.
     pub(crate) relative_offset: u32,
 }
 
@@ -56,8 +57,8 @@ impl Entry for TimeEntry {
 }
 
 impl IndexFile<TimeEntry> {
-    /// The entry from whose offset to look for a record of at least `timestamp`: the last one that
-    /// is not younger.
+    /// The entry at which to start searching for a record at or after `timestamp`: the last one
+    /// that is not later.
     pub(crate) fn entry_before(
         &mut self,
         place: Place<'_>,
@@ -67,7 +68,7 @@ impl IndexFile<TimeEntry> {
         self.last_where(place, base, |entry| entry.timestamp <= timestamp)
     }
 
-    /// Adds an entry if it is younger than the last one (`TimeIndex.maybeAppend`).
+    /// Appends an entry if its timestamp is later than the last one's (`TimeIndex.maybeAppend`).
     pub(crate) fn maybe_push(&mut self, entry: TimeEntry) {
         if entry.timestamp > self.last().map_or(-1, |last| last.timestamp) {
             self.push(entry);

@@ -1,4 +1,4 @@
-//! Writing batches to the end of a log.
+//! Appending batches to a log.
 
 use std::io::IoSlice;
 
@@ -7,25 +7,25 @@ use crate::base::{Offset, Tick};
 use crate::storage::StorageError;
 use crate::storage::segment::BatchMeta;
 
-/// What an append did.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// Offset of the first record written.
     pub first_offset: Offset,
     /// Offset of the last record written.
     pub last_offset: Offset,
-    /// Base offset of the new segment, if one was started for these batches. Producer state up to
-    /// this offset is what a `.snapshot` file should hold now.
+    /// The base offset of the new segment, if one was rolled for these batches. The producer state
+    /// up to this offset should now be written to a `.snapshot` file.
     pub rolled: Option<Offset>,
 }
 
 impl Log {
-    /// Writes `bytes`, which are `batches` one after the other with their offsets already stamped.
-    /// Starts a new segment first if the active one is full or old.
+    /// Writes `bytes`, the concatenation of `batches` with offsets already assigned. Rolls a new
+    /// segment first if the active one is full or too old.
     ///
-    /// The kernel has the bytes when this returns; see [`Log::take_flush_job`] for the disk. After
-    /// an error nothing of `bytes` is in the log; unless the disk has failed
-    /// ([`DirHealth`](crate::storage::DirHealth)), the next append may succeed.
+    /// On return the bytes are in the page cache; see [`Log::take_flush_job`] for durability. After
+    /// an error none of `bytes` is in the log, and the next append may succeed unless the disk has
+    /// failed ([`DirHealth`](crate::storage::DirHealth)).
     pub fn append(
         &mut self,
         now: Tick,
@@ -35,7 +35,7 @@ impl Log {
         self.append_parts(now, &[IoSlice::new(bytes)], batches)
     }
 
-    /// [`Log::append`] of batches that lie in several pieces.
+    /// Like [`Log::append`], for batches spread over several buffers.
     pub fn append_parts(
         &mut self,
         now: Tick,
@@ -54,7 +54,7 @@ impl Log {
         let mut written = self.write(parts, batches);
         if let Err(error @ StorageError::Corrupt { .. }) = &written {
             let partition = &self.partition;
-            tracing::warn!(%partition, %error, "cannot write to the segment: starting another");
+            tracing::warn!(%partition, %error, "cannot append to the active segment: rolling a new one");
             rolled = Some(self.roll_at(now, first)?);
             written = self.write(parts, batches);
         }
@@ -74,7 +74,8 @@ impl Log {
         active.append(place, parts, batches, interval)
     }
 
-    /// The offsets of the first and last record, if the batches continue the log and are `bytes`.
+    /// Checks that the batches follow the log end offset and add up to `size`. Returns the first
+    /// and last offset.
     fn check(&self, size: usize, batches: &[BatchMeta]) -> Result<(Offset, Offset), StorageError> {
         let bytes = size as u64;
         let total: u64 = batches.iter().map(|batch| u64::from(batch.size)).sum();

@@ -1,4 +1,4 @@
-//! Closing a log, and reading it from front to back.
+//! Closing a log, and scanning it sequentially.
 
 use super::Log;
 use crate::base::{Offset, Tick};
@@ -7,14 +7,13 @@ use crate::storage::segment::BatchVisitor;
 use crate::storage::{FlushJob, LogSlice, Problem, StorageError};
 
 impl Log {
-    /// Writes what the indexes hold in memory and gives the time index its last entry, as an
-    /// orderly stop leaves it. Returns the sync that must succeed before the directory may be
-    /// marked clean.
+    /// Writes the buffered index entries and the final time index entry, as a clean shutdown
+    /// requires. Returns the flush that must succeed before the directory may be marked clean.
     pub fn close(&mut self, now: Tick) -> Result<Option<FlushJob>, StorageError> {
         self.env.health.check()?;
         let (place, _, active) = self.parts();
         match active.seal(place) {
-            // whoever reads the segment has its indexes built anew
+            // A corrupt index is rebuilt when the segment is next read.
             Err(StorageError::Corrupt { .. }) | Ok(()) => {}
             failed => self.poison(failed)?,
         }
@@ -23,9 +22,9 @@ impl Log {
         self.take_flush_job(now, self.next_offset)
     }
 
-    /// Shows `visitor` the headers of all batches from the one that holds `from` on: how producer
-    /// state is brought from a snapshot up to the log's end. Damaged ones are passed over. Blocks
-    /// where it meets damage for the first time.
+    /// Passes `visitor` the header of every batch from the one that contains `from`, skipping
+    /// corrupt batches. This is how producer state is replayed from a snapshot to the log end
+    /// offset. Blocks on a segment scan when it first meets corruption.
     pub fn visit(
         &mut self,
         from: Offset,
@@ -49,7 +48,7 @@ impl Log {
             };
             match self.visit_slice(&slice, next, visitor) {
                 Ok(end) => next = end,
-                // from the front of the slice again, this time around the damage
+                // Retry from the start of the slice, this time skipping the corruption.
                 Err(error) if self.look_now(&error)? => {}
                 Err(error) => return Err(error),
             }
@@ -58,7 +57,7 @@ impl Log {
         Ok(())
     }
 
-    /// Closes the closed segments that were opened, for reading alone, since `held` were open.
+    /// Closes the files of inactive segments that were opened for reading after the first `held`.
     fn close_opened_since(&mut self, held: usize) {
         for base in self.open_files.split_off(held.min(self.open_files.len())) {
             if let Some(segment) = self.closed_at(base) {
@@ -67,7 +66,7 @@ impl Log {
         }
     }
 
-    /// Shows the batches of a slice that holds `next`; one past their last offset.
+    /// Visits the batches of a slice that contains `next`. Returns one past their last offset.
     fn visit_slice(
         &self,
         slice: &LogSlice,

@@ -1,4 +1,4 @@
-//! Reads whose pages are not in memory: a thread that may block brings them in first.
+//! Cold reads: data that is not in the page cache is first loaded on a thread that may block.
 
 use std::io;
 use std::sync::Arc;
@@ -9,53 +9,51 @@ use crate::storage::direct::HeldFile;
 use crate::storage::segment::Segment;
 use crate::storage::{DiskFile, LogSlice, StorageError};
 
-/// How far apart the bytes are that are asked for, at most and, of a short range, at least.
+/// The maximum distance between page cache probes and, for a short range, the minimum.
 const STRIDE: u64 = 256 * 1024;
 const SHORT_STRIDE: u64 = 64 * 1024;
-/// Read at once. The device's queue then never holds more than this for each thread that reads, so
-/// that nobody else who needs the device waits long.
+/// The size of one read. It bounds the device queue per reading thread, so that other I/O does not
+/// wait long.
 const CHUNK: usize = 256 * 1024;
-/// Beyond what was asked for: the header of the batch behind it is looked at.
+/// Extra bytes loaded past the requested range, because the next batch's header is read too.
 const SLACK: u64 = 16 * 1024;
-/// Begun to be read into the page cache behind what was asked for: a reader of old records goes on.
+/// The amount prefetched after the requested range, since a consumer of old records keeps reading.
 const AHEAD: u64 = 1024 * 1024;
-/// Shorter reads go through the page cache, where reading ahead serves the ones that follow.
+/// Shorter reads go through the page cache, where read-ahead benefits the reads that follow.
 const DIRECT_FROM: u64 = 256 * 1024;
-/// The most that a read takes of what comes from the disk while others append, but for a first
-/// batch that is larger. Who reads old records then comes in small steps, and no append waits
-/// behind a long one.
+/// The maximum size of a cold read while appends are going on, except for a larger first batch.
+/// Consumers of old records then advance in small steps, and no append waits behind a long read.
 const STEP: u32 = 256 * 1024;
-/// For so long what was read directly counts as just read.
+/// How long a direct read counts as recent.
 const RECENT_MS: u64 = 10_000;
-/// A log that nothing was appended to for so long is taken for one that is not written to.
+/// A log without appends for this long counts as idle.
 const STILL_MS: u64 = 1_000;
 
-/// A part of a file that a read is about to touch, to be brought into memory on a thread that may
-/// block.
+/// A file range that a read is about to touch, to be loaded into memory on a thread that may block.
 #[derive(Debug)]
 pub struct ColdRange {
     file: Arc<dyn DiskFile>,
     position: u64,
     end: u64,
-    /// The segment it is of.
+    /// The base offset of the segment.
     base: Offset,
-    /// It is the whole offset index of the segment.
+    /// Whether the range is the segment's whole offset index.
     is_index: bool,
-    /// It may go past the page cache.
+    /// Whether the range may be read with direct I/O.
     direct: bool,
-    /// The log's history when this was asked.
+    /// The log's truncation generation when the range was requested.
     history: Arc<()>,
     held: Option<Arc<HeldFile>>,
 }
 
-/// Whether somebody appends to the logs that one thread looks after.
+/// Tracks recent appends to any of the logs on one thread.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Appending {
     at_ms: Option<u64>,
 }
 
 impl Appending {
-    /// Something is appended.
+    /// Records an append.
     pub fn note(&mut self, now: Tick) {
         self.at_ms = Some(now.monotonic_ms);
     }
@@ -67,26 +65,26 @@ impl Appending {
     }
 }
 
-/// How to read what may have to come from the disk.
+/// The plan for a read that may have to go to the disk.
 #[derive(Debug)]
 pub struct ColdRead {
-    /// The most to read: less than was asked for where the reader is to come in small steps.
+    /// The maximum bytes to read; less than requested if the consumer must advance in small steps.
     pub max_bytes: u32,
-    /// What is to be brought into memory first, if anything.
+    /// The range to load into memory first, if any.
     pub range: Option<ColdRange>,
 }
 
-/// Which cold reads go past the page cache: those of the reader that has come furthest through a
-/// log. Who follows behind may not be the last one, and goes through the cache.
+/// Chooses which cold reads use direct I/O: those of the consumer that is furthest ahead in the
+/// log. Consumers behind it use the page cache, because more may follow them.
 #[derive(Debug, Default)]
 pub(super) struct DirectReads {
-    /// From where the furthest of them read, and when.
+    /// The start offset and time of the furthest direct read.
     furthest: Offset,
     at_ms: Option<u64>,
 }
 
 impl DirectReads {
-    /// Whether a read from `start` goes past the cache.
+    /// Whether a read from `start` bypasses the page cache.
     fn goes_direct(&mut self, now_ms: u64, start: Offset) -> bool {
         let recent = self.at_ms.is_some_and(|then| now_ms.saturating_sub(then) < RECENT_MS);
         if recent && start <= self.furthest {
@@ -98,10 +96,10 @@ impl DirectReads {
 }
 
 impl ColdRange {
-    /// Brings it in. What cannot be read is met again by the read itself.
+    /// Loads the range into memory. The actual read will hit any error again.
     ///
     /// # Errors
-    /// When the file cannot be read.
+    /// Fails if the file cannot be read.
     pub fn warm(&mut self) -> io::Result<()> {
         if self.direct
             && let Some(held) = HeldFile::read(&self.file, self.position, self.end)
@@ -109,7 +107,7 @@ impl ColdRange {
             self.held = Some(Arc::new(held));
             return Ok(());
         }
-        // the system's own reading ahead takes megabytes, which fill the device's queue
+        // The kernel's own read-ahead fetches megabytes, which fill the device queue.
         self.file.no_read_ahead();
         let mut chunk = vec![0; CHUNK];
         let mut at = self.position;
@@ -127,14 +125,14 @@ impl ColdRange {
         Ok(())
     }
 
-    /// What is to be brought in after all, through the page cache: records that were found are not
-    /// all in what is held.
+    /// Returns a range to load through the page cache if the records found are not all in the
+    /// direct read buffer.
     #[must_use]
     pub fn missed(&self, found: &LogSlice) -> Option<Self> {
         if self.held.is_none() || found.is_empty() || found.held().is_some() {
             return None;
         }
-        // the read that follows looks for them once more, from where the index says
+        // The next read searches for the records again, starting at the index position.
         let same = found.segment_base_offset == self.base;
         let file = if same { &self.file } else { &found.file };
         Some(Self {
@@ -166,13 +164,13 @@ impl ColdRange {
 }
 
 impl Log {
-    /// What must come from the disk before a read from `start` can be served without waiting for
-    /// it: first the index that says where it is, then, asked again, the records. At the tail
-    /// nothing, which costs no system call: those pages have just been written. While others
-    /// append (`appending`) the read is kept short if some of it is not in memory.
+    /// Returns what must be loaded from the disk before a read from `start` can be served without
+    /// blocking: first the offset index and then, on the next call, the records. Reads at the tail
+    /// need nothing and cost no system call, since those pages were just written. While appends are
+    /// going on (`appending`), the read is shortened if part of it is not in memory.
     ///
     /// # Errors
-    /// When a file or an index cannot be read.
+    /// Fails if a segment or index file cannot be read.
     pub fn cold_read(
         &mut self,
         now: Tick,
@@ -199,7 +197,7 @@ impl Log {
         Ok(ColdRead { max_bytes: STEP, range })
     }
 
-    /// What a read touches: the whole index of its segment, if that is not in memory.
+    /// The range that a read touches, or the segment's whole index if that is not in memory.
     fn range_of(&mut self, start: Offset, max_bytes: u32) -> Result<ColdRange, StorageError> {
         let at = self.segment_for(start);
         let history = Arc::clone(&self.history);
@@ -225,12 +223,12 @@ impl Log {
         })
     }
 
-    /// Decides whether a range goes past the page cache.
+    /// Decides whether a range is read with direct I/O.
     fn directed(&mut self, now: Tick, start: Offset, range: ColdRange) -> ColdRange {
         if range.is_index || range.end - range.position < DIRECT_FROM {
             return range;
         }
-        // a direct read locks out who appends to the same file
+        // A direct read blocks appends to the same file.
         let is_active = range.base == self.active.base_offset();
         let written = self.appended_ms.filter(|_| is_active);
         if written.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < STILL_MS) {
@@ -240,15 +238,15 @@ impl Log {
         ColdRange { direct: reads.goes_direct(now.monotonic_ms, start), ..range }
     }
 
-    /// Lets reads of a segment find in memory what was brought there, until [`Self::put_back`].
-    /// Returns the segment's own file, which may not be open; `None` if there is nothing to lend,
-    /// or the log was cut since.
+    /// Makes reads of a segment use the loaded buffer, until [`Self::restore_file`]. Returns the
+    /// segment's own file handle, which may not be open; `None` if there is no buffer or the log
+    /// has been truncated since.
     pub(crate) fn put_in_place(&mut self, range: &ColdRange) -> Option<Option<Arc<dyn DiskFile>>> {
         let held = range.held.clone().filter(|_| Arc::ptr_eq(&range.history, &self.history))?;
         Some(self.segment_of(range)?.replace_file(Some(held)))
     }
 
-    /// Puts back what [`Self::put_in_place`] returned.
+    /// Restores the handle that [`Self::install_buffer`] returned.
     pub(crate) fn put_back(&mut self, range: &ColdRange, own: Option<Arc<dyn DiskFile>>) {
         if let Some(segment) = self.segment_of(range) {
             segment.replace_file(own);
@@ -262,8 +260,8 @@ impl Log {
         self.closed_at(range.base)
     }
 
-    /// A range is in memory now. True if it was an index, after which the read is to be asked about
-    /// again.
+    /// Records that a range has been loaded. Returns true if it was an index, in which case the
+    /// read must be planned again.
     pub fn warmed(&mut self, range: &ColdRange) -> bool {
         if range.is_index
             && let Some(segment) = self.segment_of(range)

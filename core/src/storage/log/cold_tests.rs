@@ -1,4 +1,4 @@
-//! Which reads wait for the disk, on a file that is or is not in memory.
+//! Tests of which reads go to the disk, using files inside and outside the page cache.
 
 use std::io::IoSlice;
 use std::os::fd::BorrowedFd;
@@ -10,10 +10,10 @@ use crate::base::{LeaderEpoch, TopicPartition};
 use crate::record::{BatchBuilder, Compression};
 use crate::storage::{BatchMeta, DirHealth, LogConfig, LogEnv, RealDisk};
 
-/// A file of zeros that is in memory once it has been read.
+/// A file of zeros that becomes resident once it has been read.
 #[derive(Debug)]
 struct Slow {
-    /// So much of it is there from the beginning.
+    /// The length of the prefix that is resident from the start.
     front: u64,
     resident: AtomicBool,
     read: AtomicU64,
@@ -90,7 +90,7 @@ fn one_reader_goes_past_the_cache_and_who_follows_it_does_not() {
     let mut reads = DirectReads::default();
     assert!(reads.goes_direct(0, Offset(500)));
     assert!(reads.goes_direct(1, Offset(900)));
-    // the same again, and another reader behind it
+    // The same read again, and another consumer behind it.
     assert!(!reads.goes_direct(2, Offset(900)));
     assert!(!reads.goes_direct(3, Offset(100)));
     assert!(reads.goes_direct(4, Offset(7_000)));
@@ -98,7 +98,7 @@ fn one_reader_goes_past_the_cache_and_who_follows_it_does_not() {
     assert!(reads.goes_direct(4 + RECENT_MS, Offset(100)));
 }
 
-/// A log in segments of so many bytes, without any batch.
+/// An empty log with the given segment size.
 fn empty(dir: &Path, segment_bytes: u32) -> Log {
     let env = LogEnv { disk: Arc::new(RealDisk), health: DirHealth::new(dir) };
     let config = Arc::new(LogConfig { segment_bytes, ..LogConfig::default() });
@@ -128,8 +128,8 @@ fn append(log: &mut Log, batches: i32, value: &[u8]) {
     }
 }
 
-/// The range that a read touches, brought into memory directly; none where the temporary
-/// directory's file system has no direct reads.
+/// Loads the range that a read touches with direct I/O; `None` if the temporary directory's file
+/// system does not support it.
 fn brought(log: &mut Log, start: Offset, max_bytes: u32) -> Option<ColdRange> {
     let mut range = log.range_of(start, max_bytes).unwrap();
     range.warm().unwrap();
@@ -166,7 +166,7 @@ fn what_was_brought_into_memory_is_of_no_use_once_the_log_is_cut() {
     let mut log = log(dir.path());
     let start = Offset(1_190);
     let Some(range) = brought(&mut log, start, 3_000) else { return };
-    // other records come to stand at the same place
+    // Different records are written at the same position.
     log.truncate_to(Tick::at(2), Offset(1_180)).unwrap();
     append(&mut log, 20, b"another");
     assert!(log.put_in_place(&range).is_none());
@@ -174,7 +174,7 @@ fn what_was_brought_into_memory_is_of_no_use_once_the_log_is_cut() {
     log.truncate_fully(Tick::at(2), log.first_base_offset()).unwrap();
     append(&mut log, 400, b"another");
     assert!(log.put_in_place(&range).is_none());
-    // nor to another log of the same partition
+    // The buffer is not valid for another log of the same partition either.
     let Some(range) = brought(&mut log, start, 3_000) else { return };
     let other = tempfile::tempdir().unwrap();
     assert!(self::log(other.path()).put_in_place(&range).is_none());
@@ -205,7 +205,7 @@ fn a_segment_that_is_written_to_is_read_through_the_cache() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = empty(dir.path(), 20_000);
     let long = |base| ColdRange { base, ..range(Slow::new(STRIDE), 0, 1_000_000) };
-    // nothing was appended since it was opened
+    // Nothing has been appended since the log was opened.
     assert!(log.directed(Tick::at(1), Offset(0), long(Offset(0))).direct);
     append(&mut log, 400, b"a value of a record");
     let appended = Tick::at(1).monotonic_ms;
@@ -239,10 +239,10 @@ fn a_reader_of_old_records_comes_in_small_steps_while_others_append() {
     assert!(most == 1 << 20 && end.unwrap() > 900_000);
     let (most, end) = ask(0, 1 << 20, busy);
     assert!(most == STEP && end.unwrap() < 400_000);
-    // all that is in memory is read at once, and a part of it without waiting for the rest
+    // A resident range is read in full, and a resident prefix is read without waiting for the rest.
     assert_eq!(ask(1_000_000, 1 << 20, busy), (1 << 20, None));
     assert_eq!(ask(400_000, 1 << 20, busy), (STEP, None));
-    // who asks for little gets it
+    // A small request is not shortened.
     let (most, end) = ask(0, 1_000, busy);
     assert!(most == 1_000 && end.is_some());
 }
@@ -258,7 +258,7 @@ fn what_was_not_brought_into_memory_is_asked_for_again() {
     assert_eq!((missed.position, missed.end), (0, end));
     missed.warm().unwrap();
     assert!(missed.held.is_none() && missed.missed(&longer).is_none());
-    // of another segment: that one's file, from where the records are
+    // For records in another segment, the range covers that segment's file from the records on.
     let other = log.read(Offset(1_100), 3_000, Offset(1_200), true).unwrap();
     assert!(other.segment_base_offset > Offset(0));
     let missed = range.missed(&other).unwrap();

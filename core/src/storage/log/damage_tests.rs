@@ -1,5 +1,5 @@
-//! Whatever goes wrong with the bytes of a log, every batch that is whole is served, and no file of
-//! batches gets shorter but by a torn end that was never synced.
+//! Tests that, under any corruption, every valid batch is served and no segment file is truncated
+//! except for a torn tail that was never synced.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -20,7 +20,7 @@ use crate::storage::{BatchMeta, OpenLog, OpenMode, Problem, RecoveryProgress, na
 
 const DIR: &str = "/data/t-0";
 
-/// The whole batches of a log by base offset.
+/// The valid batches of a log by base offset.
 type Batches = BTreeMap<i64, Bytes>;
 
 fn config() -> Arc<LogConfig> {
@@ -58,7 +58,7 @@ impl Fixture {
         self.batches.insert(base.0, bytes);
     }
 
-    /// Opens the log again, as after an orderly stop or a killed process.
+    /// Reopens the log, as after a clean shutdown or a process kill.
     fn reopen(&mut self, state: LogState) {
         if state.clean {
             self.log.close(Tick::at(2)).unwrap();
@@ -96,14 +96,14 @@ impl Fixture {
         self.write(path, at, &[byte ^ by]);
     }
 
-    /// The sizes of all files of batches.
+    /// The sizes of all segment files.
     fn sizes(&self) -> BTreeMap<String, u64> {
         let files = self.disk.list(DIR.as_ref()).unwrap();
         let logs = files.into_iter().filter(|file| file.name.ends_with(".log"));
         logs.map(|file| (file.name, file.len)).collect()
     }
 
-    /// What a consumer gets that reads on behind what it cannot have.
+    /// Returns the batches received by a consumer that skips unreadable ranges.
     fn consume(&mut self) -> Batches {
         let end = self.log.log_end_offset();
         let mut next = self.log.log_start_offset();
@@ -133,7 +133,8 @@ impl Fixture {
                 got.insert(batch.header.base_offset.0, Bytes::copy_from_slice(batch.bytes));
             }
             if next == before {
-                // the client says that the records are corrupt, and the doctor where to go on
+                // The client reports corrupt records, and `ottla doctor` gives the offset to resume
+                // at.
                 let known = find_damage(&self.disk, DIR.as_ref()).unwrap();
                 let here = known.into_iter().find(|damage| damage.next.is_none_or(|to| to > next));
                 next = here.unwrap().next.unwrap_or(end).max(next.plus(1));
@@ -142,7 +143,7 @@ impl Fixture {
         got
     }
 
-    /// What the owner of a log does about an error of a read.
+    /// Handles a read error as the log's owner does.
     fn look_into(&mut self, error: &StorageError) {
         match self.log.look_into(Tick::at(5), error).unwrap() {
             Look::Begin(job) => {
@@ -179,7 +180,7 @@ fn a_read_across_any_wrong_byte_loses_one_batch_and_changes_no_file() {
             let path = fixture.file(base, names::LOG);
             fixture.flip(&path, start + at, by);
             let (sizes, damaged) = (fixture.sizes(), fixture.content(&path));
-            // a reader that comes from the front, and one that stands right behind
+            // Test a consumer that starts at the front, and one just after the corrupt batch.
             let behind = fixture.log.read(Offset(fourth), 1, Offset(i64::MAX), true);
             if let Err(error) = behind {
                 fixture.look_into(&error);
@@ -206,9 +207,9 @@ fn who_stands_at_the_damage_is_told_where_it_ends() {
     let path = fixture.file(base, names::LOG);
     let batches: Vec<i64> = fixture.batches.range(base.0..).map(|(base, _)| *base).collect();
     let second = fixture.batches[&batches[0]].len();
-    // in the segment that is being written to
+    // Corrupt the active segment.
     fixture.flip(&path, second + 16, 1);
-    // found without the ring of the newest batches
+    // The batch is located without the ring of recent batches.
     fixture.log.release_closed_handles();
     let end = fixture.log.log_end_offset();
     let error = fixture.log.read(Offset(batches[1]), 1, end, true).unwrap_err();
@@ -217,7 +218,7 @@ fn who_stands_at_the_damage_is_told_where_it_ends() {
     let error = fixture.log.read(Offset(batches[1]), 1, end, true).unwrap_err();
     let StorageError::Damaged { from, next, .. } = error else { panic!("{error}") };
     assert_eq!((from.0, next.0), (batches[1], batches[2]));
-    // appends go on in a segment of their own, with the offsets that were next
+    // Appends continue in a new segment, at the next offset.
     assert_eq!(fixture.log.active_base_offset(), end);
     fixture.append(60);
     assert_eq!(fixture.consume().len(), fixture.batches.len() - 1);
@@ -246,7 +247,7 @@ fn a_wrong_index_loses_no_record_and_lets_none_go_early() {
             let base = fixture.log.base_offsets().nth(1).unwrap();
             let path = fixture.file(base, suffix);
             damage(&fixture, &path);
-            let context = format!("damage {at} of the {suffix}");
+            let context = format!("corruption {at} of the {suffix}");
             assert!(fixture.consume() == fixture.batches, "{context}");
             let wanted: Vec<i64> = fixture.batches.keys().copied().collect();
             for (at, base) in wanted.into_iter().enumerate() {
@@ -264,16 +265,16 @@ fn a_wrong_index_loses_no_record_and_lets_none_go_early() {
     }
 }
 
-/// Something that happens to the files of a log.
+/// A fault injected into a log's files.
 #[derive(Clone, Copy, Debug)]
 enum Harm {
-    /// Bytes of a segment are others.
+    /// Bits of a segment are flipped.
     Flip { segment: usize, at: usize, by: u8 },
     /// A part of a segment reads as zeros.
     Zeros { segment: usize, at: usize, len: usize },
-    /// Bytes of an index are others.
+    /// Bits of an index are flipped.
     Index { segment: usize, at: usize, time: bool },
-    /// An index is gone.
+    /// An index is deleted.
     NoIndex { segment: usize, time: bool },
 }
 
@@ -291,8 +292,8 @@ fn harm() -> impl Strategy<Value = Harm> {
 }
 
 impl Fixture {
-    /// Moves a range that begins or ends within the first offset of a batch out of it. No checksum
-    /// covers that one, and who reads many batches at once is given a wrong one, as by Kafka.
+    /// Adjusts a range so that it neither starts nor ends inside a batch's base offset field. No
+    /// checksum covers that field, so a multi-batch read returns a wrong offset, as in Kafka.
     fn beside_offsets(&self, base: Offset, from: usize, to: usize) -> (usize, usize) {
         const OFFSET: usize = 8;
         let mut start = 0;
@@ -310,7 +311,7 @@ impl Fixture {
         (begin, end.max(begin + 1))
     }
 
-    /// Does the harm; notes the batches that it hits.
+    /// Injects the fault and records the batches that it hits.
     fn suffer(&self, harm: Harm, hit: &mut BTreeSet<i64>) {
         let bases: Vec<Offset> = self.log.base_offsets().collect();
         let kind = |time| if time { names::TIME_INDEX } else { names::INDEX };

@@ -1,4 +1,4 @@
-//! What is on disk, and what a sync would have to cover.
+//! Flush tracking: what is durable, and what the next flush must cover.
 
 use std::borrow::Cow;
 use std::io;
@@ -15,29 +15,31 @@ use crate::storage::segment::Segment;
 use crate::storage::unsynced::Unsynced;
 use crate::storage::{DirHealth, Disk, StorageError};
 
-/// What a log knows about syncs.
+/// A log's flush state.
 #[derive(Debug)]
 pub(super) struct FlushState {
-    /// Up to here (exclusive) everything is on disk.
+    /// The offset (exclusive) up to which everything is durable.
     recovery_point: Offset,
-    /// Records appended since a sync was last asked for.
+    /// The number of records appended since the last flush request.
     pending: u64,
-    /// When a sync was last asked for.
+    /// The time of the last flush request.
     last_ms: u64,
-    /// Whether a segment was started since: its name in the partition's directory needs a sync too.
+    /// Whether files were created since the last flush, so that the partition directory needs a
+    /// sync.
     new_files: bool,
-    /// Whether the partition's directory was made since: its name needs one as well.
+    /// Whether the partition directory was created since the last flush, so that its parent needs a
+    /// sync.
     new_dir: bool,
-    /// Whether a segment got its last index entries since.
+    /// Whether a segment got its final index entries since the last flush.
     sealed: bool,
-    /// Small files beside the segments that were replaced since.
+    /// The auxiliary files replaced since the last flush.
     beside: Vec<Cow<'static, str>>,
-    /// Whether the partition's directory is no longer there under its name; jobs share it.
+    /// Whether the partition directory has been renamed; shared with flush jobs.
     moved: Arc<AtomicBool>,
-    /// Jobs that have not come back.
+    /// The number of flush jobs in flight.
     out: u32,
-    /// Of those, the ones from before the log was last cut, and where it ended then: what is behind
-    /// that now, they have not synced.
+    /// The number of in-flight jobs that predate the last truncation, and the offset truncated to.
+    /// Those jobs have not synced the records now past that offset.
     stale: (u32, Offset),
 }
 
@@ -58,27 +60,30 @@ impl FlushState {
     }
 
     pub(super) fn appended(&mut self, first: Offset, last: Offset) {
-        let count = u64::try_from(last.0 - first.0 + 1).expect("a batch ends behind its begin");
+        let count = u64::try_from(last.0 - first.0 + 1)
+            .expect("a batch's last offset is not before its first");
         self.pending += count;
     }
 
-    /// The log was found on disk; after an orderly stop all its names are durable.
+    /// Initializes the state of a log loaded from disk. After a clean shutdown all its directory
+    /// entries are durable.
     pub(super) fn opened_at(&mut self, recovery_point: Offset, clean: bool) {
         self.recovery_point = recovery_point;
         self.new_files = !clean;
         self.new_dir = !clean;
     }
 
-    /// The log was cut: what comes after `end` will be other bytes.
+    /// Records a truncation: offsets from `end` on will hold different data.
     pub(super) fn truncated(&mut self, end: Offset) {
         self.recovery_point = self.recovery_point.min(end);
         let (older, lowest) = self.stale;
         self.stale = (self.out, if older > 0 { lowest.min(end) } else { end });
     }
 
-    /// A job has come back: up to where it vouches for what the log has now.
+    /// Records a completed job and returns the offset up to which it covers the log's current
+    /// contents.
     fn come_back(&mut self, upto: Offset) -> Offset {
-        assert!(self.out > 0, "a sync comes back that was never handed out");
+        assert!(self.out > 0, "a flush completed that was never started");
         self.out -= 1;
         match &mut self.stale {
             (0, _) => upto,
@@ -89,7 +94,7 @@ impl FlushState {
         }
     }
 
-    /// A small file in the partition's directory was replaced and not synced.
+    /// Records that an auxiliary file in the partition directory was replaced without a sync.
     pub(super) fn replaced(&mut self, name: impl Into<Cow<'static, str>>) {
         let name = name.into();
         if !self.beside.contains(&name) {
@@ -98,7 +103,8 @@ impl FlushState {
         self.new_files = true;
     }
 
-    /// A segment got its last index entries: they need a sync even if its records have had one.
+    /// Records that a segment got its final index entries, which need a sync even if its records
+    /// have had one.
     pub(super) fn sealed(&mut self) {
         self.sealed = true;
     }
@@ -109,7 +115,7 @@ impl FlushState {
     }
 }
 
-/// Files to sync, to be run on a thread that may block. Tell the log with [`Log::flushed`].
+/// Files to fsync on a thread that may block. Report completion with [`Log::flushed`].
 #[derive(Debug)]
 pub struct FlushJob {
     files: Vec<Unsynced>,
@@ -120,15 +126,15 @@ pub struct FlushJob {
     moved: Arc<AtomicBool>,
     disk: Arc<dyn Disk>,
     health: Arc<DirHealth>,
-    /// Everything before this offset is on disk when the job is done.
+    /// Everything before this offset is durable once the job completes.
     pub upto: Offset,
 }
 
 impl FlushJob {
-    /// Syncs. A failure takes the log directory offline: what the kernel then still has of the file
-    /// is not known, so trying again would prove nothing. That the directory is not found is no
-    /// failure if the log was deleted meanwhile. Where only a descriptor is missing to begin with,
-    /// a thread that may wait does so until it gets one.
+    /// Syncs the files. A failure takes the log directory offline, because the kernel may have
+    /// dropped the dirty pages and a retry would prove nothing. A missing directory is not a
+    /// failure if the log was deleted meanwhile. If only a file descriptor is lacking, a thread
+    /// that may block retries until it gets one.
     pub fn run(self) -> Result<Offset, StorageError> {
         loop {
             self.health.check()?;
@@ -143,11 +149,11 @@ impl FlushJob {
         }
     }
 
-    /// Gives back the room that sealed segments did not use: [`FlushJob::run`] without the syncs,
-    /// for whoever syncs in another way.
+    /// Releases the unused preallocated space of sealed segments. This is [`FlushJob::run`] without
+    /// the syncs, for callers that sync in another way.
     ///
     /// # Errors
-    /// As [`FlushJob::run`].
+    /// The same as for [`FlushJob::run`].
     pub fn give_back(&self) -> Result<(), StorageError> {
         let given = self.excess.iter().try_for_each(Excess::give_back);
         given.map_err(|e| self.health.judge(StorageError::io("truncate", &self.dir, e)))
@@ -167,19 +173,20 @@ impl FlushJob {
 }
 
 impl Log {
-    /// Up to here (exclusive) everything is on disk: what the recovery point checkpoint should say.
+    /// The offset (exclusive) up to which everything is durable: the value for the recovery point
+    /// checkpoint.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         self.flush.recovery_point
     }
 
-    /// Records appended since a sync was last asked for.
+    /// The number of records appended since the last flush request.
     #[must_use]
     pub fn unflushed_records(&self) -> u64 {
         self.flush.pending
     }
 
-    /// Whether `flush.messages` or `flush.ms` ask for a sync now.
+    /// Whether `flush.messages` or `flush.ms` require a flush now.
     #[must_use]
     pub fn flush_due(&self, now: Tick) -> bool {
         self.flush.pending > 0
@@ -187,15 +194,15 @@ impl Log {
                 || now.monotonic_ms.saturating_sub(self.flush.last_ms) >= self.config.flush_ms)
     }
 
-    /// Whether there are records that `flush.ms` will ask to sync one day.
+    /// Whether there are unflushed records that `flush.ms` will eventually flush.
     #[must_use]
     pub fn awaits_timed_flush(&self) -> bool {
         const NEVER: u64 = i64::MAX as u64;
         self.flush.pending > 0 && self.config.flush_ms < NEVER
     }
 
-    /// What has to be synced so that everything before `upto` is on disk; `None` if that is so.
-    /// For a log that has just rolled, `upto` is [`Log::active_base_offset`].
+    /// Returns the job that makes everything before `upto` durable; `None` if it already is. For a
+    /// log that has just rolled, `upto` is [`Log::active_base_offset`].
     pub fn take_flush_job(
         &mut self,
         now: Tick,
@@ -206,7 +213,8 @@ impl Log {
             return Ok(None);
         }
         self.env.health.check()?;
-        // first what may fail, for a file that was taken must get into a job
+        // Do the fallible work first, because a file that has been marked clean must end up in a
+        // job.
         let (place, mut segments) = self.segments_before(upto);
         let prepared = segments.try_for_each(|segment| segment.prepare_sync(place));
         drop(segments);
@@ -219,7 +227,7 @@ impl Log {
             let is_closed = segment.base_offset() < last;
             segment.take_unsynced(place, is_closed, &mut files);
         }
-        // what is torn or missing of these is noticed when they are read, and found in the log
+        // A torn or missing auxiliary file is detected on read and rebuilt from the log.
         let beside = std::mem::take(&mut self.flush.beside);
         files.extend(beside.into_iter().map(|name| Unsynced::Closed(self.dir.join(&*name))));
         let job = FlushJob {
@@ -237,7 +245,8 @@ impl Log {
         self.flush.new_dir = false;
         self.flush.sealed = false;
         if upto == self.next_offset {
-            // a job that stops at the active segment may run before that segment's file is made
+            // Only reset these on a full flush: a job that stops at the active segment may run
+            // before that segment's file is created.
             self.flush.new_files = false;
             self.flush.pending = 0;
             self.flush.last_ms = now.monotonic_ms;
@@ -245,20 +254,20 @@ impl Log {
         Ok(Some(job))
     }
 
-    /// The segments that begin before an offset.
+    /// The segments that start before an offset.
     fn segments_before(&mut self, upto: Offset) -> (Place<'_>, impl Iterator<Item = &mut Segment>) {
         let (place, closed, active) = self.parts();
         let all = closed.iter_mut().chain(std::iter::once(active));
         (place, all.take_while(move |segment| segment.base_offset() < upto))
     }
 
-    /// The partition's directory is about to get another name: a sync that is under way on another
-    /// thread must not take its absence for a failing disk.
+    /// Signals that the partition directory is about to be renamed, so that an in-flight flush does
+    /// not mistake its absence for a disk failure.
     pub(crate) fn dir_moves(&self) {
         self.flush.moved.store(true, Ordering::Release);
     }
 
-    /// A job is done: everything before `upto` is on disk.
+    /// Completes a flush job: everything before `upto` is durable.
     pub fn flushed(&mut self, upto: Offset) {
         let upto = if Bug::StaleSync.is_planted() { self.next_offset } else { upto };
         let upto = self.flush.come_back(upto).min(self.next_offset);
@@ -266,15 +275,15 @@ impl Log {
         self.check_offsets();
     }
 
-    /// Whether a job has not come back yet.
+    /// Whether a flush job is in flight.
     pub(crate) fn is_flushing(&self) -> bool {
         self.flush.out > 0
     }
 
-    /// What holds of a log's offsets whatever happens.
+    /// Asserts the invariants of the log's offsets.
     pub(super) fn check_offsets(&self) {
         let (start, end, synced) = (self.log_start, self.next_offset, self.flush.recovery_point);
-        assert!(start <= end, "a log begins at {start} and ends at {end}");
-        assert!(synced <= end, "a log that ends at {end} is synced up to {synced}");
+        assert!(start <= end, "log start offset {start} exceeds log end offset {end}");
+        assert!(synced <= end, "recovery point {synced} exceeds log end offset {end}");
     }
 }

@@ -1,4 +1,4 @@
-//! What an interrupted deletion or cleaning left behind (`LogLoader`).
+//! Cleans up after an interrupted deletion or log cleaning (`LogLoader`).
 
 use std::io;
 
@@ -8,15 +8,15 @@ use crate::storage::names::{self, CLEANED, FileKind, SWAP};
 use crate::storage::segment::Walk;
 use crate::storage::{DirEntry, OpenMode, StorageError};
 
-/// Removes `.deleted` and `.cleaned` files, finishes the swaps that were under way, and lists the
-/// files that are then there.
+/// Removes `.deleted` and `.cleaned` files, completes interrupted swaps, and lists the remaining
+/// files.
 pub(super) fn clear(place: Place<'_>) -> Result<Vec<DirEntry>, StorageError> {
     let files = list(place)?;
     let leftover = |kind| matches!(kind, FileKind::Deleted | FileKind::Cleaned | FileKind::Swap);
     if !files.iter().any(|file| leftover(names::classify(&file.name))) {
         return Ok(files);
     }
-    // a swap at or behind a file still being written belongs to a split that did not finish
+    // A swap file at or after a `.cleaned` file belongs to an unfinished segment split.
     let unfinished = files
         .iter()
         .filter(|file| file.name.ends_with(CLEANED))
@@ -43,7 +43,7 @@ pub(super) fn clear(place: Place<'_>) -> Result<Vec<DirEntry>, StorageError> {
     list(place)
 }
 
-/// Removes the segments that a cleaned one replaces, then gives the cleaned one its name.
+/// Removes the segments that a cleaned segment replaces, then renames the cleaned one into place.
 fn finish_swaps(
     place: Place<'_>,
     files: &[DirEntry],
@@ -75,7 +75,7 @@ fn finish_swaps(
         let renamed = place.disk.rename(&from, &to);
         renamed.map_err(|error| StorageError::io("rename", &from, error))?;
     }
-    tracing::info!(dir = %place.dir.display(), files = swaps.len(), "finished a swap of segments");
+    tracing::info!(dir = %place.dir.display(), files = swaps.len(), "completed an interrupted segment swap");
     Ok(())
 }
 
@@ -86,14 +86,14 @@ fn end_of(place: Place<'_>, file: &DirEntry, base: Offset) -> Result<Offset, Sto
     let open = open.map_err(|error| StorageError::io("open", &path, error))?;
     let mut walk = Walk::new(&*open, 0, u32::try_from(file.len).unwrap_or(u32::MAX));
     let mut end = base;
-    // a bad batch ends the walk: recovery will cut there
+    // A bad batch ends the walk; recovery deals with it.
     while let Ok(Some(step)) = walk.next() {
         end = step.last_offset.plus(1);
     }
     Ok(end)
 }
 
-/// The offset at the front of a name that has another suffix behind its own.
+/// Parses the base offset from a segment file name that carries an extra `suffix`.
 fn base_of(name: &str, suffix: &str) -> Option<Offset> {
     match names::classify(name.strip_suffix(suffix)?) {
         FileKind::Log(base)
@@ -112,7 +112,7 @@ fn list(place: Place<'_>) -> Result<Vec<DirEntry>, StorageError> {
     Ok(entries)
 }
 
-/// Removes a file of the partition's directory; one that is gone is fine.
+/// Removes a file from the partition directory, ignoring a missing file.
 pub(super) fn remove(place: Place<'_>, name: &str) -> Result<(), StorageError> {
     let path = place.dir.join(name);
     match place.disk.remove_file(&path) {

@@ -1,4 +1,4 @@
-//! Appending, rolling and reading, on real files.
+//! Tests of appending, rolling and reading on real files.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::*;
 use crate::storage::{BatchMeta, Disk, RealDisk, names};
 
-/// A batch that is a header and `filler` bytes: the log itself looks no further.
+/// A batch of a header and `filler` bytes. The log itself only reads the header.
 fn batch(base: i64, records: i32, timestamp: i64, filler: usize) -> (Vec<u8>, BatchMeta) {
     let mut bytes = Vec::new();
     let length = i32::try_from(49 + filler).unwrap();
@@ -145,7 +145,7 @@ fn a_walk_through_the_log_leaves_no_file_open() {
     }
     assert!(log.base_offsets().count() >= 20);
     log.visit(Offset::ZERO, &mut ()).unwrap();
-    assert_eq!(log.open_handles(), 1, "that of the active segment");
+    assert_eq!(log.open_handles(), 1, "only the active segment is open");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn each_byte_is_handed_to_the_disk_once_but_for_the_last_page() {
     assert!(last_page < 4096, "{last_page}");
 }
 
-/// Bytes that the file system holds for a file, its size.
+/// Returns the first segment file's allocated bytes and its size.
 fn held(dir: &Path) -> (u64, u64) {
     use std::os::unix::fs::MetadataExt;
     let found = std::fs::metadata(dir.join("t-0/00000000000000000000.log")).unwrap();
@@ -192,7 +192,7 @@ fn room_taken_ahead_does_not_show_and_is_given_back() {
         assert!(log.take_reserve_job().is_none());
         let (taken, len) = held(dir.path());
         assert_eq!(len, log.size_in_bytes());
-        // a file system that cannot take room has nothing to give back
+        // A file system without preallocation has nothing to release.
         assert!(taken <= 2 * len + SLACK);
         fill(&mut log, 10);
         let end = log.log_end_offset();
@@ -207,14 +207,15 @@ fn room_taken_ahead_does_not_show_and_is_given_back() {
                 now: Tick::at(2),
                 progress: &RecoveryProgress::default(),
             };
-            // these batches have no checksum: the scan cuts the file, as it does a good one's end
+            // These batches have no checksum, so recovery truncates the file, as it trims a valid
+            // one.
             drop(Log::open(&open, &mut ()).unwrap());
         } else {
             log.close(Tick::at(1)).unwrap().unwrap().run().unwrap();
             assert_eq!(log.log_end_offset(), end);
         }
         let (left, len) = held(dir.path());
-        assert!(left <= len + SLACK, "{left} bytes are held for {len}");
+        assert!(left <= len + SLACK, "{left} bytes are allocated for {len}");
     }
 }
 
@@ -227,10 +228,10 @@ fn an_index_is_brought_into_memory_before_the_records_it_finds() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = log(dir.path(), LogConfig { segment_bytes: 20_000, ..LogConfig::default() });
     fill(&mut log, 1000);
-    let mut index = cold(&mut log, Offset(0)).expect("nobody has looked at it yet");
+    let mut index = cold(&mut log, Offset(0)).expect("the index is still cold");
     index.warm().unwrap();
     assert!(log.warmed(&index));
-    // the records have just been written
+    // The records were just written, so they are in the page cache.
     assert!(cold(&mut log, Offset(0)).is_none());
     assert!(cold(&mut log, Offset(2_999)).is_none());
     log.release_handles();

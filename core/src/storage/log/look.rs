@@ -1,5 +1,5 @@
-//! What is done about a file that is not as it should be: its segment is read whole on a thread
-//! that may block, and from then on readers go around what is damaged.
+//! Corruption handling: the affected segment is scanned in full on a thread that may block, and
+//! reads skip its corrupt ranges from then on.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use crate::storage::names::{self, FileKind};
 use crate::storage::segment::{Looked, Segment};
 use crate::storage::{Disk, Problem, StorageError};
 
-/// For so long a segment that was read whole is not read whole again.
+/// The minimum interval between full scans of one segment.
 const AGAIN_MS: u64 = 60_000;
-/// The most lines about one file.
+/// The maximum number of corrupt ranges logged per file.
 const LINES: usize = 10;
 
-/// What a log proposes when a reader met something that cannot be there.
+/// What to do after a read has hit corruption.
 #[derive(Debug)]
 pub enum Look {
-    /// Run this, hand the result to [`Log::looked`], and ask again.
+    /// Run this job, pass the result to [`Log::complete_scan`], and retry the read.
     Begin(LookJob),
-    /// Somebody else's is under way: ask again when it is done.
+    /// A scan is already in flight; retry when it completes.
     UnderWay,
-    /// The segment has just been read whole, or the error is of another kind: it stands.
+    /// A scan will not help: the segment was scanned recently, or the error is of another kind.
     InVain,
 }
 
-/// Reads a segment whole, on a thread that may block. Changes no batch; its indexes are built anew
-/// beside the old ones and then put in their place.
+/// A full scan of one segment, to run on a thread that may block. It changes no batch, but rebuilds
+/// the indexes in temporary files and swaps them in.
 #[derive(Debug)]
 pub struct LookJob {
     disk: Arc<dyn Disk>,
@@ -40,7 +40,7 @@ pub struct LookJob {
     history: Arc<()>,
 }
 
-/// What a look at a segment has found, for [`Log::looked`].
+/// The result of a segment scan, for [`Log::complete_scan`].
 #[derive(Debug)]
 pub struct LookFound {
     base: Offset,
@@ -49,7 +49,7 @@ pub struct LookFound {
 }
 
 impl LookJob {
-    /// Looks.
+    /// Runs the scan.
     #[must_use]
     pub fn run(self) -> LookFound {
         let Self { base, size, limit, interval, .. } = self;
@@ -60,11 +60,11 @@ impl LookJob {
 }
 
 impl Log {
-    /// Proposes what to do about an error that a read or a look-up returned. A damaged segment that
-    /// is being written to is closed first, and appends go on in a new one.
+    /// Decides how to handle an error from a read or lookup. A corrupt active segment is rolled
+    /// first, so that appends continue in a new one.
     ///
     /// # Errors
-    /// When no new segment can be made.
+    /// Fails if a new segment cannot be created.
     pub fn look_into(&mut self, now: Tick, error: &StorageError) -> Result<Look, StorageError> {
         let Some(base) = damaged_segment(error) else { return Ok(Look::InVain) };
         if base == self.active.base_offset() && self.active.size() > 0 {
@@ -86,17 +86,17 @@ impl Log {
         Ok(Look::Begin(job))
     }
 
-    /// Takes over what a look has found, and says it in the broker's log.
+    /// Applies the result of a scan and logs what it found.
     ///
     /// # Errors
-    /// When the segment could not be read.
+    /// Fails if the scan could not read the segment.
     pub fn looked(&mut self, now: Tick, found: LookFound) -> Result<(), StorageError> {
         let LookFound { base, segment: found, history } = found;
         let Some(at) = self.position_of(base) else { return Ok(()) };
         let segment = self.closed.get_mut(at).unwrap_or(&mut self.active);
         segment.set_looked(Looked::At(now.monotonic_ms));
         let found = found?;
-        // not if the log was cut since
+        // Discard the result if the log has been truncated since.
         if Arc::ptr_eq(&history, &self.history) {
             self.say_found(at, &found);
             if let (true, Some(damage)) = (Bug::ReadCuts.is_planted(), found.damage().first()) {
@@ -107,11 +107,11 @@ impl Log {
         Ok(())
     }
 
-    /// [`Log::look_into`] and [`Log::looked`] in one, for whoever may block and knows that nobody
-    /// appends meanwhile. True if it is worth asking again.
+    /// Combines [`Log::request_scan`] and [`Log::complete_scan`], for callers that may block and
+    /// exclude concurrent appends. Returns true if a retry is worthwhile.
     ///
     /// # Errors
-    /// When the segment cannot be read.
+    /// Fails if the segment cannot be read.
     pub fn look_now(&mut self, error: &StorageError) -> Result<bool, StorageError> {
         let Some(at) = damaged_segment(error).and_then(|base| self.position_of(base)) else {
             return Ok(false);
@@ -138,7 +138,7 @@ impl Log {
         }
     }
 
-    /// Where a segment stands, the active one behind the closed ones.
+    /// The index of the segment at `base`. The active segment comes after the closed ones.
     fn position_of(&self, base: Offset) -> Option<usize> {
         if base == self.active.base_offset() {
             return Some(self.closed.len());
@@ -146,8 +146,8 @@ impl Log {
         self.closed.binary_search_by_key(&base, Segment::base_offset).ok()
     }
 
-    /// Where the segment at this place ends at the latest: the next one's base offset, or the log's
-    /// end.
+    /// The upper bound of the offsets in the segment at index `at`: the next base offset, or the
+    /// log end offset.
     pub(super) fn end_of(&self, at: usize) -> Offset {
         match at.checked_add(1) {
             Some(next) if next < self.closed.len() => {
@@ -158,7 +158,7 @@ impl Log {
         }
     }
 
-    /// Says in the broker's log what of a segment cannot be read.
+    /// Logs a segment's corrupt ranges.
     fn say_damage(&self, at: usize, segment: &Segment) {
         let (partition, path) = (&self.partition, self.segment_path(segment.base_offset()));
         let (file, end) = (path.display(), self.end_of(at));
@@ -166,16 +166,16 @@ impl Log {
             tracing::warn!(
                 %partition, %file, position = damage.position, problem = %damage.problem,
                 from_offset = %damage.from, next_offset = %damage.next.unwrap_or(end),
-                "records are damaged and cannot be read, those behind them can: see ottla doctor"
+                "corrupt records cannot be read; later records are still served: see ottla doctor"
             );
         }
         let places = segment.damage().len();
         if places > LINES {
-            tracing::warn!(%partition, %file, places, "the file is damaged in more places");
+            tracing::warn!(%partition, %file, places, "the segment has more corrupt ranges");
         }
     }
 
-    /// [`Log::say_damage`] of all that is known.
+    /// Calls [`Log::log_corruption`] for every segment with known corruption.
     pub(super) fn say_all_damage(&self) {
         for (at, segment) in self.closed.iter().chain(std::iter::once(&self.active)).enumerate() {
             if !segment.damage().is_empty() {
@@ -188,17 +188,16 @@ impl Log {
         let (partition, path) = (&self.partition, self.segment_path(found.base_offset()));
         let file = path.display();
         if found.size() == 0 {
-            tracing::warn!(%partition, %file, "a segment is gone, and its records with it");
+            tracing::warn!(%partition, %file, "segment file is missing: its records are lost");
         } else if found.damage().is_empty() {
-            tracing::warn!(%partition, %file, "an index was wrong, and was built anew");
+            tracing::warn!(%partition, %file, "rebuilt a corrupt index");
         } else {
             self.say_damage(at, found);
         }
     }
 }
 
-/// The segment whose file is not as it should be, if that is what the error says and a look at it
-/// may help.
+/// The base offset of the segment that the error reports as corrupt, if a scan may help.
 fn damaged_segment(error: &StorageError) -> Option<Offset> {
     let StorageError::Corrupt { path, problem, .. } = error else { return None };
     if *problem == Problem::OldFormat {

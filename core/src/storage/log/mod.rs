@@ -1,8 +1,8 @@
-//! One partition's log: segments in order, of which the last is written to.
+//! One partition's log: an ordered list of segments, of which the last is the active one.
 //!
-//! A `Log` is owned by one actor and is not shared; it decides and writes, reads nothing but small
-//! headers, and hands out what takes long as jobs. Each concern has its file: [`append`](self),
-//! read, roll, flush, retention, truncate, recovery.
+//! A `Log` is owned by one actor and is not shared. It makes decisions and writes, reads only small
+//! headers, and returns slow work as jobs. Each concern has its own file: [`append`](self), read,
+//! roll, flush, retention, truncate, recovery.
 
 mod append;
 mod close;
@@ -41,28 +41,28 @@ pub use retention::{DeleteJob, Retired};
 pub use times::TimestampHit;
 pub use write_back::WriteBackJob;
 
-/// What all logs of a log directory share.
+/// The environment shared by all logs of a log directory.
 #[derive(Clone, Debug)]
 pub struct LogEnv {
     /// The file system.
     pub disk: Arc<dyn Disk>,
-    /// Whether the log directory may be written to.
+    /// The log directory's health, which decides whether it accepts writes.
     pub health: Arc<DirHealth>,
 }
 
-/// What a log's owner knows of it before it is opened: the log directory's checkpoints.
+/// What is known about a log before it is opened, from the log directory's checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogState {
-    /// Up to here (exclusive) the log was known to be on disk.
+    /// The offset (exclusive) up to which the log was known to be flushed.
     pub recovery_point: Offset,
-    /// Records before this one were deleted.
+    /// The log start offset; earlier records were deleted.
     pub log_start: Offset,
-    /// Whether the directory was closed in an orderly way, so that nothing has to be scanned.
+    /// Whether the directory was shut down cleanly, so that no recovery scan is needed.
     pub clean: bool,
-    /// Whether the machine has been started again since the directory was last in use: of what was
-    /// not synced then, any part may be missing. When only a process died, nothing is.
+    /// Whether the machine has rebooted since the directory was last used, so that any unsynced
+    /// data may be missing. A process crash alone loses nothing.
     pub lost_power: bool,
-    /// The log is known to have reached this offset.
+    /// The highest offset that the log is known to have reached.
     pub end: Offset,
 }
 
@@ -91,20 +91,20 @@ pub struct Log {
     open_files: VecDeque<Offset>,
     log_start: Offset,
     next_offset: Offset,
-    /// Where its records ended when offsets were left out because the last ones are lost.
+    /// The offset where the records ended, if offsets were skipped because the log's tail was lost.
     lost_from: Option<Offset>,
-    /// When something was last appended since it was opened.
+    /// The time of the last append since the log was opened.
     appended_ms: Option<u64>,
     flush: flush::FlushState,
     write_back: write_back::WriteBack,
     deletions: retention::Deletions,
-    /// Another one each time its end is cut off: what was read before is of no use then.
+    /// A token replaced on every truncation, which invalidates data read before it.
     history: Arc<()>,
     direct_reads: Option<Box<cold::DirectReads>>,
 }
 
 impl Log {
-    /// Makes the log of a new partition in `dir`, which is created and must not hold a log.
+    /// Creates the log of a new partition in `dir`, which is created too and must not hold a log.
     pub fn create(
         env: LogEnv,
         dir: &Path,
@@ -152,14 +152,15 @@ impl Log {
         }
     }
 
-    /// Sets the offsets of a log that was found on disk.
+    /// Sets the offsets of a log loaded from disk.
     fn opened_at(&mut self, end: Offset, recovery_point: Offset, state: LogState) {
         self.next_offset = end;
         self.log_start = self.log_start.max(state.log_start);
         self.flush.opened_at(recovery_point, state.clean && end > Offset::ZERO);
     }
 
-    /// Where the segment is that may hold an offset: behind the closed ones is the active one.
+    /// The index of the segment that may contain an offset. The active segment comes after the
+    /// closed ones.
     fn segment_for(&self, offset: Offset) -> usize {
         if offset >= self.active.base_offset() {
             return self.closed.len();
@@ -168,13 +169,14 @@ impl Log {
         behind.saturating_sub(1)
     }
 
-    /// Where the records end, if the last ones were lost and nothing has been written behind them.
+    /// The offset where the records end, if the log's tail was lost and nothing has been appended
+    /// since.
     #[must_use]
     pub fn lost_end(&self) -> Option<Offset> {
         self.lost_from.filter(|from| *from < self.next_offset && self.active.size() == 0)
     }
 
-    /// The partition this is the log of.
+    /// The partition that this log belongs to.
     #[must_use]
     pub fn partition(&self) -> &TopicPartition {
         &self.partition
@@ -186,37 +188,37 @@ impl Log {
         &self.dir
     }
 
-    /// The settings in force.
+    /// The effective settings.
     #[must_use]
     pub fn config(&self) -> &LogConfig {
         &self.config
     }
 
-    /// Puts other settings in force.
+    /// Replaces the effective settings.
     pub fn set_config(&mut self, config: Arc<LogConfig>) {
         self.config = config;
     }
 
-    /// Offset of the first record that may be read.
+    /// The log start offset: the first readable offset.
     #[must_use]
     pub fn log_start_offset(&self) -> Offset {
         self.log_start
     }
 
-    /// Offset the next record will get.
+    /// The log end offset: the offset that the next record will get.
     #[must_use]
     pub fn log_end_offset(&self) -> Offset {
         self.next_offset
     }
 
-    /// Base offset of the segment that an offset lies in, or will.
+    /// The base offset of the segment that contains, or will contain, an offset.
     #[must_use]
     pub(crate) fn segment_base(&self, offset: Offset) -> Offset {
         let closed = self.closed.get(self.segment_for(offset));
         closed.map_or(self.active.base_offset(), Segment::base_offset)
     }
 
-    /// Base offset of the segment that is written to.
+    /// The base offset of the active segment.
     #[must_use]
     pub fn active_base_offset(&self) -> Offset {
         self.active.base_offset()
@@ -228,18 +230,18 @@ impl Log {
         self.closed.front().unwrap_or(&self.active).base_offset()
     }
 
-    /// Base offsets of all segments, rising.
+    /// The base offsets of all segments, in ascending order.
     pub fn base_offsets(&self) -> impl Iterator<Item = Offset> {
         self.closed.iter().chain(std::iter::once(&self.active)).map(Segment::base_offset)
     }
 
-    /// How many segments there are.
+    /// The number of segments.
     #[must_use]
     pub fn segment_count(&self) -> usize {
         self.closed.len() + 1
     }
 
-    /// Bytes of all segments.
+    /// The total size of all segments.
     #[must_use]
     pub fn size_in_bytes(&self) -> u64 {
         let closed: u64 = self.closed.iter().map(|segment| u64::from(segment.size())).sum();
@@ -252,14 +254,14 @@ impl Log {
         &self.env.health
     }
 
-    /// Splits off what segments need to find their files, so that a segment can be borrowed mutably
-    /// at the same time.
+    /// Splits the borrow, so that a segment can be borrowed mutably together with the location of
+    /// its files.
     fn parts(&mut self) -> (Place<'_>, &mut VecDeque<Segment>, &mut Segment) {
         (Place { disk: &*self.env.disk, dir: &self.dir }, &mut self.closed, &mut self.active)
     }
 
-    /// Takes the log directory offline if `result` says that the disk failed. The log is then, as
-    /// after any other error, what it was before.
+    /// Takes the log directory offline if `result` indicates a disk failure. As after any other
+    /// error, the log is unchanged.
     fn poison<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         result.map_err(|error| self.env.health.judge(error))
     }

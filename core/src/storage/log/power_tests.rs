@@ -1,8 +1,8 @@
-//! Whatever a log does, power may be lost at any call, and any call may fail.
+//! Tests that inject a power loss or an error at every disk call of a log.
 //!
-//! A model keeps the batches a log must have. For every call that a random run of operations makes,
-//! the run is repeated with that call going wrong; what is then found on the disk must open, must
-//! be a prefix of what was written, and must have all that was synced.
+//! A model tracks the batches that the log must have. A random sequence of operations is rerun once
+//! per disk call, with a fault at that call. The resulting log must open, must be a prefix of what
+//! was written, and must contain everything that was synced.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use std::collections::BTreeMap;
@@ -59,16 +59,16 @@ fn op() -> impl Strategy<Value = Op> {
 /// The batches of a log, by base offset.
 type History = BTreeMap<i64, (i64, Bytes)>;
 
-/// What the log must have.
+/// The expected contents of the log.
 #[derive(Clone, Debug, Default)]
 struct Model {
-    /// What was appended and not truncated since; may end with a batch whose append failed.
+    /// The batches appended and not truncated since; may end with a batch whose append failed.
     history: History,
-    /// What it was before truncations that may not have reached the disk.
+    /// The contents before truncations that may not be durable yet.
     older: Vec<History>,
-    /// Everything before this offset is on disk.
+    /// Everything before this offset is durable.
     flushed: i64,
-    /// The log's start in the checkpoint file.
+    /// The log start offset in the checkpoint file.
     start_on_disk: i64,
     serial: u64,
     ms: u32,
@@ -195,7 +195,7 @@ impl Run {
             added.push((base, (base + i64::from(records), batch)));
             base += i64::from(records);
         }
-        // before the call: a failed append may still be found whole
+        // Update the model first, because a failed append may still survive intact.
         self.model.history.extend(added.clone());
         let result = self.log.append(now, &bytes, &metas);
         if let Err(error) = result {
@@ -243,7 +243,7 @@ impl Run {
         self.dir.mark_clean(1)?;
         self.model.start_on_disk = start.0;
         let disk = self.disk.clone();
-        // the lock is released before the directory is opened again
+        // Release the lock before reopening the directory.
         let nowhere = CrashDisk::new();
         (self.dir, self.log) = open(&nowhere, now)?;
         (self.dir, self.log) = open(&disk, now)?;
@@ -263,14 +263,14 @@ fn content(log: &mut Log) -> History {
         let bytes = Bytes::from(slice.read_to_vec().unwrap());
         let header = crate::record::BatchHeader::parse(&bytes).unwrap();
         crate::record::verify_crc(&bytes).unwrap();
-        assert!(header.base_offset <= next, "a hole at {next}");
+        assert!(header.base_offset <= next, "a gap at {next}");
         found.insert(header.base_offset.0, (header.next_offset().0, bytes));
         next = header.next_offset();
     }
     found
 }
 
-/// Checks that every way to look something up gives the same.
+/// Checks that lookups by offset and by timestamp agree with the contents.
 fn check_lookups(log: &mut Log, content: &History, context: &str) {
     let end = log.log_end_offset();
     for (base, (next, bytes)) in content {
@@ -305,17 +305,17 @@ fn check_found(disk: &CrashDisk, model: &Model, context: &str) {
     assert!(start >= model.start_on_disk, "{context}: starts at {start}");
     check_lookups(&mut log, &found, context);
 
-    // and it goes on from there, through an orderly stop
+    // The recovered log accepts appends and survives a clean shutdown.
     let mut model = Model { history: found, ms: model.ms + 1, ..Model::default() };
     model.serial = 1 << 32;
     let mut run = Run { disk: disk.clone(), dir, log, model };
     run.step(Op::Append { batches: 3, records: 2, filler: 100 }).unwrap();
     run.step(Op::Reopen).unwrap();
     let goes_on = content(&mut run.log) == run.model.history;
-    assert!(goes_on, "{context}: not the same after going on");
+    assert!(goes_on, "{context}: contents differ after appending and reopening");
 }
 
-/// Runs `ops` with `fault` at `call`, then looks at what is left in each way it may be left.
+/// Runs `ops` with `fault` at `call`, then checks the log under each survival mode.
 fn run_with_fault(ops: &[Op], call: Option<(u64, Fault)>) -> u64 {
     let disk = CrashDisk::new();
     if let Some((call, fault)) = call {
@@ -345,7 +345,7 @@ fn run_with_fault(ops: &[Op], call: Option<(u64, Fault)>) -> u64 {
     calls
 }
 
-/// After a failed call nothing torn is served, and nothing more is written.
+/// Checks that an offline directory serves nothing torn and accepts no more writes.
 fn check_offline(run: &mut Run) {
     if !run.dir.health().is_offline() {
         return;

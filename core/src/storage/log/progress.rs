@@ -1,15 +1,15 @@
-//! How far the opening of a log directory is.
+//! The recovery progress of a log directory.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Recovery;
 
-/// A line is logged whenever so many bytes more have been scanned: some seconds' work.
+/// Progress is logged each time this many more bytes have been scanned, a few seconds' work.
 const LINE_EVERY: u64 = 4 << 30;
 
-/// Counters of a log directory's recovery, for whoever wants to show them. Says itself how far it
-/// is when it takes long, and what it did when the last log is open.
+/// Counters of a log directory's recovery. Logs progress during a long recovery, and a summary once
+/// the last log is open.
 #[derive(Debug, Default)]
 pub struct RecoveryProgress {
     /// Logs to open.
@@ -18,16 +18,16 @@ pub struct RecoveryProgress {
     logs_done: AtomicU64,
     /// Logs that had to be scanned.
     logs_scanned: AtomicU64,
-    /// Bytes that have to be scanned, as far as known: grows as logs are opened.
+    /// The bytes to scan as far as known; grows as logs are opened.
     bytes_total: AtomicU64,
-    /// Bytes scanned, and those before a recovery point that need no scan.
+    /// The bytes scanned, plus those skipped because they precede a recovery point.
     bytes_done: AtomicU64,
-    /// Bytes cut off.
+    /// The bytes truncated.
     bytes_cut: AtomicU64,
 }
 
 impl RecoveryProgress {
-    /// For a directory with so many logs.
+    /// Creates the counters for a directory with `count` logs.
     #[must_use]
     pub fn of_logs(count: usize) -> Self {
         Self { logs_total: AtomicU64::new(count as u64), ..Self::default() }
@@ -76,7 +76,7 @@ impl fmt::Display for RecoveryProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} of {} logs open, {} of them scanned, {} of {} MiB done, {} bytes cut off",
+            "{} of {} logs open, {} of them scanned, {} of {} MiB done, {} bytes truncated",
             get(&self.logs_done),
             get(&self.logs_total),
             get(&self.logs_scanned),

@@ -1,4 +1,4 @@
-//! From an offset to a range of a file.
+//! Reads: resolving an offset to a file range.
 
 use super::Log;
 use crate::base::Offset;
@@ -6,15 +6,16 @@ use crate::storage::index::Place;
 use crate::storage::segment::Segment;
 use crate::storage::{LogSlice, Problem, StorageError, names};
 
-/// Closed segments whose files stay open at a time; all logs together are bounded by their owner.
+/// The maximum number of closed segments with open files per log. The logs' owner bounds the total.
 const OPEN_FILES: usize = 1_024;
 
 impl Log {
-    /// The batches from the one that holds `start`, as many whole ones as fit in `max_bytes` and
-    /// end before `upper`; with `min_one`, the first even if it is larger. All are of one segment.
+    /// Returns whole batches of one segment, starting with the one that contains `start`, that fit
+    /// in `max_bytes` and end before `upper`. With `min_one`, the first batch is returned even if
+    /// it is larger.
     ///
-    /// Empty if there is nothing yet; an error if `start` is before the log's start or past its
-    /// end, or if the records there are damaged.
+    /// The slice is empty if there is nothing to read yet. Fails if `start` is out of range or the
+    /// records there are corrupt.
     pub fn read(
         &mut self,
         start: Offset,
@@ -32,7 +33,8 @@ impl Log {
         self.read_any(start, max_bytes, upper, min_one)
     }
 
-    /// As [`Self::read`], also of records before the log's start whose segment is still there.
+    /// Like [`Self::read`], but also reads records before the log start offset whose segment still
+    /// exists.
     pub(super) fn read_any(
         &mut self,
         start: Offset,
@@ -43,7 +45,7 @@ impl Log {
         if start >= upper || start == self.next_offset {
             return self.nothing();
         }
-        // from the segment that may hold the offset; cleaning may have left it without
+        // Start at the segment that may contain the offset; compaction may have removed the offset.
         let first = self.segment_for(start);
         for at in first..=self.closed.len() {
             let next_base = self.end_of(at);
@@ -59,8 +61,8 @@ impl Log {
         self.nothing()
     }
 
-    /// Asks the segment at this place in the log; the active one is last. What to do about files
-    /// that are not as they should be, [`Log::look_into`] says.
+    /// Runs a query on the segment at index `at`; the active segment is last. [`Log::request_scan`]
+    /// handles any corruption that the query reports.
     pub(super) fn ask<T>(
         &mut self,
         at: usize,
@@ -78,7 +80,7 @@ impl Log {
         answer
     }
 
-    /// An empty slice at the log's end.
+    /// An empty slice at the log end offset.
     fn nothing(&mut self) -> Result<LogSlice, StorageError> {
         let (place, _, active) = self.parts();
         Ok(LogSlice {
@@ -89,21 +91,21 @@ impl Log {
         })
     }
 
-    /// How many files it keeps open.
+    /// The number of segments with open files.
     #[must_use]
     pub fn open_handles(&self) -> usize {
         self.open_files.len() + usize::from(self.active.is_open())
     }
 
-    /// Closes its files, but for those with writes that no sync has covered; each is opened again
-    /// when it is needed. Slices and jobs that are out keep theirs.
+    /// Closes the log's files, except those with unsynced writes; they are reopened on demand.
+    /// Outstanding slices and jobs keep their handles.
     pub fn release_synced_handles(&mut self) {
         self.release_closed_handles();
         self.active.rest();
     }
 
-    /// As [`Self::release_synced_handles`], but all of them: syncs what must be synced before, and
-    /// so blocks. A failure takes the log directory offline.
+    /// Like [`Self::release_synced_handles`], but closes all files, syncing them first where
+    /// needed, so it blocks. A failure takes the log directory offline.
     pub fn release_handles(&mut self) {
         let open = std::mem::take(&mut self.open_files);
         open.into_iter().for_each(|base| self.close_closed(base));
@@ -113,7 +115,7 @@ impl Log {
         self.note_sync(synced);
     }
 
-    /// Closes the files of closed segments, but for those that wait for a sync.
+    /// Closes the files of closed segments, except those that await a sync.
     pub(crate) fn release_closed_handles(&mut self) {
         let mut open = std::mem::take(&mut self.open_files);
         open.retain(|base| {
@@ -124,8 +126,7 @@ impl Log {
         self.open_files = open;
     }
 
-    /// Gives back the memory of look-ups in segments that nobody has looked into since this was
-    /// called last.
+    /// Frees the index caches of segments that have had no lookups since the previous call.
     pub fn rest_indexes(&mut self) {
         for at in 0..self.open_files.len() {
             let base = self.open_files.get(at).copied();
@@ -136,7 +137,7 @@ impl Log {
         self.active.rest_indexes();
     }
 
-    /// Closes the files of one closed segment, synced if they must be.
+    /// Closes the files of one closed segment, syncing them first if needed.
     fn close_closed(&mut self, base: Offset) {
         let place = Place { disk: &*self.env.disk, dir: &self.dir };
         let Ok(at) = self.closed.binary_search_by_key(&base, Segment::base_offset) else { return };
@@ -146,7 +147,8 @@ impl Log {
         self.note_sync(synced);
     }
 
-    /// A failed sync is the end of the log directory: what the kernel still has is not known.
+    /// A failed sync takes the log directory offline, because the kernel may have dropped the dirty
+    /// pages.
     fn note_sync(&self, synced: Result<(), StorageError>) {
         if let Err(error) = synced {
             self.env.health.fail(error);
@@ -158,8 +160,8 @@ impl Log {
         at.ok().and_then(|at| self.closed.get_mut(at))
     }
 
-    /// Notes that a closed segment's file was opened, and closes the one that was opened longest
-    /// ago if there are too many.
+    /// Records that a closed segment's file was opened, and closes the oldest open one if there are
+    /// too many.
     pub(super) fn note_open(&mut self, base: Offset) {
         self.open_files.push_back(base);
         while self.open_files.len() > OPEN_FILES {
@@ -169,17 +171,17 @@ impl Log {
     }
 }
 
-/// What is asked of one segment.
+/// A read request for one segment.
 struct Range {
     start: Offset,
     max_bytes: u32,
     upper: Offset,
     min_one: bool,
-    /// Base offset of the next segment, or the log's end.
+    /// The base offset of the next segment, or the log end offset.
     next_base: Offset,
 }
 
-/// `None` if the segment has nothing at or after the offset.
+/// Reads from one segment; `None` if it has nothing at or after the start offset.
 fn read_segment(
     place: Place<'_>,
     segment: &mut Segment,
@@ -196,7 +198,7 @@ fn read_segment(
     }
     let Some(first) = segment.find(place, range.start)? else { return Ok(None) };
     if first.base_offset >= range.next_base {
-        // an offset that the checksum does not cover
+        // The base offset is corrupt; the checksum does not cover it.
         return Err(StorageError::Corrupt {
             path: place.path(segment.base_offset(), names::LOG),
             position: first.position.into(),
@@ -206,7 +208,7 @@ fn read_segment(
     let end = if range.upper >= range.next_base {
         segment.size()
     } else {
-        // the batch that holds the bound is left out whole
+        // The batch that contains the upper bound is excluded entirely.
         segment.find(place, range.upper)?.map_or(segment.size(), |bound| bound.position)
     };
     let end = end.min(segment.whole_until(first.position));

@@ -1,10 +1,9 @@
-//! Opening a log: quick after an orderly stop, by scanning from the recovery point otherwise.
+//! Opening a log: quickly after a clean shutdown, otherwise by scanning from the recovery point.
 //!
-//! What was synced cannot be torn. So nothing is cut off but bytes at the very end that are no
-//! whole batch and lie behind the last sync. Everything else stays where it is: readers go around
-//! damage, and over missing segments, as Kafka's do. Only after a loss of power the log must be a
-//! prefix of what it was: segments behind one whose end never reached the disk are then set aside,
-//! under a name of their own.
+//! Synced data cannot be torn, so recovery only truncates trailing bytes that are not a valid batch
+//! and come after the last sync. Everything else stays in place: reads skip corrupt ranges and
+//! missing segments, as in Kafka. Only after a power loss must the log be a prefix of its former
+//! self; segments that follow one with a lost tail are then quarantined by renaming them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -18,7 +17,7 @@ use crate::storage::names::{self, FileKind};
 use crate::storage::segment::{BatchVisitor, Damage, MAX_SIZE, Scan, Segment};
 use crate::storage::{DirEntry, LogConfig, StorageError};
 
-/// What opening a log took.
+/// Statistics on opening a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
     /// Segments scanned.
@@ -27,40 +26,40 @@ pub struct Recovery {
     pub batches: u64,
     /// Bytes read.
     pub bytes: u64,
-    /// Bytes that are no longer in the log, those of segments that were set aside included.
+    /// The bytes removed from the log, including those of quarantined segments.
     pub truncated_bytes: u64,
-    /// Segments that were set aside.
+    /// The number of segments quarantined.
     pub removed_segments: u64,
-    /// Segments whose indexes were missing or wrong and were built anew.
+    /// The number of segments whose missing or corrupt indexes were rebuilt.
     pub rebuilt_indexes: u64,
 }
 
-/// What is needed to open a log.
+/// The parameters for opening a log.
 #[derive(Clone, Debug)]
 pub struct OpenLog<'a> {
-    /// What the logs of the directory share.
+    /// The environment shared by the directory's logs.
     pub env: LogEnv,
     /// The partition's directory.
     pub dir: &'a Path,
     /// The partition.
     pub partition: TopicPartition,
-    /// Its settings.
+    /// The log's settings.
     pub config: Arc<LogConfig>,
-    /// What the log directory's checkpoints say of it.
+    /// The log's state according to the log directory's checkpoints.
     pub state: LogState,
-    /// Now.
+    /// The current time.
     pub now: Tick,
-    /// Counters to keep.
+    /// The recovery counters to update.
     pub progress: &'a RecoveryProgress,
 }
 
 impl Log {
     /// Opens the log in a partition's directory, which may be empty.
     ///
-    /// After an orderly stop only file sizes and the end of the last segment are looked at.
-    /// Otherwise everything from the recovery point on is read and checked, and a torn end is cut
-    /// off. Missing or wrong indexes are built anew in either case. Damage elsewhere is said in the
-    /// broker's log and left in the file: reads of what it covers fail, others do not.
+    /// After a clean shutdown only the file sizes and the end of the last segment are read.
+    /// Otherwise everything from the recovery point on is validated, and a torn tail is truncated.
+    /// Missing or corrupt indexes are rebuilt in either case. Other corruption is logged and left
+    /// in place: only reads of the corrupt range fail.
     pub fn open(
         open: &OpenLog<'_>,
         visitor: &mut dyn BatchVisitor,
@@ -69,8 +68,8 @@ impl Log {
         Self::open_listed(open, &files, visitor)
     }
 
-    /// Clears what an interrupted deletion or cleaning left in the directory, which is made if it
-    /// is not there, and lists the files that stay.
+    /// Creates the directory if needed, removes leftovers of an interrupted deletion or cleaning,
+    /// and lists the remaining files.
     pub(crate) fn files(open: &OpenLog<'_>) -> Result<Vec<DirEntry>, StorageError> {
         open.env.health.check()?;
         let disk = &*open.env.disk;
@@ -79,7 +78,7 @@ impl Log {
         leftovers::clear(Place { disk, dir: open.dir })
     }
 
-    /// As [`Self::open`], with the directory's files as [`Self::files`] has listed them.
+    /// Like [`Self::open`], with the file list that [`Self::files`] returned.
     pub(crate) fn open_listed(
         open: &OpenLog<'_>,
         files: &[DirEntry],
@@ -103,7 +102,7 @@ impl Log {
                 removed_segments = recovery.removed_segments,
                 rebuilt_indexes = recovery.rebuilt_indexes,
                 log_end_offset = %log.log_end_offset(),
-                "repaired log"
+                "repaired log during recovery: truncated an invalid tail or rebuilt indexes"
             );
         }
         open.progress.log_is_open(&recovery);
@@ -111,14 +110,14 @@ impl Log {
     }
 }
 
-/// A log on its way to being open.
+/// The state of a log while it is being opened.
 struct Opening<'a> {
     open: &'a OpenLog<'a>,
     segments: VecDeque<Segment>,
-    /// Base offsets of segments that have batches but lack an index, or have one of odd size.
+    /// The base offsets of non-empty segments with an index that is missing or has an invalid size.
     unindexed: HashSet<Offset>,
     end: Offset,
-    /// Whether the last segment was looked at: its end, timestamps.
+    /// Whether the last segment's end offset and timestamps have been loaded.
     end_is_loaded: bool,
     recovery: Recovery,
 }
@@ -128,7 +127,7 @@ impl<'a> Opening<'a> {
         Place { disk: &*self.open.env.disk, dir: self.open.dir }
     }
 
-    /// Finds the segments; removes indexes without one.
+    /// Finds the segments and removes orphaned indexes.
     fn over(open: &'a OpenLog<'a>, files: &[DirEntry]) -> Result<Self, StorageError> {
         let place = Place { disk: &*open.env.disk, dir: open.dir };
         let mut logs = BTreeMap::new();
@@ -149,7 +148,7 @@ impl<'a> Opening<'a> {
         });
         for orphan in orphans {
             let (dir, file) = (open.dir.display(), &orphan.name);
-            tracing::warn!(%dir, file, "index without a log file");
+            tracing::warn!(%dir, file, "deleting an orphaned index without a log file");
             leftovers::remove(place, &orphan.name)?;
         }
         let mut segments = VecDeque::new();
@@ -169,7 +168,8 @@ impl<'a> Opening<'a> {
         Ok(Self { open, segments, unindexed, end, end_is_loaded: false, recovery })
     }
 
-    /// After an orderly stop: trust everything, look at the last segment's end only.
+    /// Loads the log after a clean shutdown: trusts everything and reads only the end of the last
+    /// segment.
     fn load_clean(&mut self, visitor: &mut dyn BatchVisitor) -> Result<(), StorageError> {
         let last = self.segments.len().saturating_sub(1);
         self.rebuild_indexes(last)?;
@@ -185,7 +185,7 @@ impl<'a> Opening<'a> {
                 }
                 Err(StorageError::Corrupt { path, position, problem }) => tracing::warn!(
                     path = %path.display(), position, %problem,
-                    "the last segment is not as an orderly stop leaves it"
+                    "the last segment is corrupt despite a clean shutdown: recovering it"
                 ),
                 Err(error) => return Err(error),
             }
@@ -194,9 +194,9 @@ impl<'a> Opening<'a> {
         self.scan_from(last, Offset::ZERO, visitor)
     }
 
-    /// After anything else: scan from the segment that holds the last record before the recovery
-    /// point. Kafka takes the one that holds the recovery point itself, but a segment that was
-    /// rolled when all its records were synced already got its last index entries after that.
+    /// Recovers after an unclean shutdown, scanning from the segment that holds the last record
+    /// before the recovery point. Kafka starts at the segment that holds the recovery point itself,
+    /// but a fully synced segment gets its final index entries later, when it is rolled.
     fn recover(&mut self, visitor: &mut dyn BatchVisitor) -> Result<(), StorageError> {
         if !self.open.state.lost_power {
             self.drop_empty_front()?;
@@ -208,8 +208,8 @@ impl<'a> Opening<'a> {
         self.scan_from(first, point, visitor)
     }
 
-    /// Takes away an empty segment in front of others: the log was to go on there with nothing
-    /// before it, and the process ended before the others were gone.
+    /// Removes empty leading segments. They remain when a process died during a full truncation,
+    /// after creating the new segment and before deleting the others.
     fn drop_empty_front(&mut self) -> Result<(), StorageError> {
         while self.segments.len() > 1 {
             let Some(mut empty) = self.segments.pop_front_if(|first| first.size() == 0) else {
@@ -220,7 +220,7 @@ impl<'a> Opening<'a> {
         Ok(())
     }
 
-    /// Builds the missing or odd indexes of the first `count` segments anew.
+    /// Rebuilds the missing or wrongly sized indexes of the first `count` segments.
     fn rebuild_indexes(&mut self, count: usize) -> Result<(), StorageError> {
         let place = self.place();
         let interval = self.open.config.index_interval_bytes;
@@ -233,7 +233,7 @@ impl<'a> Opening<'a> {
             }
             tracing::warn!(
                 partition = %self.open.partition, base_offset = %base,
-                "missing or corrupt index: building it anew"
+                "rebuilding a missing or corrupt index"
             );
             let found = Segment::look(place, (base, size), limit, interval)?;
             found.refuse_old_format(place, None)?;
@@ -268,10 +268,11 @@ impl<'a> Opening<'a> {
             let next = self.base_at(at + 1);
             let Some(segment) = self.segments.get_mut(at) else { break };
             let base = segment.base_offset();
-            // cleaning may leave a hole on purpose, and somebody may have deleted a segment
+            // A gap can be legitimate: compaction leaves them, and a segment may have been deleted
+            // by hand.
             let hole = expected.is_some_and(|end| end != base);
             let lost_end = lost_power && expected >= Some(synced) && !self.open.config.compact;
-            // an empty one may be of a truncation that was not finished
+            // An empty last segment may be left over from an unfinished truncation.
             let is_empty = next.is_none() && segment.size() == 0;
             if hole && (lost_end || is_empty || Bug::GapEndsLog.is_planted()) {
                 break;
@@ -312,11 +313,12 @@ impl<'a> Opening<'a> {
             bytes = torn.end - torn.position,
             log_end_offset = %torn.from,
             problem = %torn.problem,
-            "cut off a torn end: it was never synced, and holds no whole batch"
+            "truncated the log to log_end_offset: its unsynced tail was torn and held no valid \
+             batch"
         );
     }
 
-    /// Sets the segments behind the first `keep` aside, from the back.
+    /// Quarantines all segments after the first `keep`, starting from the last.
     fn set_aside_behind(&mut self, keep: usize) -> Result<(), StorageError> {
         let place = self.place();
         while self.segments.len() > keep {
@@ -334,11 +336,13 @@ impl<'a> Opening<'a> {
                 first_offset = %base,
                 bytes = segment.size(),
                 kept_as = %kept.display(),
-                "set a segment aside: what came before it was lost with the power"
+                "truncated the log: quarantined the segment at first_offset because records \
+                 were lost, as after a power failure"
             );
         }
         if self.recovery.removed_segments > 0 {
-            // one that came back after a loss of power would continue records written in its place
+            // A segment that reappeared after a power loss would follow the records written in its
+            // place.
             let synced = place.disk.sync_dir(place.dir);
             synced.map_err(|error| StorageError::io("sync", place.dir, error))?;
         }
@@ -353,7 +357,8 @@ impl<'a> Opening<'a> {
                 partition = %open.partition,
                 log_end_offset = %self.end,
                 log_start_offset = %log_start,
-                "the log ends before its start offset: setting all its segments aside"
+                "truncating the whole log and quarantining its segments: the log end offset is \
+                 below the log start offset"
             );
             self.set_aside_behind(0)?;
         }
@@ -365,7 +370,7 @@ impl<'a> Opening<'a> {
                     let jitter = last.jitter_ms();
                     last = Segment::new(last.base_offset(), open.now.wall_ms, jitter);
                 }
-                // most logs stay idle: a handle is opened when one is used
+                // Most logs stay idle, so file handles are opened on demand.
                 last.close();
                 last
             }
@@ -391,7 +396,8 @@ impl<'a> Opening<'a> {
         log.opened_at(self.end, point, open.state);
         log.lost_from = lost_from;
         if log.go_on_behind(open.now, open.state.end)? {
-            // the hole is meant to be there: what is behind it must not pass for a lost end
+            // Flush the intentional gap, so that the next recovery does not take it for a lost tail
+            // and drop what follows.
             if let Some(job) = log.take_flush_job(open.now, log.next_offset)? {
                 log.flushed(job.run()?);
             }
@@ -402,18 +408,18 @@ impl<'a> Opening<'a> {
 }
 
 impl Opening<'_> {
-    /// Where the records end, if the log went on behind those that were lost, and has got no other
-    /// since: whoever follows must fetch them.
+    /// The offset where the records end, if the log skipped a lost tail and has had no appends
+    /// since. Followers still have to fetch past that gap.
     fn lost_from(&mut self, active: &Segment) -> Option<Offset> {
         let place = self.place();
         let may_have = active.size() == 0 && !self.open.config.compact;
         let last = self.segments.back_mut().filter(|_| may_have)?;
-        // one that cannot be read has lost more than its end
+        // An unreadable segment has lost more than its tail.
         last.load_end(place).ok().filter(|end| *end < active.base_offset())
     }
 
-    /// Reads what is needed of the last segment before it is written to. The scan may have begun
-    /// behind damage at its front.
+    /// Loads the state needed to append to the last segment. The recovery scan may have started
+    /// after corruption near its front.
     fn load_last(&mut self, mut last: Segment) -> Result<Segment, StorageError> {
         let place = self.place();
         match last.load_end(place) {
@@ -429,7 +435,7 @@ impl Opening<'_> {
     }
 }
 
-/// Tells a visitor where the scan begins, just before the first batch.
+/// Wraps a visitor to announce the scan's start offset just before the first batch.
 struct Begin<'a> {
     inner: &'a mut dyn BatchVisitor,
     begun: &'a mut bool,

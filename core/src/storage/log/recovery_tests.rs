@@ -1,4 +1,4 @@
-//! Opening logs that were not closed, whose indexes are wrong, or that Kafka left half cleaned.
+//! Tests of opening logs after an unclean shutdown, with corrupt indexes, or half cleaned by Kafka.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -95,7 +95,7 @@ impl Fixture {
     }
 }
 
-/// Asks a log, and has a look where something is wrong, as its owner does.
+/// Queries a log and scans on corruption, as the log's owner does.
 fn ask<T>(log: &mut Log, question: impl Fn(&mut Log) -> Result<T, StorageError>) -> T {
     loop {
         match question(log) {
@@ -105,7 +105,7 @@ fn ask<T>(log: &mut Log, question: impl Fn(&mut Log) -> Result<T, StorageError>)
     }
 }
 
-/// Every record's batch is found, by offset and by time.
+/// Checks that every record's batch is found by offset and by timestamp.
 fn check(log: &mut Log, end: i64) {
     assert_eq!(log.log_end_offset(), Offset(end));
     for offset in 0..end {
@@ -145,7 +145,7 @@ fn a_killed_log_is_scanned_from_its_recovery_point_only() {
     assert_eq!(log.recovery_point(), Offset(0), "nothing was synced");
 }
 
-/// The offsets that can be read, by the first of each batch.
+/// The base offsets of the readable batches.
 fn readable(log: &mut Log) -> Vec<i64> {
     let (mut next, end) = (log.log_start_offset(), log.log_end_offset());
     let mut found = Vec::new();
@@ -194,7 +194,7 @@ fn recovery_cuts_a_torn_end_and_nothing_else() {
         check(&mut log, end + 2);
         drop(log);
 
-        // what was synced is not torn, whatever it looks like: it stays, and no offset comes twice
+        // Synced data is never treated as torn: it stays, and no offset is reused.
         fixture.write(&last, 16, &[9]);
         let before = RealDisk.stat(&last).unwrap().unwrap().len;
         let state =
@@ -209,7 +209,7 @@ fn recovery_cuts_a_torn_end_and_nothing_else() {
 
 #[test]
 fn a_hole_costs_what_is_missing() {
-    // somebody has deleted a segment, or the log was compacted before its policy changed
+    // A segment was deleted by hand, or the log was compacted before its policy changed.
     for recovery_point in [0, 100, 200] {
         let (mut fixture, log) = Fixture::new();
         let bases: Vec<Offset> = log.base_offsets().collect();
@@ -239,18 +239,18 @@ fn behind_an_end_that_was_lost_with_the_power_the_rest_is_set_aside() {
     let (mut log, recovery) = fixture.open_as(LogState { end: bases[2], ..state });
     assert_eq!(recovery.removed_segments, 1);
     assert_eq!(readable(&mut log).last(), Some(&(bases[2].0 - 4)));
-    assert_eq!(log.log_end_offset(), bases[2], "the log is known to have come so far");
+    assert_eq!(log.log_end_offset(), bases[2], "the log is known to have reached this offset");
     append(&mut log, 5000);
     let recovery_point = log.recovery_point();
     drop(log);
     let aside = names::segment_file(bases[2], names::LOG) + names::ASIDE;
     assert_eq!(fixture.read(&fixture.path.join(&aside)), content);
-    // and it is not found again
+    // The quarantined segment is not loaded again.
     let (mut log, _) = fixture.open_as(LogState { recovery_point, ..state });
     assert_eq!(readable(&mut log).last(), Some(&bases[2].0));
     assert!(files(&fixture).contains(&aside));
 
-    // what was synced before did not go with the power
+    // A gap before the recovery point cannot be due to the power loss.
     let (mut fixture, log) = Fixture::new();
     drop(log);
     RealDisk.remove_file(&fixture.segment(bases[1], names::LOG)).unwrap();
@@ -308,7 +308,7 @@ fn missing_and_wrong_indexes_are_built_anew() {
     let good = (fixture.read(&first), fixture.read(&second));
     assert!(!good.0.is_empty() && good.0.len() % 8 == 0);
 
-    // missing and of odd size are seen when the log is opened, wrong content when it is used
+    // A missing or wrongly sized index is detected on open, and corrupt content on use.
     type Damage = fn(&Fixture, &Path);
     let damages: [Damage; 3] = [
         |_, path| RealDisk.remove_file(path).unwrap(),
@@ -361,7 +361,7 @@ fn what_cleaning_and_deletion_left_is_cleared() {
     log.close(Tick::at(2)).unwrap();
     let bases: Vec<Offset> = log.closed.iter().map(Segment::base_offset).collect();
     drop(log);
-    // the first two segments as one, which was about to take their place
+    // A swap file that merges the first two segments and was about to replace them.
     let mut joined = fixture.read(&fixture.segment(bases[0], names::LOG));
     joined.extend(fixture.read(&fixture.segment(bases[1], names::LOG)));
     fixture.write(&fixture.path.join("00000000000000000000.log.swap"), 0, &joined);
@@ -377,7 +377,7 @@ fn what_cleaning_and_deletion_left_is_cleared() {
     assert_eq!(names.iter().find(left), None);
     assert!(!names.contains(&"00000000000000000500.index".to_owned()));
 
-    // a swap behind a file that was still being written did not get that far
+    // A swap file next to a `.cleaned` file is incomplete and is discarded.
     fixture.write(&fixture.path.join("00000000000000000000.log.cleaned"), 0, &[1]);
     fixture.write(&fixture.path.join("00000000000000000000.log.swap"), 0, &[1]);
     let (mut log, _) = fixture.open(0, false);

@@ -1,7 +1,7 @@
-//! Room on the disk ahead of what is written.
+//! Preallocation of disk space ahead of appends.
 //!
-//! Without it the file system chooses blocks when it writes pages back, while it holds the file's
-//! map of blocks: an append to the same file waits for that, at times for tens of milliseconds.
+//! Without it the file system allocates blocks during write-back while holding the file's extent
+//! lock, which can stall an append to that file for tens of milliseconds.
 
 use std::io;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use super::Log;
 use crate::storage::{DirHealth, DiskFile};
 
-/// A segment gets room ahead once it is so large: small ones do not wait.
+/// The segment size from which space is preallocated; appends to smaller segments do not stall.
 pub(crate) const FIRST: u32 = 1 << 20;
-/// The most room taken at once.
+/// The maximum size of one preallocation.
 const MOST: u32 = 64 << 20;
 
-/// Room to take, on a thread that may block.
+/// A preallocation to run on a thread that may block.
 #[derive(Debug)]
 pub struct ReserveJob {
     file: Arc<dyn DiskFile>,
@@ -26,25 +26,25 @@ pub struct ReserveJob {
     health: Arc<DirHealth>,
 }
 
-/// Whether a segment is written to its end. Room taken after that would stay, and room given back
-/// before it may be in use.
+/// Whether a segment is sealed. Space preallocated after sealing would leak, and space released
+/// before sealing may be in use.
 #[derive(Debug, Default)]
 pub(crate) struct Seal(Mutex<bool>);
 
 impl ReserveJob {
-    /// Takes the room. A failure costs no more than that appends may wait.
+    /// Preallocates the space. A failure only means that appends may stall.
     pub fn run(self) {
         if *self.seal.0.lock() || !self.health.can_spare(self.len.into()) {
             return;
         }
         match self.file.reserve(self.from.into(), self.len.into()) {
             Ok(()) => self.health.took(self.len.into()),
-            Err(error) => tracing::debug!(%error, "no room could be taken ahead"),
+            Err(error) => tracing::debug!(%error, "cannot preallocate segment space"),
         }
     }
 }
 
-/// A file that may have room behind its end, which is given back.
+/// A file that may have preallocated space past its end, which is to be released.
 #[derive(Debug)]
 pub(crate) struct Excess {
     pub(crate) file: Arc<dyn DiskFile>,
@@ -53,15 +53,15 @@ pub(crate) struct Excess {
 }
 
 impl Excess {
-    /// Gives it back, unless the segment is written to again: truncation makes an older one active.
+    /// Releases the space, unless a truncation has made the segment active again.
     pub(crate) fn give_back(&self) -> io::Result<()> {
-        // held meanwhile, so that it is not opened between the look and the cut
+        // Hold the lock so that the segment is not reopened between the check and the truncation.
         let sealed = self.seal.0.lock();
         if *sealed { self.file.set_len(self.size.into()) } else { Ok(()) }
     }
 }
 
-/// How far the file of one segment has been given room.
+/// How far one segment's file has been preallocated.
 #[derive(Debug, Default)]
 pub(crate) struct Reserved {
     upto: u32,
@@ -69,7 +69,8 @@ pub(crate) struct Reserved {
 }
 
 impl Reserved {
-    /// What to take for a segment of so many bytes: as much again as it has, in time.
+    /// The next range to preallocate for a segment of `size` bytes: as much again as it holds,
+    /// before the current range runs out.
     fn next(&mut self, size: u32, limit: u32) -> Option<(u32, u32)> {
         if size < FIRST || self.upto >= limit {
             return None;
@@ -88,29 +89,29 @@ impl Reserved {
         Arc::clone(self.seal.get_or_insert_default())
     }
 
-    /// The segment is written to its end.
+    /// Marks the segment as sealed.
     pub(crate) fn close(&self) {
         if let Some(seal) = &self.seal {
             *seal.0.lock() = true;
         }
     }
 
-    /// Whether [`Self::take_seal`] will say that there may be room to give back.
+    /// Whether [`Self::take_seal`] will report that there may be space to release.
     pub(crate) fn is_sealed(&self) -> bool {
-        // a job may hold the lock, but only once the room was taken
+        // Check `upto` first: a job can only hold the lock once space has been preallocated.
         self.upto > 0 && self.seal.as_ref().is_some_and(|seal| *seal.0.lock())
     }
 
-    /// The segment is written to again. Room that a job is about to give back stays; what was taken
-    /// so far is not known any more.
+    /// Marks the segment as active again. This cancels any pending release and resets the
+    /// preallocation state.
     pub(crate) fn reopen(&mut self) {
         if let Some(seal) = std::mem::take(self).seal {
             *seal.0.lock() = false;
         }
     }
 
-    /// The seal, if the segment is sealed and may have room to give back. It is kept here too, as
-    /// the segment may be written to again before that is done.
+    /// Returns the seal if the segment is sealed and may have space to release. A reference stays
+    /// here, because the segment may become active again before the release.
     pub(crate) fn take_seal(&mut self) -> Option<Arc<Seal>> {
         let sealed = self.is_sealed();
         self.upto = if sealed { 0 } else { self.upto };
@@ -119,7 +120,7 @@ impl Reserved {
 }
 
 impl Log {
-    /// Room to take for the active segment, if it will soon need some.
+    /// Returns a preallocation job if the active segment will soon need more space.
     pub fn take_reserve_job(&mut self) -> Option<ReserveJob> {
         let limit = self.config.segment_bytes;
         let size = self.active.size();

@@ -1,4 +1,4 @@
-//! Forgetting old segments: by age, by size, and before the log's start.
+//! Retention: deleting old segments by age, by size and by log start offset.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,7 +16,7 @@ pub(super) struct Deletions {
     waiting: VecDeque<(u64, Vec<PathBuf>)>,
 }
 
-/// Why segments were removed; for the log line.
+/// Why segments were deleted, for logging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reason {
     LogStart,
@@ -24,12 +24,12 @@ enum Reason {
     Age,
 }
 
-/// What retention removed.
+/// The segments that retention deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retired {
-    /// Segments.
+    /// The number of segments.
     pub segments: usize,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
 }
 
@@ -48,7 +48,7 @@ impl DeleteJob {
         Self { files: Vec::new(), dirs, disk, health }
     }
 
-    /// Removes the files; those that are gone already are fine.
+    /// Removes the files, ignoring any that are already missing.
     pub fn run(self) -> Result<(), StorageError> {
         let gone = |result: io::Result<()>| match result {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -57,7 +57,8 @@ impl DeleteJob {
         let judged = |path: &PathBuf, result| {
             gone(result).map_err(|e| self.health.judge(StorageError::io("delete", path, e)))
         };
-        // what is left by one that fails goes at the next start; the others make room
+        // Continue after a failure to free as much space as possible; the next start removes the
+        // rest.
         let files = self.files.iter().map(|file| judged(file, self.disk.remove_file(file)));
         let dirs = self.dirs.iter().map(|dir| judged(dir, self.disk.remove_dir_all(dir)));
         files.chain(dirs).fold(Ok(()), Result::and)
@@ -65,8 +66,8 @@ impl DeleteJob {
 }
 
 impl Log {
-    /// Moves the log's start to `offset`, which readers obey at once (DeleteRecords). Segments that
-    /// lie before it are removed by [`Log::apply_retention`].
+    /// Advances the log start offset, which takes effect for reads at once (DeleteRecords).
+    /// [`Log::apply_retention`] deletes the segments before it.
     pub fn advance_log_start(&mut self, offset: Offset) -> Result<(), StorageError> {
         if offset > self.next_offset {
             return Err(StorageError::OffsetOutOfRange {
@@ -79,18 +80,20 @@ impl Log {
         Ok(())
     }
 
-    /// What the log start checkpoint should say; `None` for a log that nothing was deleted from.
+    /// The value for the log start offset checkpoint; `None` if nothing was ever deleted from the
+    /// log.
     ///
-    /// Kafka leaves out a log whose first segment's name says it. The removal of the segments
-    /// before may not survive a loss of power, and deleted records would reappear.
+    /// Kafka omits a log whose start offset equals its first segment's base offset. But the
+    /// deletion of earlier segments may not survive a power loss, and deleted records would then
+    /// reappear.
     #[must_use]
     pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
         (self.log_start > Offset::ZERO).then_some(self.log_start)
     }
 
-    /// Removes the segments that `retention.ms`, `retention.bytes` and the log's start no longer
-    /// cover, oldest first, none at or beyond the high watermark. If all go, the active one is
-    /// rolled first.
+    /// Deletes the segments outside `retention.ms`, `retention.bytes` or the log start offset,
+    /// oldest first, but none at or beyond the high watermark. If all must go, the active segment
+    /// is rolled first.
     pub fn apply_retention(
         &mut self,
         now: Tick,
@@ -99,7 +102,7 @@ impl Log {
         self.retain(now, high_watermark, high_watermark)
     }
 
-    /// As [`Self::apply_retention`]; only what is too old goes at or beyond `settled`.
+    /// Like [`Self::apply_retention`], but at or beyond `settled` segments are only deleted by age.
     pub(crate) fn retain(
         &mut self,
         now: Tick,
@@ -119,7 +122,7 @@ impl Log {
         Ok(retired)
     }
 
-    /// Every segment with the offset at which the next begins, and whether it is the active one.
+    /// Every segment with the next one's base offset, and whether it is the active one.
     fn spans(&self) -> impl Iterator<Item = (&Segment, Offset, bool)> {
         let all = || self.closed.iter().chain(std::iter::once(&self.active));
         let ends = all().skip(1).map(Segment::base_offset);
@@ -128,7 +131,8 @@ impl Log {
         all().zip(ends).enumerate().map(move |(at, (segment, end))| (segment, end, at == last))
     }
 
-    /// The active segment only goes where its room is needed.
+    /// Counts the segments before the log start offset. The active one is only included when disk
+    /// space is needed.
     fn count_before_start(&self, high_watermark: Offset) -> usize {
         let lacks_room = self.env.health.is_refusing();
         self.spans()
@@ -183,7 +187,8 @@ impl Log {
         retired: &mut Retired,
     ) -> Result<(), StorageError> {
         if count > self.closed.len() {
-            // a log always has a segment to write to; if there is no room for one, the others go
+            // A log always needs an active segment. If the disk is too full to roll, delete only
+            // the others.
             let rolled = self.roll_at(now, self.next_offset).map(drop);
             rolled.or_else(StorageError::unless_it_passes)?;
         }
@@ -191,10 +196,10 @@ impl Log {
         for _ in 0..count {
             let next_base = self.closed.get(1).unwrap_or(&self.active).base_offset();
             let Some(mut segment) = self.closed.pop_front() else { break };
-            // readers must not be sent to a file that is going
+            // Advance the log start offset first, so that no read reaches a file being deleted.
             self.log_start = self.log_start.max(next_base);
             if let Err(error) = self.retire(now, &mut segment) {
-                // what is left of it goes with the next round
+                // The next retention pass deletes what is left of the segment.
                 self.closed.push_front(segment);
                 return Err(error);
             }
@@ -207,13 +212,13 @@ impl Log {
                 segments = count,
                 log_start_offset = %self.log_start,
                 ?reason,
-                "removed old segments"
+                "retention deleted old segments"
             );
         }
         Ok(())
     }
 
-    /// Renames a segment's files and lets them wait for deletion.
+    /// Renames a segment's files and schedules their deletion.
     pub(super) fn retire(&mut self, now: Tick, segment: &mut Segment) -> Result<(), StorageError> {
         self.open_files.retain(|base| *base != segment.base_offset());
         let (place, _, _) = self.parts();
@@ -224,13 +229,13 @@ impl Log {
         Ok(())
     }
 
-    /// When the next removed files may be deleted, by the monotonic clock.
+    /// The monotonic time at which the next renamed files may be deleted.
     #[must_use]
     pub fn next_deletion_ms(&self) -> Option<u64> {
         self.deletions.waiting.front().map(|(due, _)| *due)
     }
 
-    /// The files whose `file.delete.delay.ms` is over.
+    /// Returns a job that deletes the files whose `file.delete.delay.ms` has elapsed.
     pub fn take_deletions(&mut self, now: Tick) -> Option<DeleteJob> {
         let mut files = Vec::new();
         while self.next_deletion_ms().is_some_and(|due| due <= now.monotonic_ms) {

@@ -1,4 +1,4 @@
-//! When segments are started, and when they go.
+//! Tests of segment rolling and retention.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -50,14 +50,14 @@ fn age_is_measured_by_the_records_timestamps() {
     let dir = tempfile::tempdir().unwrap();
     let config = LogConfig { segment_ms: 1000, ..LogConfig::default() };
     let mut log = log(dir.path(), config);
-    // old records do not roll by the clock, only by the distance between them
+    // Segments roll by the distance between record timestamps, not by the wall clock.
     let now = Tick::at(900_000_000);
     append_at(&mut log, now, Offset(0), 5000);
     append_at(&mut log, now.plus_ms(50_000), Offset(1), 6000);
     assert_eq!(log.segment_count(), 1);
     append_at(&mut log, now.plus_ms(50_000), Offset(2), 6001);
     assert_eq!(log.segment_count(), 2);
-    // without timestamps the clock counts
+    // Without timestamps, the wall clock is used.
     log.roll(now).unwrap();
     append_at(&mut log, now, Offset(3), -1);
     append_at(&mut log, now.plus_ms(1000), Offset(4), -1);
@@ -102,7 +102,7 @@ fn old_segments_go_by_age() {
     let (mut log, now) = five(dir.path(), config);
     let end = log.log_end_offset();
     let held = log.read(Offset(0), 1000, end, true).unwrap();
-    // 300, 240, 180, 120 and 60 seconds old
+    // The segments are 300, 240, 180, 120 and 60 seconds old.
     let retired = log.apply_retention(now, end).unwrap();
     assert_eq!(retired.segments, 3);
     assert_eq!(log.log_start_offset(), Offset(9));
@@ -112,7 +112,7 @@ fn old_segments_go_by_age() {
     log.take_deletions(now.plus_ms(60_000)).unwrap().run().unwrap();
     assert_eq!(files(dir.path(), ".deleted"), 0);
     let header = BatchHeader::parse(&held.read_to_vec().unwrap()).unwrap();
-    assert_eq!(header.base_offset, Offset(0), "a slice holds its file");
+    assert_eq!(header.base_offset, Offset(0), "a slice keeps its file open");
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn nothing_goes_beyond_the_high_watermark() {
     let (mut log, now) = five(dir.path(), LogConfig { retention_ms: 0, ..LogConfig::default() });
     assert_eq!(log.apply_retention(now, Offset(5)).unwrap().segments, 1);
     assert_eq!(log.log_start_offset(), Offset(3));
-    // the active segment is rolled when all must go
+    // The active segment is rolled when all segments must be deleted.
     assert_eq!(log.apply_retention(now, Offset(15)).unwrap().segments, 4);
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(15), Offset(15)));
     assert_eq!(log.segment_count(), 1);
@@ -146,7 +146,7 @@ fn old_segments_go_by_size() {
         log.segment_count()
     };
     assert_eq!(keep(5, 0), 5);
-    // a segment goes only if what is left is still as large as asked for
+    // A segment is only deleted if at least `retention.bytes` remain.
     assert_eq!(keep(4, 1), 5);
     assert_eq!(keep(4, 0), 4);
     assert_eq!(keep(1, 5), 2);
@@ -168,7 +168,7 @@ fn deleted_records_are_gone_at_once_and_their_segments_later() {
     assert_eq!(hit.offset, Offset(7));
     assert!(log.advance_log_start(Offset(16)).is_err());
     log.advance_log_start(Offset(3)).unwrap();
-    assert_eq!(log.log_start_offset(), Offset(7), "it never goes back");
+    assert_eq!(log.log_start_offset(), Offset(7), "the log start offset never decreases");
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_sync_is_due_after_so_many_records_or_so_long() {
     append_at(&mut log, Tick::at(1), Offset(2), 1);
     assert!(log.flush_due(Tick::at(2)));
     let job = log.take_flush_job(Tick::at(2), Offset(3)).unwrap().unwrap();
-    assert!(!log.flush_due(Tick::at(2)), "one sync under way is enough");
+    assert!(!log.flush_due(Tick::at(2)), "one flush in flight is enough");
     append_at(&mut log, Tick::at(3), Offset(3), 1);
     let upto = job.run().unwrap();
     log.flushed(upto);

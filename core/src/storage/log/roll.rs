@@ -1,4 +1,4 @@
-//! When and how a new segment is started.
+//! When and how a new segment is rolled.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -8,7 +8,7 @@ use crate::storage::index::Place;
 use crate::storage::segment::{MAX_SIZE, Segment};
 use crate::storage::{LogConfig, StorageError};
 
-/// Older segments of one log that wait for their sync, each with three open files.
+/// The maximum number of closed segments per log that await a sync, each with three open files.
 const MOST_UNSYNCED: usize = 32;
 
 impl Log {
@@ -34,11 +34,11 @@ impl Log {
         (asked && !self.lags()) || (over && active.size() > 0) || !active.can_hold(last_offset)
     }
 
-    /// Whether so many older segments wait for their sync, with their files open, that no other is
-    /// started as long as the active one can go on. Settings can ask for a segment with every
-    /// batch, which no disk syncs as fast as they come.
+    /// Whether so many closed segments await a sync, with their files open, that rolling is
+    /// deferred while the active segment can still grow. Settings can demand a segment per batch,
+    /// faster than any disk can sync.
     fn lags(&self) -> bool {
-        // a sync that is under way has their files open as well
+        // An in-flight flush keeps those files open too.
         let synced = if self.is_flushing() { self.recovery_point() } else { self.next_offset };
         let waits = |segment: &Segment| {
             segment.is_open() && (segment.is_unsynced() || segment.base_offset() >= synced)
@@ -47,8 +47,8 @@ impl Log {
             && self.closed.iter().rev().take(MOST_UNSYNCED).all(waits)
     }
 
-    /// Whether so many bytes go into the active segment, behind so many batches of them that are
-    /// not written yet; the last of them is at `last`. The first batch of a segment comes alone.
+    /// Whether `bytes`, which include `batches` earlier batches not yet written and end at offset
+    /// `last`, fit in the active segment. The first batch of a segment is always written alone.
     pub(in crate::storage) fn has_room(
         &self,
         now: Tick,
@@ -56,7 +56,7 @@ impl Log {
         timestamp: i64,
         last: Offset,
     ) -> bool {
-        /// Bytes of an entry of the time index, the larger ones.
+        /// The size of a time index entry, the larger of the two kinds.
         const ENTRY: usize = 12;
         // Each batch may get an entry.
         let taken = u32::try_from(batches.saturating_mul(ENTRY)).unwrap_or(u32::MAX);
@@ -65,23 +65,24 @@ impl Log {
         begun && !self.active.index_is_full(left) && !self.must_roll(now, bytes, timestamp, last)
     }
 
-    /// Starts a new segment at the log's end, whether or not the active one is full. Does nothing
-    /// but return the active segment's base offset if that one is empty.
+    /// Rolls a new segment at the log end offset, whether or not the active one is full. If the
+    /// active segment is empty, only returns its base offset.
     pub fn roll(&mut self, now: Tick) -> Result<Offset, StorageError> {
         self.env.health.check()?;
         self.roll_at(now, self.next_offset)
     }
 
-    /// Starts a new segment whose first record will be `first`, at or after the log's end.
+    /// Rolls a new segment that starts at `first`, at or after the log end offset.
     pub(super) fn roll_at(&mut self, now: Tick, first: Offset) -> Result<Offset, StorageError> {
         let base = first.max(self.next_offset);
         if self.active.size() == 0 && self.active.base_offset() == base {
-            // only an index that is full without a batch comes here, by an absurd setting
+            // An empty segment needs no roll; an append only gets here if an absurd setting makes
+            // an empty index full.
             return Ok(base);
         }
         let (place, _, active) = self.parts();
         match active.seal(place) {
-            // whoever reads the segment has its indexes built anew
+            // A corrupt index is rebuilt when the segment is next read.
             Err(StorageError::Corrupt { .. }) | Ok(()) => {}
             failed => self.poison(failed)?,
         }
@@ -98,9 +99,9 @@ impl Log {
 }
 
 impl Log {
-    /// Sees to it that the next record comes at or behind `end`, up to which the log is known to
-    /// have been: no offset is to be given twice. What damage at the log's end took is not known,
-    /// and nothing is written behind it in the same file. True if that leaves a hole.
+    /// Ensures that the next record gets an offset of at least `end`, which the log is known to
+    /// have reached, so that no offset is reused. The extent of corruption at the tail is unknown,
+    /// so nothing is appended after it in the same file. Returns true if this leaves a gap.
     pub(super) fn go_on_behind(&mut self, now: Tick, end: Offset) -> Result<bool, StorageError> {
         let active = &self.active;
         let ends_whole = active.damage().last().is_none_or(|damage| damage.next.is_some());
@@ -113,7 +114,7 @@ impl Log {
         }
         tracing::warn!(
             partition = %self.partition, found_upto = %self.next_offset, next_offset = %from,
-            "the log's last records are gone: new ones get offsets behind them"
+            "log tail is lost: skipping its offsets, new records start at next_offset"
         );
         self.roll_at(now, from)?;
         self.lost_from = Some(self.next_offset);
@@ -121,8 +122,8 @@ impl Log {
         Ok(true)
     }
 
-    /// A new segment with its file: once older segments are removed, the name of the active one is
-    /// all that tells where the log goes on.
+    /// Creates a new segment and its file at once: after older segments are deleted, only that
+    /// file's name records the log end offset.
     pub(super) fn fresh_segment(&self, now: Tick, base: Offset) -> Result<Segment, StorageError> {
         let jitter = jitter(&self.config, &self.partition, base);
         let mut fresh = Segment::new(base, now.wall_ms, jitter);
@@ -132,8 +133,8 @@ impl Log {
     }
 }
 
-/// What is taken off `segment.ms` for one segment: spread over `segment.jitter.ms`, so that the
-/// segments of many partitions do not roll at once. Kafka draws at random; core has no dice.
+/// The jitter subtracted from `segment.ms` for one segment, up to `segment.jitter.ms`, so that many
+/// partitions do not roll at once. Kafka picks it at random; core has no RNG and uses a hash.
 pub(super) fn jitter(config: &LogConfig, partition: &TopicPartition, base: Offset) -> i64 {
     let most = config.segment_jitter_ms.min(config.segment_ms);
     if most <= 0 {

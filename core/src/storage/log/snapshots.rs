@@ -1,5 +1,5 @@
-//! Small files beside the segments: snapshots of producer state (`%020d.snapshot`, opaque bytes
-//! here), leader epochs, the topic's id.
+//! A partition's auxiliary files: producer state snapshots (`%020d.snapshot`, opaque bytes here),
+//! leader epochs and the topic id.
 
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
@@ -14,10 +14,10 @@ use crate::storage::{OpenMode, StorageError};
 const MAX_SNAPSHOT: usize = 64 << 20;
 
 impl Log {
-    /// Writes the snapshot of the state before `offset`, in place of one that is there.
+    /// Writes the snapshot of the state before `offset`, replacing an existing one.
     ///
-    /// Not synced: a snapshot that did not survive, or is torn, is told by its checksum, and an
-    /// older one with more of the log gives the same state.
+    /// The file is not synced: the checksum detects a torn snapshot, and an older snapshot plus a
+    /// longer replay gives the same state.
     pub fn write_snapshot(&self, offset: Offset, content: &[u8]) -> Result<(), StorageError> {
         self.env.health.check()?;
         let path = self.snapshot_path(offset);
@@ -47,8 +47,8 @@ impl Log {
         }
     }
 
-    /// The snapshot at `offset` may not be durable: the next [`FlushJob`] syncs it, even if it has
-    /// nothing else to do.
+    /// Marks the snapshot at `offset` as unsynced, so that the next [`FlushJob`] syncs it even if
+    /// there is nothing else to flush.
     ///
     /// [`FlushJob`]: crate::storage::FlushJob
     pub(crate) fn snapshot_unsynced(&mut self, offset: Offset) {
@@ -56,8 +56,8 @@ impl Log {
         self.flush.sealed();
     }
 
-    /// Replaces the partition's leader epochs. They are durable with the next [`FlushJob`]; lost
-    /// before that, recovery finds them again in the batches it scans.
+    /// Replaces the partition's leader epoch checkpoint. The next [`FlushJob`] makes it durable; if
+    /// it is lost before that, recovery rebuilds it from the scanned batches.
     ///
     /// [`FlushJob`]: crate::storage::FlushJob
     pub fn write_leader_epochs(&mut self, epochs: &[EpochStart]) -> Result<(), StorageError> {
@@ -67,15 +67,16 @@ impl Log {
         self.poison(written)
     }
 
-    /// The leader epochs on disk are right, but may not be durable: they were written by a process
-    /// that has ended. The next [`FlushJob`] syncs them.
+    /// Marks the leader epoch checkpoint as unsynced, because an earlier process wrote it and it
+    /// may not be durable. The next [`FlushJob`] syncs it.
     ///
     /// [`FlushJob`]: crate::storage::FlushJob
     pub(crate) fn leader_epochs_unsynced(&mut self) {
         self.flush.replaced(names::LEADER_EPOCH_CHECKPOINT);
     }
 
-    /// Writes which topic, by id, the directory belongs to. Durable with the next [`FlushJob`].
+    /// Writes the id of the topic that the directory belongs to. The next [`FlushJob`] makes it
+    /// durable.
     ///
     /// [`FlushJob`]: crate::storage::FlushJob
     pub fn write_topic_id(&mut self, topic: TopicId) -> Result<(), StorageError> {
@@ -85,7 +86,7 @@ impl Log {
         self.poison(written)
     }
 
-    /// Reads which topic, by id, the directory belongs to; `None` if it does not say.
+    /// Reads the id of the topic that the directory belongs to; `None` if it is not recorded.
     pub fn read_topic_id(&self) -> Result<Option<TopicId>, StorageError> {
         dir::read_partition_metadata(&*self.env.disk, &self.dir)
     }
@@ -94,7 +95,7 @@ impl Log {
         self.dir.join(segment_file(offset, names::SNAPSHOT))
     }
 
-    /// The file of batches of the segment at `base`.
+    /// The path of the `.log` file of the segment at `base`.
     pub(super) fn segment_path(&self, base: Offset) -> PathBuf {
         self.dir.join(segment_file(base, names::LOG))
     }

@@ -1,4 +1,4 @@
-//! From a timestamp to an offset (ListOffsets).
+//! Offset lookup by timestamp (ListOffsets).
 
 use bytes::Bytes;
 
@@ -10,22 +10,22 @@ use crate::storage::index::Place;
 use crate::storage::segment::{Segment, Step};
 use crate::storage::{StorageError, names};
 
-/// The most a batch may decompress to while a timestamp is looked up in it.
+/// The limit on a batch's decompressed size during a timestamp lookup.
 const MAX_DECOMPRESSED: usize = 256 << 20;
 
-/// A record that answers a question about time.
+/// The record found by a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampHit {
     /// The record's timestamp.
     pub timestamp: i64,
     /// The record's offset.
     pub offset: Offset,
-    /// The leader epoch of its batch.
+    /// The leader epoch of the record's batch.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl Log {
-    /// The first record at or after the log's start whose timestamp is at least `timestamp`
+    /// The first record at or after the log start offset whose timestamp is at least `timestamp`
     /// (`UnifiedLog.fetchOffsetByTimestamp`).
     pub fn offset_for_timestamp(
         &mut self,
@@ -82,7 +82,7 @@ fn first_since(
     Ok(None)
 }
 
-/// The first record of a batch for which `wanted` holds.
+/// The first record of a batch that satisfies `wanted`.
 fn first_record(
     place: Place<'_>,
     segment: &mut Segment,

@@ -1,4 +1,4 @@
-//! Cutting off a log's end, as a follower does when its leader has another history.
+//! Log truncation, as done by a follower whose log diverges from the leader's.
 
 use std::sync::Arc;
 
@@ -7,11 +7,12 @@ use crate::base::{Offset, Tick};
 use crate::storage::StorageError;
 
 impl Log {
-    /// Cuts off the batch that holds `offset` and all that follow; returns whether there were any.
+    /// Truncates the batch that contains `offset` and all later ones. Returns whether there were
+    /// any.
     ///
-    /// The log's end is then `offset`, or the start of the batch that held it. The recovery point
-    /// on disk must not lie behind it: [`LogDir::truncate`](crate::storage::LogDir::truncate) sees
-    /// to that.
+    /// The log end offset becomes `offset`, or the base offset of the batch that contained it. The
+    /// recovery point on disk must not exceed that;
+    /// [`LogDir::truncate`](crate::storage::LogDir::truncate) ensures this.
     pub fn truncate_to(&mut self, now: Tick, offset: Offset) -> Result<bool, StorageError> {
         self.env.health.check()?;
         if offset >= self.next_offset {
@@ -24,7 +25,7 @@ impl Log {
         }
         self.history = Arc::default();
         let removes = self.active.base_offset() > offset;
-        // from the back, so that what is left is a prefix of the log at every moment
+        // Delete from the end, so that the remaining segments are always a prefix of the log.
         while self.active.base_offset() > offset {
             let Some(previous) = self.closed.pop_back() else { break };
             self.open_files.retain(|base| *base != previous.base_offset());
@@ -41,11 +42,12 @@ impl Log {
         if removes {
             self.sync_names()?;
         }
-        tracing::info!(partition = %self.partition, log_end_offset = %end, "truncated the log");
+        tracing::info!(partition = %self.partition, log_end_offset = %end, "truncated the log to log_end_offset: its tail was \
+             lost or diverges from the log it replicates");
         Ok(true)
     }
 
-    /// The base offset of the batch that holds `offset`; `offset` itself if none does.
+    /// The base offset of the batch that contains `offset`; `offset` itself if none does.
     pub(crate) fn batch_start(&mut self, offset: Offset) -> Result<Offset, StorageError> {
         let at = self.closed.partition_point(|segment| segment.base_offset() <= offset);
         let (place, closed, active) = self.parts();
@@ -61,7 +63,7 @@ impl Log {
         Ok(found.map_or(offset, |found| found.base_offset.min(offset)))
     }
 
-    /// Removes everything and goes on at `offset`; see
+    /// Deletes all records and restarts the log at `offset`; see
     /// [`LogDir::truncate_fully`](crate::storage::LogDir::truncate_fully).
     pub fn truncate_fully(&mut self, now: Tick, offset: Offset) -> Result<(), StorageError> {
         self.env.health.check()?;
@@ -80,8 +82,8 @@ impl Log {
         self.sync_names()
     }
 
-    /// Makes the cut durable. Were it lost after the next segment was started, old records would
-    /// stand before the new ones of the same offsets.
+    /// Makes the truncation durable. If it were lost after the next roll, old records would precede
+    /// new ones with the same offsets.
     fn sync_cut(&mut self) -> Result<(), StorageError> {
         let mut files = Vec::new();
         let (place, _, active) = self.parts();
@@ -92,15 +94,15 @@ impl Log {
         self.whole(synced.map_err(|error| StorageError::io("sync", &self.dir, error)))
     }
 
-    /// Makes removed names durable: a removed segment that came back after a loss of power would
-    /// continue, with old records, the new ones that were written in its place. Truncation is rare.
+    /// Makes the segment deletions durable: a deleted segment that reappeared after a power loss
+    /// would append old records to the new ones. Truncation is rare, so the cost is acceptable.
     fn sync_names(&self) -> Result<(), StorageError> {
         let synced = self.env.disk.sync_dir(&self.dir);
         self.whole(synced.map_err(|error| StorageError::io("sync", &self.dir, error)))
     }
 
-    /// Takes the log directory offline if `result` is an error of whatever kind: a log that was cut
-    /// by half must not be written to.
+    /// Takes the log directory offline on any I/O error, because a partially truncated log must not
+    /// be written to.
     fn whole<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         result.map_err(|error| match error {
             StorageError::Io { .. } => self.env.health.fail(error),

@@ -1,7 +1,7 @@
-//! Bytes on their way to the disk before anybody asks for a sync.
+//! Early write-back of dirty pages, before any flush is requested.
 //!
-//! Left to itself, the system keeps what is written in memory until it is old or much, and then
-//! writes all of it: whoever has to wait for the disk then, waits behind it.
+//! By default the kernel keeps dirty pages until they are old or numerous and then writes them all
+//! at once, which stalls any other I/O on that disk.
 
 use std::sync::Arc;
 
@@ -9,24 +9,25 @@ use super::Log;
 use crate::base::Offset;
 use crate::storage::{DirHealth, DiskFile, StorageError};
 
-/// The last page of a segment is written to again: it waits until it is full.
+/// The page size. A segment's last page will be written again, so its write-back waits until it is
+/// full.
 const PAGE: u32 = 4096;
 
-/// What of a log has been handed to the disk.
+/// A log's write-back progress.
 #[derive(Debug, Default)]
 pub(super) struct WriteBack {
     /// Bytes appended since the log was opened.
     appended: u64,
-    /// Of those, the ones that jobs have taken.
+    /// The appended bytes that were handed to jobs.
     taken: u64,
-    /// Of those, the ones that the disk has.
+    /// The appended bytes whose write-back has completed.
     done: u64,
-    /// The segment to go on in, and from where.
+    /// The segment and position at which to continue.
     next: (Offset, u32),
 }
 
 impl WriteBack {
-    /// For a log whose active segment has so many bytes.
+    /// Creates the state for a log whose active segment has `size` bytes.
     pub(super) fn new(base: Offset, size: u32) -> Self {
         Self { next: (base, size), ..Self::default() }
     }
@@ -36,10 +37,10 @@ impl WriteBack {
     }
 }
 
-/// Bytes to hand to the disk, on a thread that may block. Tell the log with [`Log::written_back`].
+/// Ranges to write back on a thread that may block. Report completion with [`Log::written_back`].
 #[derive(Debug)]
 pub struct WriteBackJob {
-    /// Files, where to begin in each, and how many bytes.
+    /// The file, start position and length of each range.
     pub(super) pieces: Vec<(Arc<dyn DiskFile>, u32, u32)>,
     health: Arc<DirHealth>,
     dir: Arc<std::path::Path>,
@@ -47,12 +48,12 @@ pub struct WriteBackJob {
 }
 
 impl WriteBackJob {
-    /// Waits until the disk has the bytes. They are not durable then, as their sizes and places may
-    /// not be.
+    /// Waits until the ranges are written back. They are not durable yet, because the file sizes
+    /// and extents may not be.
     ///
     /// # Errors
-    /// The disk does not take them. The system tells of that once, so a later sync would not find
-    /// it: as after a sync that failed, the log directory is offline.
+    /// Fails on a write-back error. The kernel reports it only once, so a later sync would miss it;
+    /// the log directory goes offline as after a failed sync.
     pub fn run(self) -> Result<u64, StorageError> {
         let mut pieces = self.pieces.iter();
         let written = pieces
@@ -63,13 +64,13 @@ impl WriteBackJob {
 }
 
 impl Log {
-    /// Bytes appended that the disk may not have yet.
+    /// The appended bytes that may not have been written back yet.
     #[must_use]
     pub fn dirty_bytes(&self) -> u64 {
         self.write_back.appended - self.write_back.done
     }
 
-    /// The oldest of what the disk does not have yet, about `most` bytes of it.
+    /// Returns a job that writes back about `max_bytes` of the oldest dirty data.
     pub fn take_write_back_job(&mut self, most: u32) -> WriteBackJob {
         let (base, mut from) = self.write_back.next;
         let first = self.segment_for(base);
@@ -82,7 +83,7 @@ impl Log {
             let (base, size) = (segment.base_offset(), segment.size());
             let end = if base == last { size - size % PAGE } else { size };
             let len = end.saturating_sub(from).min(room);
-            // a file is closed only once it is synced, and is not opened again for this
+            // A closed file has already been synced, so it is not reopened for write-back.
             if len > 0
                 && segment.is_open()
                 && let Ok(file) = segment.file(place)
@@ -98,14 +99,14 @@ impl Log {
         }
         let state = &mut self.write_back;
         state.next = next;
-        // with room left, all was taken but the last page
+        // If budget remains, everything except the last page was taken.
         state.taken = if room > 0 { state.appended } else { state.taken + u64::from(most) };
         state.taken = state.taken.min(state.appended);
         let (health, dir) = (Arc::clone(&self.env.health), Arc::clone(&self.dir));
         WriteBackJob { pieces, health, dir, upto: self.write_back.taken }
     }
 
-    /// A job is done.
+    /// Completes a write-back job.
     pub fn written_back(&mut self, upto: u64) {
         self.write_back.done = self.write_back.done.max(upto);
     }

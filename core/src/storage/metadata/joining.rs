@@ -1,28 +1,29 @@
-//! The mark of a node that came to its cluster with empty directories, and has not registered yet.
+//! The marker of a node that joined its cluster with empty directories and has not registered yet.
 //!
-//! It may have lost its disks. Until the cluster knows that, its metadata speaks of logs that are
-//! gone, and lacks votes and entries that others count on. A restart must not make it forget this.
+//! Such a node may have lost its disks. Until the cluster knows that, its metadata refers to logs
+//! that no longer exist, and it lacks votes and entries that other nodes rely on. This state must
+//! survive a restart.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::storage::{Disk, OpenMode, StorageError};
 
-/// An empty file beside the segments of the metadata log.
+/// The marker is an empty file next to the metadata log's segments.
 const FILE: &str = "joining";
 
-/// The mark of one metadata log.
+/// The joining marker of one metadata log.
 #[derive(Clone, Debug)]
 pub struct JoiningMark(PathBuf);
 
 impl JoiningMark {
-    /// That of the metadata log in `dir`.
+    /// Returns the marker of the metadata log in `dir`.
     #[must_use]
     pub fn of(dir: &Path) -> Self {
         Self(dir.to_owned())
     }
 
-    /// Whether it is there.
+    /// Whether the marker exists.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -31,7 +32,7 @@ impl JoiningMark {
         disk.exists(&path).map_err(|error| StorageError::io("stat", &path, error))
     }
 
-    /// Sets it, unless the log has files already. It survives a loss of power.
+    /// Durably creates the marker, unless the log already has files.
     ///
     /// # Errors
     /// The directory cannot be read or written.
@@ -44,14 +45,14 @@ impl JoiningMark {
         set.map_err(|error| StorageError::io("create", &path, error))
     }
 
-    /// Removes it for good, if it is there.
+    /// Durably removes the marker, if it exists.
     ///
     /// # Errors
     /// The directory cannot be written.
     pub fn clear(&self, disk: &dyn Disk) -> Result<(), StorageError> {
         let path = self.0.join(FILE);
         let removed = match disk.remove_file(&path) {
-            // The process before this one may have ended between the two steps.
+            // Sync anyway: an earlier process may have died between the removal and the sync.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
         };

@@ -1,8 +1,8 @@
-//! The metadata log read without opening it: what it says, and whether it can be believed.
+//! Reads and validates the metadata log without opening it.
 //!
-//! Each entry was on disk before anyone was answered, so only the last one may be torn. Whatever
-//! else is wrong is damage: nothing here cuts it off. Entries that a snapshot holds as well are not
-//! needed; [`shed_covered`] takes them away where they are damaged, before the log is opened.
+//! Every entry was synced before it was acknowledged, so only the last one may be torn. Any other
+//! defect is corruption, and nothing here truncates it. Entries covered by a snapshot are not
+//! needed; if they are corrupt, [`drop_corrupt_prefix`] removes them before the log is opened.
 
 mod joining;
 mod pieces;
@@ -22,42 +22,44 @@ pub use joining::JoiningMark;
 pub use read::read_metadata;
 pub use shed::shed_covered;
 
-/// What a metadata log says.
+/// The contents of a metadata log.
 #[derive(Clone, Debug, Default)]
 pub struct MetadataSeen {
-    /// The state at its end. With a fault: what can be made out, passing over what cannot.
+    /// The metadata image at the end of the log. After a fault it is best effort and skips
+    /// unreadable entries.
     pub image: MetadataImage,
-    /// Whether it has lost all entries: there is a vote, which comes after the first of them.
+    /// Whether the log has lost all its entries: there is a stored vote, which always follows the
+    /// first entry.
     pub is_empty: bool,
-    /// Whether it has the [`JoiningMark`].
+    /// Whether the [`JoiningMark`] is set.
     pub is_joining: bool,
-    /// Topics whose deletion it tells of.
-    #[expect(clippy::disallowed_types, reason = "programs of users name this type")]
+    /// The topics whose deletion the log records.
+    #[expect(clippy::disallowed_types, reason = "user programs name this type")]
     pub deleted: std::collections::HashSet<TopicId>,
-    /// Why it cannot be gone on with.
+    /// Why the log is unusable, if it is.
     pub fault: Option<MetadataFault>,
 }
 
-/// Why a metadata log cannot be gone on with.
+/// Why a metadata log is unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataFault {
-    /// Something that was on disk is not what it was.
+    /// Data that had been synced is corrupt.
     Damaged {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// Where in it.
+        /// The byte position of the corruption.
         position: u64,
-        /// What is wrong there.
+        /// The kind of corruption.
         problem: Problem,
     },
     /// Entries are missing between two files, or before the first.
     Missing {
-        /// The file before which they are missing.
+        /// The file that follows the missing entries.
         path: PathBuf,
     },
-    /// It is whole, but another program has written it: Kafka itself.
+    /// The log is intact, but was written by Kafka rather than Ottla.
     Foreign {
-        /// The file.
+        /// The file that Kafka wrote.
         path: PathBuf,
     },
 }
@@ -67,14 +69,18 @@ impl fmt::Display for MetadataFault {
         match self {
             Self::Damaged { path, position, problem } => {
                 let path = path.display();
-                write!(f, "the metadata log is damaged: {path} at byte {position}: {problem}")
+                write!(f, "the metadata log is corrupt: {path} at byte {position}: {problem}")
             }
             Self::Missing { path } => {
-                write!(f, "the metadata log has a gap: entries before {} are gone", path.display())
+                write!(
+                    f,
+                    "the metadata log has a gap: entries before {} are missing",
+                    path.display()
+                )
             }
             Self::Foreign { path } => write!(
                 f,
-                "{} was written by Kafka, whose own metadata log Ottla does not go on with",
+                "{} was written by Kafka, and Ottla cannot continue Kafka's metadata log",
                 path.display()
             ),
         }

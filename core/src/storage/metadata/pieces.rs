@@ -1,38 +1,39 @@
-//! The bytes of one segment as what they are: whole batches, and what stands between them.
+//! Splits one segment's bytes into valid batches and the invalid ranges between them.
 
 use crate::base::Offset;
 use crate::record::{BatchHeader, verify_crc};
 use crate::storage::Problem;
 
-/// What a disk writes as a whole. What a loss of power kept from a file reads as zeros in pieces of
-/// this size, or is not there at all.
+/// The unit that a disk writes atomically. Data lost in a power failure is either absent or reads
+/// as zeros in units of this size.
 const SECTOR: usize = 512;
 
 /// A part of a segment.
 #[derive(Debug, PartialEq)]
 pub(super) enum Piece<'a> {
-    /// A batch whose size, checksum and offset are right.
+    /// A batch with a valid size, checksum and offset.
     Whole {
-        /// Where it begins.
+        /// The batch's byte position.
         position: usize,
-        /// Its header.
+        /// The batch header.
         header: BatchHeader,
-        /// All of it.
+        /// The complete batch.
         bytes: &'a [u8],
     },
-    /// Bytes that are no batch, up to the next whole one or to the end.
+    /// Invalid bytes, up to the next valid batch or the end of the segment.
     Bad {
-        /// Where they begin.
+        /// The byte position where the range starts.
         position: usize,
-        /// What is wrong with the first of them.
+        /// The problem at the start of the range.
         problem: Problem,
-        /// Whether a write that power kept from ending would leave this: it is the end, and a part
-        /// of the last batch is missing.
+        /// Whether this looks like a write torn by a power loss: it is at the end, and part of the
+        /// last batch is missing.
         torn: bool,
     },
 }
 
-/// Takes a segment apart whose first batch is at `base`. Each entry is one batch, none is left out.
+/// Splits a segment whose first batch is at `base`. Each entry is one batch, and offsets have no
+/// gaps.
 pub(super) fn pieces(bytes: &[u8], base: Offset) -> Vec<Piece<'_>> {
     let mut pieces = Vec::new();
     let (mut position, mut next) = (0, base);
@@ -60,7 +61,7 @@ pub(super) fn pieces(bytes: &[u8], base: Offset) -> Vec<Piece<'_>> {
     pieces
 }
 
-/// The batch that `bytes` begin with.
+/// Parses and verifies the batch at the start of `bytes`.
 fn batch(bytes: &[u8]) -> Result<(BatchHeader, &[u8]), Problem> {
     if bytes.len() < BatchHeader::SIZE {
         return Err(Problem::Truncated);
@@ -71,10 +72,10 @@ fn batch(bytes: &[u8]) -> Result<(BatchHeader, &[u8]), Problem> {
     Ok((header, whole))
 }
 
-/// The offset of the whole batch that begins here, if one does that may follow `next` after
-/// `skipped` bytes of damage.
+/// The base offset of the valid batch that starts here, if it can plausibly follow `next` after
+/// `skipped` corrupt bytes.
 fn continues(bytes: &[u8], next: Offset, skipped: usize) -> Option<Offset> {
-    // looked at first, as it rules out nearly every position
+    // Check the magic byte first, since it rules out nearly every position.
     if bytes.get(16) != Some(&2) {
         return None;
     }
@@ -84,7 +85,7 @@ fn continues(bytes: &[u8], next: Offset, skipped: usize) -> Option<Offset> {
     (0..=most).contains(&ahead).then_some(offset)
 }
 
-/// Whether the last batch ends too early, or has a sector that was never written.
+/// Whether the last batch is incomplete or has a sector that was never written.
 fn is_torn(rest: &[u8], position: usize) -> bool {
     let size = BatchHeader::parse(rest).map(|header| header.size_in_bytes());
     if size.map_or(rest.len() < BatchHeader::SIZE, |size| size > rest.len()) {

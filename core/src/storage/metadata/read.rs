@@ -1,4 +1,4 @@
-//! Snapshot and segments, read in order.
+//! Reads the snapshot and the segments in order.
 
 use std::path::{Path, PathBuf};
 
@@ -12,27 +12,27 @@ use crate::record::{BatchIter, RecordIter, decompress, verify_crc};
 use crate::storage::names::{self, FileKind};
 use crate::storage::{Disk, Problem, StorageError};
 
-/// The largest file that is read: segments end before this.
+/// The size limit for reading a file; segments are always smaller.
 const MAX_FILE: usize = 1 << 31;
-/// The most bytes one batch may decompress to.
+/// The limit on one batch's decompressed size.
 const MAX_BATCH: usize = 64 << 20;
-/// The file with the vote.
+/// The file that stores the Raft vote.
 const VOTE: &str = "quorum-state";
-/// Ends the name of a snapshot.
+/// The suffix of a snapshot file.
 const CHECKPOINT: &str = ".checkpoint";
 
 /// The files of a metadata log.
 pub(super) struct Files {
-    /// One past the last entry that the newest snapshot holds, its epoch and its file.
+    /// The end offset (exclusive), epoch and path of the newest snapshot.
     pub(super) snapshot: Option<(Offset, LeaderEpoch, PathBuf)>,
-    /// Base offset and file of each segment, rising.
+    /// The base offset and path of each segment, in ascending order.
     pub(super) segments: Vec<(Offset, PathBuf)>,
-    /// Whether a vote was written down.
+    /// Whether a vote has been persisted.
     voted: bool,
 }
 
 impl Files {
-    /// Lists them; `None` if there is no such directory, or nothing in it.
+    /// Lists the files; `None` if the directory is missing or empty.
     pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
         let there = disk.exists(dir).map_err(|error| StorageError::io("stat", dir, error))?;
         if !there {
@@ -54,13 +54,13 @@ impl Files {
         Ok(there.then_some(Self { snapshot, segments, voted }))
     }
 
-    /// The first offset that no snapshot holds.
+    /// The first offset not covered by a snapshot.
     pub(super) fn needed_from(&self) -> Offset {
         self.snapshot.as_ref().map_or(Offset::ZERO, |(end, _, _)| *end)
     }
 }
 
-/// `<end offset>-<epoch>.checkpoint`.
+/// Parses `<end offset>-<epoch>.checkpoint`.
 fn snapshot_name(name: &str) -> Option<(Offset, LeaderEpoch)> {
     let (end, epoch) = name.strip_suffix(CHECKPOINT)?.split_once('-')?;
     Some((Offset(end.parse().ok()?), LeaderEpoch(epoch.parse().ok()?)))
@@ -71,11 +71,11 @@ pub(super) fn read_file(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, Storage
     Ok(read.map_err(|error| StorageError::io("read", path, error))?.unwrap_or_default())
 }
 
-/// Reads the metadata log in `dir`; `None` if there is none. `was_closed` says that it was closed
-/// in order, after which not even its end may be torn.
+/// Reads the metadata log in `dir`; `None` if there is none. `was_closed` means a clean shutdown,
+/// after which not even the tail may be torn.
 ///
 /// # Errors
-/// A file cannot be read. What it holds is no error but a [`MetadataFault`].
+/// Fails if a file cannot be read. Invalid contents are reported as a [`MetadataFault`] instead.
 pub fn read_metadata(
     disk: &dyn Disk,
     dir: &Path,
@@ -86,7 +86,7 @@ pub fn read_metadata(
     Ok(Some(MetadataSeen { is_joining, ..scan(disk, &files, was_closed)?.finish(&files) }))
 }
 
-/// What is wrong with a metadata log that a crash may have torn, if anything.
+/// The fault of a metadata log, if any, tolerating a tail torn by a crash.
 pub(super) fn fault_of(
     disk: &dyn Disk,
     files: &Files,
@@ -108,23 +108,23 @@ fn scan(disk: &dyn Disk, files: &Files, was_closed: bool) -> Result<Reading, Sto
     Ok(reading)
 }
 
-/// What was read so far.
+/// The state of a metadata log scan.
 #[derive(Default)]
 struct Reading {
     seen: MetadataSeen,
-    /// What each entry changes, in order.
+    /// The records of each entry, in order.
     entries: Vec<Vec<MetadataRecord>>,
-    /// The first entry that no snapshot holds.
+    /// The first offset not covered by a snapshot.
     needed: Offset,
-    /// That of the last entry.
+    /// The leader epoch of the last entry.
     epoch: LeaderEpoch,
-    /// The first entry that is still to come.
+    /// The next expected offset.
     next: Offset,
 }
 
 impl Reading {
     fn fault(&mut self, fault: MetadataFault) {
-        // the first is the one to look at
+        // Keep only the first fault, which is the one to investigate.
         self.seen.fault.get_or_insert(fault);
     }
 
@@ -145,7 +145,7 @@ impl Reading {
         }
     }
 
-    /// Reads a segment that begins at `base`; another one goes on at `bound`.
+    /// Reads a segment that starts at `base`; the next segment starts at `bound`.
     fn segment(
         &mut self,
         bytes: &[u8],
@@ -157,7 +157,7 @@ impl Reading {
             self.missing(None, path);
             self.next = base;
         }
-        // which entries the bad bytes were, the next whole one says, or the next segment
+        // The next valid batch or the next segment reveals which entries the invalid bytes held.
         let mut bad = None;
         for piece in pieces(bytes, base) {
             match piece {
@@ -166,12 +166,12 @@ impl Reading {
                     if bound.is_some_and(|bound| offset >= bound) {
                         break;
                     }
-                    // what the snapshot holds may be damaged, and nothing in front of the rest
+                    // Corruption is only tolerated in entries that the snapshot covers.
                     if offset > self.next || bad.is_some() && offset > self.needed {
                         self.missing(bad, path);
                     }
                     bad = None;
-                    // no checksum covers the epoch, which never falls
+                    // No checksum covers the epoch, but it must never decrease.
                     if header.partition_leader_epoch < self.epoch && offset > self.needed {
                         self.missing(Some((position, Problem::Header, false)), path);
                     }
@@ -195,7 +195,8 @@ impl Reading {
         }
     }
 
-    /// Entries that are needed are not there: for these bytes, or for no reason that can be seen.
+    /// Records that required entries are missing, either because of the `bad` range or with no
+    /// visible cause.
     fn missing(&mut self, bad: Option<(usize, Problem, bool)>, path: &Path) {
         let path = path.to_owned();
         self.fault(match bad {
@@ -212,7 +213,7 @@ impl Reading {
             Ok(_) => Vec::new(),
             Err(_) => {
                 self.fault(MetadataFault::Foreign { path: path.to_owned() });
-                // each record counts for itself
+                // Treat each record as a separate entry.
                 readable(batch).into_iter().map(|record| vec![record]).collect()
             }
         };
@@ -234,7 +235,7 @@ impl Reading {
         self.seen
     }
 
-    /// The state where an entry contradicts those before it, which changes nothing.
+    /// Builds the image entry by entry, skipping entries that contradict earlier ones.
     fn one_by_one(&self) -> MetadataImage {
         let mut image = MetadataImage::default();
         for entry in &self.entries {
@@ -246,7 +247,7 @@ impl Reading {
     }
 }
 
-/// The metadata records of a batch that are known, of those that stand alone in a record each.
+/// The recognized metadata records of a batch that stores one per Kafka record.
 fn readable(batch: &[u8]) -> Vec<MetadataRecord> {
     let read = || {
         let batch = BatchIter::new(batch).next()?.ok()?;

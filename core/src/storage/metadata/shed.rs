@@ -1,4 +1,4 @@
-//! Takes away damaged entries that a snapshot holds as well.
+//! Removes corrupt metadata log entries that a snapshot covers.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -9,14 +9,15 @@ use crate::base::Offset;
 use crate::storage::names::{self, FileKind};
 use crate::storage::{Disk, OpenMode, StorageError};
 
-/// Makes a metadata log ready to be opened, which cuts a log at its first bad batch: where that one
-/// is in the snapshot as well, the good entries behind the snapshot get a segment of their own, and
-/// the segments before it go. Returns whether that was so.
+/// Prepares a metadata log for opening, which stops at the first bad batch. If a snapshot covers
+/// that batch, the valid entries after the snapshot are copied to a new segment and the earlier
+/// segments are deleted. Returns whether that happened.
 ///
-/// A crash in between leaves both, of which the newer segment counts; the next call finishes it.
+/// A crash midway leaves both; the newer segment takes precedence, and the next call completes the
+/// work.
 ///
 /// # Errors
-/// The log is damaged where it is needed, or a file cannot be read or written.
+/// Fails if required entries are corrupt, or if a file cannot be read or written.
 pub fn shed_covered(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     let Some(files) = Files::list(disk, dir)? else { return Ok(false) };
     if let Some(fault) = fault_of(disk, &files)? {
@@ -39,7 +40,7 @@ pub fn shed_covered(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
                         kept.extend_from_slice(bytes);
                     }
                 }
-                // the end of a log that a crash has torn is cut off when it is opened
+                // A tail torn by a crash is truncated when the log is opened.
                 Piece::Bad { torn, .. } => damaged |= !torn || bound.is_some(),
             }
         }
@@ -54,7 +55,8 @@ pub fn shed_covered(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
     tracing::warn!(
         dir = %dir.display(),
         next = %needed,
-        "damaged entries of the metadata log were taken away: its snapshot holds them all"
+        "truncated the metadata log prefix before offset next: it had corrupt entries, all \
+         covered by the snapshot"
     );
     Ok(true)
 }
@@ -76,8 +78,8 @@ fn write_segment(
     written.map_err(|error| StorageError::io("write", &path, error))
 }
 
-/// Removes the files of all segments before `needed`, the oldest first, so that no gap is left by a
-/// crash in between.
+/// Deletes the files of all segments before `needed`, oldest first, so that a crash midway leaves
+/// no gap.
 fn remove_before(disk: &dyn Disk, dir: &Path, needed: Offset) -> Result<(), StorageError> {
     let entries = disk.list(dir).map_err(|error| StorageError::io("list", dir, error))?;
     let mut old: Vec<String> = entries

@@ -1,4 +1,4 @@
-//! Each byte of the log turned over, each end torn off.
+//! Tests that corrupt every byte of the metadata log and tear its tail at every position.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use std::io::IoSlice;
@@ -20,7 +20,7 @@ fn topic(index: u128) -> MetadataRecord {
     MetadataRecord::Topic(TopicRecord { name, topic_id: TopicId::from_u128(index + 1) })
 }
 
-/// The entries `from` to before `to`; each makes a topic.
+/// The entries in `from..to`, each of which creates a topic.
 fn entries(from: i64, to: i64) -> Vec<Vec<u8>> {
     let entry = |offset: i64| {
         let record = topic(u128::try_from(offset).unwrap());
@@ -69,13 +69,13 @@ fn a_byte_that_was_turned_over_is_found_wherever_it_is() {
         damaged[at] ^= 0x10;
         let seen = read(&with_log(&damaged), true);
         let Some(MetadataFault::Damaged { position, .. }) = seen.fault else {
-            // no checksum covers the epoch: a higher one shows by the entry behind it
+            // No checksum covers the epoch, so a raised epoch is only detected by the next entry.
             assert!((last + 12..last + 16).contains(&at), "byte {at}: {:?}", seen.fault);
             continue;
         };
-        assert!(position <= at as u64 + 200, "byte {at}, said to be at {position}");
+        assert!(position <= at as u64 + 200, "byte {at}, reported at {position}");
         assert!(seen.image.topic_count() >= 5, "byte {at}: the rest can be read");
-        // after a crash, too, but for the last entry
+        // The corruption is also detected after a crash, except in the last entry.
         if at < last {
             assert!(read(&with_log(&damaged), false).fault.is_some(), "byte {at}");
         }
@@ -93,7 +93,7 @@ fn only_the_end_may_be_torn_and_only_after_a_crash() {
         assert_eq!((seen.fault, seen.image.topic_count()), (None, 2));
         assert!(read(&disk, true).fault.is_some());
     }
-    // a sector that was never written
+    // A sector that was never written reads as zeros.
     let mut zeros = whole.clone();
     zeros[before..].fill(0);
     assert_eq!(read(&with_log(&zeros), false).fault, None);
@@ -123,7 +123,7 @@ fn a_deletion_is_remembered() {
     assert!(seen.deleted.contains(&topic_id));
 }
 
-/// Nine entries, of which a snapshot holds six, and the third is damaged.
+/// Nine entries, of which a snapshot covers six and the third is corrupt.
 fn covered() -> CrashDisk {
     let mut log = entries(0, 9).concat();
     let third = entries(0, 2).concat().len();

@@ -10,65 +10,64 @@ use crate::record::{
     InvalidRecords, Records, Validated, validate, validate_built, validate_internal,
 };
 
-/// Who appends.
+/// The origin of an append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AppendOrigin {
-    /// A client: everything is checked.
+    /// A client: all checks apply.
     #[default]
     Client,
-    /// A client that may write the broker's own topics too: everything is checked.
+    /// A client that may also write to internal topics: all checks apply.
     Admin,
-    /// This broker's own coordinator: sequences are not checked, and limits meant for clients do
-    /// not count.
+    /// This broker's own coordinator: sequence checks and client limits do not apply.
     Coordinator,
 }
 
 impl AppendOrigin {
-    /// Whether the records come from outside of the broker.
+    /// Whether the records come from outside the broker.
     #[must_use]
     pub fn is_client(self) -> bool {
         matches!(self, Self::Client | Self::Admin)
     }
 }
 
-/// What an append needs beside the records.
+/// The parameters of an append, besides the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendContext {
-    /// The epoch to stamp.
+    /// The leader epoch to write into the batch.
     pub leader_epoch: LeaderEpoch,
-    /// Who appends.
+    /// The origin of the append.
     pub origin: AppendOrigin,
 }
 
-/// What an append did.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendInfo {
     /// Offset of the first record.
     pub first_offset: Offset,
     /// Offset of the last record.
     pub last_offset: Offset,
-    /// The broker's time, if records carry it; else -1.
+    /// The log append time, if the records use it; otherwise -1.
     pub log_append_time: i64,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The next offset to be written.
+    /// The log end offset.
     pub log_end: Offset,
     /// Bytes written; 0 for a duplicate.
     pub bytes: u64,
-    /// The records were in the log already.
+    /// Whether the records were already in the log.
     pub duplicate: bool,
-    /// A new segment was started: the older ones should be synced.
+    /// Whether a new segment was rolled, so that the older ones should be flushed.
     pub rolled: bool,
 }
 
-/// Why an append is refused.
+/// Why an append was rejected.
 #[derive(Debug)]
 pub enum AppendError {
-    /// The records are not what Kafka takes.
+    /// The records failed validation.
     Invalid(InvalidRecords),
     /// The producer's sequence or epoch is wrong.
     Sequence(SequenceError),
-    /// More than a segment may hold.
+    /// The records are larger than a segment.
     LargerThanSegment {
         /// The records' size.
         size: usize,
@@ -103,19 +102,20 @@ impl From<StorageError> for AppendError {
     }
 }
 
-/// A batch that nothing stands against.
+/// A batch that has passed all checks.
 pub(super) enum Examined {
-    /// It is to be written.
+    /// A new batch, to be written.
     Fresh(Validated, ProducerBatch),
-    /// It is in the log.
+    /// A duplicate of a batch already in the log.
     Duplicate(AppendInfo),
 }
 
 impl PartitionLog {
-    /// Validates the records, gives them offsets and writes them.
+    /// Validates the records, assigns their offsets and writes them.
     ///
     /// # Errors
-    /// When they are refused, or the directory fails. Nothing is written then.
+    /// Fails if the records are rejected or on a log directory error. Nothing is written in that
+    /// case.
     pub fn append_as_leader(
         &mut self,
         now: Tick,
@@ -131,7 +131,7 @@ impl PartitionLog {
         }
     }
 
-    /// All checks, before anything is changed.
+    /// Runs all checks before the log is changed.
     pub(super) fn examine(
         &mut self,
         now: Tick,
@@ -166,7 +166,7 @@ impl PartitionLog {
                 let info = self.duplicate(seen.first_offset(), seen.last_offset, seen.timestamp);
                 return Ok(Examined::Duplicate(info));
             }
-            // what is in the log already needs no room
+            // Check free space last, because a duplicate needs none.
             if let Err(error) = self.log.health().check_room() {
                 self.producers.refused(&producer);
                 return Err(error.into());
@@ -179,7 +179,7 @@ impl PartitionLog {
         AppendInfo {
             first_offset: first,
             last_offset: last,
-            // Kafka answers with the batch's own timestamp here, whatever its type
+            // Kafka responds with the batch's own timestamp here, regardless of its type.
             log_append_time: timestamp,
             log_start: self.log.log_start_offset(),
             log_end: self.log.log_end_offset(),
@@ -217,7 +217,7 @@ impl PartitionLog {
     }
 }
 
-/// Gives a batch its place in the log, which begins at `first`.
+/// Assigns a batch its leader epoch and its offsets, starting at `first`.
 pub(super) fn place(
     checked: &mut Validated,
     producer: &mut ProducerBatch,

@@ -1,5 +1,5 @@
-//! Appending as a follower: batches at the offsets that the leader gave them, and the cut where
-//! this log parts from the leader's.
+//! Appending as a follower, at the offsets that the leader assigned, and truncating where the log
+//! diverges from the leader's.
 
 use std::io::IoSlice;
 
@@ -13,19 +13,19 @@ use crate::record::{
 };
 use crate::storage::LogDir;
 
-/// What an append as a follower did.
+/// The result of a follower append.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Replicated {
     /// Bytes written.
     pub bytes: u64,
-    /// A new segment was started: the older ones should be synced.
+    /// Whether a new segment was rolled, so that the older ones should be flushed.
     pub rolled: bool,
-    /// Why not all was taken: what came is no batch, or not as its producer sent it.
+    /// Why the append stopped early: the fetched data was malformed or failed its checksum.
     pub damage: Option<RecordError>,
 }
 
-/// Batches that lie one after the other in what came, and are written together.
+/// Consecutive batches of a fetch response that are written together.
 #[derive(Default)]
 struct Run {
     from: usize,
@@ -36,11 +36,11 @@ struct Run {
 }
 
 impl PartitionLog {
-    /// Appends what was fetched from the leader. Batches that are here already are passed over, and
-    /// so is a last one that is cut short.
+    /// Appends records fetched from the leader, skipping batches already in the log and an
+    /// incomplete last batch.
     ///
     /// # Errors
-    /// When the directory fails, or the batches do not continue this log.
+    /// Fails on a log directory error, or if the batches do not follow the log end offset.
     pub fn append_as_follower(
         &mut self,
         now: Tick,
@@ -59,7 +59,7 @@ impl PartitionLog {
                     break;
                 }
             };
-            // only at the front: a run is one piece of what came
+            // Only skip at the front, because a run must be one contiguous range of the response.
             if run.metas.is_empty() && batch.header.last_offset() < self.log.log_end_offset() {
                 continue;
             }
@@ -72,19 +72,19 @@ impl PartitionLog {
         Ok(done)
     }
 
-    /// Whether the directory takes what other brokers have for this log: where clients' records are
-    /// refused, what the broker itself needs goes on.
+    /// Checks that the directory accepts replicated records for this log. Internal topics are still
+    /// replicated while client records are rejected.
     ///
     /// # Errors
-    /// It does not.
+    /// Fails if the directory is offline or low on space.
     pub fn check_room(&self) -> Result<(), StorageError> {
         let health = self.log.health();
         let is_own = is_internal_topic(&self.log.partition().topic);
         if is_own && !health.is_full() { health.check() } else { health.check_room() }
     }
 
-    /// Where the first batch that came begins, if this log is empty and was to begin in the middle
-    /// of it: the leader's records were deleted up to there.
+    /// The base offset of the first fetched batch, if this log is empty and starts inside that
+    /// batch. That happens when the leader's records were deleted up to the middle of a batch.
     #[must_use]
     pub fn begins_inside(&self, records: &[u8]) -> Option<Offset> {
         let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
@@ -93,7 +93,7 @@ impl PartitionLog {
         (start == end && is_inside).then_some(first.base_offset)
     }
 
-    /// Whether a batch goes into the same segment and the same write as those before it.
+    /// Whether a batch can share a segment and a write with the preceding ones.
     fn continues(&self, now: Tick, run: &Run, batch: &Batch<'_>) -> bool {
         let (header, size) = (&batch.header, batch.bytes.len());
         let before = Together { count: run.metas.len(), bytes: run.bytes, epoch: run.epoch };
@@ -123,18 +123,18 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// This broker leads from here on: what it writes next is of this epoch. Followers that come
-    /// before the first record of it are told so.
+    /// Starts a leader epoch at the log end offset when this broker becomes leader. Followers that
+    /// fetch before its first record already learn of it.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
         self.owes_epochs |= self.epochs.assign(epoch, self.log.log_end_offset());
     }
 
-    /// Writes an empty batch where this log ends, if its last records were lost: followers have the
-    /// end of a log once they were given something that stands there, and without them a leader may
-    /// have to refuse all that could be written next.
+    /// Appends an empty batch at the log end offset if the log's tail was lost. Followers can only
+    /// reach the log end offset by fetching a batch there, and without them the leader may have to
+    /// reject every further write.
     ///
     /// # Errors
-    /// When the directory fails.
+    /// Fails on a log directory error.
     pub fn mark_lost_end(
         &mut self,
         now: Tick,
@@ -163,16 +163,17 @@ impl PartitionLog {
         }))
     }
 
-    /// The epoch of the last record; none of an empty log. An epoch in which this broker led and
-    /// wrote nothing does not count: no follower has heard of it.
+    /// The leader epoch of the last record; `None` for an empty log. An epoch in which this broker
+    /// led without writing does not count, since no follower has seen it.
     #[must_use]
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         let last = self.log.log_end_offset().plus(-1);
         (last >= self.log.log_start_offset()).then(|| self.epochs.epoch_for_offset(last)).flatten()
     }
 
-    /// Up to where this log may be what its leader has. `epoch` is the largest of the leader's that
-    /// is not above this log's last one, and ends at `end` there (KIP-101, KIP-279).
+    /// The offset up to which this log may match the leader's. `epoch` is the leader's largest
+    /// epoch not above this log's last one, and `end` is its end offset on the leader (KIP-101,
+    /// KIP-279).
     #[must_use]
     pub fn common_end(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
         let own_end = self.log.log_end_offset();
@@ -180,11 +181,11 @@ impl PartitionLog {
         own.map_or(own_end, |(_, own_until)| own_until).min(end).min(own_end)
     }
 
-    /// As [`truncate_to`](Self::truncate_to), after the checkpoints of `dir` were lowered, so that
-    /// what is written next does not pass for checked. Blocks on syncs.
+    /// Like [`truncate_to`](Self::truncate_to), but first lowers the checkpoints of `dir`, so that
+    /// recovery does not skip the records written next. Blocks on fsync.
     ///
     /// # Errors
-    /// When the directory fails.
+    /// Fails on a log directory error.
     pub fn truncate_in(
         &mut self,
         dir: &LogDir,
@@ -198,11 +199,11 @@ impl PartitionLog {
         Ok(cut)
     }
 
-    /// Empties the log, which then goes on at `offset`: its leader has nothing before that. Blocks
-    /// on syncs.
+    /// Empties the log and restarts it at `offset`, because the leader has nothing earlier. Blocks
+    /// on fsync.
     ///
     /// # Errors
-    /// When the directory fails.
+    /// Fails on a log directory error.
     pub fn restart_at(
         &mut self,
         dir: &LogDir,

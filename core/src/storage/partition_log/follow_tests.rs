@@ -1,4 +1,4 @@
-//! A follower's log becomes what its leader's is, whatever both had before.
+//! Tests that a follower's log converges to its leader's from any starting state.
 
 use std::path::Path;
 
@@ -10,18 +10,18 @@ use super::*;
 use crate::storage::crash::Survival;
 use crate::storage::{LogDir, LogState, Owner};
 
-/// Fetches as a follower does until nothing is left, and returns how often it had to cut.
+/// Fetches as a follower until caught up, and returns the number of truncations.
 fn catch_up(dir: &LogDir, leader: &mut PartitionLog, follower: &mut PartitionLog) -> usize {
     let mut cuts = 0;
     for _ in 0..1_000 {
         let from = follower.log().log_end_offset();
         let last = follower.last_epoch().unwrap_or(LeaderEpoch::NONE);
         let end = leader.log().log_end_offset();
-        match leader.read_after(from, last, 400, end).expect("the leader has it") {
+        match leader.read_after(from, last, 400, end).expect("the offset is in the leader's log") {
             super::super::LogRead::Diverging { epoch, end_offset } => {
                 cuts += 1;
                 let common = follower.common_end(epoch, end_offset);
-                assert!(common < from, "every cut brings it further");
+                assert!(common < from, "every truncation makes progress");
                 follower.truncate_in(dir, Tick::at(1), common).expect("cut");
             }
             super::super::LogRead::Records(slice) if slice.is_empty() => return cuts,
@@ -32,7 +32,7 @@ fn catch_up(dir: &LogDir, leader: &mut PartitionLog, follower: &mut PartitionLog
             }
         }
     }
-    panic!("it never catches up");
+    panic!("the follower never catches up");
 }
 
 fn whole(log: &mut PartitionLog) -> Vec<u8> {
@@ -56,8 +56,8 @@ fn dir(disk: &crate::storage::crash::CrashDisk) -> LogDir {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
-    /// Two brokers lead by turns. Who comes back has what the other never saw, and ends up with the
-    /// same bytes, epochs and producers.
+    /// Two brokers alternate as leader. The returning one has records that the other never saw, and
+    /// must end up with the same bytes, epochs and producer state.
     #[test]
     fn histories_come_together(
         terms in prop::collection::vec((any::<bool>(), 0..6usize, any::<bool>()), 1..12),
@@ -72,7 +72,8 @@ proptest! {
                 if first_leads { (a, b, &dirs[1]) } else { (b, a, &dirs[0]) };
             leader.begin_epoch(LeaderEpoch(epoch));
             for _ in 0..batches {
-                // another producer each time: what the other log lacks is no gap then
+                // Use a new producer each time, so that records missing from the other log cause no
+                // sequence gap.
                 append(leader, epoch, batch(100 + sequence, 0, 0, 2)).expect("appended");
                 sequence += 1;
             }
@@ -106,7 +107,7 @@ fn damage_on_the_way_is_not_taken() {
     let done = follower.append_as_follower(Tick::at(1), &records).expect("appended");
     assert!(matches!(done.damage, Some(RecordError::Crc { .. })));
     assert_eq!(follower.log().log_end_offset(), Offset(2));
-    // a last batch that is cut short comes again with the next fetch, and what is there is passed
+    // An incomplete last batch arrives again with the next fetch, and existing batches are skipped.
     let records = Bytes::from(whole(&mut leader));
     let cut = records.slice(..records.len() - 1);
     assert_eq!(follower.append_as_follower(Tick::at(1), &cut).expect("appended").damage, None);
@@ -126,7 +127,7 @@ fn batches_that_go_back_on_their_way_are_not_written() {
     let twice = [records.as_slice(), &records].concat();
     assert!(follower.append_as_follower(Tick::at(1), &twice).is_err());
     assert!(records.starts_with(&whole(&mut follower)));
-    // neither the log nor its directory is given up for it
+    // The error fails neither the log nor its directory.
     follower.append_as_follower(Tick::at(1), &records).expect("appended");
     assert_eq!(whole(&mut follower), records);
 }
@@ -141,7 +142,7 @@ fn a_follower_that_is_too_far_behind_begins_anew() {
     assert!(follower.producers().is_empty() && follower.epochs().entries().is_empty());
 }
 
-/// Records were deleted up to the middle of a batch: the follower takes the whole batch.
+/// When records were deleted up to the middle of a batch, the follower takes the whole batch.
 #[test]
 fn a_log_that_begins_inside_a_batch_is_followed() {
     let (mut leader, follower) = (fresh().1, fresh());
@@ -155,10 +156,11 @@ fn a_log_that_begins_inside_a_batch_is_followed() {
     assert_eq!(log.begins_inside(&records), None);
     log.append_as_follower(Tick::at(1), &records).expect("appended");
     assert_eq!(log.log().log_end_offset(), Offset(3));
-    assert_eq!(log.begins_inside(&records), None, "there is something");
+    assert_eq!(log.begins_inside(&records), None, "the log is not empty");
 }
 
-/// As long as too few have the end of the log nothing is written, and nobody else has a lost one.
+/// Writes are rejected until enough replicas reach the log end offset, and no other replica has the
+/// lost tail.
 #[test]
 fn followers_reach_an_end_that_was_lost() {
     let (disk, mut leader) = fresh();
@@ -173,7 +175,7 @@ fn followers_reach_an_end_that_was_lost() {
 
     let (now, epoch) = (Tick::at(1), LeaderEpoch(2));
     leader.begin_epoch(epoch);
-    let mark = leader.mark_lost_end(now, epoch).expect("written").expect("an end was lost");
+    let mark = leader.mark_lost_end(now, epoch).expect("written").expect("the tail was lost");
     assert_eq!((mark.first_offset, mark.log_end), (Offset(9), Offset(10)));
     assert_eq!(leader.mark_lost_end(now, epoch).expect("nothing to do"), None);
     catch_up(&dir(&disk), &mut leader, &mut follower);

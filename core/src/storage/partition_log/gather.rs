@@ -1,7 +1,7 @@
-//! Appending what has come together with one write.
+//! Coalesces several appends into one write.
 //!
-//! A write costs the kernel much the same whether it brings one small batch or many, and pages that
-//! are filled at once cost half of what pages cost that are filled a piece at a time.
+//! A write costs the kernel about the same for one small batch as for many, and filling a page at
+//! once costs half as much as filling it piecemeal.
 
 use std::io::IoSlice;
 
@@ -13,27 +13,27 @@ use crate::base::{LeaderEpoch, Offset, Tick};
 use crate::partition::{Before, ProducerBatch};
 use crate::record::{BatchHeader, Records, Validated};
 
-/// The most bytes that are written at once, unless one batch alone is larger.
+/// The maximum size of a coalesced write, unless a single batch is larger.
 const MOST_BYTES: usize = 1 << 20;
 
-/// What came of an append.
+/// The result of one append.
 pub type AppendOutcome = Result<AppendInfo, AppendError>;
 
-/// What goes into one write so far.
+/// A summary of the batches collected for one write so far.
 pub(super) struct Together {
     pub(super) count: usize,
     pub(super) bytes: usize,
     pub(super) epoch: LeaderEpoch,
 }
 
-/// Batches that have their offsets and are not written yet.
+/// Batches that have been assigned offsets but are not written yet.
 struct Staged {
     batches: Vec<(BatchMeta, [u8; BatchHeader::SIZE], Bytes)>,
     bytes: usize,
     epoch: LeaderEpoch,
-    /// How many outcomes there were before the first of them.
+    /// The index of the first staged batch's outcome.
     from: usize,
-    /// What was known of their producers.
+    /// The previous state of their producers, for rollback.
     before: Before,
 }
 
@@ -59,9 +59,9 @@ impl Staged {
 }
 
 impl PartitionLog {
-    /// [`append_as_leader`](Self::append_as_leader) of several in a row, in as few writes as can
-    /// be; adds what came of each to `outcomes`, in the same order. Where a write fails, all are
-    /// refused that it would have brought.
+    /// Runs [`append_as_leader`](Self::append_as_leader) for several appends with as few writes as
+    /// possible, and pushes their results to `outcomes` in order. If a write fails, all of its
+    /// appends fail.
     pub fn append_gathered(
         &mut self,
         now: Tick,
@@ -73,7 +73,7 @@ impl PartitionLog {
         for (records, context) in appends {
             let epoch = context.leader_epoch;
             if self.log.health().is_refusing() {
-                // what is refused leaves its mark on what is known of its producer
+                // Write the staged batches first, because a rejection updates the producer's state.
                 self.write_staged(now, &mut staged, outcomes);
             }
             let examined = match self.log.health().check() {
@@ -95,7 +95,7 @@ impl PartitionLog {
                     if joins {
                         Ok(self.stage(&mut staged, checked, producer, epoch, outcomes.len()))
                     } else {
-                        // it is the first of a segment
+                        // The first batch of a segment is written alone.
                         self.write(now, &mut checked, producer, epoch)
                     }
                 }
@@ -105,7 +105,7 @@ impl PartitionLog {
         self.write_staged(now, &mut staged, outcomes);
     }
 
-    /// Whether a batch goes into the same segment and the same write as those before it.
+    /// Whether a batch can share a segment and a write with the staged ones.
     fn joins(&self, now: Tick, staged: &Staged, checked: &Validated, epoch: LeaderEpoch) -> bool {
         let end = staged.end().unwrap_or(self.log.log_end_offset());
         let last = end.plus(i64::from(checked.header.last_offset_delta));
@@ -114,8 +114,8 @@ impl PartitionLog {
         self.takes(now, &before, checked.size(), epoch, (checked.header.max_timestamp, last))
     }
 
-    /// Whether a batch of `size` bytes, by its largest timestamp and last offset, goes into the
-    /// same segment and the same write as those before it.
+    /// Whether a batch of `size` bytes, with the given largest timestamp and last offset, can share
+    /// a segment and a write with the preceding ones.
     pub(super) fn takes(
         &self,
         now: Tick,
@@ -129,7 +129,7 @@ impl PartitionLog {
         alike && self.log.has_room(now, (bytes, before.count), timestamp, last)
     }
 
-    /// Gives a batch its place behind those that are staged.
+    /// Assigns a batch the offsets after the staged batches, and stages it.
     fn stage(
         &mut self,
         staged: &mut Staged,
@@ -145,7 +145,7 @@ impl PartitionLog {
         let meta = place(&mut checked, &mut producer, first, epoch);
         let log_append_time = checked.log_append_time;
         staged.push(checked, meta);
-        // before it is written, for those behind it
+        // Update the producer state before the write, so that later batches are checked against it.
         self.producers.apply_ahead(&producer, &mut staged.before);
         AppendInfo {
             first_offset: first,
@@ -171,7 +171,7 @@ impl PartitionLog {
             self.producers.take_back(before, producers, first.base_offset);
             refused.iter().for_each(|batch| self.producers.refused(batch));
         }
-        // those that were refused for a reason of their own keep it
+        // Appends that were already rejected keep their own error.
         let company = outcomes.iter_mut().skip(from).filter(|outcome| outcome.is_ok());
         for (at, outcome) in company.enumerate() {
             let offline = self.log.health().check().err().filter(|_| at > 0);

@@ -1,4 +1,4 @@
-//! Appends in company leave what the same appends leave one by one.
+//! Tests that coalesced appends have the same effect as individual ones.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ fn batch(id: i64, sequence: i32, records: i32) -> BatchBuilder {
     builder
 }
 
-/// One append: who, in which sequence, in which epoch.
+/// One step of a test: an append or a leader change.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Plain { records: i32, built: bool },

@@ -1,11 +1,11 @@
-//! A partition's log with what it knows of producers and leader epochs: Kafka's `UnifiedLog`.
+//! A partition's log with its producer state and leader epoch cache: Kafka's `UnifiedLog`.
 //!
 //! ```text
-//! append: validate -> sequence check -> offsets -> stamp -> Log -> (rolled? snapshot) -> apply
-//! open:   Log::open, showing each scanned batch -> newest snapshot -> missing batches replayed
+//! append: validate -> sequence check -> assign offsets -> Log -> (rolled? snapshot) -> apply
+//! open:   Log::open, visiting each scanned batch -> newest snapshot -> replay missing batches
 //! ```
 //!
-//! One synchronous owner; whatever takes long comes back as a job of [`Log`].
+//! The log has one synchronous owner; slow work is returned as a job of [`Log`].
 
 mod append;
 mod follow;
@@ -29,10 +29,10 @@ pub use follow::Replicated;
 pub use gather::AppendOutcome;
 pub use queries::{FoundOffset, LogRead, OffsetQuery};
 
-/// The settings a partition's log obeys.
+/// The settings that apply to a partition's log.
 #[derive(Clone, Debug)]
 pub struct PartitionLogRules {
-    /// What an appended batch must be like.
+    /// The validation rules for appended batches.
     pub validation: Arc<ValidationRules>,
     /// `producer.id.expiration.ms`.
     pub producer_expiration_ms: i64,
@@ -47,15 +47,16 @@ pub struct PartitionLog {
     epochs: LeaderEpochCache,
     /// Offsets of the producer snapshots on disk.
     snapshots: BTreeSet<Offset>,
-    /// The newest of them that is durable, or will be when the sync under way is done.
+    /// The newest snapshot that is durable, and the one that the in-flight flush covers.
     synced: Synced,
-    /// Whether an orderly stop has anything to write: not if all is as the last one left it.
+    /// Whether the log has changed since the last clean shutdown, so that closing it has work to
+    /// do.
     changed: bool,
-    /// Whether the file of leader epochs could not be written when it should have been.
+    /// Whether the leader epoch checkpoint is out of date and must still be written.
     owes_epochs: bool,
-    /// Whether that file still names epochs from before the log's start. They do no harm, are left
-    /// out when it is read, and go when it is written for a better reason: to replace a file takes
-    /// as long as the disk is busy.
+    /// Whether the checkpoint still lists epochs before the log start offset. They are harmless and
+    /// ignored on read, so they are only dropped with the next necessary write: replacing a file
+    /// can block for as long as the disk is busy.
     has_old_epochs: bool,
 }
 
@@ -66,25 +67,25 @@ struct Synced {
 }
 
 impl PartitionLog {
-    /// The segments.
+    /// The underlying segment log.
     #[must_use]
     pub fn log(&self) -> &Log {
         &self.log
     }
 
-    /// The producers it knows.
+    /// The producer state.
     #[must_use]
     pub fn producers(&self) -> &ProducerStates {
         &self.producers
     }
 
-    /// The leader epochs it has records of.
+    /// The leader epoch cache.
     #[must_use]
     pub fn epochs(&self) -> &LeaderEpochCache {
         &self.epochs
     }
 
-    /// Where it begins and ends; the high watermark is the owner's to know.
+    /// The log's offset bounds. The owner tracks the high watermark and passes it in.
     #[must_use]
     pub fn bounds(&self, high_watermark: Option<Offset>) -> LogBounds {
         let log_start = self.log.log_start_offset();
@@ -95,17 +96,17 @@ impl PartitionLog {
         }
     }
 
-    /// Puts other settings in force.
+    /// Replaces the effective settings.
     pub fn set_config(&mut self, config: Arc<LogConfig>, rules: PartitionLogRules) {
         self.log.set_config(config);
         self.producers.set_expiration_ms(rules.producer_expiration_ms);
         self.rules = rules;
     }
 
-    /// Moves the log's start; segments go with the next retention.
+    /// Advances the log start offset. The next retention pass deletes the segments.
     ///
     /// # Errors
-    /// When `offset` is behind the log's end, or the directory is offline.
+    /// Fails if `offset` is beyond the log end offset, or if the directory is offline.
     pub fn advance_log_start(&mut self, offset: Offset) -> Result<Offset, StorageError> {
         if offset > self.log.log_start_offset() {
             self.changed = true;
@@ -115,12 +116,12 @@ impl PartitionLog {
         Ok(self.log.log_start_offset())
     }
 
-    /// Removes segments that the settings no longer cover. One whose producers are known from no
-    /// durable snapshot stays until there is one: after a loss of power, what they send again would
-    /// be taken for new. Nobody sends again what is too old.
+    /// Deletes the segments outside the retention settings. A segment is kept until a durable
+    /// snapshot covers its producers; otherwise their retries after a power loss would not be
+    /// deduplicated. Deletion by age does not wait, since no producer retries records that old.
     ///
     /// # Errors
-    /// When the directory fails.
+    /// Fails on a log directory error.
     pub fn apply_retention(&mut self, now: Tick, high: Offset) -> Result<Retired, StorageError> {
         let before = self.log.active_base_offset();
         let settled = if self.awaits_snapshot() { high.min(self.synced.reached) } else { high };
@@ -135,15 +136,15 @@ impl PartitionLog {
         Ok(retired)
     }
 
-    /// Forgets producers silent for too long.
+    /// Expires producers that have been idle for too long.
     pub fn expire_producers(&mut self, now: Tick) -> usize {
         self.producers.remove_expired(now.wall_ms)
     }
 
-    /// Files to sync so that everything up to the log's end is on disk, if anything is not.
+    /// Returns the job that makes everything up to the log end offset durable, if needed.
     ///
     /// # Errors
-    /// When the directory fails.
+    /// Fails on a log directory error.
     pub fn take_flush_job(&mut self, now: Tick) -> Result<Option<FlushJob>, StorageError> {
         let job = self.log.take_flush_job(now, self.log.log_end_offset());
         self.note_sync(job)
@@ -163,23 +164,23 @@ impl PartitionLog {
         self.snapshots.last().copied().unwrap_or(Offset::ZERO)
     }
 
-    /// Whether a sync is needed before old segments may go.
+    /// Whether a producer snapshot must be flushed before old segments may be deleted.
     #[must_use]
     pub fn awaits_snapshot(&self) -> bool {
         self.newest_snapshot() > self.synced.reached
             && self.log.first_base_offset() < self.log.active_base_offset()
     }
 
-    /// Files to sync so that all closed segments are on disk.
+    /// Returns the job that makes all closed segments durable.
     ///
     /// # Errors
-    /// When the directory fails.
+    /// Fails on a log directory error.
     pub fn take_closed_flush_job(&mut self, now: Tick) -> Result<Option<FlushJob>, StorageError> {
         let job = self.log.take_flush_job(now, self.log.active_base_offset());
         self.note_sync(job)
     }
 
-    /// A flush job is done.
+    /// Completes a flush job.
     pub fn flushed(&mut self, upto: Offset) {
         self.log.flushed(upto);
         if !self.log.is_flushing() {
@@ -187,10 +188,10 @@ impl PartitionLog {
         }
     }
 
-    /// As [`Log::look_into`].
+    /// See [`Log::request_scan`].
     ///
     /// # Errors
-    /// When no new segment can be made.
+    /// Fails if a new segment cannot be created.
     pub fn look_into(&mut self, now: Tick, error: &StorageError) -> Result<Look, StorageError> {
         let before = self.log.active_base_offset();
         let look = self.log.look_into(now, error)?;
@@ -200,65 +201,65 @@ impl PartitionLog {
         Ok(look)
     }
 
-    /// As [`Log::looked`].
+    /// See [`Log::complete_scan`].
     ///
     /// # Errors
-    /// When the segment could not be read.
+    /// Fails if the scan could not read the segment.
     pub fn looked(&mut self, now: Tick, found: LookFound) -> Result<(), StorageError> {
         self.log.looked(now, found)
     }
 
-    /// Room on the disk to take ahead of the next appends, if it is time.
+    /// Returns a job that preallocates space for the next appends, if one is due.
     pub fn take_reserve_job(&mut self) -> Option<super::ReserveJob> {
         self.log.take_reserve_job()
     }
 
-    /// As [`Log::take_write_back_job`].
+    /// See [`Log::take_write_back_job`].
     pub fn take_write_back_job(&mut self, most: u32) -> super::WriteBackJob {
         self.log.take_write_back_job(most)
     }
 
-    /// As [`Log::written_back`].
+    /// See [`Log::written_back`].
     pub fn written_back(&mut self, upto: u64) {
         self.log.written_back(upto);
     }
 
-    /// Whether an orderly stop has anything to write.
+    /// Whether a clean shutdown has anything to write.
     #[must_use]
     pub fn is_changed(&self) -> bool {
         self.changed
     }
 
-    /// As [`Log::release_handles`].
+    /// See [`Log::release_handles`].
     pub fn release_handles(&mut self) {
         self.log.release_handles();
     }
 
-    /// As [`Log::release_synced_handles`].
+    /// See [`Log::release_synced_handles`].
     pub fn release_synced_handles(&mut self) {
         self.log.release_synced_handles();
     }
 
-    /// As [`Log::rest_indexes`].
+    /// See [`Log::evict_idle_indexes`].
     pub fn rest_indexes(&mut self) {
         self.log.rest_indexes();
     }
 
-    /// Whether removed files wait to be deleted.
+    /// Whether renamed files await deletion.
     #[must_use]
     pub fn has_deletions(&self) -> bool {
         self.log.next_deletion_ms().is_some()
     }
 
-    /// Files removed long enough ago to be deleted.
+    /// Returns a job that deletes the files whose deletion delay has elapsed.
     pub fn take_deletions(&mut self, now: Tick) -> Option<super::DeleteJob> {
         self.log.take_deletions(now)
     }
 
-    /// Cuts off everything from `offset` on.
+    /// Truncates everything from `offset` on.
     ///
     /// # Errors
-    /// When the directory fails.
+    /// Fails on a log directory error.
     pub fn truncate_to(&mut self, now: Tick, offset: Offset) -> Result<bool, StorageError> {
         if !self.log.truncate_to(now, offset)? {
             return Ok(false);
@@ -267,7 +268,7 @@ impl PartitionLog {
         Ok(true)
     }
 
-    /// The log's end was cut off: what else is kept of it follows.
+    /// Brings snapshots, leader epochs and producer state in line with a truncated log.
     fn was_cut(&mut self, now: Tick) -> Result<(), StorageError> {
         self.changed = true;
         let end = self.log.log_end_offset();
@@ -281,11 +282,11 @@ impl PartitionLog {
         self.rebuild_producers(now)
     }
 
-    /// Closes in order: producer snapshot, indexes; returns the sync that must come before the
-    /// directory is marked clean.
+    /// Closes the log cleanly, writing the producer snapshot and the indexes. Returns the flush
+    /// that must complete before the directory is marked clean.
     ///
     /// # Errors
-    /// When the directory fails.
+    /// Fails on a log directory error.
     pub fn close(&mut self, now: Tick) -> Result<Option<FlushJob>, StorageError> {
         if !self.changed {
             return Ok(None);
@@ -297,18 +298,18 @@ impl PartitionLog {
         self.log.close(now)
     }
 
-    /// Gives the segments up, for deletion.
+    /// Returns the underlying log, for deletion.
     #[must_use]
     pub fn into_log(self) -> Log {
         self.log
     }
 
-    /// Writes the producers' state at the log's end, once.
+    /// Writes a producer snapshot at the log end offset, unless one exists.
     fn take_snapshot(&mut self) -> Result<(), StorageError> {
         self.snapshot_at(self.log.log_end_offset())
     }
 
-    /// Kafka writes a snapshot for every segment but the first, even if it knows no producer.
+    /// Kafka writes a snapshot for every segment but the first, even without any producers.
     fn snapshot_at(&mut self, offset: Offset) -> Result<(), StorageError> {
         if offset > self.newest_snapshot() {
             self.log.write_snapshot(offset, &encode_snapshot(&self.producers))?;
@@ -318,7 +319,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Snapshots and epochs before the new start go.
+    /// Drops the snapshots and epochs before the new log start offset.
     fn log_start_moved(&mut self) -> Result<(), StorageError> {
         let first = self.log.first_base_offset();
         while let Some(oldest) = self.snapshots.first().copied().filter(|old| *old < first) {
@@ -329,8 +330,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// What records that were written bring with them. They are in the log: only the end of the
-    /// disk makes an append fail now.
+    /// Updates snapshots and leader epochs after a write. The records are already in the log, so
+    /// only a disk failure can fail the append now.
     fn appended(
         &mut self,
         written: Appended,
@@ -338,7 +339,7 @@ impl PartitionLog {
         start: Offset,
     ) -> Result<(), StorageError> {
         let snapshot = written.rolled.map_or(Ok(()), |base| self.snapshot_at(base));
-        // an older snapshot and more of the log give the same state
+        // The snapshot is optional: an older one plus a longer replay gives the same state.
         snapshot.or_else(StorageError::unless_it_passes)?;
         if self.epochs.assign(epoch, start) || self.owes_epochs {
             self.write_epochs().or_else(StorageError::unless_it_passes)?;

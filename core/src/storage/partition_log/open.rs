@@ -1,4 +1,4 @@
-//! Opening: producers and epochs are brought to the log's end.
+//! Opening a partition's log: rebuilds producer state and leader epochs up to the log end offset.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,10 +29,11 @@ impl From<&BatchHeader> for ProducerBatch {
 }
 
 impl PartitionLog {
-    /// Makes the log of a partition whose directory does not exist: nothing has to be looked for.
+    /// Creates the log of a partition whose directory does not exist, so nothing needs to be
+    /// loaded.
     ///
     /// # Errors
-    /// When the directory fails.
+    /// Fails on a log directory error.
     pub fn create(open: &OpenLog<'_>, rules: PartitionLogRules) -> Result<Self, StorageError> {
         let partition = open.partition.clone();
         let config = Arc::clone(&open.config);
@@ -52,7 +53,7 @@ impl PartitionLog {
     /// Opens the log in a partition's directory, which may be empty.
     ///
     /// # Errors
-    /// When the directory fails, or holds what is no log.
+    /// Fails on a log directory error, or if the directory does not hold a valid log.
     pub fn open(
         open: &OpenLog<'_>,
         rules: PartitionLogRules,
@@ -61,7 +62,7 @@ impl PartitionLog {
         let on_disk = snapshots_of(&files);
         let written = load_epochs(open, &files)?;
         let epochs = written.clone().unwrap_or_default();
-        // a loss of power may leave the file's new name without its content
+        // After a power loss the renamed checkpoint may exist without its content.
         let believed = written.is_some() && (open.state.clean || !epochs.entries().is_empty());
         let mut rebuild = Rebuild {
             open,
@@ -80,7 +81,7 @@ impl PartitionLog {
                 Ok(()) => epochs = found,
                 Err(error @ StorageError::Corrupt { .. }) => {
                     let partition = log.partition();
-                    tracing::warn!(%partition, %error, "some leader epochs are not known");
+                    tracing::warn!(%partition, %error, "cannot rebuild all leader epochs from the log");
                 }
                 Err(error) => return Err(error),
             }
@@ -108,10 +109,10 @@ impl PartitionLog {
             this.log.leader_epochs_unsynced();
         }
         match scanned_from {
-            // the scan began where the snapshot ends, or the log: nothing is missing
+            // The scan started at the snapshot or at the start of the log, so nothing is missing.
             Some(from) if covered || from <= this.log.first_base_offset() => {}
             Some(_) => this.rebuild_producers(open.now)?,
-            // nothing was scanned; a directory without any snapshot is from before KIP-98
+            // Nothing was scanned, and a directory without any snapshot predates KIP-98.
             None if open.state.clean && this.snapshots.is_empty() => {}
             None => this.rebuild_producers(open.now)?,
         }
@@ -124,8 +125,9 @@ impl PartitionLog {
             this.log.snapshot_unsynced(this.newest_snapshot());
         }
         if !open.state.clean && open.config.flush_messages <= 1 {
-            // here "stored" means on disk; what a killed process left may be in memory only, and
-            // from now on it is read, and told to producers that send it again
+            // With this setting an acknowledged record must be durable. A killed process may have
+            // left records only in the page cache, which will now be served and acknowledged to
+            // retrying producers.
             if let Some(job) = this.take_flush_job(open.now)? {
                 this.flushed(job.run()?);
             }
@@ -136,10 +138,10 @@ impl PartitionLog {
         Ok((this, recovery))
     }
 
-    /// Loads the newest good snapshot and replays what the log has behind it.
+    /// Loads the newest valid snapshot and replays the log after it.
     pub(super) fn rebuild_producers(&mut self, now: Tick) -> Result<(), StorageError> {
         self.producers.clear();
-        // what lies before the log's start tells of its producers as long as it is there
+        // Records before the log start offset still contribute producer state while they exist.
         let mut from = self.log.first_base_offset();
         while let Some(newest) = self.snapshots.last().copied() {
             let content = self.log.read_snapshot(newest)?.unwrap_or_default();
@@ -153,7 +155,7 @@ impl PartitionLog {
                 }
                 Err(error) => {
                     let partition = self.log.partition();
-                    tracing::warn!(%partition, offset = %newest, %error, "removing a snapshot");
+                    tracing::warn!(%partition, offset = %newest, %error, "deleting a corrupt producer state snapshot");
                     self.log.delete_snapshot(newest)?;
                     self.snapshots.remove(&newest);
                 }
@@ -166,9 +168,9 @@ impl PartitionLog {
         self.log.visit(from, &mut replay)
     }
 
-    /// Removes snapshots behind the log's end, and those that are no segment's, except the newest
-    /// (`ProducerStateManager.removeStraySnapshots`). Those behind the point where a scan began may
-    /// be of records that are gone, and go as well (`truncateAndReload`).
+    /// Deletes snapshots beyond the log end offset and, except for the newest, those that match no
+    /// segment (`ProducerStateManager.removeStraySnapshots`). Snapshots after the start of a
+    /// recovery scan may describe lost records and are deleted too (`truncateAndReload`).
     fn drop_stray_snapshots(&mut self, scanned_from: Option<Offset>) -> Result<(), StorageError> {
         let bases: BTreeSet<Offset> = self.log.base_offsets().collect();
         let end = scanned_from.unwrap_or(self.log.log_end_offset());
@@ -184,9 +186,8 @@ impl PartitionLog {
     }
 }
 
-/// The epochs of the checkpoint file; `None` if it makes no sense. It is not synced when it is
-/// written, so a loss of power may leave its first part only; then the last line is cut, or lines
-/// are missing.
+/// Loads the leader epoch checkpoint; `None` if it is malformed. The file is not synced when
+/// written, so a power loss may leave a partial last line or missing lines.
 fn load_epochs(
     open: &OpenLog<'_>,
     files: &[DirEntry],
@@ -203,14 +204,14 @@ fn load_epochs(
             Ok(Some(cache))
         }
         Err(error @ StorageError::Malformed { .. }) => {
-            tracing::warn!(%error, "reading the leader epochs from the log instead");
+            tracing::warn!(%error, "malformed leader epoch checkpoint: rebuilding it from the log");
             Ok(None)
         }
         Err(error) => Err(error),
     }
 }
 
-/// Whether there is a checkpoint file of epochs among a partition's files.
+/// Whether a partition's files include a leader epoch checkpoint.
 fn has_epochs(files: &[DirEntry]) -> bool {
     files.iter().any(|file| file.name == names::LEADER_EPOCH_CHECKPOINT)
 }
@@ -224,7 +225,7 @@ fn snapshots_of(files: &[DirEntry]) -> BTreeSet<Offset> {
     snapshots.collect()
 }
 
-/// Notes where the epochs of a log begin.
+/// A visitor that records the start offset of each leader epoch.
 struct Epochs<'a>(&'a mut LeaderEpochCache);
 
 impl BatchVisitor for Epochs<'_> {
@@ -237,7 +238,7 @@ impl BatchVisitor for Epochs<'_> {
     }
 }
 
-/// Follows the scan of a recovery.
+/// A visitor that rebuilds producer state and leader epochs during the recovery scan.
 struct Rebuild<'a> {
     open: &'a OpenLog<'a>,
     /// The snapshots on disk.
@@ -253,7 +254,7 @@ struct Rebuild<'a> {
 impl BatchVisitor for Rebuild<'_> {
     fn begin(&mut self, from: Offset) {
         self.producers.clear();
-        // what the scan will see is better known than what the checkpoint says of it
+        // The scanned batches are more reliable than the checkpoint's entries for them.
         self.epochs.truncate_from_end(from);
         let (at, entries) = self.newest_snapshot(from).unwrap_or_default();
         self.covered = at >= from;
@@ -286,7 +287,7 @@ impl Rebuild<'_> {
     }
 }
 
-/// Applies the batches behind a snapshot.
+/// A visitor that replays the batches after a snapshot.
 struct Replay<'a> {
     producers: &'a mut ProducerStates,
     from: Offset,

@@ -1,39 +1,39 @@
-//! Reading, and finding offsets by time and by epoch.
+//! Reads, and offset lookups by timestamp and by leader epoch.
 
 use super::{PartitionLog, StorageError};
 use crate::base::{LeaderEpoch, Offset, Tick};
 use crate::storage::{Appending, ColdRange, ColdRead, LogSlice};
 
-/// What a read found.
+/// The result of a read.
 #[derive(Debug)]
 pub enum LogRead {
-    /// Whole batches, perhaps none.
+    /// Whole batches, possibly none.
     Records(LogSlice),
-    /// The reader's history parted from this log's: the largest epoch not above the reader's, and
-    /// where it ends (KIP-595).
+    /// The fetcher's log diverges from this one. Holds the largest epoch not above the fetcher's,
+    /// and its end offset (KIP-595).
     Diverging {
-        /// The epoch.
+        /// The diverging epoch.
         epoch: LeaderEpoch,
-        /// Where it ends.
+        /// The end offset of that epoch in this log.
         end_offset: Offset,
     },
 }
 
-/// What ListOffsets asks a log.
+/// A ListOffsets query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
-    /// The log's start.
+    /// The log start offset.
     Earliest,
-    /// The first record at or after a moment.
+    /// The first record at or after a timestamp.
     Timestamp(i64),
     /// The first record with the largest timestamp (KIP-734).
     MaxTimestamp,
 }
 
-/// What ListOffsets answers.
+/// The result of a ListOffsets query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
-    /// The record's timestamp; -1 if that was not asked for.
+    /// The record's timestamp; -1 if the query was not by timestamp.
     pub timestamp: i64,
     /// The offset.
     pub offset: Offset,
@@ -42,11 +42,11 @@ pub struct FoundOffset {
 }
 
 impl PartitionLog {
-    /// The batches from the one that holds `start`, whole ones up to `max_bytes`, all below
-    /// `limit`; the first one even if it is larger.
+    /// Returns whole batches below `limit`, starting with the one that contains `start`, up to
+    /// `max_bytes`. The first batch is returned even if it is larger.
     ///
     /// # Errors
-    /// When `start` is outside the log, or the file cannot be read.
+    /// Fails if `start` is out of range or the file cannot be read.
     pub fn read(
         &mut self,
         start: Offset,
@@ -56,10 +56,10 @@ impl PartitionLog {
         self.log.read(start, max_bytes, limit, true)
     }
 
-    /// As [`Log::cold_read`](crate::storage::Log::cold_read).
+    /// See [`Log::cold_read`](crate::storage::Log::cold_read).
     ///
     /// # Errors
-    /// When a file or an index cannot be read.
+    /// Fails if a segment or index file cannot be read.
     pub fn cold_read(
         &mut self,
         now: Tick,
@@ -70,14 +70,14 @@ impl PartitionLog {
         self.log.cold_read(now, start, max_bytes, appending)
     }
 
-    /// Whether records that were found lie in an older segment than `limit`, up to which could be
-    /// read. A fetch does not wait behind them (Kafka's `LogOffsetMetadata.onOlderSegment`).
+    /// Whether the records found are in an older segment than the read limit. A fetch then returns
+    /// without waiting for more (Kafka's `LogOffsetMetadata.onOlderSegment`).
     #[must_use]
     pub fn is_older(&self, found: &LogSlice, limit: Offset) -> bool {
         found.segment_base_offset < self.log.segment_base(limit)
     }
 
-    /// Carries out a read for which `range` was brought into memory.
+    /// Runs a read that uses the data loaded for `range`.
     pub fn read_held<T>(&mut self, range: &ColdRange, read: impl FnOnce(&mut Self) -> T) -> T {
         let Some(own) = self.log.put_in_place(range) else { return read(self) };
         let answer = read(self);
@@ -85,15 +85,15 @@ impl PartitionLog {
         answer
     }
 
-    /// As [`Log::warmed`](crate::storage::Log::warmed).
+    /// See [`Log::warmed`](crate::storage::Log::warmed).
     pub fn warmed(&mut self, range: &ColdRange) -> bool {
         self.log.warmed(range)
     }
 
-    /// As [`Self::read`], checking first that the reader's last epoch is part of this history.
+    /// Like [`Self::read`], but first checks the fetcher's last fetched epoch for divergence.
     ///
     /// # Errors
-    /// As [`Self::read`]; also when nothing is known of the epoch.
+    /// Fails like [`Self::read`], and also if the epoch is unknown.
     pub fn read_after(
         &mut self,
         start: Offset,
@@ -118,10 +118,10 @@ impl PartitionLog {
         self.read(start, max_bytes, limit).map(LogRead::Records)
     }
 
-    /// Answers ListOffsets; none if no record is like that.
+    /// Runs a ListOffsets query; `None` if no record matches.
     ///
     /// # Errors
-    /// When a file cannot be read.
+    /// Fails if a file cannot be read.
     pub fn find_offset(&mut self, query: OffsetQuery) -> Result<Option<FoundOffset>, StorageError> {
         let hit = match query {
             OffsetQuery::Earliest => {

@@ -1,5 +1,5 @@
-//! A partition's log through appends, rolls, retention, truncation, crashes and orderly stops:
-//! what it knows of producers and epochs is what its records say.
+//! Tests that producer state and leader epochs match the records across appends, rolls, retention,
+//! truncation, crashes and clean shutdowns.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -135,7 +135,7 @@ fn an_orderly_stop_is_followed_by_a_start_without_a_scan() {
     let log = open(&disk, state);
     assert_eq!(log.log().log_end_offset(), Offset(30));
     assert_eq!(log.producers().get(ProducerId(7)).and_then(|p| p.last_batch().copied()), known);
-    // Kafka keeps one for each segment but the first, and the newest
+    // Kafka keeps a snapshot for each segment but the first, plus the newest.
     let mut expected: BTreeSet<Offset> = log.log().base_offsets().skip(1).collect();
     expected.insert(Offset(30));
     assert_eq!(log.snapshots, expected);
@@ -166,7 +166,7 @@ fn what_was_deleted_is_known_when_it_is_sent_again_after_a_loss_of_power() {
     }
     let (start, end) = (log.log().active_base_offset(), log.log().log_end_offset());
     log.advance_log_start(start).expect("moved");
-    // no durable file says yet what the producer had written
+    // No durable snapshot covers the producer's writes yet.
     assert_eq!(log.apply_retention(now, end).expect("healthy").segments, 0);
     let job = log.take_closed_flush_job(now).expect("healthy").expect("something to sync");
     log.flushed(job.run().expect("synced"));
@@ -201,7 +201,7 @@ fn epochs_whose_checkpoint_a_power_loss_left_empty_are_read_from_the_log() {
     log.close(Tick::at(1000)).expect("closed").expect("something to sync").run().expect("synced");
     let point = LogState { recovery_point: Offset(30), ..LogState::default() };
     for content in [&b""[..], b"0\n0\n"] {
-        // its new name survived, its bytes did not
+        // The rename survived the power loss, but the contents did not.
         let path = Path::new(DIR).join(LEADER_EPOCH_CHECKPOINT);
         let file = disk.open(&path, OpenMode::Truncate).expect("opened");
         file.write_at(&[std::io::IoSlice::new(content)], 0).expect("written");
@@ -218,7 +218,7 @@ fn a_log_whose_epochs_and_records_are_gone_can_be_flushed() {
     let (disk, mut log) = fresh();
     append(&mut log, 0, batch(7, 0, 0, 4)).expect("appended");
     log.close(Tick::at(1000)).expect("closed").expect("something to sync").run().expect("synced");
-    // a power loss took the file; records before the log's start were deleted
+    // A power loss removed the file, and the records before the log start offset were deleted.
     disk.remove_file(&Path::new(DIR).join(LEADER_EPOCH_CHECKPOINT)).expect("removed");
     let mut log = open(&disk, LogState { log_start: Offset(9), ..LogState::default() });
     assert_eq!((log.log().log_end_offset(), log.epochs().entries()), (Offset(9), &[][..]));
@@ -254,7 +254,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// What the records say of producers and epochs.
+/// The producer state and leader epochs derived from the records.
 #[derive(Default)]
 struct Oracle {
     producers: Vec<ProducerBatch>,
@@ -337,7 +337,8 @@ impl Play {
         self.log = open(&self.disk, state);
     }
 
-    /// Of each producer that has records, the newest batch is known; of each epoch, its start.
+    /// Checks the newest batch of each producer that has records, and the start offset of each
+    /// epoch.
     fn check(&mut self) {
         let mut oracle = Oracle::default();
         let start = self.log.log().log_start_offset();
@@ -348,15 +349,15 @@ impl Play {
             newest.insert(batch.producer_id, *batch);
         }
         for (id, batch) in newest {
-            let known = self.log.producers().get(id).expect("it has records");
+            let known = self.log.producers().get(id).expect("the producer has records");
             assert_eq!(known.epoch(), batch.producer_epoch);
-            let last = known.last_batch().expect("it has records");
+            let last = known.last_batch().expect("the producer has records");
             assert_eq!(last.last_offset, batch.last_offset());
             assert_eq!(last.last_sequence, batch.last_sequence());
         }
         let known = self.log.epochs().entries();
         let said = oracle.epochs.entries();
-        // segments that a power loss brings back are older than the first epoch that is known
+        // Segments that reappear after a power loss may predate the first known epoch start.
         let agrees = said.iter().rev().zip(known.iter().rev()).enumerate().all(|(at, (s, k))| {
             s == k || at + 1 == known.len() && s.epoch == k.epoch && k.start_offset > s.start_offset
         });
@@ -367,7 +368,7 @@ impl Play {
 }
 
 proptest! {
-    /// Live or recovered, by whatever way: state is what the records say.
+    /// The state matches the records, both live and after any kind of recovery.
     #[test]
     fn recovered_state_is_live_state(ops in proptest::collection::vec(op(), 1..80)) {
         let (disk, log) = fresh();

@@ -1,4 +1,4 @@
-//! The copy itself: a log in a directory of its own, which follows another log.
+//! The future replica: a log in its own directory that follows the current log.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use crate::storage::{
     RecoveryProgress, StorageError, names, read_partition_metadata, write_partition_metadata,
 };
 
-/// So much is read at a time when the copy takes the log's place.
+/// The read size for the final catch-up during promotion.
 const PIECE: u32 = 1 << 20;
 
-/// A copy of a partition's log, in another log directory. All of its work blocks.
+/// The future replica of a partition's log in another log directory. All its operations block.
 #[derive(Debug)]
 pub struct LogCopy {
     log: PartitionLog,
@@ -24,10 +24,11 @@ pub struct LogCopy {
 }
 
 impl LogCopy {
-    /// Begins a copy in `dir`; or goes on with the one in `found`, unless it is another topic's.
+    /// Creates a future replica in `dir`, or resumes the one in `found` unless it belongs to
+    /// another topic.
     ///
     /// # Errors
-    /// When the directory fails.
+    /// Fails on a log directory error.
     pub fn open(
         dir: &Arc<LogDir>,
         (partition, topic_id): (&TopicPartition, TopicId),
@@ -47,7 +48,7 @@ impl LogCopy {
             dir.discard_future(partition, &other, Uuid::from_u128(unique.as_u128() ^ 1), now)?;
         }
         if dir.has_partition_dir(partition)? {
-            // left behind by a topic of the same name, where the copy is to go
+            // A topic of the same name left this directory where the future replica has to go.
             dir.set_aside(partition, Uuid::from_u128(unique.as_u128() ^ 2))?;
         }
         let is_new = found.is_none();
@@ -72,34 +73,35 @@ impl LogCopy {
         Ok(Self { log, path, dir: Arc::clone(dir) })
     }
 
-    /// Where it ends.
+    /// The future replica's log end offset.
     #[must_use]
     pub fn end(&self) -> Offset {
         self.log.log().log_end_offset()
     }
 
-    /// The epoch of its last record; -1 if it has none.
+    /// The leader epoch of the last record; -1 if there is none.
     #[must_use]
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.log.last_epoch().unwrap_or(LeaderEpoch::NONE)
     }
 
-    /// Its bytes.
+    /// The future replica's size in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.log.log().size_in_bytes()
     }
 
-    /// The directory that it lies in, below its log directory.
+    /// The future replica's own directory inside its log directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Does what follows from a read of the log, whose `records` are those behind the copy's end.
+    /// Applies the outcome of a read of the current log. `records` are those after the future
+    /// replica's log end offset.
     ///
     /// # Errors
-    /// When the directory fails, or has no room, or the records are damaged.
+    /// Fails on a log directory error, a full disk or corrupt records.
     pub fn change(
         &mut self,
         now: Tick,
@@ -130,10 +132,10 @@ impl LogCopy {
         }
     }
 
-    /// Brings what it has to its disk.
+    /// Flushes the future replica.
     ///
     /// # Errors
-    /// When that fails; the directory is offline then.
+    /// Fails if the flush fails, which takes the directory offline.
     pub fn sync(&mut self, now: Tick) -> Result<(), StorageError> {
         if let Some(job) = self.log.take_flush_job(now)? {
             let upto = job.run()?;
@@ -142,10 +144,10 @@ impl LogCopy {
         Ok(())
     }
 
-    /// Gives it up.
+    /// Discards the future replica.
     ///
     /// # Errors
-    /// When its directory cannot be renamed.
+    /// Fails if its directory cannot be renamed.
     pub fn discard(self, now: Tick, unique: Uuid) -> Result<(), StorageError> {
         let Self { log, path, dir } = self;
         let partition = log.log().partition().clone();
@@ -153,12 +155,12 @@ impl LogCopy {
         dir.discard_future(&partition, &path, unique, now)
     }
 
-    /// Takes over what is left of `log`, which lies in `from`, and then its place. Nobody appends
-    /// meanwhile. The partition's log is then the one in the copy's log directory, to be opened
-    /// there, and the old one is to be deleted.
+    /// Copies the rest of `log`, which is in `from`, and then replaces it. There must be no
+    /// concurrent appends. Afterwards the caller opens the partition's log in the new log directory
+    /// and deletes the old one.
     ///
     /// # Errors
-    /// When one of the directories fails; the log is then what it was.
+    /// Fails on an error in either directory; the original log then remains current.
     pub fn take_place(
         mut self,
         log: &mut PartitionLog,
@@ -175,7 +177,7 @@ impl LogCopy {
                         StorageError::io("read", &from.partition_dir(log.log().partition()), error)
                     })?;
                     self.change(now, Change::Append, &records)?;
-                    // what does not grow does not get there
+                    // Without progress the loop would never end.
                     if self.end() == end {
                         let got = end;
                         let expected = log.log().log_end_offset();

@@ -1,5 +1,5 @@
-//! A copy gets everything that its log has, and whenever the process or the machine ends while it
-//! takes the log's place, one of the two is whole and counts.
+//! Tests that a future replica receives all records, and that exactly one complete log is current
+//! after a crash at any point of its promotion.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -86,7 +86,7 @@ fn begin(dir: &Arc<LogDir>, found: Option<PathBuf>) -> LogCopy {
     LogCopy::open(dir, of, (config(), rules()), found, (Tick::at(1), unique)).expect("opens")
 }
 
-/// Copies as the broker does until the copy is to take the log's place.
+/// Copies as the broker does, until the future replica is ready for promotion.
 fn pursue(copy: &mut LogCopy, log: &mut PartitionLog) {
     let mut pursuit = Pursuit::new();
     for _ in 0..1_000 {
@@ -119,7 +119,7 @@ fn pursue(copy: &mut LogCopy, log: &mut PartitionLog) {
             }
         }
     }
-    panic!("it never catches up");
+    panic!("the future replica never catches up");
 }
 
 fn offsets(log: &mut PartitionLog) -> Vec<i64> {
@@ -152,7 +152,7 @@ fn a_copy_takes_the_place_of_a_log_that_went_on() {
     assert_eq!(new.log().log_start_offset(), Offset(5));
     assert_eq!(new.epochs().entries(), log.epochs().entries());
     assert_eq!(new.producers().iter().count(), 1);
-    // an idempotent producer goes on where it was
+    // An idempotent producer continues with its next sequence number.
     append(&mut new, 2, 23..24);
     assert_eq!(new.log().log_end_offset(), Offset(48));
 }
@@ -201,9 +201,9 @@ fn one_whole_log_counts_whenever_it_ends() {
             assert!(is_new || !taken, "call {call}, {survival:?}");
             outcomes[usize::from(is_new)] += 1;
             if !is_new {
-                // the copy that was left goes on
+                // The leftover future replica is resumed.
                 let mut left = after[1].take_futures();
-                let (of, path) = left.pop().expect("a copy");
+                let (of, path) = left.pop().expect("a future replica");
                 assert_eq!((of, left.len()), (partition(), 0));
                 let mut copy = begin(&after[1], Some(path));
                 append(&mut found, 1, 8..9);

@@ -1,20 +1,20 @@
-//! A replica goes to another log directory of its broker (KIP-113).
+//! Moving a replica to another log directory of the same broker (KIP-113).
 //!
-//! [`decide`] answers whoever names a directory. A [`Pursuit`] says what comes next while a
-//! [`LogCopy`] grows there, in a directory of its own, until it takes the place of the log:
+//! [`decide`] handles an AlterReplicaLogDirs request. A [`MoveProgress`] chooses the next step
+//! while a [`FutureLog`] catches up in its own directory, until it replaces the current log:
 //!
 //! ```text
-//! /data1/orders-0/                     the log, written to all the time
-//! /data2/orders-0.<uuid>-future/       the copy, which follows it
+//! /data1/orders-0/                     the current log, which keeps taking appends
+//! /data2/orders-0.<uuid>-future/       the future replica, which follows it
 //!
-//! 1  the copy has every record and is on its disk; nobody appends from here on
+//! 1  the future replica has every record and is synced; appends are paused from here on
 //! 2  /data1/orders-0/ottla.moved       names /data2
-//! 3  /data2/orders-0/                  the copy under its new name: from now on it is the log
+//! 3  /data2/orders-0/                  the renamed future replica, now the current log
 //! 4  /data1/orders-0.<uuid>-delete/
 //! ```
 //!
-//! Whenever the process or the machine ends, one of the two is whole. Up to step 2 it is the first.
-//! If both have the partition's name, the mark in the first one tells that it is the second.
+//! After a crash at any point, one of the two logs is complete. Up to step 2 it is the old one. If
+//! both have the partition's name, the marker in the old one shows that the new one is current.
 
 mod copy;
 mod pursuit;

@@ -1,51 +1,51 @@
-//! A copy on its way to the end of a log that others write to.
+//! The state machine of a future replica that catches up with a log under appends.
 
 use crate::base::{LeaderEpoch, Offset};
 
-/// More bytes than these are not synced while appends wait for the copy to take its place.
+/// The maximum unsynced bytes at promotion, because appends are paused while they are synced.
 const LITTLE: u64 = 1 << 20;
 
-/// So many bytes are synced in one go.
+/// The unsynced bytes beyond which the future replica is flushed while catching up.
 const MUCH: u64 = 16 << 20;
 
-/// What a read of the log found that follows the end of its copy.
+/// The result of reading the current log from the future replica's log end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// Records, or none as the log ends there.
+    /// Records, possibly none if the log ends there.
     Records,
-    /// The log was cut since and has another history: its largest epoch that is not above the
-    /// copy's last one, and where that ends.
+    /// The current log was truncated and diverges. Holds its largest epoch not above the future
+    /// replica's last one, and that epoch's end offset.
     Parted(LeaderEpoch, Offset),
-    /// The log has nothing there: it begins at this offset.
+    /// The offset is out of range. Holds the current log's start offset.
     Outside(Offset),
 }
 
-/// What the copy has to do with what was found.
+/// The action that the future replica takes after a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Take the records over.
+    /// Append the records.
     Append,
-    /// Give up what the log does not have.
+    /// Truncate the records that the current log does not have.
     Cut(LeaderEpoch, Offset),
-    /// Begin anew at this offset.
+    /// Empty the log and restart it at this offset.
     Restart(Offset),
 }
 
-/// What comes next.
+/// The next step of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Read what follows the copy's end.
+    /// Read from the future replica's log end offset.
     Read,
-    /// Bring the copy to its disk.
+    /// Flush the future replica.
     Sync,
-    /// Let it take the log's place.
+    /// Replace the current log with the future replica.
     Swap,
 }
 
-/// A copy on its way to the end of a log that others write to.
+/// The progress of a future replica that catches up with a log under appends.
 ///
-/// Between two appends it takes the log's place. So that this does not take long, nearly all of it
-/// has to be on its disk by then.
+/// Promotion happens between two appends. To keep that pause short, nearly all of the future
+/// replica must be flushed beforehand.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pursuit {
     unsynced: u64,
@@ -53,13 +53,13 @@ pub struct Pursuit {
 }
 
 impl Pursuit {
-    /// A copy was found again, or made: nobody knows what of it is on disk.
+    /// Creates the state for a new or resumed future replica, none of which is known to be durable.
     #[must_use]
     pub fn new() -> Self {
         Self { unsynced: MUCH, is_near: false }
     }
 
-    /// What comes next.
+    /// Returns the next step.
     #[must_use]
     pub fn next(&self) -> Next {
         match *self {
@@ -69,7 +69,7 @@ impl Pursuit {
         }
     }
 
-    /// The log was read from the copy's end on.
+    /// Handles the result of a read from the future replica's log end offset.
     #[must_use]
     pub fn on_found(&mut self, found: Found) -> Change {
         self.is_near = false;
@@ -80,14 +80,14 @@ impl Pursuit {
         }
     }
 
-    /// The copy has taken so many bytes over, and has all that the log had when it was read, or not
-    /// yet.
+    /// Records that `bytes` were appended. `has_all` is whether that reached the log end offset as
+    /// of the read.
     pub fn on_appended(&mut self, bytes: u64, has_all: bool) {
         self.unsynced += bytes;
         self.is_near = has_all;
     }
 
-    /// The copy is on its disk; the log may have gone on meanwhile.
+    /// Records a completed flush. The current log may have grown meanwhile.
     pub fn on_synced(&mut self) {
         *self = Self::default();
     }

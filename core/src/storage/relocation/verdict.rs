@@ -1,46 +1,47 @@
-//! What becomes of a replica for which somebody names a log directory.
+//! Decides how to handle a request to move a replica to a log directory.
 
 use kafka_protocol::error::ResponseError;
 
 use crate::base::TopicPartition;
 use crate::storage::names;
 
-/// A directory that a replica is to lie in, and what this broker knows of both.
+/// A request to place a replica in a log directory, with what this broker knows about both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted<'a, D> {
-    /// The replica.
+    /// The replica's partition.
     pub partition: &'a TopicPartition,
-    /// The directory, if `log.dirs` has it under the very path that was named.
+    /// The target directory, if `log.dirs` lists exactly the requested path.
     pub directory: Option<Directory<D>>,
-    /// Whether the metadata knows the partition.
+    /// Whether the partition exists in the metadata.
     pub is_known: bool,
-    /// Where its log lies now, if it is here.
+    /// The replica's current directory, if this broker hosts it.
     pub here: Option<Directory<D>>,
 }
 
 /// A log directory of this broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Directory<D> {
-    /// It serves.
+    /// The directory is in service.
     Online(D),
-    /// It has failed.
+    /// The directory has failed.
     Offline,
 }
 
-/// What follows from a wish.
+/// The decision on a request to move a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict<D> {
-    /// The replica shall be copied there, whatever was asked for before.
+    /// Move the replica to this directory, superseding any earlier request.
     Move(D),
-    /// It lies there: a copy for another directory is given up.
+    /// The replica is already in this directory; cancel any move to another one.
     Stay(D),
-    /// It is not here. Should it come, it begins in that directory; until then this is the answer.
+    /// The replica is not on this broker. Remember the directory in case it is assigned later, and
+    /// respond with this error.
     Remember(D, ResponseError),
-    /// Nothing changes.
+    /// Reject the request with this error.
     Refuse(ResponseError),
 }
 
-/// Decides what becomes of a replica for which a directory was named
+/// Decides how to handle a request to move a replica to a directory
 /// (`ReplicaManager.alterReplicaLogDirs`).
 #[must_use]
 pub fn decide<D: PartialEq>(wanted: Wanted<'_, D>) -> Verdict<D> {
@@ -94,7 +95,7 @@ mod tests {
         assert_eq!(ask(there(), true, None), elsewhere);
         let unknown = Verdict::Remember(2, ResponseError::UnknownTopicOrPartition);
         assert_eq!(ask(there(), false, None), unknown);
-        // a directory that is not there is said first, as Kafka does
+        // An unknown directory is reported first, as in Kafka.
         assert_eq!(ask(None, false, None), Verdict::Refuse(ResponseError::LogDirNotFound));
     }
 

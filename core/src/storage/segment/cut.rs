@@ -1,4 +1,4 @@
-//! Shortening and removing segments, and what is read when one is opened.
+//! Truncating and deleting segments, and loading a segment's end state.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -9,8 +9,8 @@ use crate::storage::index::Place;
 use crate::storage::{Problem, StorageError, Trouble, names};
 
 impl Segment {
-    /// Cuts off the batch that holds `offset` and all that follow. Returns the offset at which the
-    /// segment then ends, or `None` if it has nothing at or after `offset`.
+    /// Truncates the batch that contains `offset` and all later ones. Returns the segment's new end
+    /// offset, or `None` if it has nothing at or after `offset`.
     pub(crate) fn truncate_to(
         &mut self,
         place: Place<'_>,
@@ -19,7 +19,8 @@ impl Segment {
         let Some(found) = self.find(place, offset)? else { return Ok(None) };
         let base = self.base_offset;
         let bound = relative(base, found.base_offset);
-        // the indexes first: one that points past the end would be wrong, one that is short is not
+        // Truncate the indexes first: an index that points past the end is invalid, but a short one
+        // is fine.
         self.offset_index.truncate(place, base, |entry| entry.relative_offset < bound)?;
         self.time_index.truncate(place, base, |entry| entry.relative_offset < bound)?;
         self.cut_file(place, found.position)?;
@@ -33,7 +34,7 @@ impl Segment {
         Ok(Some(found.base_offset))
     }
 
-    /// Cuts the file of batches to `size` bytes.
+    /// Truncates the `.log` file to `size` bytes.
     pub(super) fn cut_file(&mut self, place: Place<'_>, size: u32) -> Result<(), StorageError> {
         let file = self.file(place)?;
         file.set_len(u64::from(size)).map_err(|error| {
@@ -44,10 +45,10 @@ impl Segment {
         Ok(())
     }
 
-    /// Reads where the segment ends, its largest timestamp and its first one: what is needed before
-    /// it is written to. Steps over the batches after the last index entry only.
+    /// Loads the end offset and the first and largest timestamps, which appends need. Only walks
+    /// the batches after the last index entry.
     ///
-    /// The error is `Corrupt` if an index or a batch header is not what it must be.
+    /// Fails with `Corrupt` if an index or a batch header is invalid.
     pub(crate) fn load_end(&mut self, place: Place<'_>) -> Result<Offset, StorageError> {
         if self.size == 0 {
             return Ok(self.base_offset);
@@ -62,8 +63,8 @@ impl Segment {
         Ok(end)
     }
 
-    /// Finds the largest timestamp anew: the time index's last, or one behind the last index entry.
-    /// Returns the offset at which the segment ends.
+    /// Recomputes the largest timestamp from the time index and the batches after the last index
+    /// entry. Returns the segment's end offset.
     fn reload_largest(&mut self, place: Place<'_>) -> Result<Offset, StorageError> {
         self.largest = None;
         let mut largest = self.largest(place)?;
@@ -84,12 +85,12 @@ impl Segment {
         Ok(end)
     }
 
-    /// Renames the segment's files, and the producer snapshot of its base offset, so that they are
-    /// no longer found; returns the new names. Slices that are out keep reading.
+    /// Renames the segment's files, and the producer snapshot at its base offset, for deletion.
+    /// Returns the new paths. Outstanding slices remain readable.
     pub(crate) fn retire(&mut self, place: Place<'_>) -> Result<Vec<PathBuf>, StorageError> {
         self.close();
         let mut renamed = Vec::new();
-        // the batches first: an index without them is taken for an orphan
+        // Rename the log file first, because an index without it is cleaned up as an orphan.
         let suffixes =
             [names::LOG, names::INDEX, names::TIME_INDEX, names::TXN_INDEX, names::SNAPSHOT];
         for suffix in suffixes {
@@ -100,7 +101,7 @@ impl Segment {
             match place.disk.rename(&from, &to) {
                 Ok(()) => renamed.push(to),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
-                // not even for another name: this is how room is made
+                // The disk is too full even for a rename, so delete the file at once to free space.
                 Err(error) if Trouble::of(&error) == Trouble::Full => {
                     let removed = place.disk.remove_file(&from);
                     removed.map_err(|error| StorageError::io("delete", &from, error))?;
@@ -111,9 +112,9 @@ impl Segment {
         Ok(renamed)
     }
 
-    /// Removes the files of a segment without batches.
+    /// Deletes the files of an empty segment.
     pub(crate) fn remove_empty(&mut self, place: Place<'_>) -> Result<(), StorageError> {
-        assert!(self.size == 0, "batches are not removed, but set aside");
+        assert!(self.size == 0, "a non-empty segment must be quarantined, not deleted");
         for path in self.retire(place)? {
             let removed = place.disk.remove_file(&path);
             removed.map_err(|error| StorageError::io("delete", &path, error))?;
@@ -121,8 +122,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Gives the file of batches a name under which it is kept but not found again as part of the
-    /// log, and removes its other files. Returns the name.
+    /// Quarantines the `.log` file under a name that is not loaded as part of the log, and deletes
+    /// the segment's other files. Returns the new path.
     pub(crate) fn set_aside(&mut self, place: Place<'_>) -> Result<PathBuf, StorageError> {
         self.release();
         let from = place.path(self.base_offset, names::LOG);
@@ -154,11 +155,11 @@ impl Segment {
         Ok(to)
     }
 
-    /// Whether its youngest record is older than `retention_ms`: by the time index, or by when the
-    /// file was last written if it has no timestamps (`LogSegment.largestTimestamp`).
+    /// Whether the newest record is older than `retention_ms`, by the time index or, without
+    /// timestamps, by the file's modification time (`LogSegment.largestTimestamp`).
     ///
-    /// The error is `Corrupt` if the index says so, but not the batch that it names: a wrong byte
-    /// there must not let records go before their time.
+    /// Fails with `Corrupt` if the index says so but the batch it points to does not: index
+    /// corruption must not expire records early.
     pub(crate) fn is_too_old(
         &mut self,
         place: Place<'_>,
@@ -176,7 +177,8 @@ impl Segment {
         if too_old(written) || largest.timestamp < 0 {
             return Ok(too_old(written));
         }
-        // what was written of late has old timestamps: that happens, but is worth a look
+        // A recently written file has old timestamps. That is possible, but verify it against the
+        // batch.
         let step = self.find_step(place, largest.offset)?;
         if step.is_some_and(|step| step.max_timestamp == largest.timestamp) {
             return Ok(true);

@@ -1,4 +1,4 @@
-//! A look at all of a segment, because a reader met what cannot be there. No batch is touched.
+//! A full scan of a segment after a read has hit corruption. No batch is modified.
 
 use std::io::ErrorKind;
 
@@ -7,20 +7,20 @@ use crate::base::Offset;
 use crate::storage::index::Place;
 use crate::storage::{OpenMode, Problem, StorageError, names};
 
-/// When all of a segment was last looked at.
+/// When a segment was last scanned in full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Looked {
-    /// Not since its log was opened.
+    /// The segment has not been scanned since its log was opened.
     Never,
-    /// Another thread is at it.
+    /// A scan is running on another thread.
     UnderWay,
-    /// Then, by the monotonic clock.
+    /// The monotonic time of the last scan.
     At(u64),
 }
 
 impl Segment {
-    /// Reads the segment of `size` bytes at `base` whole, finds its damage and puts new indexes in
-    /// place of its old ones. What is returned is for [`Segment::adopt`].
+    /// Scans the segment of `size` bytes at `base`, finds its corrupt ranges and rebuilds its
+    /// indexes. Pass the result to [`Segment::adopt`].
     pub(crate) fn look(
         place: Place<'_>,
         (base, size): (Offset, u32),
@@ -30,7 +30,7 @@ impl Segment {
         let mut found = Self::new(base, 0, 0);
         let file = match place.open(base, names::LOG, OpenMode::Read) {
             Ok(file) => file,
-            // somebody has deleted it: there is nothing to be read any more
+            // The file was deleted externally, so there is nothing left to read.
             Err(StorageError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
                 return Ok(found);
             }
@@ -52,7 +52,7 @@ impl Segment {
         }
         let indexed = found.offset_index.replace_file(place, base);
         if let Err(error) = indexed.and_then(|()| found.time_index.replace_file(place, base)) {
-            tracing::warn!(%error, "a new index is kept in memory");
+            tracing::warn!(%error, "cannot write a rebuilt index: keeping it in memory");
             found.offset_index.keep_in_memory();
             found.time_index.keep_in_memory();
         }
@@ -60,7 +60,7 @@ impl Segment {
         Ok(found)
     }
 
-    /// Takes over what a look at this segment has found.
+    /// Applies the result of a scan of this segment.
     pub(crate) fn adopt(&mut self, found: Self) {
         self.size = found.size;
         self.damage = found.damage;
@@ -73,17 +73,17 @@ impl Segment {
         }
     }
 
-    /// When all of it was last looked at.
+    /// When the segment was last scanned in full.
     pub(crate) fn looked(&self) -> Looked {
         self.looked
     }
 
-    /// Notes a look at all of it.
+    /// Updates the scan state.
     pub(crate) fn set_looked(&mut self, looked: Looked) {
         self.looked = looked;
     }
 
-    /// What cannot be read of it, as far as known; in the order of the file.
+    /// The known corrupt ranges, in file order.
     pub(crate) fn damage(&self) -> &[Damage] {
         &self.damage
     }

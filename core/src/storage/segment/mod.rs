@@ -9,7 +9,7 @@
 //! |<------------------ one batch ---------------------------->|<---- the next ----
 //! ```
 //!
-//! Nothing stands between batches, before the first or after the last.
+//! There is no padding before, between or after the batches.
 
 mod cut;
 mod look;
@@ -37,10 +37,10 @@ pub(crate) use recover::Scan;
 pub(crate) use survey::{Damage, Part, Survey};
 pub(crate) use walk::{Step, Walk};
 
-/// The largest position and size of a segment: Kafka keeps both as `int`.
+/// The maximum position and size of a segment, since Kafka stores both as `int`.
 pub(crate) const MAX_SIZE: u32 = i32::MAX as u32;
 
-/// What a log must know of a batch it appends.
+/// The metadata that a log needs to append a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchMeta {
     /// Bytes of the batch, header included.
@@ -58,7 +58,7 @@ pub struct BatchMeta {
 pub struct TimestampOffset {
     /// Milliseconds since the Unix epoch; -1 if unknown.
     pub timestamp: i64,
-    /// The offset.
+    /// The last offset of that batch.
     pub offset: Offset,
 }
 
@@ -70,27 +70,27 @@ pub(crate) struct Segment {
     file: Option<Arc<dyn DiskFile>>,
     offset_index: IndexFile<OffsetEntry>,
     time_index: IndexFile<TimeEntry>,
-    /// Largest timestamp and its batch; `None` until read from the time index.
+    /// The largest timestamp and its batch; `None` until read from the time index.
     largest: Option<TimestampOffset>,
-    /// Largest timestamp of the first batch: what `segment.ms` is measured from.
+    /// The largest timestamp of the first batch, from which `segment.ms` is measured.
     first_timestamp: Option<i64>,
-    /// When the segment was made or opened, by the wall clock.
+    /// The wall-clock time at which the segment was created or opened.
     created_ms: i64,
-    /// Taken off `segment.ms` (`segment.jitter.ms`).
+    /// The jitter subtracted from `segment.ms` (`segment.jitter.ms`).
     jitter_ms: i64,
     bytes_since_index: u32,
     recent: Option<Box<Recent>>,
-    /// What cannot be read of it, as far as known; in the order of the file.
+    /// The known corrupt ranges, in file order.
     damage: Vec<Damage>,
-    /// A look at all of it that is under way, or when the last one was.
+    /// Whether a full scan is in flight, or when the last one ran.
     looked: Looked,
-    /// Whether the file may hold what a sync has not covered.
+    /// Whether the file may have unsynced writes.
     dirty: bool,
     reserved: Reserved,
 }
 
 impl Segment {
-    /// A new, empty segment. Files are made when first written.
+    /// Creates an empty segment. Its files are created on the first write.
     pub(crate) fn new(base_offset: Offset, created_ms: i64, jitter_ms: i64) -> Self {
         Self {
             base_offset,
@@ -111,7 +111,7 @@ impl Segment {
         }
     }
 
-    /// A segment found on disk. Its indexes are read when first needed.
+    /// Creates a segment for existing files. Its indexes are loaded lazily.
     pub(crate) fn on_disk(base_offset: Offset, size: u32, created_ms: i64, jitter_ms: i64) -> Self {
         Self {
             size,
@@ -123,17 +123,17 @@ impl Segment {
         }
     }
 
-    /// Offset of the first record it may hold; names its files.
+    /// The lowest offset that the segment may hold, which also names its files.
     pub(crate) fn base_offset(&self) -> Offset {
         self.base_offset
     }
 
-    /// How far its file has been given room.
+    /// The file's preallocation state.
     pub(crate) fn reserved(&mut self) -> &mut Reserved {
         &mut self.reserved
     }
 
-    /// Bytes of whole batches.
+    /// The segment's size in bytes.
     pub(crate) fn size(&self) -> u32 {
         self.size
     }
@@ -144,12 +144,12 @@ impl Segment {
         (0..=i64::from(i32::MAX)).contains(&relative)
     }
 
-    /// The open file, opened if it is not.
+    /// Returns the file, opening it if necessary.
     pub(crate) fn file(&mut self, place: Place<'_>) -> Result<Arc<dyn DiskFile>, StorageError> {
         if let Some(file) = &self.file {
             return Ok(Arc::clone(file));
         }
-        // one that had batches is not made anew, empty, if somebody has deleted it
+        // Do not recreate a non-empty segment as an empty file if it was deleted externally.
         let mode = if self.size == 0 { OpenMode::Create } else { OpenMode::Write };
         let file = match place.open(self.base_offset, names::LOG, mode) {
             Err(StorageError::Io { path, source, .. }) if source.kind() == ErrorKind::NotFound => {
@@ -162,7 +162,7 @@ impl Segment {
         Ok(file)
     }
 
-    /// Puts another handle of its file in place; returns the one that was there.
+    /// Replaces the file handle and returns the previous one.
     pub(crate) fn replace_file(
         &mut self,
         file: Option<Arc<dyn DiskFile>>,
@@ -170,10 +170,10 @@ impl Segment {
         std::mem::replace(&mut self.file, file)
     }
 
-    /// Writes `parts`, which are `batches` one after the other, to the end of the segment.
+    /// Appends `parts`, the concatenation of `batches`, to the segment.
     ///
-    /// After a failed write the file is cut back to its last whole batch. If that fails too, the
-    /// error says that the disk is damaged, whatever the first one was.
+    /// After a failed write the file is truncated to its last whole batch. If that fails too, the
+    /// error counts as a disk failure regardless of the original error.
     pub(crate) fn append(
         &mut self,
         place: Place<'_>,
@@ -181,7 +181,8 @@ impl Segment {
         batches: &[BatchMeta],
         index_interval: u32,
     ) -> Result<u32, StorageError> {
-        // before the batch is written, so that a full disk refuses the batch and not its index
+        // Write the indexes first, so that a full disk fails the append before the batch is
+        // written.
         if self.offset_index.tail_is_full() || self.time_index.tail_is_full() {
             self.write_indexes(place)?;
         }
@@ -190,11 +191,13 @@ impl Segment {
         let position = self.size;
         self.dirty = true;
         if let Err(error) = file.write_at(parts, u64::from(position)) {
-            // a torn batch must not be found at the end, by readers or by the next start
+            // Neither readers nor the next start may find a torn batch at the end.
             let cut = file.set_len(u64::from(position));
             let error = match cut {
                 Ok(()) => error,
-                Err(cut) => std::io::Error::other(format!("{error}, and what was: {cut}")),
+                Err(cut) => std::io::Error::other(format!(
+                    "{error}, and truncating the partial write failed: {cut}"
+                )),
             };
             let path = place.path(self.base_offset, names::LOG);
             return Err(StorageError::io("write", &path, error));
@@ -206,7 +209,7 @@ impl Segment {
         Ok(position)
     }
 
-    /// Takes note of batches just written: size, largest timestamp, index entries.
+    /// Updates the size, largest timestamp and indexes for batches just written.
     fn note(&mut self, batches: &[BatchMeta], mut largest: TimestampOffset, interval: u32) {
         let recent = self.recent.get_or_insert_default();
         for batch in batches {
@@ -246,22 +249,22 @@ impl Segment {
         Ok(largest)
     }
 
-    /// Whether an index has no room for another entry (`segment.index.bytes`). The time index keeps
-    /// one slot for the entry it gets when the segment is rolled.
+    /// Whether either index is full (`segment.index.bytes`). The time index keeps one slot for the
+    /// entry added when the segment is rolled.
     pub(crate) fn index_is_full(&self, max_bytes: u32) -> bool {
         self.offset_index.entries() >= max_bytes / 8
             || self.time_index.entries() >= (max_bytes / 12).saturating_sub(1)
     }
 
-    /// Writes what the indexes hold in memory.
+    /// Writes the buffered entries of both indexes.
     pub(crate) fn write_indexes(&mut self, place: Place<'_>) -> Result<(), StorageError> {
         self.offset_index.write_tail(place, self.base_offset)?;
         self.time_index.write_tail(place, self.base_offset)
     }
 
-    /// Gives the time index its last entry and writes both indexes: what a segment gets when it is
-    /// rolled and when its log is closed (`LogSegment.onBecomeInactiveSegment`). If that fails, or
-    /// no other segment can be started, it may be written to as before.
+    /// Adds the final time index entry and writes both indexes, as needed when the segment is
+    /// rolled or its log is closed (`LogSegment.onBecomeInactiveSegment`). If this or the roll
+    /// fails, the segment remains writable.
     pub(crate) fn seal(&mut self, place: Place<'_>) -> Result<(), StorageError> {
         if self.is_untouched() {
             return Ok(());
@@ -270,12 +273,12 @@ impl Segment {
             self.time_index.load(place, self.base_offset)?;
             self.time_index.maybe_push(time_entry(self.base_offset, largest));
         }
-        // an empty segment has a log file as well
+        // An empty segment needs a log file too.
         self.file(place)?;
         self.write_indexes(place)
     }
 
-    /// Nothing more is written to it: gives back what only appends need.
+    /// Marks the segment as sealed and frees the resources that only appends need.
     pub(crate) fn sealed(&mut self) {
         if !self.is_untouched() {
             self.reserved.close();
@@ -284,20 +287,19 @@ impl Segment {
         }
     }
 
-    /// Whether it was found on disk and not touched since.
+    /// Whether the segment was loaded from disk and has not been used since.
     fn is_untouched(&self) -> bool {
         self.file.is_none() && self.recent.is_none() && self.size > 0
     }
 
-    /// Closes its files, which are opened again when needed, but for those with writes that no sync
-    /// has covered. Slices that are out keep theirs.
+    /// Closes the files, except those with unsynced writes; they are reopened on demand.
+    /// Outstanding slices keep their handles.
     pub(crate) fn release(&mut self) {
         self.recent = None;
         self.rest();
     }
 
-    /// Closes the files of a segment that is written to, as [`Self::release`], and keeps what is
-    /// known of its end.
+    /// Like [`Self::release`], for the active segment: keeps the ring of recent batches.
     pub(crate) fn rest(&mut self) {
         if !self.dirty {
             self.file = None;
@@ -305,7 +307,8 @@ impl Segment {
         self.release_indexes();
     }
 
-    /// Closes its files, whatever they have: they are removed, or were just read to their end.
+    /// Closes the files even if they are unsynced, because they are being deleted or were just
+    /// scanned.
     pub(crate) fn close(&mut self) {
         self.recent = None;
         self.file = None;
@@ -318,7 +321,7 @@ impl Segment {
         self.time_index.release();
     }
 
-    /// Gives back the memory of look-ups if there were none since this was called last.
+    /// Frees the index caches if they have been unused since the previous call.
     pub(crate) fn rest_indexes(&mut self) {
         self.offset_index.rest();
         self.time_index.rest();
@@ -329,18 +332,18 @@ impl Segment {
         self.file.is_some()
     }
 
-    /// Whether it has writes that no sync has covered.
+    /// Whether the segment has unsynced writes.
     pub(crate) fn is_unsynced(&self) -> bool {
         self.dirty
     }
 
-    /// Writes what a sync is to cover, and does all else that can fail before
+    /// Writes the data that the next sync must cover. Does all the fallible work before
     /// [`Self::take_unsynced`].
     pub(crate) fn prepare_sync(&mut self, place: Place<'_>) -> Result<(), StorageError> {
         if self.dirty && self.size == 0 || self.reserved.is_sealed() {
             match self.file(place) {
-                // the file of a new segment is made when it is first needed; of one that somebody
-                // has deleted, a reader will tell
+                // A new segment's file is created lazily. A file deleted externally is reported by
+                // the next read.
                 Ok(_) | Err(StorageError::Corrupt { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -348,14 +351,15 @@ impl Segment {
         self.offset_index.prepare_sync(place, self.base_offset)?;
         self.time_index.prepare_sync(place, self.base_offset)?;
         if self.file.is_none() {
-            // after a crash there can be more such segments than a process may have files open
+            // After a crash there can be more unsynced segments than the process has file
+            // descriptors.
             self.offset_index.close();
             self.time_index.close();
         }
         Ok(())
     }
 
-    /// Syncs the files that must not be closed before; needs none that is not open.
+    /// Syncs the open files so that they can be closed. Opens no file.
     pub(crate) fn sync(&mut self, place: Place<'_>) -> Result<(), StorageError> {
         let own = match self.file.as_ref().filter(|_| self.dirty) {
             Some(file) => file.sync_data().map(|()| self.dirty = false),
@@ -366,8 +370,8 @@ impl Segment {
         synced.map_err(|e| StorageError::io("sync", &place.path(self.base_offset, names::LOG), e))
     }
 
-    /// Adds the files that a sync must cover to `files`; they count as covered from now on. A
-    /// segment that is closed is not written to any more.
+    /// Adds the files that need a sync to `files` and marks them clean. `is_closed` means that the
+    /// segment takes no more appends.
     pub(crate) fn take_unsynced(
         &mut self,
         place: Place<'_>,
@@ -386,15 +390,16 @@ impl Segment {
         files.extend(self.time_index.take_unsynced(place, base));
     }
 
-    /// The file, if the segment is sealed and has room left to give back.
+    /// Returns the file if the segment is sealed and has preallocated space to release.
     pub(crate) fn take_excess(&mut self) -> Option<Excess> {
         let file = self.file.clone()?;
         let seal = self.reserved.take_seal()?;
         Some(Excess { file, size: self.size, seal })
     }
 
-    /// Milliseconds that count against `segment.ms`: from the first batch's timestamp to the new
-    /// one's, or by the clock if the segment is empty (`LogSegment.timeWaitedForRoll`).
+    /// The age in milliseconds that counts against `segment.ms`: from the first batch's timestamp
+    /// to the new batch's, or by the wall clock if there is no first timestamp
+    /// (`LogSegment.timeWaitedForRoll`).
     pub(crate) fn time_waited(&self, now_ms: i64, timestamp: i64) -> i64 {
         match self.first_timestamp {
             Some(first) if first >= 0 => timestamp.saturating_sub(first),
@@ -402,7 +407,7 @@ impl Segment {
         }
     }
 
-    /// Taken off `segment.ms`.
+    /// The jitter subtracted from `segment.ms`.
     pub(crate) fn jitter_ms(&self) -> i64 {
         self.jitter_ms
     }

@@ -27,7 +27,8 @@ impl Segment {
         while let Some(step) = self.next_step(place, &mut walk)? {
             if step.last_offset >= offset {
                 if step.base_offset > offset || !step.is_dense {
-                    // cleaning, or an offset that is wrong: then the next batch contradicts it
+                    // This is either compaction or a corrupt offset, which the next batch would
+                    // contradict.
                     self.next_step(place, &mut walk)?;
                 }
                 return Ok(Some(step.found()));
@@ -36,14 +37,14 @@ impl Segment {
         Ok(None)
     }
 
-    /// The damage that `offset` is lost in, if it lies in this segment and is.
+    /// The corrupt range of this segment that covers `offset`, if any.
     pub(crate) fn damage_at(&self, offset: Offset) -> Option<&Damage> {
         let ends_before = |damage: &Damage| damage.next.is_some_and(|next| next <= offset);
         let at = self.damage.partition_point(ends_before);
         self.damage.get(at).filter(|damage| damage.from <= offset)
     }
 
-    /// Where the first damage behind `position` begins, or the segment's end.
+    /// The position of the first corrupt range at or after `position`, or the segment's end.
     pub(crate) fn whole_until(&self, position: u32) -> u32 {
         let at = self.damage.partition_point(|damage| damage.position < position);
         self.damage.get(at).map_or(self.size, |damage| damage.position)
@@ -54,7 +55,7 @@ impl Segment {
         self.recent.as_ref().is_some_and(|recent| recent.find(offset).is_some())
     }
 
-    /// The offset index's file, if a look-up might have to wait for it.
+    /// The offset index's file, if a lookup might block on reading it.
     pub(crate) fn cold_index(
         &self,
         place: Place<'_>,
@@ -62,12 +63,12 @@ impl Segment {
         self.offset_index.cold_file(place, self.base_offset)
     }
 
-    /// The offset index is in memory now.
+    /// Records that the offset index is now in the page cache.
     pub(crate) fn index_warmed(&mut self) {
         self.offset_index.warmed();
     }
 
-    /// Where to begin to look for `offset`: no later than its batch.
+    /// The position at which to start searching for `offset`, at or before its batch.
     pub(crate) fn position_before(
         &mut self,
         place: Place<'_>,
@@ -77,7 +78,7 @@ impl Segment {
         Ok(entry.map_or(0, |entry| entry.position))
     }
 
-    /// Where a read of up to `max_bytes` from `offset` ends at the latest.
+    /// An upper bound on the end position of a read of up to `max_bytes` from `offset`.
     pub(crate) fn reach(
         &mut self,
         place: Place<'_>,
@@ -88,8 +89,8 @@ impl Segment {
         Ok(reach.unwrap_or(u64::from(self.size)).min(u64::from(self.size)))
     }
 
-    /// Bytes of whole batches from `start`, where a batch starts, that fit in `max_bytes` and end
-    /// by `end`.
+    /// The length of the whole batches from the batch boundary `start` that fit in `max_bytes` and
+    /// end by `end`.
     pub(crate) fn whole_batches(
         &mut self,
         place: Place<'_>,
@@ -118,7 +119,7 @@ impl Segment {
         Ok(last - start)
     }
 
-    /// Steps over its batches from the one that an index entry names, or the first, to `end`.
+    /// Walks the batches from the one that an index entry points to, or from the first, to `end`.
     pub(super) fn walk<'a>(
         &'a self,
         file: &'a dyn DiskFile,
@@ -130,7 +131,7 @@ impl Segment {
         self.walk_at(file, entry.position, end).named(named)
     }
 
-    /// Steps over its batches from `start`, where one begins, to `end`.
+    /// Walks the batches from the batch boundary `start` to `end`.
     fn walk_at<'a>(&'a self, file: &'a dyn DiskFile, start: u32, end: u32) -> Walk<'a> {
         Walk::new(file, start, end).of_segment(&self.damage, self.base_offset)
     }

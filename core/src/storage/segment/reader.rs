@@ -1,4 +1,4 @@
-//! Reading a segment from front to back, with every byte checked.
+//! Sequential reading of a segment with full checksum verification.
 
 use std::io;
 use std::ops::Range;
@@ -8,14 +8,14 @@ use crate::record::{BatchHeader, crc32c};
 use crate::storage::DiskFile;
 use crate::storage::error::Problem;
 
-/// Read at a time; small enough to stay in a processor's cache between reading and checking.
+/// The read size, small enough to stay in the CPU cache between reading and verifying.
 const CHUNK: usize = 256 * 1024;
-/// Where the bytes that a batch's checksum covers begin.
+/// The position in a batch from which its checksum applies.
 const CRC_START: usize = 21;
-/// The first bytes of a batch, up to the format's number: enough to tell where one may begin.
+/// The length of a batch's prefix through the magic byte, enough to spot a possible batch start.
 pub(super) const PEEK: usize = 17;
 
-/// A batch in a segment and whether it is whole.
+/// The result of verifying the next batch of a segment.
 pub(super) enum Checked {
     Good(BatchHeader),
     Bad(Problem),
@@ -45,22 +45,22 @@ impl Reader {
         }
     }
 
-    /// Where the next batch is looked for.
+    /// The position of the next batch.
     pub(super) fn position(&self) -> u64 {
         self.position
     }
 
-    /// Where the segment ends.
+    /// The end position of the segment.
     pub(super) fn end(&self) -> u64 {
         self.end
     }
 
-    /// Goes on at `position`, which is not behind the end.
+    /// Moves to `position`, clamped to the end.
     pub(super) fn seek(&mut self, position: u64) {
         self.position = position.min(self.end);
     }
 
-    /// What stands at `position`, if it has the form of a header.
+    /// Parses the batch header at `position`, if there is a valid one.
     pub(super) fn header_at(&mut self, position: u64) -> io::Result<Option<BatchHeader>> {
         if position + BatchHeader::SIZE as u64 > self.end {
             return Ok(None);
@@ -69,7 +69,7 @@ impl Reader {
         Ok(BatchHeader::parse(self.at_least(BatchHeader::SIZE)?).ok())
     }
 
-    /// The first place from `position` on whose first bytes `may_begin` a batch, if there is one.
+    /// The first position at or after `position` whose bytes satisfy `may_begin`, if any.
     pub(super) fn find(
         &mut self,
         position: u64,
@@ -88,7 +88,7 @@ impl Reader {
         Ok(None)
     }
 
-    /// The next batch, with all of it checked. One that is not whole is not passed over.
+    /// Reads and fully verifies the next batch. Does not advance past an invalid batch.
     pub(super) fn next(&mut self) -> io::Result<Checked> {
         let left = self.end - self.position;
         if left == 0 {
@@ -118,8 +118,8 @@ impl Reader {
         Ok(Checked::Good(header))
     }
 
-    /// Whether a whole message of format 0 or 1 stands here: not to be taken for damage and cut
-    /// off.
+    /// Whether a valid message of format 0 or 1 starts here. It must not be mistaken for corruption
+    /// and truncated.
     fn is_old_message(&mut self) -> io::Result<bool> {
         let left = self.end - self.position;
         let header = self.at_least(BatchHeader::SIZE)?;
@@ -135,7 +135,7 @@ impl Reader {
         Ok(self.digest(crc_fast::CrcAlgorithm::Crc32IsoHdlc, covered)? == crc)
     }
 
-    /// The bytes at the position: at least `count` of them, which the file must have.
+    /// Returns at least `count` bytes at the current position; fails if the file has fewer.
     fn at_least(&mut self, count: usize) -> io::Result<&[u8]> {
         let start =
             self.position.checked_sub(self.chunk_at).and_then(|at| usize::try_from(at).ok());
@@ -162,8 +162,8 @@ impl Reader {
         Ok(())
     }
 
-    /// A checksum over bytes of the file, chunk by chunk; a length may be a lie, so no memory is
-    /// set aside for it.
+    /// Computes a checksum over a file range chunk by chunk. The length may be corrupt, so no
+    /// buffer is allocated for it.
     fn digest(&mut self, kind: crc_fast::CrcAlgorithm, bytes: Range<u64>) -> io::Result<u32> {
         let mut digest = crc_fast::Digest::new(kind);
         let mut at = bytes.start;

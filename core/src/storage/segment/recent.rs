@@ -1,4 +1,4 @@
-//! Where the last few batches are, so that a consumer at the tail is answered without a look-up.
+//! The positions of the last few batches, so that tail reads need no index lookup.
 
 use super::BatchMeta;
 use crate::base::Offset;
@@ -20,19 +20,19 @@ struct Entry {
     size: u32,
 }
 
-/// A batch that was found.
+/// The location of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
     /// Offset of the batch's first record.
     pub(crate) base_offset: Offset,
-    /// Where the batch starts.
+    /// The batch's byte position.
     pub(crate) position: u32,
-    /// Bytes of the batch.
+    /// The batch's size in bytes.
     pub(crate) size: u32,
 }
 
 impl Recent {
-    /// Notes a batch at `position`, after all noted before.
+    /// Records a batch at `position`, which follows all earlier ones.
     pub(crate) fn push(&mut self, batch: &BatchMeta, position: u32) {
         if let Some(slot) = self.ring.get_mut(self.count % BATCHES) {
             *slot = Entry {
@@ -45,10 +45,10 @@ impl Recent {
         }
     }
 
-    /// The first batch that ends at or after `offset`; `None` if that may be an older one.
+    /// The first batch that ends at or after `offset`; `None` if it may be older than the ring.
     pub(crate) fn find(&self, offset: Offset) -> Option<Found> {
         let kept = self.count.min(BATCHES);
-        // newest first: the tail is what is asked for
+        // Search newest first, since most reads are at the tail.
         let mut found = None;
         for back in 1..=kept {
             let entry = self.ring.get((self.count - back) % BATCHES)?;

@@ -1,8 +1,8 @@
-//! Reading a segment from front to back when its log is opened, or when a reader met damage.
+//! Sequential scan of a segment, when its log is opened or a read has hit corruption.
 //!
-//! Every batch is checked: size, checksum, rising offsets. After an unclean stop the end may be
-//! torn, and is cut off; whatever else is wrong stays in the file and is known from then on. The
-//! indexes are built anew as appends would have built them.
+//! Every batch is checked for size, checksum and ascending offsets. After an unclean shutdown a
+//! torn tail is truncated; any other corruption stays in the file and is recorded. The indexes are
+//! rebuilt as appends would have built them.
 
 use super::super::log::reserve::FIRST;
 use super::{
@@ -14,59 +14,59 @@ use crate::storage::error::Problem;
 use crate::storage::index::{OffsetEntry, Place};
 use crate::storage::{StorageError, names};
 
-/// Sees the headers of the batches that recovery reads, in order and without a gap.
+/// Receives the headers of the batches that recovery reads, in order and without gaps.
 pub trait BatchVisitor {
-    /// Recovery starts to read at this offset; the headers follow up to the log's end. Not called
-    /// if nothing has to be read.
+    /// Announces the offset at which recovery starts reading; the headers follow up to the log end
+    /// offset. Not called if nothing has to be read.
     fn begin(&mut self, from: Offset);
-    /// The next batch.
+    /// Receives the next batch's header.
     fn visit(&mut self, header: &BatchHeader);
 }
 
-/// A visitor that does not look.
+/// A no-op visitor.
 impl BatchVisitor for () {
     fn begin(&mut self, _from: Offset) {}
     fn visit(&mut self, _header: &BatchHeader) {}
 }
 
-/// What a scan needs beside the segment.
+/// The parameters of a segment scan.
 pub(crate) struct Scan<'a> {
     pub(crate) place: Place<'a>,
     /// `index.interval.bytes`.
     pub(crate) interval: u32,
     /// Base offset of the next segment, if there is one.
     pub(crate) limit: Option<Offset>,
-    /// An end that is not whole is cut off if it begins here or behind: what lies before was
-    /// synced, and cannot be torn. None if the segment was written to its end.
+    /// An invalid tail is truncated if it starts at or after this offset; earlier data was synced
+    /// and cannot be torn. `None` if the segment was written completely.
     pub(crate) torn_from: Option<Offset>,
     pub(crate) visitor: &'a mut dyn BatchVisitor,
-    /// Counts bytes as they are read.
+    /// A progress callback that receives the number of bytes read.
     pub(crate) progress: &'a dyn Fn(u64),
 }
 
-/// What a scan found.
+/// The result of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Scanned {
-    /// Where the segment ends: one past the last offset.
+    /// The segment's end offset: one past its last offset.
     pub(crate) end_offset: Offset,
     /// Batches that were read.
     pub(crate) batches: u64,
     /// Bytes that were read.
     pub(crate) bytes: u64,
-    /// The torn end that was cut off.
+    /// The torn tail that was truncated.
     pub(crate) torn: Option<Damage>,
 }
 
 impl Scanned {
-    /// Bytes that were cut off.
+    /// The number of bytes truncated.
     pub(crate) fn cut(&self) -> u32 {
         self.torn.map_or(0, |torn| torn.end - torn.position)
     }
 }
 
 impl Segment {
-    /// Checks the segment from `recovery_point` on, or from its start if the indexes cannot be
-    /// trusted up to there; cuts off a torn end and rebuilds the indexes.
+    /// Validates the segment from `recovery_point` on, or from its start if the indexes cannot be
+    /// trusted up to there. Truncates a torn tail and rebuilds the indexes.
     pub(crate) fn recover(
         &mut self,
         scan: &mut Scan<'_>,
@@ -90,14 +90,14 @@ impl Segment {
                 (0, base)
             }
         };
-        // what is trusted counts as done
+        // The trusted prefix counts as progress.
         (scan.progress)(u64::from(start.0));
         let scanned = self.scan(scan, start)?;
         self.refuse_old_format(place, scanned.torn)?;
         if let Some(torn) = scanned.torn {
             self.cut_file(place, torn.position)?;
         } else if self.size >= FIRST {
-            // a crash leaves room behind the end
+            // Release the preallocated space that a crash leaves past the end.
             let path = place.path(base, names::LOG);
             let given_back = self.file(place)?.set_len(self.size.into());
             given_back.map_err(|error| StorageError::io("truncate", &path, error))?;
@@ -110,7 +110,7 @@ impl Segment {
     }
 
     /// The last index entry at or before `recovery_point` and its batch, if the two agree.
-    /// Everything before the recovery point was synced, so it needs no second look.
+    /// Everything before the recovery point was synced and needs no validation.
     fn trusted_start(
         &mut self,
         place: Place<'_>,
@@ -120,7 +120,7 @@ impl Segment {
             return None;
         }
         let base = self.base_offset;
-        // an index that cannot be read is rebuilt like one that is wrong
+        // An unreadable index is rebuilt like a corrupt one.
         self.time_index.load(place, base).ok()?;
         let bound = relative(base, recovery_point);
         let entry = self
@@ -136,7 +136,8 @@ impl Segment {
         matches.then_some((entry, step))
     }
 
-    /// Messages of an old format are no damage, and their log is not to be opened without them.
+    /// Fails on messages of format 0 or 1. They are not corruption, so the log must not be opened
+    /// without them.
     pub(crate) fn refuse_old_format(
         &self,
         place: Place<'_>,
@@ -152,8 +153,8 @@ impl Segment {
         }
     }
 
-    /// Reads batches from `start` on: a position, and the offset that is expected there. Takes note
-    /// of damage and fills the indexes; changes no file.
+    /// Reads batches from `start`, a position and the offset expected there. Records corruption and
+    /// fills the indexes, but changes no file.
     pub(super) fn scan(
         &mut self,
         scan: &mut Scan<'_>,
@@ -194,7 +195,7 @@ impl Segment {
         Ok(Scanned { end_offset: survey.end_offset(), batches, bytes, torn })
     }
 
-    /// What an append would have noted (`LogSegment.recover`).
+    /// Updates the indexes as an append would have (`LogSegment.recover`).
     fn index_recovered(
         &mut self,
         position: u32,

@@ -1,9 +1,9 @@
-//! What a segment holds: whole batches, and damage between them.
+//! Splits a segment into valid batches and the corrupt ranges between them.
 //!
-//! A byte that went wrong takes its batch away and no other. Behind a bad batch the next whole one
-//! is looked for: where the bad one's length says, or else byte by byte. A batch counts as whole if
-//! its checksum is right and its offsets fit between its neighbours', as the checksum does not
-//! cover the first of them.
+//! A corrupt byte costs only its own batch. After a bad batch, the scanner looks for the next valid
+//! one where the bad batch's length points, or else byte by byte. A batch is valid if its checksum
+//! matches and its offsets fit between its neighbours', since the checksum does not cover the base
+//! offset.
 
 use std::io;
 use std::sync::Arc;
@@ -14,22 +14,22 @@ use crate::record::BatchHeader;
 use crate::storage::DiskFile;
 use crate::storage::error::Problem;
 
-/// Bytes of a segment that are no whole batches, and what cannot be read because of them.
+/// A corrupt byte range of a segment, and the offsets that it makes unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Damage {
-    /// Where in the file they begin.
+    /// The byte position where the range starts.
     pub(crate) position: u32,
-    /// Where whole batches go on, or the file ends.
+    /// The position of the next valid batch, or the end of the file.
     pub(crate) end: u32,
-    /// What is wrong with the first of them.
+    /// The problem at the start of the range.
     pub(crate) problem: Problem,
     /// The first offset that cannot be read.
     pub(crate) from: Offset,
-    /// Where the offsets go on; none if no whole batch follows in the file.
+    /// The next readable offset; `None` if no valid batch follows in the file.
     pub(crate) next: Option<Offset>,
 }
 
-/// A whole batch.
+/// A valid batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Whole {
     pub(crate) position: u32,
@@ -43,21 +43,21 @@ pub(crate) enum Part {
     Damage(Damage),
 }
 
-/// Goes through a segment, from front to back. Nothing is changed.
+/// A read-only sequential scanner over a segment.
 pub(crate) struct Survey {
     reader: Reader,
     base: Offset,
-    /// No batch of the segment reaches this offset.
+    /// The exclusive upper bound of the segment's offsets.
     limit: Offset,
-    /// Where the batches end that were given out.
+    /// The end offset of the batches returned so far.
     end_offset: Offset,
-    /// Read, and given out when the one behind it proves that its offset is right.
+    /// A batch that was read but is held back until the next one confirms its offset.
     held: Option<Whole>,
 }
 
 impl Survey {
-    /// Of a segment of `size` bytes, from where a batch begins whose offset is known. `limit` is
-    /// the base offset of the next segment, if there is one.
+    /// Creates a scanner over a segment of `size` bytes, starting at a batch whose position and
+    /// offset are known. `limit` is the base offset of the next segment, if any.
     pub(crate) fn new(
         file: Arc<dyn DiskFile>,
         base: Offset,
@@ -75,12 +75,12 @@ impl Survey {
         }
     }
 
-    /// One past the last offset of the batches that were given out.
+    /// One past the last offset of the batches returned so far.
     pub(crate) fn end_offset(&self) -> Offset {
         self.end_offset
     }
 
-    /// The next part; none at the end.
+    /// Returns the next part; `None` at the end.
     pub(crate) fn next(&mut self) -> io::Result<Option<Part>> {
         loop {
             let at = self.reader.position();
@@ -112,7 +112,7 @@ impl Survey {
                     problem
                 }
             };
-            // the bad one is met again when it is its turn
+            // Return the held batch first; the next call reads the bad one again.
             let given = self.give_held();
             return match given {
                 Some(given) => Ok(Some(given)),
@@ -121,7 +121,7 @@ impl Survey {
         }
     }
 
-    /// Whether a batch can stand behind one that ends at `floor`.
+    /// Checks that a batch can follow one that ends at `floor`.
     fn fits(&self, header: &BatchHeader, floor: Offset) -> Result<(), Problem> {
         let (first, last) = (header.base_offset, header.last_offset());
         if first < floor || last < first {
@@ -129,7 +129,8 @@ impl Survey {
         } else if last.0.saturating_sub(self.base.0) > i64::from(i32::MAX) {
             Err(Problem::OffsetOverflow)
         } else if last >= self.limit && first > floor {
-            // one that goes on where the others end is right, whatever the next segment is called
+            // Only a batch after a gap is suspect; a contiguous one is valid whatever the next base
+            // offset.
             Err(Problem::Offsets)
         } else {
             Ok(())
@@ -142,15 +143,15 @@ impl Survey {
         Some(Part::Batch(held))
     }
 
-    /// Of two whole batches whose offsets contradict each other, the first is wrong if it left a
-    /// gap before itself and the second goes on without it.
+    /// Resolves two valid batches with contradictory offsets: the first is the corrupt one if it
+    /// left a gap before itself and the second fits without it.
     fn take_astray(&mut self, next: &BatchHeader) -> Option<Whole> {
         let fits = self.fits(next, self.end_offset).is_ok();
         let leaves_gap = |held: &mut Whole| held.header.base_offset > self.end_offset;
         self.held.take_if(|held| fits && leaves_gap(held))
     }
 
-    /// What begins at `at`, up to the next whole batch, where the reader stands afterwards.
+    /// Returns the corrupt range from `at` to the next valid batch, and moves the reader there.
     fn damage(&mut self, at: u64, problem: Problem) -> io::Result<Damage> {
         let next = self.find_next(at)?;
         let end = next.as_ref().map_or(self.reader.end(), |(at, _)| *at);
@@ -187,7 +188,7 @@ impl Survey {
         Ok(None)
     }
 
-    /// The batch that begins at `at`, if it is whole and can follow the last good one.
+    /// The batch at position `at`, if it is valid and can follow the last good one.
     fn whole_at(&mut self, at: u64) -> io::Result<Option<(u64, BatchHeader)>> {
         if at >= self.reader.end() {
             return Ok(None);
@@ -202,7 +203,7 @@ impl Survey {
     }
 }
 
-/// A place in a segment, whose size is 32 bits.
+/// Converts a position to 32 bits, which a segment's size fits in.
 fn position(at: u64) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
 }

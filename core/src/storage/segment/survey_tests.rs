@@ -1,4 +1,4 @@
-//! One wrong byte, wherever it stands, costs one batch.
+//! Tests that one corrupt byte, at any position, costs exactly one batch.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -12,7 +12,7 @@ use crate::storage::{Disk, OpenMode};
 
 const BASE: i64 = 1_000;
 
-/// Batches of one to four records, and where each begins.
+/// Builds batches of one to four records, and returns the position and offset of each.
 fn segment(batches: usize) -> (Vec<u8>, Vec<(usize, i64)>) {
     let (mut bytes, mut places) = (Vec::new(), Vec::new());
     let mut offset = BASE;
@@ -30,7 +30,7 @@ fn segment(batches: usize) -> (Vec<u8>, Vec<(usize, i64)>) {
     (bytes, places)
 }
 
-/// The base offsets of the whole batches, and the damage.
+/// Returns the base offsets of the valid batches, and the corrupt ranges.
 fn look(bytes: &[u8], limit: Option<i64>) -> (Vec<i64>, Vec<Damage>) {
     let disk = CrashDisk::new();
     disk.create_dir_all("/".as_ref()).unwrap();
@@ -66,7 +66,7 @@ fn every_wrong_byte_costs_its_batch_and_no_other() {
             damaged[at] ^= flip;
             let (good, damages) = look(&damaged, Some(end));
             if epoch {
-                // nothing proves an epoch, and a reader does not need it
+                // No checksum covers the epoch, and readers do not need it.
                 assert_eq!((good, damages), (all.clone(), Vec::new()), "byte {at}");
                 continue;
             }
@@ -84,20 +84,20 @@ fn every_wrong_byte_costs_its_batch_and_no_other() {
 fn what_is_gone_or_overwritten_costs_what_it_covers() {
     let (bytes, places) = segment(9);
     let (third, fifth) = (places[2], places[4]);
-    // zeros over the end of the third batch and the beginning of the fourth
+    // Zero the end of the third batch and the start of the fourth.
     let mut damaged = bytes.clone();
     damaged[third.0 + 30..places[3].0 + 30].fill(0);
     let (good, damages) = look(&damaged, None);
     assert_eq!(good.len(), 7);
     assert_eq!((damages[0].from, damages[0].next), (Offset(third.1), Some(Offset(fifth.1))));
-    // bytes that were taken out, and some that were put in
+    // Remove some bytes, and insert some.
     let cut = [&bytes[..third.0 + 5], &bytes[third.0 + 9..]].concat();
     assert_eq!(look(&cut, None).0.len(), 8);
     let grown = [&bytes[..third.0], &[2; 100], &bytes[third.0..]].concat();
     let (good, damages) = look(&grown, None);
     assert_eq!((good.len(), damages.len()), (9, 1));
     assert_eq!(damages[0].next, Some(damages[0].from), "no offset is lost");
-    // all of it
+    // The whole segment is garbage.
     let (good, damages) = look(&[7; 5_000], None);
     assert_eq!((good.len(), damages.len(), damages[0].next), (0, 1, None));
 }

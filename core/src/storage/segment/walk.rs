@@ -9,14 +9,14 @@ use crate::base::Offset;
 use crate::storage::error::Problem;
 use crate::storage::{DiskFile, StorageError};
 
-/// Read ahead at each step; many small batches then cost one read.
+/// The read-ahead per step, so that many small batches cost one read.
 const CHUNK: usize = 4096;
 /// Bytes of a batch header in format 2.
 const HEADER: usize = 61;
-/// Bytes before what the length field counts.
+/// The bytes of a batch that its length field does not count.
 const LOG_OVERHEAD: u32 = 12;
 
-/// One batch, as far as look-ups need it.
+/// The fields of a batch header that lookups need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) position: u32,
@@ -24,8 +24,8 @@ pub(crate) struct Step {
     pub(crate) base_offset: Offset,
     pub(crate) last_offset: Offset,
     pub(crate) max_timestamp: i64,
-    /// Whether it says to have a record for each of its offsets. Cleaning may have taken some out;
-    /// otherwise one of the two numbers is wrong.
+    /// Whether the header claims a record for each offset. If not, either compaction removed some
+    /// or one of the two fields is corrupt.
     pub(crate) is_dense: bool,
 }
 
@@ -34,23 +34,23 @@ impl Step {
         Found { base_offset: self.base_offset, position: self.position, size: self.size }
     }
 
-    /// Where the next batch starts.
+    /// The position of the next batch.
     pub(crate) fn end(&self) -> u32 {
         self.position.saturating_add(self.size)
     }
 }
 
-/// Why a walk cannot go on.
+/// Why a walk stopped.
 #[derive(Debug)]
 pub(crate) enum Stop {
     /// The file could not be read.
     Io(io::Error),
-    /// What stands at this position is not a whole batch.
+    /// The bytes at this position are not a valid batch.
     Bad(u32, Problem),
 }
 
 impl Stop {
-    /// The error for whoever asked; `path` is the file walked over.
+    /// Converts this to a storage error; `path` is the file being walked.
     pub(crate) fn at(self, path: PathBuf) -> StorageError {
         match self {
             Self::Io(source) => StorageError::Io { action: "read", path, source },
@@ -61,17 +61,17 @@ impl Stop {
     }
 }
 
-/// Walks over the batches of a file up to a known end, and around known damage.
+/// Walks the batches of a file up to a known end, skipping known corrupt ranges.
 pub(crate) struct Walk<'a> {
     file: &'a dyn DiskFile,
     position: u32,
     end: u32,
     damage: &'a [Damage],
-    /// No batch from here on may begin before this offset.
+    /// The lowest valid base offset for the remaining batches.
     floor: Offset,
-    /// The next batch may not end behind this offset.
+    /// The highest valid last offset for the next batch.
     ceiling: Offset,
-    /// On the heap, as a walk is moved about; empty before the first step.
+    /// The read buffer, on the heap because a walk is moved often; empty before the first step.
     chunk: Vec<u8>,
     chunk_at: u32,
     chunk_len: usize,
@@ -85,13 +85,14 @@ impl<'a> Walk<'a> {
         Self { file, position, end, damage, floor, ceiling, chunk, chunk_at: 0, chunk_len: 0 }
     }
 
-    /// Of a segment that has such damage, and no offset before `base`.
+    /// Sets the segment's known corrupt ranges and its base offset.
     pub(super) fn of_segment(self, damage: &'a [Damage], base: Offset) -> Self {
         Self { damage, floor: base, ..self }
     }
 
-    /// From a batch of which an index says that it ends at `last_offset`. A wrong index would let a
-    /// reader miss batches. Older Kafkas made one entry for a set of batches, at its start.
+    /// Requires the first batch to end by `last_offset`, as its index entry claims, because a
+    /// corrupt index would make a reader miss batches. It may end earlier: older Kafka versions
+    /// wrote one entry per set of batches, at its start.
     pub(super) fn named(self, last_offset: Offset) -> Self {
         Self { ceiling: last_offset, ..self }
     }

@@ -1,4 +1,4 @@
-//! From what was seen to what is done.
+//! Turns the results of the startup inspection into a plan.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,12 +7,12 @@ use super::{Asked, DirSeen, FoundLog, Plan, Seen, StartRefusal, Unknown, lost};
 use crate::base::TopicPartition;
 use crate::storage::MetadataSeen;
 
-/// The directory in which the metadata log lies, or will: the one that is named, else the one that
-/// has it, else the first. `has_metadata` looks into a directory that is not among `log.dirs`.
+/// Chooses the directory for the metadata log: the configured one, else the one that has it, else
+/// the first. `has_metadata` inspects a directory that is not in `log.dirs`.
 ///
 /// # Errors
-/// There are several, or the one that is named has none while another has; or the directories do
-/// not belong together.
+/// Fails if there are several metadata logs, if the configured directory has none while another has
+/// one, or if the directories do not belong together.
 pub fn home(
     asked: &Asked,
     dirs: &[DirSeen],
@@ -42,10 +42,10 @@ pub fn home(
     }
 }
 
-/// Decides how the broker starts on what was seen.
+/// Decides how the broker starts, given what was found.
 ///
 /// # Errors
-/// The two sides disagree, and nothing was said about what to do then.
+/// Fails if the logs and the metadata disagree and no setting says how to resolve that.
 pub fn decide(asked: &Asked, seen: &Seen) -> Result<Plan, StartRefusal> {
     let cluster_id = owner(asked, &seen.dirs)?;
     places(&seen.dirs)?;
@@ -59,7 +59,7 @@ pub fn decide(asked: &Asked, seen: &Seen) -> Result<Plan, StartRefusal> {
         && let Some(dir) = seen.dirs.iter().find(|dir| dir.unusable.is_some())
         && seen.dirs.iter().any(|dir| !dir.is_new())
     {
-        // the metadata may lie in the one that cannot be read
+        // The metadata log may be in the unreadable directory.
         let why = dir.unusable.clone().unwrap_or_default();
         return Err(StartRefusal::Unusable { dir: dir.path.clone(), why });
     }
@@ -71,17 +71,17 @@ pub fn decide(asked: &Asked, seen: &Seen) -> Result<Plan, StartRefusal> {
     };
     sort_logs(asked, seen, &mut plan)?;
     if let Some(metadata) = metadata {
-        // A node that has yet to join has never had the logs that its metadata speaks of.
+        // A node that has yet to join has never had the logs that its metadata refers to.
         if !metadata.is_joining {
             lost::find(asked, seen, metadata, &mut plan)?;
         }
-        // a new one knows how to begin
+        // Replace a log that has lost all entries, since a new one can bootstrap.
         plan.renew_metadata |= metadata.is_empty;
     }
     Ok(plan)
 }
 
-/// Whether each directory is where it should be.
+/// Checks for misplaced, unmounted and duplicated directories.
 fn places(dirs: &[DirSeen]) -> Result<(), StartRefusal> {
     for new in dirs.iter().filter(|dir| dir.is_new()) {
         let dir = new.path.clone();
@@ -102,7 +102,8 @@ fn places(dirs: &[DirSeen]) -> Result<(), StartRefusal> {
     Ok(())
 }
 
-/// The cluster's id, if all directories that say so belong to this node of one cluster.
+/// Checks that all directories with an owner belong to this node of one cluster, and returns the
+/// cluster id.
 fn owner(asked: &Asked, dirs: &[DirSeen]) -> Result<Option<String>, StartRefusal> {
     let owned: Vec<_> =
         dirs.iter().filter_map(|dir| Some((&dir.path, dir.meta.as_ref()?))).collect();
@@ -117,7 +118,7 @@ fn owner(asked: &Asked, dirs: &[DirSeen]) -> Result<Option<String>, StartRefusal
             second: ((*second).clone(), whose(other)),
         });
     }
-    // a start that was refused for its node.id leaves nothing else behind
+    // A start that was rejected for its `node.id` leaves only `meta.properties` behind.
     let is_used = dirs.iter().any(|dir| dir.has_metadata || !dir.partitions.is_empty());
     if theirs.node_id != asked.node_id && is_used {
         let (found, asked) = (theirs.node_id, asked.node_id);
@@ -126,7 +127,7 @@ fn owner(asked: &Asked, dirs: &[DirSeen]) -> Result<Option<String>, StartRefusal
     Ok(Some(theirs.cluster_id.clone()))
 }
 
-/// Finds logs that no topic claims, and partitions that lie in two places.
+/// Finds logs of unknown topics, and partitions present in two directories.
 fn sort_logs(asked: &Asked, seen: &Seen, plan: &mut Plan) -> Result<(), StartRefusal> {
     let mut unknown = Vec::new();
     let mut homes = BTreeMap::new();
@@ -169,7 +170,7 @@ fn sort_logs(asked: &Asked, seen: &Seen, plan: &mut Plan) -> Result<(), StartRef
     Ok(())
 }
 
-/// Those that cannot be taken in, as their name belongs to a topic with another id.
+/// The logs that cannot be imported because their name belongs to a topic with another id.
 fn namesakes(metadata: Option<&MetadataSeen>, unknown: &[FoundLog]) -> Option<Vec<FoundLog>> {
     let mut ids = BTreeMap::new();
     for topic in metadata.iter().flat_map(|metadata| metadata.image.topics()) {
@@ -183,7 +184,7 @@ fn namesakes(metadata: Option<&MetadataSeen>, unknown: &[FoundLog]) -> Option<Ve
     (!logs.is_empty()).then_some(logs)
 }
 
-/// A partition lies in two directories: the operator has to say which one counts.
+/// Reports a partition present in two directories; the operator must choose which one to keep.
 fn twofold(
     seen: &Seen,
     partition: &TopicPartition,
@@ -206,13 +207,13 @@ fn twofold(
     })
 }
 
-/// What the metadata has to do with a log.
+/// How the metadata relates to a log.
 enum Claim {
-    /// It is a partition of a topic.
+    /// The log is a partition of an existing topic.
     Topic,
-    /// Its topic was deleted.
+    /// The log's topic was deleted.
     Deleted,
-    /// Nothing.
+    /// The log is unknown to the metadata.
     None,
 }
 
@@ -220,7 +221,7 @@ fn claim(metadata: Option<&MetadataSeen>, log: &FoundLog) -> Claim {
     let Some(metadata) = metadata else { return Claim::None };
     let FoundLog { partition, topic_id, .. } = log;
     let topic = metadata.image.topic(&partition.topic);
-    // a log without an id is its namesake's: the file is not synced when it is made
+    // A log without a topic id is matched by name, because the id file is not synced on creation.
     let same = topic.filter(|topic| topic_id.is_none_or(|id| id == topic.id));
     let index = usize::try_from(partition.partition).unwrap_or(usize::MAX);
     match same {

@@ -1,4 +1,4 @@
-//! Reads what decides about a start, and changes nothing.
+//! The read-only inspection on which the startup decision is based.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,16 +15,16 @@ use crate::storage::{
     read_partition_metadata,
 };
 
-/// The file that makes a directory a log directory.
+/// The file that identifies a log directory.
 const META: &str = "meta.properties";
-/// The largest snapshot of producers that is read.
+/// The largest producer state snapshot that is read.
 const MAX_SNAPSHOT: usize = 256 << 20;
 
-/// Looks at the log directories and at the metadata log.
+/// Inspects the log directories and the metadata log.
 ///
 /// # Errors
-/// A process has a directory open, the metadata cannot be found or read, or a directory is named
-/// twice.
+/// Fails if another process has a directory open, the metadata cannot be found or read, or a
+/// directory is listed twice.
 pub fn look(disk: &dyn Disk, asked: &Asked) -> Result<Seen, StorageError> {
     let mut dirs = Vec::new();
     for path in &asked.log_dirs {
@@ -47,10 +47,10 @@ pub fn look(disk: &dyn Disk, asked: &Asked) -> Result<Seen, StorageError> {
     Ok(seen)
 }
 
-/// Reads the metadata log that lies in `dir`, if one does.
+/// Reads the metadata log in `dir`, if there is one.
 ///
 /// # Errors
-/// It cannot be read.
+/// Fails if the log cannot be read.
 pub fn look_at_metadata(
     disk: &dyn Disk,
     dir: &Path,
@@ -68,7 +68,7 @@ fn has_metadata(disk: &dyn Disk, dir: &Path) -> bool {
     })
 }
 
-/// Says of each of two metadata logs how many topics it knows.
+/// Adds each metadata log's topic count to a conflict between several of them.
 fn describe(disk: &dyn Disk, dirs: &[DirSeen], refusal: StartRefusal) -> StorageError {
     let StartRefusal::TwoMetadata { found } = refusal else { return refusal.into() };
     let topics = |path: &PathBuf| {
@@ -127,7 +127,7 @@ fn dir(disk: &dyn Disk, path: &Path, asked: &Asked) -> Result<DirSeen, StorageEr
             seen.partitions.insert(partition, id);
         }
     }
-    // one that makes no sense is passed over when it is opened as well
+    // A malformed checkpoint is ignored, as it is when the directory is opened.
     seen.checkpointed = read_checkpoint(disk, path, Checkpoint::RecoveryPoint).unwrap_or_default();
     if seen.meta.is_none() && !seen.has_metadata {
         let inside: Vec<&str> =
@@ -138,7 +138,7 @@ fn dir(disk: &dyn Disk, path: &Path, asked: &Asked) -> Result<DirSeen, StorageEr
     Ok(seen)
 }
 
-/// A log directory one level above or below one that is new, and that is not named itself.
+/// Finds a log directory that is not in `log.dirs`, one level above or below a new one.
 fn beside(disk: &dyn Disk, path: &Path, inside: &[&str], asked: &Asked) -> Option<PathBuf> {
     let below = inside.iter().map(|name| path.join(name));
     let above = path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -146,8 +146,8 @@ fn beside(disk: &dyn Disk, path: &Path, inside: &[&str], asked: &Asked) -> Optio
     near.find(|dir| !asked.log_dirs.contains(dir) && disk.exists(&dir.join(META)).unwrap_or(false))
 }
 
-/// Takes out what has the name of a partition's directory, as `backup-2024`, but holds no log. A
-/// known partition's directory counts, whatever is in it.
+/// Drops directories that are named like a partition, such as `backup-2024`, but hold no log. A
+/// known partition's directory is kept regardless of its contents.
 fn sort_out_foreign(disk: &dyn Disk, seen: &mut Seen) {
     let image = seen.metadata.as_ref().map(|metadata| &metadata.image);
     let known = |partition: &TopicPartition| {
@@ -163,7 +163,7 @@ fn sort_out_foreign(disk: &dyn Disk, seen: &mut Seen) {
     }
 }
 
-/// Takes out the logs whose copies have taken their places in other directories.
+/// Drops the logs that a future replica in another directory has replaced.
 fn sort_out_moved(disk: &dyn Disk, seen: &mut Seen) {
     let mut moved = Vec::new();
     for dir in &seen.dirs {
@@ -172,7 +172,7 @@ fn sort_out_moved(disk: &dyn Disk, seen: &mut Seen) {
                 other.path != dir.path && other.partitions.contains_key(partition)
             };
             let mut others = seen.dirs.iter().filter(is_other).peekable();
-            // only where there are two is there anything to read
+            // Only read the move marker if the partition exists twice.
             let target =
                 others.peek().and_then(|_| where_to(disk, &dir.path.join(partition.dir_name())));
             if target.is_some() && others.any(|other| other.id() == target) {
@@ -192,7 +192,7 @@ fn holds_log(disk: &dyn Disk, dir: &Path) -> bool {
 }
 
 impl FoundLog {
-    /// What the log's own files say that its topic must not go behind.
+    /// Reads the leader epoch and producer id below which the imported topic must not start.
     #[must_use]
     pub fn traces(&self, disk: &dyn Disk) -> Traces {
         let dir = self.dir.join(self.partition.dir_name());

@@ -1,4 +1,4 @@
-//! Partitions that the metadata knows and that lie nowhere.
+//! Handles partitions that are in the metadata but in no log directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +8,11 @@ use super::{Asked, DirSeen, Missing, Plan, Seen, StartRefusal, Where};
 use crate::base::{BrokerId, Offset, TopicPartition};
 use crate::storage::MetadataSeen;
 
-/// Finds them. They begin anew where an empty disk has taken the place of theirs, or where they
-/// never had a directory; any other loss is refused.
+/// Finds the missing partitions. They are recreated if their disk was replaced by an empty one or
+/// if they never had a directory; any other loss prevents the start.
 ///
 /// # Errors
-/// Their logs are missing, and nothing says that this is meant.
+/// Fails if logs are missing and nothing indicates that this is intended.
 pub(super) fn find(
     asked: &Asked,
     seen: &Seen,
@@ -22,7 +22,7 @@ pub(super) fn find(
     for (assigned, partitions) in missing(asked, seen, metadata, plan) {
         let here = seen.dirs.iter().find(|dir| dir.id() == Some(assigned));
         let place = match here {
-            // one that has failed keeps its partitions until it is back
+            // A failed directory keeps its partitions until it is back.
             Some(dir) if dir.unusable.is_some() => continue,
             Some(dir) => in_place(seen, plan, dir, &partitions, had_failed(asked, metadata, dir)),
             None if seen.dirs.iter().any(|dir| dir.unusable.is_some() && dir.meta.is_none()) => {
@@ -41,8 +41,8 @@ pub(super) fn find(
     Ok(())
 }
 
-/// This node's partitions that lie in none of the directories, by the directory they are assigned
-/// to. One that is not assigned has never been opened.
+/// This node's partitions that are in no directory, grouped by their assigned directory. An
+/// unassigned partition has never been opened.
 fn missing(
     asked: &Asked,
     seen: &Seen,
@@ -72,15 +72,16 @@ fn missing(
     missing
 }
 
-/// Whether the broker had lost a directory when its metadata was written last.
+/// Whether the directory was offline when the broker's metadata was last written.
 fn had_failed(asked: &Asked, metadata: &MetadataSeen, dir: &DirSeen) -> bool {
     let broker = metadata.image.broker(BrokerId(asked.node_id));
     let usable = broker.map_or(&[][..], |broker| &broker.log_dirs);
     !usable.is_empty() && dir.id().is_some_and(|id| !usable.contains(&id))
 }
 
-/// The directory is there and lacks them. After a crash that may be, and after it had failed: a
-/// topic is written down before its directories are made. Otherwise someone has taken them away.
+/// Handles partitions missing from a directory that exists. That is expected after a crash or a
+/// directory failure, since a topic is committed before its directories are created. Otherwise they
+/// were removed externally.
 fn in_place(
     seen: &Seen,
     plan: &Plan,
@@ -94,7 +95,8 @@ fn in_place(
     (stopped || partitions.iter().any(had)).then(|| Where::Inside(dir.path.clone()))
 }
 
-/// No directory has the id that they are assigned to. `None` if an empty disk has taken its place.
+/// Handles partitions whose assigned directory id is not present. Returns `None` if an empty disk
+/// has replaced that directory.
 fn elsewhere(seen: &Seen, metadata: &MetadataSeen, assigned: Uuid) -> Option<Where> {
     let Some(note) = seen.notes.iter().find(|note| note.id == assigned) else {
         return Some(Where::Unnamed(assigned));
@@ -114,7 +116,7 @@ fn elsewhere(seen: &Seen, metadata: &MetadataSeen, assigned: Uuid) -> Option<Whe
                 Where::Covered { dir, mount: now }
             })
         }
-        // another one in its place, with partitions of its own: disks have changed places
+        // Another directory with its own partitions is at that path, so the disks were swapped.
         _ if dir.id().is_some_and(|id| is_in_use(metadata, id)) => Some(Where::Unnamed(assigned)),
         _ => None,
     }

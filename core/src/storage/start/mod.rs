@@ -1,8 +1,9 @@
-//! Before anything is opened: do the log directories and the metadata belong together?
+//! Startup checks, before anything is opened, that the log directories and the metadata are
+//! consistent.
 //!
-//! [`look`] reads, and changes nothing. [`decide`] takes what was seen and says how to go on, or
-//! why not to: a start never hides, renames or empties data that was in use because one side knows
-//! less than the other. The order of `log.dirs` means nothing.
+//! [`inspect`] only reads. [`decide`] turns its findings into a plan or a reason not to start: a
+//! start never hides, renames or empties data that was in use just because one side knows less than
+//! the other. The order of `log.dirs` is irrelevant.
 
 mod decide;
 mod look;
@@ -31,30 +32,30 @@ pub enum Unknown {
     /// Do not start.
     #[default]
     Refuse,
-    /// Make topics of them, with all their records.
+    /// Import them as topics, with all their records.
     TakeIn,
     /// Rename their directories and start without them.
     SetAside,
 }
 
-/// What to do with partitions whose logs are not there any more (`ottla.missing.logs`).
+/// What to do with partitions whose logs are missing (`ottla.missing.logs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Missing {
     /// Do not start.
     #[default]
     Refuse,
-    /// Begin them anew, empty.
+    /// Recreate them empty.
     MakeAnew,
 }
 
-/// What the settings say.
+/// The settings that govern the startup checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Asked {
     /// `node.id`.
     pub node_id: i32,
     /// `log.dirs`.
     pub log_dirs: Vec<PathBuf>,
-    /// `metadata.log.dir`, if it was given.
+    /// `metadata.log.dir`, if set.
     pub metadata_dir: Option<PathBuf>,
     /// `ottla.unknown.logs`.
     pub unknown: Unknown,
@@ -62,37 +63,38 @@ pub struct Asked {
     pub missing: Missing,
 }
 
-/// An entry of `log.dirs` as it was found.
+/// The state in which an entry of `log.dirs` was found.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DirSeen {
-    /// As it is named.
+    /// The path as configured.
     pub path: PathBuf,
-    /// The same without links, if the system says.
+    /// The canonical path, if it can be resolved.
     pub real: PathBuf,
-    /// Where the file system is mounted that it lies in.
+    /// The mount point of the directory's file system.
     pub mounted_at: Option<PathBuf>,
-    /// Whether there is such a directory.
+    /// Whether the directory exists.
     pub exists: bool,
-    /// Why it cannot be used, if it cannot.
+    /// Why the directory is unusable, if it is.
     pub unusable: Option<String>,
-    /// Whose it is.
+    /// The directory's `meta.properties`, if present.
     pub meta: Option<MetaProperties>,
-    /// Whether it was closed in order the last time.
+    /// Whether the last shutdown was clean.
     pub was_closed: bool,
-    /// Whether a metadata log lies in it.
+    /// Whether the directory contains a metadata log.
     pub has_metadata: bool,
-    /// The partitions whose directories lie in it.
+    /// The partitions in the directory, with their topic ids.
     pub partitions: BTreeMap<TopicPartition, Option<TopicId>>,
-    /// The logs that its checkpoints name, and up to where they were on disk.
+    /// The recovery points in the directory's checkpoint.
     pub checkpointed: BTreeMap<TopicPartition, Offset>,
-    /// A log directory one level above or below, if this one is new.
+    /// An existing log directory one level above or below, if this one is new.
     pub beside: Option<PathBuf>,
-    /// Where a file system is still to be mounted that it would lie in, if it is new.
+    /// The mount point of a not yet mounted file system that would contain the directory, if it is
+    /// new.
     pub awaits_mount: Option<PathBuf>,
 }
 
 impl DirSeen {
-    /// Whether nothing was ever kept in it.
+    /// Whether the directory has never been used.
     #[must_use]
     pub fn is_new(&self) -> bool {
         self.unusable.is_none()
@@ -106,56 +108,57 @@ impl DirSeen {
     }
 }
 
-/// A partition's log that no topic claims.
+/// A partition's log that belongs to no known topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundLog {
-    /// The directory of `log.dirs` it lies in.
+    /// The entry of `log.dirs` that contains the log.
     pub dir: PathBuf,
-    /// Which partition it was.
+    /// The partition, according to the directory name.
     pub partition: TopicPartition,
-    /// Its topic's id, if it says.
+    /// The topic id, if the log records one.
     pub topic_id: Option<TopicId>,
 }
 
-/// What its own files say of a log that is taken in.
+/// State read from the files of a log that is being imported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traces {
-    /// The last leader epoch in it.
+    /// The log's last leader epoch.
     pub epoch: LeaderEpoch,
-    /// The highest id of a producer that wrote to it, as far as it is known.
+    /// The highest known producer id that wrote to the log.
     pub producer_id: Option<ProducerId>,
 }
 
-/// How to go on.
+/// The actions to take at startup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
     /// The directory of the metadata log.
     pub metadata_dir: PathBuf,
     /// The cluster that the directories belong to; `None` if all are new.
     pub cluster_id: Option<String>,
-    /// Whether the metadata log is to be put aside and begun anew with what could be read of it.
+    /// Whether to quarantine the metadata log and rebuild it from its readable entries.
     pub renew_metadata: bool,
-    /// Logs that become topics.
+    /// Logs to import as topics.
     pub take_in: Vec<FoundLog>,
-    /// Logs of topics that were deleted: they are renamed.
+    /// Logs of deleted topics, which are renamed.
     pub set_aside: Vec<FoundLog>,
-    /// Logs that no topic claims and that the operator gives up: they are renamed, too.
+    /// Logs of unknown topics that the operator has chosen to abandon, which are renamed too.
     pub give_up: Vec<FoundLog>,
-    /// Ids of log directories that are gone for good: their partitions begin anew in others.
+    /// The ids of permanently lost log directories, whose partitions are recreated in other
+    /// directories.
     pub gone: BTreeSet<Uuid>,
-    /// Partitions that begin anew, empty.
+    /// Partitions to recreate empty.
     pub anew: Vec<TopicPartition>,
 }
 
-/// Everything that was seen.
+/// Everything that the startup inspection found.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
     /// The log directories, in the order of `log.dirs`.
     pub dirs: Vec<DirSeen>,
-    /// The directory in which the metadata log lies, or will.
+    /// The directory that holds, or will hold, the metadata log.
     pub home: PathBuf,
-    /// What the metadata log says, if there is one.
+    /// The contents of the metadata log, if there is one.
     pub metadata: Option<MetadataSeen>,
-    /// Where log directories lay at the last start.
+    /// The locations of the log directories at the last start.
     pub notes: Vec<Note>,
 }

@@ -1,9 +1,9 @@
-//! Where each log directory lay when the broker last started: `ottla.directories` beside
-//! `meta.properties`.
+//! `ottla.directories`, next to `meta.properties`: the location of each log directory at the last
+//! start.
 //!
-//! A directory that is missing has an id in the metadata, but no path. With this the refusal can
-//! name it, and a disk that was replaced can be told from one that is not mounted. A line has the
-//! id, where the file system is mounted, and the path, with a tab between them.
+//! The metadata has a missing directory's id but not its path. This file lets the startup error
+//! name the path, and distinguishes a replaced disk from an unmounted one. Each line holds the id,
+//! the mount point and the path, separated by tabs.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -16,19 +16,19 @@ use crate::storage::{Disk, StorageError, base64_uuid, parse_base64_uuid};
 const FILE: &str = "ottla.directories";
 const MAX_FILE: usize = 1 << 20;
 
-/// Where a log directory lay.
+/// The recorded location of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
-    /// Its `directory.id`.
+    /// The directory's `directory.id`.
     pub id: Uuid,
-    /// Where the file system was mounted that it lay in; empty if that is not known.
+    /// The mount point of the directory's file system; empty if unknown.
     pub mounted_at: PathBuf,
-    /// Its path.
+    /// The directory's path.
     pub path: PathBuf,
 }
 
-/// Reads the notes in a log directory. Lines that make no sense are passed over: a loss of power
-/// may leave a part of the file.
+/// Reads the recorded locations from a log directory. Malformed lines are skipped, because a power
+/// loss may leave a partial file.
 pub fn read_notes(disk: &dyn Disk, dir: &Path) -> Vec<Note> {
     let text = read_text(disk, &dir.join(FILE), MAX_FILE).unwrap_or_default();
     let note = |line: &str| {
@@ -41,7 +41,7 @@ pub fn read_notes(disk: &dyn Disk, dir: &Path) -> Vec<Note> {
     text.lines().filter_map(note).collect()
 }
 
-/// Writes the notes into a log directory, unless they are there already.
+/// Writes the locations to a log directory, unless the file is already up to date.
 ///
 /// # Errors
 /// The directory cannot be written to.

@@ -1,4 +1,4 @@
-//! Why a broker does not start on what it finds, and what to do: one line each.
+//! The reasons why a broker refuses to start on its data, each with a one-line remedy.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,116 +9,117 @@ use super::FoundLog;
 use crate::base::TopicPartition;
 use crate::storage::{MetadataFault, StorageError, base64_uuid};
 
-/// Names of partitions that one line holds.
+/// The maximum number of partition names listed in one message.
 const NAMED: usize = 3;
 
-/// Two sides of the data disagree. Nothing was changed.
+/// An inconsistency between settings, log directories and metadata that prevents startup. Nothing
+/// was changed.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum StartRefusal {
-    /// Two entries of `log.dirs` are one directory.
+    /// Two entries of `log.dirs` are the same directory.
     Twice {
         /// The first entry.
         first: PathBuf,
-        /// The other one.
+        /// The second entry.
         second: PathBuf,
     },
     /// One directory is a copy of another.
     Copy {
-        /// One of them.
+        /// The first directory.
         first: PathBuf,
-        /// The other one.
+        /// The second directory, which has the same `directory.id`.
         second: PathBuf,
     },
-    /// Directories of two nodes or two clusters.
+    /// The directories belong to different nodes or clusters.
     Owners {
-        /// One directory, its node and its cluster.
+        /// One directory, with its node id and cluster id.
         first: (PathBuf, (i32, String)),
-        /// Another one.
+        /// A directory with a different owner.
         second: (PathBuf, (i32, String)),
     },
-    /// The directories are another node's.
+    /// The directories belong to another node.
     OtherNode {
-        /// One of them.
+        /// One of the directories.
         dir: PathBuf,
-        /// Whose it is.
+        /// The node id stored in the directory.
         found: i32,
-        /// `node.id`.
+        /// The configured `node.id`.
         asked: i32,
     },
     /// Several directories have a metadata log.
     TwoMetadata {
-        /// Each of them, and how many topics it knows.
+        /// Each such directory, with the number of topics in its metadata log.
         found: Vec<(PathBuf, usize)>,
     },
     /// `metadata.log.dir` has no metadata log, and another directory has one.
     MetadataElsewhere {
         /// `metadata.log.dir`.
         named: PathBuf,
-        /// Where it lies.
+        /// The directory that contains the metadata log.
         found: PathBuf,
     },
-    /// A new directory right above or below one with data.
+    /// A new directory is directly above or below one with data.
     Level {
-        /// The new one.
+        /// The new directory.
         dir: PathBuf,
-        /// The one with data.
+        /// The directory with data.
         found: PathBuf,
     },
-    /// A new directory, where the system has a file system still to mount.
+    /// A new directory is on a configured file system that is not mounted yet.
     Unmounted {
-        /// The directory.
+        /// The new directory.
         dir: PathBuf,
-        /// Where.
+        /// The mount point.
         mount: PathBuf,
     },
-    /// The metadata log cannot be gone on with.
+    /// The metadata log is unusable.
     Metadata(MetadataFault),
     /// The directory that may hold the metadata cannot be used.
     Unusable {
-        /// The directory.
+        /// The unusable directory.
         dir: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         why: String,
     },
     /// Logs whose topics the metadata does not know.
     Unknown {
-        /// The logs.
+        /// The unknown logs.
         logs: Vec<FoundLog>,
-        /// Where the metadata lies; `None` if there is none.
+        /// The directory of the metadata log; `None` if there is none.
         metadata: Option<PathBuf>,
     },
-    /// Logs that cannot become topics: others have their names.
+    /// Logs that cannot be imported because other topics have their names.
     Namesakes {
-        /// The logs.
+        /// The conflicting logs.
         logs: Vec<FoundLog>,
     },
-    /// A partition lies in two directories.
+    /// A partition exists in two directories.
     Twofold {
-        /// The partition.
+        /// The duplicated partition.
         partition: TopicPartition,
-        /// One directory.
+        /// The first directory.
         first: PathBuf,
-        /// The other.
+        /// The second directory.
         second: PathBuf,
-        /// The one that the metadata names.
+        /// The directory that the metadata assigns the partition to.
         current: Option<PathBuf>,
     },
-    /// Partitions whose logs are not there.
+    /// Partitions whose logs are missing.
     Missing {
-        /// The partitions.
+        /// The missing partitions.
         partitions: Vec<TopicPartition>,
-        /// Where they should be.
+        /// The expected location of their logs.
         place: Where,
     },
 }
 
-/// Where missing partitions should be.
+/// The expected location of missing partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Where {
-    /// In this directory, which is there.
+    /// In this directory, which exists.
     Inside(PathBuf),
-    /// In this directory, which `log.dirs` does not name any more.
+    /// In this directory, which is no longer in `log.dirs`.
     LeftOut(PathBuf),
     /// In this directory, which does not exist.
     Gone(PathBuf),
@@ -126,17 +127,17 @@ pub enum Where {
     NotMounted {
         /// The directory, which is empty.
         dir: PathBuf,
-        /// Where it was mounted.
+        /// The previous mount point.
         mount: PathBuf,
     },
-    /// In a directory over which another file system is mounted.
+    /// In a directory that another mounted file system hides.
     Covered {
         /// The directory, which looks empty.
         dir: PathBuf,
-        /// Where that is mounted.
+        /// The mount point of the hiding file system.
         mount: PathBuf,
     },
-    /// In a directory of which only its `directory.id` is known.
+    /// In a directory known only by its `directory.id`.
     Unnamed(Uuid),
 }
 
@@ -146,7 +147,7 @@ impl From<StartRefusal> for StorageError {
     }
 }
 
-/// How many partitions, and the first few by name: `4 partitions (a-0, a-1, b-0, …)`.
+/// Formats a partition count with the first few names: `4 partitions (a-0, a-1, b-0, …)`.
 pub fn named<'a>(partitions: impl ExactSizeIterator<Item = &'a TopicPartition>) -> String {
     let count = partitions.len();
     let first: Vec<String> = partitions.take(NAMED).map(ToString::to_string).collect();
@@ -160,14 +161,14 @@ impl fmt::Display for StartRefusal {
         match self {
             Self::Twice { first, second } => write!(
                 f,
-                "log.dirs names one directory twice, as {} and as {}: leave one out",
+                "log.dirs lists one directory twice, as {} and as {}: remove one",
                 first.display(),
                 second.display()
             ),
             Self::Copy { first, second } => write!(
                 f,
-                "{} and {} have the same directory.id, so one is a copy of the other: leave it out \
-                 of log.dirs",
+                "{} and {} have the same directory.id, so one is a copy of the other: remove it \
+                 from log.dirs",
                 first.display(),
                 second.display()
             ),
@@ -175,51 +176,52 @@ impl fmt::Display for StartRefusal {
             Self::OtherNode { dir, found, asked } => write!(
                 f,
                 "{} belongs to node {found}, but node.id is {asked}: start with --override \
-                 node.id={found}, or name another directory in log.dirs",
+                 node.id={found}, or set log.dirs to another directory",
                 dir.display()
             ),
             Self::TwoMetadata { found } => two_metadata(f, found),
             Self::MetadataElsewhere { named, found } => write!(
                 f,
-                "metadata.log.dir is {}, but the metadata log lies in {}: set metadata.log.dir to \
+                "metadata.log.dir is {}, but the metadata log is in {}: set metadata.log.dir to \
                  that, or move __cluster_metadata-0 from there",
                 named.display(),
                 found.display()
             ),
             Self::Level { dir, found } => write!(
                 f,
-                "{} is new, but {} holds data: was a volume mounted a level too high or too low? \
-                 Name {} in log.dirs, or a new directory elsewhere to begin anew",
+                "{} is new, but {} holds data: was a volume mounted a level too high or too \
+                 low? Put {} in log.dirs, or use a new directory elsewhere to start empty",
                 dir.display(),
                 found.display(),
                 found.display()
             ),
             Self::Unmounted { dir, mount } => write!(
                 f,
-                "{} is new, but nothing is mounted at {}, as /etc/fstab has it: mount it, or name \
-                 a directory elsewhere",
+                "{} is new, but nothing is mounted at {}, which /etc/fstab lists: mount it, or \
+                 use a directory elsewhere",
                 dir.display(),
                 mount.display()
             ),
             Self::Metadata(fault) => metadata_fault(f, fault),
             Self::Unusable { dir, why } => write!(
                 f,
-                "the metadata log may lie in {}, which cannot be used ({why}): mend that, or leave \
-                 the directory out of log.dirs",
+                "the metadata log may be in {}, which cannot be used ({why}): fix that, or \
+                 remove the directory from log.dirs",
                 dir.display()
             ),
             Self::Unknown { logs, metadata } => unknown(f, logs, metadata.as_ref()),
             Self::Namesakes { logs } => write!(
                 f,
-                "other topics have the names of {}: move these logs out of log.dirs, or start once \
-                 with --override ottla.unknown.logs=set-aside to rename them",
+                "cannot import {}: other topics have the same names. Move these logs out of \
+                 log.dirs, or start once with --override ottla.unknown.logs=set-aside to rename \
+                 them",
                 named(logs.iter().map(|log| &log.partition))
             ),
             Self::Twofold { partition, first, second, current } => {
                 let (first, second) = (first.display(), second.display());
-                write!(f, "partition {partition} lies in {first} and in {second}")?;
+                write!(f, "partition {partition} exists in both {first} and {second}")?;
                 if let Some(current) = current {
-                    write!(f, "; the metadata names {}", current.display())?;
+                    write!(f, "; the metadata assigns it to {}", current.display())?;
                 }
                 f.write_str(": move the other one out of log.dirs")
             }
@@ -236,7 +238,7 @@ fn owners(f: &mut fmt::Formatter<'_>, first: &Owned, second: &Owned) -> fmt::Res
     write!(
         f,
         "{} belongs to node {node} of cluster {cluster}, but {} to node {its_node} of cluster \
-         {its_cluster}: leave one out of log.dirs; a broker of its own can serve it",
+         {its_cluster}: remove one from log.dirs; a separate broker can serve it",
         one.display(),
         other.display()
     )
@@ -247,7 +249,7 @@ fn two_metadata(f: &mut fmt::Formatter<'_>, found: &[(PathBuf, usize)]) -> fmt::
     let found: Vec<String> = found.iter().map(each).collect();
     write!(
         f,
-        "there is a metadata log in {}: set metadata.log.dir to the one to go on with",
+        "there is a metadata log in {}: set metadata.log.dir to the one to use",
         found.join(" and in ")
     )
 }
@@ -256,12 +258,12 @@ fn metadata_fault(f: &mut fmt::Formatter<'_>, fault: &MetadataFault) -> fmt::Res
     write!(f, "{fault}")?;
     f.write_str(match fault {
         MetadataFault::Foreign { .. } => {
-            ": start once with --override ottla.unknown.logs=take-in to take its topics over, \
-             settings and all, or leave the directory to Kafka"
+            ": start once with --override ottla.unknown.logs=take-in to import its topics and \
+             their settings, or leave the directory to Kafka"
         }
         _ => {
-            ": bring __cluster_metadata-0 back from a backup, or start once with --override \
-             ottla.unknown.logs=take-in to make its topics again from what can be read of it and \
+            ": restore __cluster_metadata-0 from a backup, or start once with --override \
+             ottla.unknown.logs=take-in to recreate its topics from its readable entries and \
              from their own logs"
         }
     })
@@ -274,7 +276,7 @@ fn missing(
 ) -> fmt::Result {
     place.write(f, &named(partitions.iter()))?;
     f.write_str(
-        "; or start once with --override ottla.missing.logs=make-anew to begin them anew, empty",
+        "; or start once with --override ottla.missing.logs=make-anew to recreate them empty",
     )
 }
 
@@ -294,9 +296,9 @@ fn unknown(
         None => write!(f, "there is no metadata log that knows the topics of {logs} in {dirs}"),
     }?;
     f.write_str(
-        ": name the directory with their __cluster_metadata-0 in log.dirs, or start once with \
-         --override ottla.unknown.logs=take-in to make topics of them, or =set-aside to rename \
-         them and go on without",
+        ": add the directory with their __cluster_metadata-0 to log.dirs, or start once with \
+         --override ottla.unknown.logs=take-in to import them as topics, or =set-aside to \
+         rename them and start without them",
     )
 }
 
@@ -304,15 +306,15 @@ impl Where {
     fn write(&self, f: &mut fmt::Formatter<'_>, logs: &str) -> fmt::Result {
         match self {
             Self::Inside(dir) => {
-                write!(f, "{} has lost {logs}: bring their directories back", dir.display())
+                write!(f, "{} is missing {logs}: restore their directories", dir.display())
             }
             Self::LeftOut(dir) => {
                 let dir = dir.display();
-                write!(f, "log.dirs does not name {dir}, which holds {logs}: add it")
+                write!(f, "log.dirs does not list {dir}, which holds {logs}: add it")
             }
             Self::Gone(dir) => write!(
                 f,
-                "{}, which held {logs}, is not there: bring it back, or make it as an empty \
+                "{}, which held {logs}, does not exist: restore it, or create it as an empty \
                  directory if its disk was replaced",
                 dir.display()
             ),
@@ -324,14 +326,14 @@ impl Where {
             ),
             Self::Covered { dir, mount } => write!(
                 f,
-                "{} lacks {logs}, which lie under what is now mounted at {}: unmount that, or copy \
-                 them there",
+                "{} lacks {logs}, hidden by the file system now mounted at {}: unmount that, or \
+                 copy them there",
                 dir.display(),
                 mount.display()
             ),
             Self::Unnamed(id) => write!(
                 f,
-                "log.dirs does not name the directory with directory.id={}, which holds {logs}: \
+                "log.dirs does not list the directory with directory.id={}, which holds {logs}: \
                  add it",
                 base64_uuid(*id)
             ),

@@ -1,4 +1,5 @@
-//! Each way in which disk and metadata can disagree, and that nothing in use is ever given up.
+//! Tests of every way in which disk and metadata can disagree, and that data in use is never
+//! abandoned.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use std::path::Path;
@@ -20,7 +21,8 @@ fn topic_id(topic: u128) -> TopicId {
     TopicId::from_u128(0x700 + topic)
 }
 
-/// Metadata of topics `t0`, `t1` …: each has its partitions in these directories.
+/// Builds metadata for topics `t0`, `t1` …, with their partitions assigned to the given
+/// directories.
 fn metadata(topics: &[&[Uuid]]) -> MetadataSeen {
     let mut records = Vec::new();
     for (topic, directories) in (0..).zip(topics) {
@@ -67,7 +69,7 @@ fn asked() -> Asked {
     Asked { node_id: 1, ..Asked::default() }
 }
 
-/// Decides as a start does: finds the metadata's home first.
+/// Decides as startup does, choosing the metadata log's directory first.
 fn start(asked: &Asked, dirs: Vec<DirSeen>, known: MetadataSeen) -> Result<Plan, StartRefusal> {
     let home = home(asked, &dirs, &|_| false)?;
     let metadata = dirs.iter().any(|dir| dir.has_metadata).then_some(known);
@@ -132,11 +134,11 @@ fn a_replaced_disk_begins_anew_and_nothing_else_does() {
     assert_eq!((plan.anew, plan.gone), (vec![partition(0, 1)], BTreeSet::from([B])));
 
     let refusals = [
-        (vec![a()], "log.dirs does not name /b, which holds 1 partition (t0-1)"),
-        (vec![a(), fresh("/c")], "log.dirs does not name /b, which holds 1 partition (t0-1)"),
+        (vec![a()], "log.dirs does not list /b, which holds 1 partition (t0-1)"),
+        (vec![a(), fresh("/c")], "log.dirs does not list /b, which holds 1 partition (t0-1)"),
         (
             vec![a(), DirSeen { exists: false, ..fresh("/b") }],
-            "/b, which held 1 partition (t0-1), is not there",
+            "/b, which held 1 partition (t0-1), does not exist",
         ),
         (
             vec![a(), DirSeen { mounted_at: Some("/".into()), ..fresh("/b") }],
@@ -144,7 +146,7 @@ fn a_replaced_disk_begins_anew_and_nothing_else_does() {
         ),
         (
             vec![a(), DirSeen { mounted_at: Some("/b/new".into()), ..fresh("/b") }],
-            "which lie under what is now mounted at /b/new",
+            "hidden by the file system now mounted at /b/new",
         ),
     ];
     for (dirs, expected) in refusals {
@@ -153,7 +155,7 @@ fn a_replaced_disk_begins_anew_and_nothing_else_does() {
         let anew = Asked { missing: Missing::MakeAnew, ..asked() };
         assert_eq!(start(&anew, dirs, known()).unwrap().anew, [partition(0, 1)]);
     }
-    // a disk that has failed keeps its partitions
+    // A failed disk keeps its partitions.
     let failed = DirSeen { unusable: Some("I/O error".into()), ..fresh("/b") };
     let plan = start(&asked(), vec![a(), failed], known()).unwrap();
     assert!(plan.anew.is_empty() && plan.gone.is_empty());
@@ -163,14 +165,14 @@ fn a_replaced_disk_begins_anew_and_nothing_else_does() {
 fn what_was_taken_out_of_a_directory_is_missed() {
     let known = || metadata(&[&[A]]);
     let empty = || home_of(dir("/a", A, &[]));
-    // a topic that was written down right before a crash
+    // The topic was committed just before a crash.
     assert_eq!(start(&asked(), vec![empty()], known()).unwrap().anew, [partition(0, 0)]);
     let closed = DirSeen { was_closed: true, ..empty() };
     let flushed =
         DirSeen { checkpointed: BTreeMap::from([(partition(0, 0), Offset(3))]), ..empty() };
     for dir in [closed, flushed] {
         let text = start(&asked(), vec![dir], known()).unwrap_err().to_string();
-        assert!(text.starts_with("/a has lost 1 partition (t0-0)"), "{text}");
+        assert!(text.starts_with("/a is missing 1 partition (t0-0)"), "{text}");
     }
 }
 
@@ -195,7 +197,7 @@ fn a_partition_that_a_failed_disk_never_got_begins_there_later() {
         let plan = start(&asked(), vec![closed, dir("/b", B, &[])], known);
         match usable.contains(&B) {
             false => assert_eq!(plan.unwrap().anew, [partition(0, 0)]),
-            true => assert!(plan.unwrap_err().to_string().starts_with("/b has lost 1 partition")),
+            true => assert!(plan.unwrap_err().to_string().starts_with("/b is missing 1 partition")),
         }
     }
 }
@@ -210,12 +212,12 @@ fn directories_that_do_not_belong_together_are_refused() {
     let a = || home_of(dir("/a", A, &[]));
     let refusals = [
         (vec![a(), other], "/a belongs to node 1 of cluster c, but /b to node 1 of cluster d"),
-        (vec![a(), twice], "log.dirs names one directory twice, as /a and as /link"),
+        (vec![a(), twice], "log.dirs lists one directory twice, as /a and as /link"),
         (vec![a(), level], "/b is new, but /b/data holds data"),
         (vec![a(), home_of(dir("/b", B, &[]))], "there is a metadata log in /a (0 topics) and in"),
         (
             vec![home_of(dir("/a", A, &[(0, 0)])), dir("/b", B, &[(0, 0)])],
-            "partition t0-0 lies in /a and in /b; the metadata names /a",
+            "partition t0-0 exists in both /a and /b; the metadata assigns it to /a",
         ),
     ];
     for (dirs, expected) in refusals {
@@ -225,14 +227,11 @@ fn directories_that_do_not_belong_together_are_refused() {
     let elsewhere = Asked { node_id: 2, ..asked() };
     let text = start(&elsewhere, vec![a()], metadata(&[])).unwrap_err().to_string();
     assert!(text.starts_with("/a belongs to node 1, but node.id is 2"), "{text}");
-    // nothing was kept there yet
+    // A directory without data can change owner.
     start(&elsewhere, vec![dir("/a", A, &[])], metadata(&[])).unwrap();
     let named = Asked { metadata_dir: Some("/new".into()), ..asked() };
     let text = start(&named, vec![a(), fresh("/new")], metadata(&[])).unwrap_err().to_string();
-    assert!(
-        text.starts_with("metadata.log.dir is /new, but the metadata log lies in /a"),
-        "{text}"
-    );
+    assert!(text.starts_with("metadata.log.dir is /new, but the metadata log is in /a"), "{text}");
 }
 
 #[test]
@@ -247,7 +246,7 @@ fn damaged_metadata_is_renewed_only_if_asked_to() {
     assert!(plan.renew_metadata && plan.take_in.len() == 1);
 }
 
-/// Some directories, each with an id of its own, and partitions spread over them.
+/// Generates directories with distinct ids, and partitions spread over them.
 fn worlds() -> impl Strategy<Value = (Vec<DirSeen>, MetadataSeen)> {
     let ids = [A, B, Uuid::from_u128(0xc)];
     let assigned = proptest::collection::vec(0..3_usize, 0..8);
@@ -281,7 +280,7 @@ proptest! {
         ..ProptestConfig::with_cases(2_000)
     })]
 
-    /// A start that nobody said anything to either finds every log in its place, or refuses.
+    /// With default settings, startup either finds every log in place or fails.
     #[test]
     fn no_log_is_given_up_by_itself((dirs, known) in worlds()) {
         let has_metadata = dirs.iter().any(|dir| dir.has_metadata);
@@ -297,7 +296,7 @@ proptest! {
         }
     }
 
-    /// Turned round, the same directories lead to the same end.
+    /// Reversing the order of the directories gives the same outcome.
     #[test]
     fn order_decides_nothing((dirs, known) in worlds()) {
         let mut turned = dirs.clone();
@@ -313,7 +312,7 @@ proptest! {
         }
     }
 
-    /// What a refusal names as the way on does lead on.
+    /// The overrides that the error messages recommend do let the broker start.
     #[test]
     fn there_is_a_way_on((dirs, known) in worlds()) {
         let asked = Asked { unknown: Unknown::TakeIn, missing: Missing::MakeAnew, ..asked() };
