@@ -205,7 +205,7 @@ impl DirHealth {
     /// Logs that writes are accepted again, if the rejection was logged.
     fn say_taken(&self) {
         if !self.is_refusing() && self.told.swap(false, Ordering::Relaxed) {
-            tracing::info!(dir = %self.dir.display(), "disk space or resources recovered: accepting writes again");
+            tracing::info!(dir = %self.dir.display(), "recovered: accepting writes again");
         }
     }
 

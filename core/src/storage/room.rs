@@ -214,7 +214,7 @@ impl Room {
             }
             // Not every file system supports `fallocate`.
             Err(error) => {
-                tracing::debug!(dir = %self.dir.display(), %error, "cannot allocate the reserve file");
+                tracing::debug!(dir = %self.dir.display(), %error, "cannot allocate the reserve");
             }
         }
     }

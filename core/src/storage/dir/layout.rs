@@ -130,7 +130,7 @@ pub fn read_partition_metadata(
     let id = lines.get(1).and_then(|line| line.strip_prefix("topic_id:"));
     let id = version.and(id).and_then(|id| parse_base64_uuid(id.trim()));
     if id.is_none() && !lines.is_empty() {
-        tracing::warn!(path = %path.display(), "ignoring a partition.metadata file without a valid topic id");
+        tracing::warn!(path = %path.display(), "ignoring a file without a valid topic id");
     }
     Ok(id)
 }

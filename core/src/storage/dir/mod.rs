@@ -375,7 +375,7 @@ impl LogDir {
         let unopened = self.unopened.lock().len();
         if unopened > 0 {
             let dir = self.path.display();
-            tracing::warn!(%dir, unopened, "not writing the clean shutdown marker: some logs were not recovered");
+            tracing::warn!(%dir, unopened, "no clean shutdown marker: logs were not recovered");
             return Ok(());
         }
         let content = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");

@@ -135,7 +135,7 @@ pub fn settle_moves(
     for (at, partition) in old {
         let Some(dir) = dirs.get_mut(at) else { continue };
         let path = dir.path.display();
-        tracing::info!(%partition, from = %path, "completing an interrupted move: deleting a log that its future replica has replaced");
+        tracing::info!(%partition, from = %path, "deleting a log replaced by its future replica");
         dir.delete_unopened(&partition, 0, unique(), now)?;
         dir.partitions.retain(|found| *found != partition);
     }

@@ -54,7 +54,7 @@ impl Log {
         let mut written = self.write(parts, batches);
         if let Err(error @ StorageError::Corrupt { .. }) = &written {
             let partition = &self.partition;
-            tracing::warn!(%partition, %error, "cannot append to the active segment: rolling a new one");
+            tracing::warn!(%partition, %error, "cannot append to the segment: rolling a new one");
             rolled = Some(self.roll_at(now, first)?);
             written = self.write(parts, batches);
         }

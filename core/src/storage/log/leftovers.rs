@@ -75,7 +75,7 @@ fn finish_swaps(
         let renamed = place.disk.rename(&from, &to);
         renamed.map_err(|error| StorageError::io("rename", &from, error))?;
     }
-    tracing::info!(dir = %place.dir.display(), files = swaps.len(), "completed an interrupted segment swap");
+    tracing::info!(dir = %place.dir.display(), files = swaps.len(), "completed a segment swap");
     Ok(())
 }
 

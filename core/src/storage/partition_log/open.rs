@@ -81,7 +81,7 @@ impl PartitionLog {
                 Ok(()) => epochs = found,
                 Err(error @ StorageError::Corrupt { .. }) => {
                     let partition = log.partition();
-                    tracing::warn!(%partition, %error, "cannot rebuild all leader epochs from the log");
+                    tracing::warn!(%partition, %error, "cannot rebuild all leader epochs");
                 }
                 Err(error) => return Err(error),
             }
@@ -155,7 +155,7 @@ impl PartitionLog {
                 }
                 Err(error) => {
                     let partition = self.log.partition();
-                    tracing::warn!(%partition, offset = %newest, %error, "deleting a corrupt producer state snapshot");
+                    tracing::warn!(%partition, offset = %newest, %error, "deleting bad snapshot");
                     self.log.delete_snapshot(newest)?;
                     self.snapshots.remove(&newest);
                 }
