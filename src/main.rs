@@ -1,4 +1,4 @@
-//! The one binary.
+//! The `ottla` binary.
 
 mod cli;
 

@@ -1,4 +1,4 @@
-//! `ottla bench`: load from bench actors, on any broker that speaks Kafka's protocol.
+//! `ottla bench`: generates load against any broker that speaks Kafka's protocol.
 
 use std::process::ExitCode;
 
@@ -18,7 +18,7 @@ use super::output::Output;
 pub(super) struct Arguments {
     #[command(subcommand)]
     kind: Kind,
-    /// How the result is printed; json is what --json prints
+    /// Output format; json is the same as --json
     #[arg(long, global = true, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
@@ -34,10 +34,10 @@ enum Kind {
     Engines(EnginesOptions),
 }
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the result.
 ///
-/// The exit code is 0 if nothing failed and every record is where it belongs, 130 if Ctrl-C ended
-/// the run before its time.
+/// The exit code is 0 if nothing failed and every record was verified, and 130 if Ctrl-C
+/// interrupted the run.
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let as_json = arguments.output == Output::Json;
     match &arguments.kind {

@@ -1,4 +1,4 @@
-//! `kafka-broker-api-versions`: which requests each broker answers, and in which versions.
+//! `kafka-broker-api-versions`: the APIs and versions that each broker supports.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::kit::{Given, Out, Spec, Stop, Tool, block_on};
 
 pub(super) const TOOL: Tool = Tool {
     name: "broker-api-versions",
-    about: "Show which requests each broker answers, and in which versions",
+    about: "Show the API versions that each broker supports",
     spec,
     run,
 };
@@ -34,7 +34,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         let admin = Admin::start(config)?;
         let cluster = admin.describe_cluster().await.map_err(|error| match error {
             ClientError::Connect { .. } | ClientError::TimedOut => {
-                Stop::error(format!("nobody answers at {}", asked.join(", ")))
+                Stop::error(format!("no broker is reachable at {}", asked.join(", ")))
             }
             other => other.into(),
         })?;
@@ -61,7 +61,8 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// What the broker speaks, a line for each request that a client knows or the broker names.
+/// Formats the broker's API versions, with one line per API that either the client or the broker
+/// knows.
 fn text(versions: &ApiVersionsResponse) -> String {
     let unsupported =
         KNOWN.iter().map(|known| (known.0, format!("{}({}): UNSUPPORTED", known.1, known.0)));
@@ -102,7 +103,7 @@ fn apis(versions: &ApiVersionsResponse) -> Vec<Value> {
     apis.collect()
 }
 
-/// The requests of clients in Kafka 4.3: key, name, oldest and latest version.
+/// The client APIs of Kafka 4.3: key, name, oldest and latest version.
 const KNOWN: &[(i16, &str, i16, i16)] = &[
     (0, "Produce", 0, 13),
     (1, "Fetch", 4, 18),

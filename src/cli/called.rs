@@ -1,23 +1,24 @@
-//! By which name this program was called: `ottla topics …`, or a link `kafka-topics.sh …`.
+//! Determines how the program was invoked: as `ottla topics …`, or through a link as
+//! `kafka-topics.sh …`.
 
 use std::ffi::OsString;
 use std::path::Path;
 
-/// The call of a command.
+/// A command invocation.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Call {
-    /// The command: `topics`.
+    /// The command name, such as `topics`.
     pub(super) name: String,
-    /// How usages name it: `ottla topics`, or the link as it was typed.
+    /// The name shown in usage messages: `ottla topics`, or the link as it was typed.
     pub(super) program: String,
-    /// The words behind the command's name.
+    /// The arguments after the command name.
     pub(super) words: Vec<String>,
-    /// Whether it was called as `ottla NAME`, and not by a name of Kafka's.
+    /// Whether the command was invoked as `ottla NAME` rather than by a Kafka script name.
     pub(super) is_own: bool,
 }
 
 impl Call {
-    /// Looks at the program's own name, then at its first word.
+    /// Takes the command name from the program name, or else from the first argument.
     pub(super) fn of(args: impl IntoIterator<Item = OsString>) -> Self {
         let mut args = args.into_iter().map(|arg| arg.to_string_lossy().into_owned());
         let program = args.next().unwrap_or_default();
@@ -32,7 +33,7 @@ impl Call {
         Self { program: format!("ottla {name}"), name, words: args.collect(), is_own: true }
     }
 
-    /// The same call as clap reads it.
+    /// Returns the invocation as an argument list for clap.
     pub(super) fn line(&self) -> Vec<String> {
         let name = (!self.name.is_empty()).then(|| self.name.clone());
         let mut line = vec!["ottla".to_owned()];

@@ -1,4 +1,4 @@
-//! `kafka-cluster`: the cluster's id, its endpoints, and the end of a broker.
+//! `kafka-cluster`: shows the cluster id and endpoints, and unregisters brokers.
 
 use ottla_actors::client::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_actors::client::{Admin, ClientConfig, ClientError};
@@ -9,7 +9,7 @@ use super::{cluster_balance, cluster_dev, cluster_hosts};
 
 pub(super) const TOOL: Tool = Tool {
     name: "cluster",
-    about: "Start, inspect and balance a cluster, and forget brokers",
+    about: "Start, inspect and balance a cluster; unregister brokers",
     spec,
     run,
 };
@@ -17,45 +17,44 @@ pub(super) const TOOL: Tool = Tool {
 fn spec() -> Spec {
     let unregister = connection()
         .example("--id 3")
-        .value("id", Kind::Integer, "id", "The broker to forget.")
+        .value("id", Kind::Integer, "id", "The id of the broker to unregister.")
         .short("i")
         .required()
         .yes();
-    let endpoints = connection()
-        .flag("include-fenced-brokers", "Also those that the controller keeps from serving.");
+    let endpoints = connection().flag("include-fenced-brokers", "Include fenced brokers.");
     let balance = connection()
         .examples(&["--replication-factor 3", "--execute --throttle 50000000"])
-        .flag("execute", "Begin the moves. Without it they are only shown.")
+        .flag("execute", "Start the reassignment. Without this option, only the plan is shown.")
         .ours()
         .value(
             "replication-factor",
             Kind::Text,
             "count",
-            "Give partitions with fewer replicas this many.",
+            "Add replicas to partitions that have fewer than this many.",
         )
         .ours()
         .value(
             "throttle",
             Kind::Long,
             "bytes/s",
-            "With --execute: copy at most so much from and to each broker, and wait until all is \
-             copied.",
+            "With --execute: limit replication traffic from and to each broker, and wait for \
+             completion.",
         )
         .ours()
         .yes();
     Spec::argparse4j()
         .example("cluster-id --bootstrap-server localhost:9092")
         .examples(&["dev 3", "balance", "start --hosts hosts.txt"])
-        .command("cluster-id", "Print the cluster's id", connection())
-        .command("unregister", "Forget a broker that will not come back", unregister)
-        .command("list-endpoints", "Print where brokers are reached", endpoints)
-        .command("balance", "Spread replicas and leaders over the brokers", balance)
-        .command("start", "Start brokers on other machines, over ssh", cluster_hosts::spec())
-        .command("stop", "Stop them", cluster_hosts::spec())
-        .command("status", "Show which of them run", cluster_hosts::spec())
+        .command("cluster-id", "Print the cluster id", connection())
+        .command("unregister", "Unregister a permanently removed broker", unregister)
+        .command("list-endpoints", "List the broker endpoints", endpoints)
+        .command("balance", "Balance replicas and leaders across the brokers", balance)
+        .command("start", "Start brokers on remote hosts over ssh", cluster_hosts::spec())
+        .command("stop", "Stop the brokers on remote hosts", cluster_hosts::spec())
+        .command("status", "Show the status of the brokers on remote hosts", cluster_hosts::spec())
         .command(
             "dev",
-            "Run a cluster of 3 brokers, or as many as you say, here",
+            "Run a local development cluster (3 brokers by default)",
             cluster_dev::spec(),
         )
 }
@@ -97,7 +96,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
                 if given.is_own() {
                     warn_of_offline(&admin, id).await?;
                 }
-                given.confirm_change(&admin, &format!("Forget broker {id}")).await?;
+                given.confirm_change(&admin, &format!("Unregister broker {id}")).await?;
                 unregister(&admin, given, id, out).await
             }
             _ => list_endpoints(&admin, given, out).await,
@@ -110,7 +109,7 @@ fn client(given: &Given, out: &mut Out) -> Result<ClientConfig, Stop> {
     given.client(if given.has("config") { "config" } else { "command-config" })
 }
 
-/// Says so if partitions wait for the broker that is to be forgotten.
+/// Warns if offline partitions have a replica on the broker that is about to be unregistered.
 async fn warn_of_offline(admin: &Admin, id: i32) -> Result<(), Stop> {
     let topics = admin.list_topics().await?;
     let offline = topics.iter().flat_map(|topic| {
@@ -122,8 +121,9 @@ async fn warn_of_offline(admin: &Admin, id: i32) -> Result<(), Stop> {
     let offline: Vec<_> = offline.collect();
     if let Some(first) = offline.first() {
         eprintln!(
-            "WARN broker {id} may have the only complete copy of {}, such as {first}; without it, \
-             only an unclean election or a new topic brings a leader back",
+            "WARN broker {id} may have the only complete replica of {}, such as {first}; \
+             without it, only an unclean leader election or recreating the topic restores a \
+             leader",
             super::kit::counted(offline.len(), "offline partition")
         );
     }
@@ -133,7 +133,7 @@ async fn warn_of_offline(admin: &Admin, id: i32) -> Result<(), Stop> {
 async fn unregister(admin: &Admin, given: &Given, id: i32, out: &mut Out) -> Result<(), Stop> {
     match admin.unregister_broker(id).await {
         Err(ClientError::Unsupported { .. }) => {
-            out.error("These brokers are too old to forget one of them.")
+            out.error("The brokers are too old to support unregistering a broker.")
         }
         done => {
             done??;
@@ -170,7 +170,8 @@ fn state(broker: &DescribeClusterBroker) -> &'static str {
     if broker.is_fenced { "fenced" } else { "unfenced" }
 }
 
-/// Kafka's table: two columns as wide as what is in them, the others as they are.
+/// Formats Kafka's table: the host and rack columns fit their content, the others have fixed
+/// widths.
 fn rows(brokers: &[DescribeClusterBroker]) -> Vec<String> {
     let racks: Vec<&str> = brokers
         .iter()

@@ -1,4 +1,5 @@
-//! `cluster balance`: which replicas to move when a broker comes or a disk fills, and why.
+//! `cluster balance`: plans and explains replica reassignments after a broker is added or a disk
+//! fills up.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,21 +17,21 @@ use super::reassign_partitions::begin;
 use super::spread::{Cluster, Placement, moves};
 use super::throttles;
 
-/// How often it is looked whether all has moved.
+/// How often to poll for completion of the reassignments.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
-/// Prints what would move; with `--execute` it does.
+/// Prints the reassignment plan, and starts it if `--execute` is given.
 pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
     let rate = given.number::<i64>("throttle")?;
     if rate.is_some_and(|rate| rate < 1) {
-        return Err(Stop::error("--throttle: nothing would ever move below 1 byte a second"));
+        return Err(Stop::error("--throttle must be at least 1 byte per second"));
     }
     let mut cluster = Cluster::default();
     for broker in admin.describe_cluster_with(true).await?.brokers {
         if broker.is_fenced {
             let id = broker.broker_id.0;
             return Err(Stop::error(format!(
-                "broker {id} does not run: start it; or, if it will not come back, forget it with \
+                "broker {id} is fenced: start it or, if it is gone for good, unregister it with \
                  `ottla cluster unregister --id {id}`"
             )));
         }
@@ -47,7 +48,7 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
             }
         }
     }
-    // a replica costs something even if it is empty: as much as one has on average
+    // Even an empty replica has a cost, so add the mean replica size to every weight.
     let mean = sizes.values().sum::<u64>() / sizes.len().max(1) as u64;
     cluster.weights = sizes.iter().map(|(at, size)| (at.clone(), size + mean)).collect();
     let before = placement(admin).await?;
@@ -68,12 +69,12 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
     let stranded = whole.values().filter(|replicas| replicas.iter().any(is_forgotten)).count();
     if stranded > 0 {
         eprintln!(
-            "WARN no broker is free to take the place of an unregistered one in {}: add a broker",
+            "WARN no broker is available to replace an unregistered broker in {}: add a broker",
             counted(stranded, "partition")
         );
     }
     if targets.is_empty() {
-        return out.line("Replicas and leaders are spread evenly: nothing is worth a move.");
+        return out.line("Replicas and leaders are spread evenly: no reassignment is needed.");
     }
     print_brokers(&cluster, &sizes, [&before, &whole], out)?;
     out.line("")?;
@@ -95,21 +96,23 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
         return out.line("\nNothing was moved: add --execute");
     }
     io::Write::flush(out)?;
-    given.confirm_change(admin, &format!("Move {}", counted(targets.len(), "partition"))).await?;
+    given
+        .confirm_change(admin, &format!("Reassign {}", counted(targets.len(), "partition")))
+        .await?;
     out.line("")?;
     if let Some(rate) = rate {
-        // before the first record is copied
+        // Set the throttle before the first record is replicated.
         throttles::set(admin, (&before, &targets), rate, out).await?;
     }
-    // replicas that are missing change their number
+    // Adding missing replicas changes the replication factor, so that must be allowed.
     let begun = begin(admin, &targets, false, out).await;
     print_plan(given, [&current, &proposed], begun.is_ok(), out)?;
     if rate.is_none() {
         begun?;
-        return out.line("`ottla reassign-partitions --list` prints what still moves");
+        return out.line("`ottla reassign-partitions --list` shows the reassignments in progress");
     }
-    out.line("Waiting until all have moved, to take the limit away then")?;
-    // some may have begun where others were refused
+    out.line("Waiting for the reassignments to complete before removing the throttle")?;
+    // Some reassignments may have started even if others were rejected.
     while admin.all_reassignments().await?.iter().any(|it| targets.contains_key(&it.partition)) {
         tokio::time::sleep(LOOK_AGAIN).await;
     }
@@ -118,8 +121,8 @@ pub(super) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
     begun
 }
 
-/// How many replicas partitions lack: those of a topic that brokers keep for themselves, as when a
-/// single one grew into a cluster, and with `--replication-factor` all others too.
+/// Returns the target replication factor per partition. It covers internal topics (for when a
+/// single broker has grown into a cluster) and, with `--replication-factor`, all other topics too.
 async fn replicas(
     admin: &Admin,
     given: &Given,
@@ -144,7 +147,7 @@ async fn replicas(
     Ok(placement.keys().filter_map(|at| Some((at.clone(), wanted(at)?))).collect())
 }
 
-/// Where every partition is.
+/// Returns the current replica assignment of every partition.
 async fn placement(admin: &Admin) -> Result<Placement, Stop> {
     let topics = admin.list_topics().await?;
     let all = topics.iter().flat_map(|topic| {
@@ -161,7 +164,7 @@ fn megabytes(bytes: u64) -> String {
     format!("{} MB", bytes.div_ceil(1_000_000))
 }
 
-/// What each broker has, and what it would have.
+/// Prints each broker's load before and after the reassignment.
 fn print_brokers(
     cluster: &Cluster,
     sizes: &BTreeMap<TopicPartition, u64>,

@@ -1,4 +1,4 @@
-//! `ottla cluster dev`: several brokers on this machine, for trying things out.
+//! `ottla cluster dev`: runs several brokers on this machine, for experiments.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -11,22 +11,28 @@ use tokio::time::sleep;
 
 use super::kit::{Given, Kind, Out, Spec, Stop, block_on, interrupted};
 
-/// As many voters as make sense.
+/// The maximum number of brokers; each is a voter, and more voters are not useful.
 const MOST: u16 = 5;
-/// Controllers listen so many ports above their brokers.
+/// The offset from a broker's port to its controller port.
 const CONTROLLERS: u16 = 100;
-/// How often it is looked whether all still run.
+/// How often to check that all brokers are still running.
 const LOOK: Duration = Duration::from_millis(100);
-/// How long one that has ended stays away: long enough to see what clients notice.
+/// The delay before a broker that exited is restarted: long enough to observe the effect on
+/// clients.
 const AWAY: Duration = Duration::from_secs(5);
 
 pub(super) fn spec() -> Spec {
     Spec::argparse4j()
         .examples(&["3", "5 --port 19092"])
         .words(1)
-        .value("port", Kind::Integer, "port", "Where the first broker listens; others follow.")
+        .value(
+            "port",
+            Kind::Integer,
+            "port",
+            "The port of the first broker; the others use the following ports.",
+        )
         .default("9092")
-        .value("data", Kind::File, "dir", "Where their data and logs are kept.")
+        .value("data", Kind::File, "dir", "The directory for the brokers' data and logs.")
         .default("dev-cluster")
 }
 
@@ -36,14 +42,16 @@ pub(super) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let count = count.ok_or_else(|| given.usage(&format!("1 to {MOST} brokers can be started")))?;
     let port = given.number::<u16>("port")?.unwrap_or(9092);
     if port.checked_add(CONTROLLERS + count).is_none() {
-        return Err(given.usage(&format!("--port {port} leaves no room for {count} brokers")));
+        return Err(given.usage(&format!("--port {port} is too high for {count} brokers")));
     }
     let dir = PathBuf::from(given.value("data")?.unwrap_or("dev-cluster"));
-    // Those that start would wait for the others.
+    // With fewer brokers than before, the started ones would wait for the missing voters.
     let has_data = |id: &u16| dir.join(id.to_string()).join("meta.properties").exists();
     if let Some(before) = (count + 1..=MOST).rfind(has_data) {
         let dir = dir.display();
-        let why = format!("{dir} holds {before} brokers: start as many, or name another --data");
+        let why = format!(
+            "{dir} holds the data of {before} brokers: start that many, or use a different --data"
+        );
         return Err(Stop::error(why));
     }
     let cannot = |error| Stop::error(format!("cannot write {}: {error}", dir.display()));
@@ -55,7 +63,8 @@ pub(super) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             watched = watch(&mut brokers, out) => watched,
             () = interrupted() => Ok(()),
         };
-        // all at once: each waits a while for the others
+        // Signal all brokers before waiting for any: each waits a while for the others during
+        // shutdown.
         brokers.iter().for_each(Broker::ask_to_stop);
         brokers.iter_mut().for_each(Broker::wait);
         watched
@@ -80,14 +89,16 @@ async fn watch(brokers: &mut [Broker], out: &mut Out) -> Result<(), Stop> {
     for broker in &*brokers {
         out.line(format!("broker {}: process {}", broker.id, broker.process()))?;
     }
-    out.line(format!("data and logs in {dir}; Ctrl-C stops them; one that is killed comes back"))?;
+    out.line(format!(
+        "data and logs in {dir}; Ctrl-C stops the cluster; a killed broker is restarted"
+    ))?;
     out.flush()?;
     let mut back: Vec<(u16, Instant)> = Vec::new();
     loop {
         for broker in &mut *brokers {
             if let Some(status) = broker.ended()? {
                 let seconds = AWAY.as_secs();
-                out.line(format!("broker {}: {status}, back in {seconds} s", broker.id))?;
+                out.line(format!("broker {}: {status}, restarting in {seconds} s", broker.id))?;
                 back.push((broker.id, Instant::now() + AWAY));
             }
             if back.iter().any(|(id, at)| *id == broker.id && *at <= Instant::now()) {
@@ -101,7 +112,7 @@ async fn watch(brokers: &mut [Broker], out: &mut Out) -> Result<(), Stop> {
     }
 }
 
-/// One of them.
+/// One broker process of the development cluster.
 struct Broker {
     id: u16,
     count: u16,
@@ -135,7 +146,7 @@ impl Broker {
             format!("min.insync.replicas={}", replicas.min(2)),
             "group.initial.rebalance.delay.ms=0".to_owned(),
         ];
-        // one alone needs nobody's consent
+        // A single broker needs no controller quorum.
         match self.count {
             1 => settings.push(format!("listeners=PLAINTEXT://{address}")),
             _ => settings.extend([
@@ -167,7 +178,7 @@ impl Broker {
         self.runs.as_ref().map_or(0, Child::id)
     }
 
-    /// How it ended, once.
+    /// Returns the exit status if the process has exited. Each exit is reported once.
     fn ended(&mut self) -> Result<Option<ExitStatus>, Stop> {
         let Some(child) = &mut self.runs else { return Ok(None) };
         let status = child.try_wait().map_err(|error| Stop::error(error.to_string()))?;
@@ -181,24 +192,24 @@ impl Broker {
         let log = self.file("log");
         let text = fs::read_to_string(&log).unwrap_or_default();
         let last = text.lines().last().unwrap_or_default();
-        format!("broker {} has ended ({status}): {last}\nmore in {}", self.id, log.display())
+        format!("broker {} exited ({status}): {last}\nsee {}", self.id, log.display())
     }
 
     fn ask_to_stop(&self) {
         let pid = self.runs.as_ref().and_then(|child| i32::try_from(child.id()).ok());
-        // an error means that it has ended
+        // An error means that the process has already exited.
         _ = pid.and_then(Pid::from_raw).map(|pid| kill_process(pid, Signal::TERM));
     }
 
     fn wait(&mut self) {
         let Some(mut child) = self.runs.take() else { return };
-        // an error means that it has ended
+        // An error means that the process has already exited.
         _ = child.wait();
         remove(&self.file("port"));
     }
 }
 
 fn remove(path: &Path) {
-    // it need not be there
+    // The file may not exist.
     _ = fs::remove_file(path);
 }

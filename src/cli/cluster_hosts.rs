@@ -1,7 +1,7 @@
-//! `cluster start --hosts FILE`: a cluster on other machines, by one command over ssh.
+//! `cluster start --hosts FILE`: starts a cluster on remote hosts with one command, over ssh.
 //!
-//! Nothing has to be there but a shell: the program itself is brought along. What was started stays
-//! as an ordinary directory with a property file, a log and the process's number in it.
+//! The hosts need only a shell, because the binary is uploaded. Each installation is an ordinary
+//! directory with a properties file, a log and a pid file.
 
 use std::io::Write;
 use std::path::Path;
@@ -15,13 +15,13 @@ use serde_json::json;
 
 use super::kit::{Given, Kind, Out, Spec, Stop, block_on};
 
-/// How long all may take until they serve.
+/// How long to wait for all brokers to become ready.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often it is looked whether they do.
+/// How often to poll for readiness.
 const LOOK: Duration = Duration::from_millis(200);
-/// Where brokers listen if their line does not say.
+/// The broker port, unless the host's line overrides it.
 const PORT: u16 = 9092;
-/// Given to ssh, so that it neither asks nor waits for long.
+/// Options that keep ssh from prompting or waiting long.
 const SSH_OPTIONS: [&str; 4] = ["-o", "BatchMode=yes", "-o", "ConnectTimeout=10"];
 
 pub(super) fn spec() -> Spec {
@@ -30,38 +30,43 @@ pub(super) fn spec() -> Spec {
             "hosts",
             Kind::File,
             "file",
-            "A machine on each line, as ssh knows it; behind it what is different there: \
-             port=9192, or any setting.",
+            "One ssh host per line, optionally followed by overrides: port=9192, or any setting.",
         )
         .required()
-        .value("directory", Kind::Text, "path", "Where all is kept on each machine.")
+        .value("directory", Kind::Text, "path", "The installation directory on each host.")
         .default("ottla")
-        .value("ssh", Kind::Text, "command", "What reaches a machine: COMMAND HOST SCRIPT.")
+        .value(
+            "ssh",
+            Kind::Text,
+            "command",
+            "The remote shell command, run as COMMAND HOST SCRIPT.",
+        )
         .default("ssh")
         .output()
         .example("--hosts hosts.txt")
 }
 
-/// One machine of the file.
+/// One entry of the hosts file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Host {
     id: usize,
-    /// As ssh takes it.
+    /// The ssh destination.
     name: String,
     port: u16,
-    /// Whether others of the file are on the same machine: then its directory has its number.
+    /// Whether other entries use the same machine. If so, the directory name includes the broker
+    /// id.
     shares: bool,
     settings: Vec<(String, String)>,
 }
 
 impl Host {
-    /// The name without the user.
+    /// Returns the host name without the user.
     fn address(&self) -> &str {
         self.name.rsplit('@').next().unwrap_or_default()
     }
 }
 
-/// Reads the file; lines with nothing but a comment do not count.
+/// Parses the hosts file, skipping blank and comment-only lines.
 fn read(text: &str) -> Result<Vec<Host>, String> {
     let mut hosts = Vec::new();
     for (line, content) in (1..).zip(text.lines()) {
@@ -76,7 +81,9 @@ fn read(text: &str) -> Result<Vec<Host>, String> {
         };
         for word in words {
             let Some((key, value)) = word.split_once('=') else {
-                return Err(format!("line {line}: behind the host stands key=value, not {word}"));
+                return Err(format!(
+                    "line {line}: expected key=value after the host, found {word}"
+                ));
             };
             match key {
                 "port" => {
@@ -94,12 +101,12 @@ fn read(text: &str) -> Result<Vec<Host>, String> {
         host.shares = names.iter().filter(|name| **name == host.name).count() > 1;
     }
     match hosts.is_empty() {
-        true => Err("the file names no host".to_owned()),
+        true => Err("the file lists no hosts".to_owned()),
         false => Ok(hosts),
     }
 }
 
-/// How many vote: the rest follows.
+/// Returns how many of the hosts are voters; the rest are observers.
 fn voters(hosts: usize) -> usize {
     match hosts {
         0..3 => 1,
@@ -108,7 +115,7 @@ fn voters(hosts: usize) -> usize {
     }
 }
 
-/// The property file of one machine.
+/// Returns the properties file for one host.
 fn properties(host: &Host, hosts: &[Host]) -> String {
     let count = voters(hosts.len());
     let all = hosts.iter().take(count);
@@ -138,12 +145,12 @@ fn properties(host: &Host, hosts: &[Host]) -> String {
     own.chain(more).collect()
 }
 
-/// A text as one word of a shell.
+/// Quotes `text` as a single shell word.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// How machines are reached, and where all lies on them.
+/// The command that reaches the hosts, and the installation directory on them.
 struct Reach {
     ssh: Vec<String>,
     directory: String,
@@ -160,13 +167,14 @@ impl Reach {
         Ok(Self { ssh, directory })
     }
 
-    /// Runs a script in the directory there, with `input` for it; what it printed, or why not.
+    /// Runs a script in the host's installation directory with `input` on stdin. Returns its
+    /// stdout, or an error message.
     fn run(&self, host: &Host, script: &str, input: &[u8]) -> Result<String, String> {
         let own = if host.shares { format!("-{}", host.id) } else { String::new() };
         let directory = quoted(&format!("{}{own}", self.directory));
         let script = format!("mkdir -p {directory} && cd {directory} && {{ {script}\n}}");
         let Some((program, options)) = self.ssh.split_first() else {
-            return Err("--ssh names no command".to_owned());
+            return Err("--ssh needs a command".to_owned());
         };
         let mut command = Command::new(program);
         command.args(options).arg(&host.name).arg(script);
@@ -174,7 +182,7 @@ impl Reach {
         let mut child =
             command.spawn().map_err(|error| format!("cannot run {program}: {error}"))?;
         if let Some(mut stdin) = child.stdin.take() {
-            // whoever does not read it says why in its output
+            // If the script does not read its input, its own output explains why.
             _ = stdin.write_all(input);
         }
         let Output { status, stdout, stderr } =
@@ -184,16 +192,16 @@ impl Reach {
             return Ok(text);
         }
         let error = String::from_utf8_lossy(&stderr).trim().to_owned();
-        Err(if error.is_empty() { format!("{program} ended with {status}") } else { error })
+        Err(if error.is_empty() { format!("{program} failed with {status}") } else { error })
     }
 
-    /// Brings the program there, unless it is.
+    /// Uploads the binary, unless it is already there.
     fn install(&self, host: &Host) -> Result<(), String> {
         let script = "uname -m; wc -c < ottla 2>/dev/null || true";
         let found = self.run(host, script, &[])?;
         let (machine, size) = found.split_once('\n').unwrap_or((&found, ""));
         let program = std::env::current_exe().and_then(std::fs::read);
-        let program = program.map_err(|error| format!("cannot read this program: {error}"))?;
+        let program = program.map_err(|error| format!("cannot read the ottla binary: {error}"))?;
         if size.trim() == program.len().to_string() {
             return Ok(());
         }
@@ -201,8 +209,8 @@ impl Reach {
         if machine.trim().replace("arm64", "aarch64") != here {
             let machine = machine.trim();
             return Err(format!(
-                "its machine is {machine} and this program is for {here}: put one for {machine} \
-                 into {} there, as ottla",
+                "the host's architecture is {machine}, but this binary is built for {here}: \
+                 copy a {machine} binary named ottla into {} on the host",
                 self.directory
             ));
         }
@@ -238,7 +246,7 @@ impl Reach {
     }
 }
 
-/// Does what `command` says on all machines at once; each has a line.
+/// Runs `command` on all hosts in parallel and prints one line per host.
 pub(super) fn run(command: &str, given: &Given, out: &mut Out) -> Result<(), Stop> {
     let path = given.value("hosts")?.unwrap_or_default();
     let text = read_text(Path::new(path))
@@ -259,7 +267,11 @@ pub(super) fn run(command: &str, given: &Given, out: &mut Out) -> Result<(), Sto
             .collect();
         let ended = started.into_iter().map(thread::ScopedJoinHandle::join);
         ended
-            .map(|result| result.unwrap_or_else(|_| Err("this program failed".to_owned())))
+            .map(|result| {
+                result.unwrap_or_else(|_| {
+                    Err("internal error: the worker thread panicked".to_owned())
+                })
+            })
             .collect()
     });
     let rows = hosts.iter().zip(&results).map(|(host, result)| {
@@ -281,10 +293,10 @@ pub(super) fn run(command: &str, given: &Given, out: &mut Out) -> Result<(), Sto
     let addresses = hosts.iter().map(|host| format!("{}:{}", host.address(), host.port));
     let addresses = addresses.collect::<Vec<_>>().join(",");
     block_on(wait(&addresses, hosts.len()))?;
-    out.line(format!("All serve: --bootstrap-server {addresses}"))
+    out.line(format!("All brokers are ready: --bootstrap-server {addresses}"))
 }
 
-/// Waits until the cluster has all its brokers.
+/// Waits until all brokers have joined the cluster.
 async fn wait(addresses: &str, count: usize) -> Result<(), Stop> {
     let begun = Instant::now();
     let admin = Admin::start(ClientConfig::new(addresses))?;
@@ -295,7 +307,9 @@ async fn wait(addresses: &str, count: usize) -> Result<(), Stop> {
             return Ok(());
         }
         if begun.elapsed() > PATIENCE {
-            let text = format!("{brokers} of {count} brokers serve; see ottla.log on the others");
+            let text = format!(
+                "only {brokers} of {count} brokers are ready; see ottla.log on the other hosts"
+            );
             return Err(Stop::error(text));
         }
         tokio::time::sleep(LOOK).await;

@@ -1,4 +1,4 @@
-//! Gives back what only starting needed of the program's own file.
+//! Releases the pages of the executable that were needed only at startup.
 #![expect(unsafe_code, reason = "dropping mapped pages is unsafe by nature; argued at the block")]
 
 use std::fs;
@@ -7,13 +7,13 @@ use std::ops::Range;
 
 use rustix::mm::{Advice, madvise};
 
-/// Unmaps the pages of this program's code. What is still used comes back from the page cache with
-/// its next use, 64 KiB at a time; the command line, the settings and the recovery of logs, which
-/// is most of it, do not. It saves a broker that has little to do about half of its memory.
+/// Unmaps the executable's code pages. Code still in use is faulted back in from the page cache, 64
+/// KiB at a time. The code for the command line, the settings and log recovery, which is most of
+/// it, is not. This saves a mostly idle broker about half of its memory.
 pub(super) fn give_back() {
     if let Err(error) = unmap_code() {
-        // nothing but a figure depends on it
-        tracing::debug!(%error, "the code pages stay mapped");
+        // Only the reported memory usage depends on this.
+        tracing::debug!(%error, "cannot unmap the code pages");
     }
 }
 
@@ -23,15 +23,15 @@ fn unmap_code() -> io::Result<()> {
     let own = maps.lines().filter_map(|line| code_range(line, program.to_str()?));
     for range in own {
         let start = std::ptr::with_exposed_provenance_mut(range.start);
-        // SAFETY: the range is a map of this program's file that nobody can write to, so each of
-        // its pages still is what the file holds, and is read from there again when it is next
-        // touched, by whatever thread.
+        // SAFETY: the range is a non-writable mapping of this program's file, so each page still
+        // equals the file's content and is read from the file again when any thread next touches
+        // it.
         unsafe { madvise(start, range.len(), Advice::LinuxDontNeed)? };
     }
     Ok(())
 }
 
-/// The addresses of a line of `/proc/self/maps`, if it is code of this program.
+/// Returns the address range of a `/proc/self/maps` line if it maps this program's code.
 fn code_range(line: &str, program: &str) -> Option<Range<usize>> {
     let mut fields = line.split_ascii_whitespace();
     let (from, to) = fields.next()?.split_once('-')?;
@@ -49,7 +49,7 @@ mod tests {
         let line = "5600f0000000-5600f0003000 r-xp 0001e000 fe:00 42   /opt/ottla";
         assert_eq!(code_range(line, "/opt/ottla"), Some(0x5600_f000_0000..0x5600_f000_3000));
         assert_eq!(code_range(line, "/lib/libc.so.6"), None);
-        // relocated data would be lost
+        // Unmapping this range would lose relocated data.
         assert_eq!(code_range(&line.replace("r-xp", "r--p"), "/opt/ottla"), None);
         assert_eq!(code_range("nonsense", "nonsense"), None);
     }

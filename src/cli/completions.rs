@@ -1,4 +1,4 @@
-//! `ottla completions` and `ottla man`: what shells and manuals know of the commands.
+//! `ottla completions` and `ottla man`: shell completion scripts and man pages.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use super::{Failure, command_line};
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct CompletionArguments {
-    /// For which shell
+    /// The shell to generate the script for
     shell: Shell,
 }
 
@@ -23,12 +23,11 @@ enum Shell {
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct ManArguments {
-    /// Where the pages go; it is made if it is not there
+    /// The output directory; created if it does not exist
     dir: PathBuf,
 }
 
-/// Prints a script that makes a shell complete words of `ottla`, and of the links that
-/// `install-links` makes.
+/// Prints a shell completion script for `ottla` and for the links that `install-links` creates.
 pub(super) fn completions(arguments: &CompletionArguments) -> Result<(), Failure> {
     use clap_complete::Shell as Of;
     let shell = match arguments.shell {
@@ -42,7 +41,7 @@ pub(super) fn completions(arguments: &CompletionArguments) -> Result<(), Failure
     print(&format!("{}\n{}", script.trim_end(), links(arguments.shell)))
 }
 
-/// What makes the words behind a link those behind the command that it stands for.
+/// Returns the script that completes a link's arguments like those of the command it stands for.
 fn links(shell: Shell) -> String {
     let names = TOOLS.iter().map(|tool| tool.name);
     let both: Vec<[String; 2]> =

@@ -1,4 +1,4 @@
-//! `ottla config`: every setting in force, and the layer it comes from.
+//! `ottla config`: prints every effective setting and the layer it comes from.
 
 use std::io::{self, IsTerminal};
 
@@ -12,32 +12,32 @@ use super::kit::say;
 pub(super) struct Arguments {
     #[command(flatten)]
     settings: super::settings::Arguments,
-    /// Also say what each setting is for, its type, and what is allowed
+    /// Also show each setting's description, type and allowed values
     #[arg(long)]
     all: bool,
-    /// Only the settings that somebody has set
+    /// Show only the settings that are set explicitly
     #[arg(long)]
     changed: bool,
-    /// How it is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
-    /// Take back what clients changed at run time for this key, without a connection; the broker
-    /// must be stopped, and the settings be those it is started with
+    /// Remove the dynamic override of this key offline; the broker must be stopped, and the
+    /// settings must be those it is started with
     #[arg(long, value_name = "KEY")]
     reset_dynamic: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum Output {
-    /// A line `key=value` for each setting, with its layer
+    /// One `key=value` line per setting, with its source
     Text,
     /// One JSON array of objects
     Json,
-    /// The page of the manual that explains all settings, whatever is set
+    /// The manual's reference page for all settings, regardless of their values
     Markdown,
 }
 
-/// One setting, as it is printed.
+/// One setting, prepared for printing.
 struct Row {
     key: String,
     value: Option<String>,
@@ -45,7 +45,7 @@ struct Row {
     definition: Option<&'static Definition>,
 }
 
-/// Prints the settings in force.
+/// Prints the effective settings.
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let loaded = arguments.settings.load()?;
     for notice in &loaded.notices {
@@ -63,7 +63,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     })
 }
 
-/// Writes to standard output; a reader that has gone away is no error.
+/// Writes to stdout. A broken pipe is not an error.
 pub(super) fn print(text: &str) -> Result<(), Failure> {
     match say(text) {
         Err(source) if source.kind() != io::ErrorKind::BrokenPipe => {
@@ -73,7 +73,8 @@ pub(super) fn print(text: &str) -> Result<(), Failure> {
     }
 }
 
-/// Every key of today and every key that was given, by name.
+/// Returns a row for every current (not obsolete or internal) key and every key that was set,
+/// sorted by name.
 fn rows(settings: &Settings) -> Vec<Row> {
     let today = definitions().filter(|definition| {
         matches!(definition.standing, Standing::Honoured | Standing::Noted(_))
@@ -94,7 +95,8 @@ fn row(settings: &Settings, key: &str) -> Row {
     Row { key: key.to_owned(), value, layer: settings.layer(key), definition }
 }
 
-/// A person is also told what has no effect; scripts get lines that end with the layer.
+/// Formats the rows. On a terminal, settings without effect are marked; for scripts, each line ends
+/// with the layer.
 fn text(rows: &[Row], all: bool, for_person: bool) -> String {
     let mut out = String::new();
     for row in rows {

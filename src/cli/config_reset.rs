@@ -1,8 +1,7 @@
-//! `ottla config --reset-dynamic KEY`: takes back what clients changed, without a connection.
+//! `ottla config --reset-dynamic KEY`: removes dynamic setting overrides offline.
 //!
-//! A setting that clients changed may be the very reason why nobody can connect. So the broker is
-//! started here for a moment without a socket, on its own data, and the change is undone in its
-//! metadata log.
+//! A dynamic setting may be the very reason why no client can connect. So the broker is started
+//! briefly on its own data, without listeners, and the change is undone in its metadata log.
 
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ use ottla_core::storage::RealDisk;
 use super::Failure;
 use super::config::print;
 
-/// Takes `keys` back, for all brokers and for this one, and prints what they were.
+/// Removes the cluster-wide and per-broker overrides of `keys`, and prints their previous values.
 pub(super) fn run(settings: Settings, keys: &[String]) -> Result<(), Failure> {
     let text = actix::System::new().block_on(reset(settings, keys))?;
     print(&text)
@@ -42,7 +41,7 @@ async fn take_back(broker: &Broker, keys: &[String]) -> Result<String, Failure> 
         ottla_config::definition_of(key).is_some() || changed(&all) || changed(&own)
     };
     if let Some(key) = keys.iter().find(|key| !is_known(key)) {
-        return Err(Failure::Reset(format!("there is no setting {key}; nothing was changed")));
+        return Err(Failure::Reset(format!("unknown setting {key}; nothing was changed")));
     }
     let mut said = String::new();
     let mut resources = Vec::new();
@@ -76,7 +75,7 @@ async fn take_back(broker: &Broker, keys: &[String]) -> Result<String, Failure> 
     Ok(said)
 }
 
-/// A value, unless it is secret.
+/// Returns the value, or a placeholder if it is sensitive.
 fn shown<'a>(key: &str, text: &'a str) -> &'a str {
     let known = ottla_config::definition_of(key);
     if known.is_none_or(|(_, definition)| definition.sensitive()) { "[hidden]" } else { text }

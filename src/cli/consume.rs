@@ -1,19 +1,16 @@
-//! `ottla consume TOPIC`: `ottla console-consumer` for every day. It begins with the first record.
+//! `ottla consume TOPIC`: an everyday shorthand for `ottla console-consumer` that starts at the
+//! earliest offset.
 
 use ottla_actors::client::admin::OffsetSpec;
 
 use super::console_consumer;
 use super::kit::{self, Added, Given, Out, Spec, Stop, Tool, block_on};
 
-/// The command.
-pub(super) const TOOL: Tool = Tool {
-    name: "consume",
-    about: "Print the records of a topic, from the first one on",
-    spec,
-    run,
-};
+/// The `consume` command.
+pub(super) const TOOL: Tool =
+    Tool { name: "consume", about: "Print the records of a topic from the beginning", spec, run };
 
-/// What one needs to look at records.
+/// The options shown in the help: those needed to inspect records.
 const SHOWN: [&str; 12] = [
     "new",
     "max-messages",
@@ -41,9 +38,9 @@ fn spec() -> Spec {
         ],
         ..(console_consumer::TOOL.spec)()
     };
-    spec.flag("new", "Print only what comes from now on.")
+    spec.flag("new", "Print only records produced from now on.")
         .ours()
-        .flag("key", "Print the key in front of the value.")
+        .flag("key", "Print the key before the value.")
         .ours()
         .default_of("offset", "earliest")
         .word("topic", "TOPIC")
@@ -59,8 +56,8 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     console_consumer::run(given, out)
 }
 
-/// Whoever mistypes a topic, partition or offset would wait for ever, and the broker might make
-/// the topic.
+/// Validates the topic, partition and offset. After a typo the consumer would wait forever, and the
+/// broker might auto-create the topic.
 async fn check_start(given: &Given, topic: &str) -> Result<(), Stop> {
     let admin = given.admin("command-config")?;
     let only = given.number("partition")?;
@@ -74,7 +71,9 @@ async fn check_start(given: &Given, topic: &str) -> Result<(), Stop> {
     if (start..=end).contains(&wanted) {
         return Ok(());
     }
-    Err(Stop::error(format!("{at} has no offset {wanted}: it begins at {start} and ends at {end}")))
+    Err(Stop::error(format!(
+        "{at} has no offset {wanted}: its log starts at {start} and ends at {end}"
+    )))
 }
 
 fn usual(given: &Given) -> Added {

@@ -1,4 +1,4 @@
-//! `ottla consumer-perf-test`: how fast records are read.
+//! `ottla consumer-perf-test`: measures consumer throughput.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::producing::{now_ms, number};
 
 /// `ottla consumer-perf-test`, `kafka-consumer-perf-test`.
 pub(super) const TOOL: Tool =
-    Tool { name: "consumer-perf-test", about: "Measure how fast records are read", spec, run };
+    Tool { name: "consumer-perf-test", about: "Measure consumer throughput", spec, run };
 
 /// The exit code after Ctrl-C, as a shell reports SIGINT.
 const INTERRUPTED: u8 = 130;
@@ -27,36 +27,36 @@ fn spec() -> Spec {
         .example("--topic orders --num-records 1000000 --bootstrap-server localhost:9092")
         .bootstrap()
         .required()
-        .value("topic", Kind::Text, "name", "The topic to read.")
-        .value("include", Kind::Text, "regex", "Read every topic whose whole name matches.")
-        .value("num-records", Kind::Long, "count", "How many records to read. Required.")
+        .value("topic", Kind::Text, "name", "The topic to consume.")
+        .value("include", Kind::Text, "regex", "Consume every topic whose full name matches.")
+        .value("num-records", Kind::Long, "count", "The number of records to consume. Required.")
         .old_name("messages", Kind::Long, "num-records")
-        .value("timeout", Kind::Long, "ms", "End when no record has come for so long.")
+        .value("timeout", Kind::Long, "ms", "Stop when no record has arrived for this long.")
         .optional()
         .default("10000")
-        .value("group", Kind::Text, "id", "Read as this group; a new one if it is not given.")
-        .flag("from-latest", "A new group begins at the end, not with the oldest record.")
-        .value("fetch-size", Kind::Integer, "bytes", "The setting max.partition.fetch.bytes.")
+        .value("group", Kind::Text, "id", "The consumer group; a new one by default.")
+        .flag("from-latest", "Start a new group at the latest offset instead of the earliest.")
+        .value("fetch-size", Kind::Integer, "bytes", "Sets max.partition.fetch.bytes.")
         .default("1048576")
-        .value("socket-buffer-size", Kind::Integer, "bytes", "The setting receive.buffer.bytes.")
+        .value("socket-buffer-size", Kind::Integer, "bytes", "Sets receive.buffer.bytes.")
         .default("2097152");
     reporting(spec)
         .command_config()
-        .value("command-property", Kind::Text, "key=value", "One setting of the consumer.")
+        .value("command-property", Kind::Text, "key=value", "Set a consumer property.")
         .old_name("consumer.config", Kind::File, "command-config")
 }
 
 fn reporting(spec: Spec) -> Spec {
-    spec.flag("show-detailed-stats", "Print a line for each interval, not one for the whole.")
-        .value("reporting-interval", Kind::Long, "ms", "The length of an interval.")
+    spec.flag("show-detailed-stats", "Print statistics per interval instead of a summary.")
+        .value("reporting-interval", Kind::Long, "ms", "The length of a reporting interval.")
         .default("5000")
-        .value("date-format", Kind::Text, "pattern", "How times are printed.")
+        .value("date-format", Kind::Text, "pattern", "The format of timestamps.")
         .default("yyyy-MM-dd HH:mm:ss:SSS")
-        .flag("hide-header", "Print figures without the line that names them.")
+        .flag("hide-header", "Omit the header line.")
         .output()
 }
 
-/// One run.
+/// The parameters of one run.
 struct Run {
     topic: Option<String>,
     include: Option<regex::Regex>,
@@ -79,7 +79,7 @@ impl Run {
         let number = |name| Ok::<i64, Stop>(given.number(name)?.unwrap_or(0));
         let interval_ms = number("reporting-interval")?;
         if interval_ms <= 0 {
-            return Err(given.usage("--reporting-interval is 1 at least"));
+            return Err(given.usage("--reporting-interval must be at least 1"));
         }
         let include = given.value("include")?.map(|pattern| {
             let whole = format!("^(?:{pattern})$");
@@ -107,7 +107,7 @@ fn consumer(given: &Given) -> Result<ConsumerConfig, Stop> {
     properties.pairs(given.values("command-property"));
     let group = match given.value("group")? {
         Some(group) => group.to_owned(),
-        // as good as a random number
+        // The current time is random enough here.
         None => format!("perf-consumer-{}", now_ms().rem_euclid(100_000)),
     };
     properties.set("group.id", &group);
@@ -123,7 +123,7 @@ fn consumer(given: &Given) -> Result<ConsumerConfig, Stop> {
     Ok(config)
 }
 
-/// How long it took to get partitions.
+/// The time spent waiting for a partition assignment.
 #[derive(Debug)]
 struct Joining {
     begun_ms: i64,
@@ -132,7 +132,7 @@ struct Joining {
     round_ms: i64,
 }
 
-/// Measures how long it takes to get partitions.
+/// Measures the time spent waiting for a partition assignment.
 struct Listener(Arc<Mutex<Joining>>);
 
 impl RebalanceListener for Listener {
@@ -165,7 +165,7 @@ impl RebalanceListener for Listener {
     }
 }
 
-/// What was read by a certain time.
+/// The totals consumed up to a point in time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Read {
     records: i64,
@@ -228,7 +228,7 @@ async fn consume(
     let mut read = Read { at_ms: begun_ms, ..Read::default() };
     let mut reported = read;
     let mut last_ms = begun_ms;
-    // lines of details say how far it has come
+    // The detailed statistics already show the progress.
     let total = u64::try_from(run.records).ok().filter(|_| !run.detailed);
     let mut bar = Progress::of_records(total);
     while read.records < run.records && read.at_ms - last_ms <= run.timeout_ms {

@@ -1,4 +1,4 @@
-//! What the commands that consume share: a consumer from properties.
+//! Builds a consumer configuration from properties, for all commands that consume.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use ottla_core::client::assignor::Assignor;
 
 use super::kit::{Properties, Stop};
 
-/// Settings of Kafka's consumer that change nothing here.
+/// Kafka consumer properties that are accepted but have no effect here.
 const UNDERSTOOD: [&str; 5] = [
     "bootstrap.servers",
     "key.deserializer",
@@ -18,7 +18,7 @@ const UNDERSTOOD: [&str; 5] = [
     "send.buffer.bytes",
 ];
 
-/// The consumer that these properties ask for.
+/// Returns the consumer configuration that these properties describe.
 pub(super) fn configure(
     client: ClientConfig,
     properties: &Properties,
@@ -65,7 +65,7 @@ pub(super) fn configure(
     }
     config.group = match properties.get("group.id") {
         Some(group) if group.trim().is_empty() => {
-            return Err(Stop::error("a group's id cannot be empty"));
+            return Err(Stop::error("the group id cannot be empty"));
         }
         Some(group) => Some(membership(group, properties)?),
         None => None,
@@ -83,7 +83,7 @@ fn membership(group: &str, properties: &Properties) -> Result<MembershipConfig, 
     properties.into("retry.backoff.ms", &mut config.retry_backoff_ms)?;
     if let Some(names) = properties.get("partition.assignment.strategy") {
         let assignor = |name: &str| {
-            // the name of Kafka's class, or librdkafka's word
+            // Accept Kafka's class name or librdkafka's short name.
             let name = name.trim().rsplit('.').next().unwrap_or_default();
             let name = name.strip_suffix("Assignor").unwrap_or(name).to_ascii_lowercase();
             match name.as_str() {
@@ -92,7 +92,7 @@ fn membership(group: &str, properties: &Properties) -> Result<MembershipConfig, 
                 "sticky" => Ok(Assignor::Sticky),
                 "cooperativesticky" | "cooperative-sticky" => Ok(Assignor::CooperativeSticky),
                 _ => {
-                    let known = "of range, roundrobin, sticky and cooperative-sticky";
+                    let known = "one or more of range, roundrobin, sticky and cooperative-sticky";
                     Err(properties.invalid("partition.assignment.strategy", names, known))
                 }
             }

@@ -1,4 +1,4 @@
-//! `ottla context`: names for clusters, and the one that commands talk to.
+//! `ottla context`: named clusters, one of which is the default for all commands.
 
 use super::Failure;
 use super::kit::check_form;
@@ -10,53 +10,53 @@ use super::output::Output;
 pub(super) struct Arguments {
     #[command(subcommand)]
     action: Action,
-    /// How the result is printed; as JSON it is all contexts, also after a change
+    /// Output format; JSON lists all contexts, even after a change
     #[arg(long, global = true, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Add a cluster, or change it
+    /// Add or update a context
     Add {
-        /// What it is called
+        /// The context name
         name: String,
-        /// Its addresses: host:port, separated by commas
+        /// The bootstrap servers: host:port, comma-separated
         #[arg(value_name = "host:port", required_unless_present = "bootstrap_server")]
         address: Option<String>,
-        /// Its addresses, as other commands take them
+        /// The bootstrap servers, given as an option as in other commands
         #[arg(long, value_name = "host:port", conflicts_with = "address")]
         bootstrap_server: Option<String>,
-        /// A property file for clients of this cluster
+        /// A client properties file for this cluster
         #[arg(long, value_name = "F")]
         command_config: Option<String>,
-        /// Let commands ask before they delete or overwrite something there, or insist on --yes;
-        /// that holds until the context is removed
+        /// Require confirmation or --yes before commands delete or overwrite anything in this
+        /// cluster; stays set until the context is removed
         #[arg(long)]
         protected: bool,
     },
-    /// Make commands without --bootstrap-server talk to this cluster
+    /// Use this context for commands without --bootstrap-server
     Use {
-        /// What it is called
+        /// The context name
         name: String,
     },
-    /// List the clusters; a star marks the one in use
+    /// List the contexts; * marks the current one
     List,
-    /// Remove a cluster
+    /// Remove a context
     Remove {
-        /// What it is called
+        /// The context name
         name: String,
     },
 }
 
-/// Reads, changes and writes the file of contexts.
+/// Loads the contexts file, applies the action and saves the file.
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let mut contexts = Contexts::load().map_err(Failure::Context)?;
     let done = match &arguments.action {
         Action::Add { name, address, bootstrap_server, command_config, protected } => {
             let address = address.as_deref().or(bootstrap_server.as_deref()).unwrap_or_default();
             address.split(',').map(str::trim).try_for_each(check_form).map_err(Failure::Context)?;
-            // Whoever changes its addresses does not mean to give up its protection.
+            // Updating the addresses must not drop the protection.
             let protected = *protected || contexts.all.get(name).is_some_and(|it| it.protected);
             let context = Context {
                 bootstrap_server: address.to_owned(),
@@ -72,7 +72,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         Action::Use { name } => {
             known(&contexts, name)?;
             contexts.current = Some(name.clone());
-            format!("Commands now talk to {name}.")
+            format!("Switched to context {name}.")
         }
         Action::Remove { name } => {
             known(&contexts, name)?;
@@ -83,12 +83,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
         Action::List => return arguments.output.print(&table(&contexts), &json(&contexts)),
     };
     contexts.save().map_err(Failure::Context)?;
-    // Scripts count on an empty standard output.
+    // Scripts rely on stdout being empty.
     eprintln!("{done}");
     arguments.output.print("", &json(&contexts))
 }
 
-/// The path as it is from anywhere: commands that use the context run in other directories.
+/// Makes the path absolute, because commands that use the context run in other directories.
 fn whole(path: &str) -> Result<String, Failure> {
     let whole = std::path::absolute(path);
     let whole = whole.map_err(|error| Failure::Context(format!("cannot use '{path}': {error}")))?;

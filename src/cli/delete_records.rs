@@ -10,10 +10,10 @@ use super::kit::{
     Given, JsonFile, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, exception,
 };
 
-/// The command.
+/// The `delete-records` command.
 pub(super) const TOOL: Tool = Tool {
     name: "delete-records",
-    about: "Delete records down to the offsets in a file; without one, use trim",
+    about: "Delete records up to the offsets in a JSON file; see also trim",
     spec,
     run,
 };
@@ -27,9 +27,9 @@ fn spec() -> Spec {
             "offset-json-file",
             Kind::File,
             "file",
-            "Up to which offset each partition is emptied:\n{\"version\": 1, \"partitions\": [\n\
-             {\"topic\": \
-             \"orders\", \"partition\": 0, \"offset\": 500}]}",
+            "For each partition, the offset before which records are deleted:\n\
+             {\"version\": 1, \"partitions\": [\n\
+             {\"topic\": \"orders\", \"partition\": 0, \"offset\": 500}]}",
         )
         .required()
         .command_config()
@@ -80,19 +80,20 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// What a file asks for.
+/// Parses the file into the offset to delete up to, per partition.
 ///
 /// # Errors
-/// It is not of the form.
+/// Fails if the file is malformed.
 fn read(file: &JsonFile) -> Result<BTreeMap<TopicPartition, Offset>, Stop> {
     if let Some(version) = file.get("version").filter(|version| **version != 1) {
-        return Err(file.error(format!("\"version\" is 1, not {version}")));
+        return Err(file.error(format!("\"version\" must be 1, not {version}")));
     }
     let mut before = BTreeMap::new();
     file.entries("partitions", |entry| {
         let entry = object(entry)?;
         let topic = field(entry, "topic")?;
-        let topic = topic.as_str().ok_or_else(|| format!("a topic is a text, not {topic}"))?;
+        let topic =
+            topic.as_str().ok_or_else(|| format!("a topic must be a string, not {topic}"))?;
         let index = field(entry, "partition")?;
         let wide = number(index, "partition")?;
         let index = i32::try_from(wide).map_err(|_| wrong("partition", index))?;
@@ -107,7 +108,7 @@ fn read(file: &JsonFile) -> Result<BTreeMap<TopicPartition, Offset>, Stop> {
 }
 
 fn object(value: &Value) -> Result<&Map<String, Value>, String> {
-    value.as_object().ok_or_else(|| format!("braces {{..}} are missing around {value}"))
+    value.as_object().ok_or_else(|| format!("expected a JSON object {{..}}, not {value}"))
 }
 
 fn field<'a>(entry: &'a Map<String, Value>, name: &str) -> Result<&'a Value, String> {
@@ -119,7 +120,7 @@ fn number(value: &Value, what: &str) -> Result<i64, String> {
 }
 
 fn wrong(what: &str, value: &Value) -> String {
-    format!("{what} is a number, not {value}")
+    format!("{what} must be a number, not {value}")
 }
 
 #[cfg(test)]
@@ -142,13 +143,13 @@ mod tests {
     fn wrong_files_are_refused() {
         let entry = r#"{"topic":"t","partition":1,"offset":1}"#;
         for (text, why) in [
-            ("[]", "f: braces {..} are missing around []"),
-            ("{\"version\":2,\"partitions\":[]}", "f: \"version\" is 1, not 2"),
+            ("[]", "f: expected a JSON object {..}, not []"),
+            ("{\"version\":2,\"partitions\":[]}", "f: \"version\" must be 1, not 2"),
             ("{\"version\":1}", "f: \"partitions\" is missing"),
-            ("{\"partitions\":{}}", "f: \"partitions\" is a list [..], not {}"),
+            ("{\"partitions\":{}}", "f: \"partitions\" must be a list [..], not {}"),
             (
                 "{\"partitions\":[{\"topic\":\"t\",\"partition\":\"1\",\"offset\":1}]}",
-                "f, line 1: partition is a number, not \"1\"",
+                "f, line 1: partition must be a number, not \"1\"",
             ),
             (
                 "{\"partitions\":[{\"topic\":\"t\",\"offset\":1}]}",

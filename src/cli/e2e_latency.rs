@@ -1,4 +1,4 @@
-//! `ottla e2e-latency`: how long a record takes from a producer to a consumer, one at a time.
+//! `ottla e2e-latency`: measures producer-to-consumer latency, one record at a time.
 
 use std::time::{Duration, Instant};
 
@@ -17,17 +17,17 @@ use super::producing::{configure, start};
 /// `ottla e2e-latency`, `kafka-e2e-latency`.
 pub(super) const TOOL: Tool = Tool {
     name: "e2e-latency",
-    about: "Measure how long a record takes from producer to consumer",
+    about: "Measure end-to-end latency from producer to consumer",
     spec,
     run,
 };
 
-/// What is said of other acks.
-const WRONG_ACKS: &str = "--producer-acks is 1 or all: what nobody confirms cannot be timed";
-/// The words of a call without options.
+/// The error message for an unsupported acks value.
+const WRONG_ACKS: &str = "--producer-acks must be 1 or all: unacknowledged writes cannot be timed";
+/// The arguments of the legacy positional form.
 const POSITIONS: &str =
     "bootstrap-server topic num-records producer-acks record-size [command-config]";
-/// How long a record may take.
+/// How long to wait for each record to arrive.
 const POLL: Duration = Duration::from_secs(60);
 
 fn spec() -> Spec {
@@ -42,24 +42,29 @@ fn spec() -> Spec {
         )
         .bootstrap()
         .required()
-        .value("topic", Kind::Text, "name", "The topic to use; it is made if it is not there.")
+        .value("topic", Kind::Text, "name", "The topic to use; created if it does not exist.")
         .required()
-        .value("num-records", Kind::Integer, "count", "How many records to send.")
+        .value("num-records", Kind::Integer, "count", "The number of records to send.")
         .required()
-        .value("producer-acks", Kind::Text, "all|1", "Whose copy is waited for: all, or 1 leader.")
+        .value(
+            "producer-acks",
+            Kind::Text,
+            "all|1",
+            "The producer's acks: all, or 1 for the leader only.",
+        )
         .required()
-        .value("record-size", Kind::Integer, "bytes", "The size of each record.")
+        .value("record-size", Kind::Integer, "bytes", "The size of each record's value.")
         .required();
-    let spec = size(spec, "record-key-size", "bytes", "The size of its key; 0 for none.");
-    let spec = size(spec, "num-headers", "count", "How many headers each record has.");
-    let spec = size(spec, "record-header-key-size", "bytes", "The size of a header's name.");
-    size(spec, "record-header-size", "bytes", "The size of a header's value; -1 for none.")
+    let spec = size(spec, "record-key-size", "bytes", "The size of each record's key; 0 for none.");
+    let spec = size(spec, "num-headers", "count", "The number of headers per record.");
+    let spec = size(spec, "record-header-key-size", "bytes", "The size of each header's key.");
+    size(spec, "record-header-size", "bytes", "The size of each header's value; -1 for none.")
         .command_config()
         .optional()
         .output()
 }
 
-/// One run.
+/// The parameters of one run.
 struct Run {
     brokers: String,
     topic: String,
@@ -90,10 +95,10 @@ impl Run {
         let number = |name: &str| Ok::<i32, Stop>(given.number(name)?.unwrap_or(0));
         let size = |name: &str| {
             usize::try_from(number(name)?)
-                .map_err(|_| given.usage(&format!("--{name} is 0 at least")))
+                .map_err(|_| given.usage(&format!("--{name} must be at least 0")))
         };
         if number("num-records")? <= 0 {
-            return Err(given.usage("--num-records is 1 at least"));
+            return Err(given.usage("--num-records must be at least 1"));
         }
         let header_size = number("record-header-size")?;
         Ok(Self {
@@ -105,7 +110,7 @@ impl Run {
             key_size: size("record-key-size")?,
             header_key_size: size("record-header-key-size")?,
             header_size: if header_size < -1 {
-                return Err(given.usage("--record-header-size is -1 at least"));
+                return Err(given.usage("--record-header-size must be at least -1"));
             } else {
                 usize::try_from(header_size).ok()
             },
@@ -117,22 +122,23 @@ impl Run {
         })
     }
 
-    /// The words of older releases: broker list, topic, count, acks, size, and perhaps a file.
+    /// Parses the positional form of older releases: broker list, topic, count, acks, size and an
+    /// optional file.
     fn positional(words: &[String]) -> Result<Self, Stop> {
         let (brokers, topic, records, acknowledged, size, file) = match words {
             [a, b, c, d, e] => (a, b, c, d, e, None),
             [a, b, c, d, e, file] => (a, b, c, d, e, Some(file)),
             words => {
                 return Err(Stop::error(format!(
-                    "without options there are 5 or 6 words, not {}: {POSITIONS}",
+                    "expected 5 or 6 positional arguments, not {}: {POSITIONS}",
                     words.len()
                 )));
             }
         };
-        eprintln!("WARNING: words without options are the old form; see --help for the new one");
+        eprintln!("WARNING: positional arguments are the legacy form; see --help for the options");
         let number = |text: &String| {
             text.parse().map_err(|_| {
-                Stop::error(format!("'{text}' is not a number; the words are {POSITIONS}"))
+                Stop::error(format!("'{text}' is not a number; the arguments are {POSITIONS}"))
             })
         };
         Ok(Self {
@@ -152,7 +158,7 @@ impl Run {
         })
     }
 
-    /// Record `number`; each has a letter of its own.
+    /// Builds record `number`. The fill letter changes with each record.
     fn record(&self, number: usize) -> NewRecord {
         let letter = b'A' + u8::try_from(number % 26).unwrap_or(0);
         let bytes = |size: usize| Bytes::from(vec![letter; size]);
@@ -199,7 +205,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// The partitions of the topic, which is made if it is not there.
+/// Returns the topic's partitions, creating the topic if it does not exist.
 async fn partitions(
     run: &Run,
     client: ClientConfig,
@@ -249,33 +255,35 @@ async fn measure(
     Ok(latencies)
 }
 
-/// Whether what came is what was sent.
+/// Checks that the consumed record equals the produced one.
 fn check(sent: &NewRecord, found: &[ConsumerRecord]) -> Result<(), String> {
     let text = |bytes: Option<&Bytes>| match bytes {
         Some(bytes) => String::from_utf8_lossy(bytes).into_owned(),
         None => "null".to_owned(),
     };
     let Some(first) = found.first() else {
-        return Err(format!("the record did not come back within {POLL:?}"));
+        return Err(format!("the record was not received within {POLL:?}"));
     };
     for (what, sent, found) in
         [("value", &sent.value, &first.value), ("key", &sent.key, &first.key)]
     {
         if sent != found {
             let (sent, found) = (text(sent.as_ref()), text(found.as_ref()));
-            return Err(format!("sent was the {what} {sent}, and back came {found}"));
+            return Err(format!("{what} mismatch: sent {sent}, received {found}"));
         }
     }
     if first.headers != sent.headers {
-        return Err("the record came back with other headers".to_owned());
+        return Err("the received record has different headers".to_owned());
     }
     match found.len() {
         1 => Ok(()),
-        several => Err(format!("{several} records came back: somebody else writes to the topic")),
+        several => Err(format!(
+            "received {several} records instead of one: another producer is writing to the topic"
+        )),
     }
 }
 
-/// The result, as figures and as lines.
+/// Returns the result as JSON and as text lines.
 #[expect(clippy::cast_precision_loss, reason = "a count of one run")]
 fn results(latencies: &mut [Duration]) -> (Value, [String; 2]) {
     let total: Duration = latencies.iter().sum();
@@ -326,7 +334,7 @@ mod tests {
         let wrong = said(&format!("{base} --num-records 5 --producer-acks 0"));
         assert_eq!(wrong, WRONG_ACKS);
         let wrong = said(&format!("{base} --num-records 0 --producer-acks 1"));
-        assert_eq!(wrong, "--num-records is 1 at least");
+        assert_eq!(wrong, "--num-records must be at least 1");
     }
 
     #[test]

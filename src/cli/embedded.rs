@@ -1,4 +1,4 @@
-//! The engine as a broker that bench actors find in their own process.
+//! Adapts the engine as an in-process broker for the benchmarks.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ottla::{Acks, Batch, Engine, EngineError, NewTopic, Offset, Partition};
 use ottla_benches::{Appender, Embedded, Embedder, Ephemeral, Later, Load, Place};
 
-/// Starts engines.
+/// Starts engines for the benchmarks.
 pub(super) struct Engines;
 
 type Started = Result<Box<dyn Embedded>, String>;
@@ -21,7 +21,7 @@ impl Embedder for Engines {
                 None => tempfile::tempdir(),
             };
             let directory = directory.map_err(|error| error.to_string())?;
-            // the settings of a broker in service, not those of an engine for tests
+            // Use the settings of a production broker, not those of a test engine.
             let builder =
                 Engine::builder().config("log.dirs", directory.path().display()).without_listener();
             let builder = match place {
@@ -43,7 +43,7 @@ impl Embedder for Engines {
     }
 }
 
-/// An engine for a test.
+/// An ephemeral engine, as tests use it.
 struct Brief(Engine);
 
 impl Ephemeral for Brief {
@@ -59,7 +59,7 @@ impl Ephemeral for Brief {
 
 struct Inside {
     engine: Engine,
-    /// Removed at the end.
+    /// The data directory, deleted on drop.
     _directory: tempfile::TempDir,
 }
 
@@ -102,10 +102,10 @@ where
     Box::pin(async move { call.await.map_err(|error| error.to_string()) })
 }
 
-/// A bench actor's way in.
+/// The handle through which a bench actor appends to a partition.
 struct Door(Partition, What);
 
-/// What it appends.
+/// The data that each append writes.
 enum What {
     Ready(Batch),
     Values(Arc<[Bytes]>),

@@ -1,4 +1,4 @@
-//! `kafka-get-offsets`: offsets of partitions by time.
+//! `kafka-get-offsets`: looks up partition offsets by timestamp.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use serde_json::json;
 use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, exception};
 use super::topics::filter::Filter;
 
-/// The command.
+/// The `get-offsets` command.
 pub(super) const TOOL: Tool = Tool {
     name: "get-offsets",
-    about: "Print the first or last offset of partitions, or that of a time",
+    about: "Print partition offsets: earliest, latest or by timestamp",
     spec,
     run,
 };
@@ -24,25 +24,27 @@ fn spec() -> Spec {
         .address_is_enough()
         .bootstrap()
         .required()
-        .value("topic", Kind::Text, "name", "The topic, or a regular expression of topics.")
-        .value("partitions", Kind::Text, "0,1", "Only these partitions of it.")
+        .value("topic", Kind::Text, "name", "The topic name, or a regular expression.")
+        .value("partitions", Kind::Text, "0,1", "Only these partitions of the topic.")
         .value(
             "topic-partitions",
             Kind::Text,
             "t1:1,t2:0-3,t3:5-",
-            "Both in one, instead: t2:0-3 is partitions 0, 1 and 2 of t2, t3:5- all from 5 on.",
+            "Topics and partitions in one list: t2:0-3 is partitions 0, 1 and 2 of t2; t3:5- is \
+             partition 5 and up.",
         )
         .value(
             "time",
             Kind::Text,
             "when",
-            "Which offset: latest (-1) is the end, earliest (-2) the first record, max-timestamp \
-             (-3) the newest by its time, earliest-local (-4), latest-tiered (-5) and \
-             earliest-pending-upload (-6) are about tiered storage; a number is milliseconds since \
-             1970 and means the first record from then on, if there is one.",
+            "The offset to print: latest (-1) is the end of the log, earliest (-2) the first \
+             record, max-timestamp (-3) the record with the highest timestamp; earliest-local \
+             (-4), latest-tiered (-5) and earliest-pending-upload (-6) refer to tiered storage. \
+             A number is a Unix time in milliseconds and selects the first record at or after \
+             it, if any.",
         )
         .default("latest")
-        .flag("exclude-internal-topics", "Leave out the topics that brokers keep for themselves.")
+        .flag("exclude-internal-topics", "Skip internal topics.")
         .command_config()
         .output()
 }
@@ -53,7 +55,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let valid =
         |server: &str| server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     if !servers.split(',').all(valid) {
-        return Err(given.usage("--bootstrap-server takes host:port, as localhost:9092"));
+        return Err(given.usage("--bootstrap-server must be host:port, such as localhost:9092"));
     }
     block_on(list(given, out)).map_err(|stop| match stop.reason() {
         Some(message) => Stop::error(format!("Error occurred: {message}")),
@@ -64,9 +66,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
 async fn list(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let by_pattern = given.value("topic-partitions")?;
     if by_pattern.is_some() && (given.has("topic") || given.has("partitions")) {
-        return Err(Stop::error(
-            "--topic-partitions stands alone, without --topic and --partitions",
-        ));
+        return Err(Stop::error("--topic-partitions excludes --topic and --partitions"));
     }
     let time = time(given.value("time")?.unwrap_or("latest"))?;
     let rules = match by_pattern {
@@ -94,7 +94,7 @@ async fn list(given: &Given, out: &mut Out) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The partitions that a rule allows.
+/// Returns the partitions that match any rule.
 async fn partitions(
     admin: &Admin,
     mut rules: Vec<Rule>,
@@ -119,7 +119,8 @@ async fn partitions(
     Ok(partitions)
 }
 
-/// The offsets, sorted as text; what has none is left out, and said if that is an error.
+/// Returns the offsets, sorted by partition name. Partitions without an offset are omitted, and
+/// errors are printed.
 async fn offsets(
     admin: &Admin,
     partitions: Vec<TopicPartition>,
@@ -143,7 +144,7 @@ async fn offsets(
     Ok(offsets)
 }
 
-/// What `--time` asks for.
+/// Parses `--time`.
 fn time(text: &str) -> Result<OffsetSpec, Stop> {
     Ok(match text {
         "latest" | "-1" => OffsetSpec::Latest,
@@ -153,12 +154,14 @@ fn time(text: &str) -> Result<OffsetSpec, Stop> {
         "latest-tiered" | "-5" => OffsetSpec::LatestTiered,
         "earliest-pending-upload" | "-6" => OffsetSpec::EarliestPendingUpload,
         other => OffsetSpec::At(other.parse().map_err(|_| {
-            Stop::error(format!("--time {other}: say earliest, latest or milliseconds since 1970"))
+            Stop::error(format!(
+                "--time {other}: expected earliest, latest or a Unix time in milliseconds"
+            ))
         })?),
     })
 }
 
-/// Some partitions of some topics.
+/// A filter on topics and partitions.
 #[derive(Debug)]
 struct Rule {
     topics: Filter,
@@ -167,25 +170,25 @@ struct Rule {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Partitions {
-    /// These; all of them if none is named.
+    /// The listed partitions, or all if the list is empty.
     Named(Vec<i32>),
-    /// From the first to before the last.
+    /// A half-open range of partitions.
     Range(i32, i32),
 }
 
 impl Rule {
-    /// `--topic` and `--partitions`.
+    /// Builds a rule from `--topic` and `--partitions`.
     fn of(topic: Option<&str>, partitions: Option<&str>) -> Result<Self, Stop> {
         let text = partitions.unwrap_or_default();
         let each = text.split(',').filter(|_| !text.is_empty()).map(str::parse);
         let named: Result<Vec<i32>, _> = each.collect();
         let named = named.map_err(|_| {
-            Stop::error(format!("--partitions takes numbers, as 0,1,2, not '{text}'"))
+            Stop::error(format!("--partitions must be numbers such as 0,1,2, not '{text}'"))
         })?;
         Ok(Self { topics: Filter::new(topic, false)?, partitions: Partitions::Named(named) })
     }
 
-    /// `--topic-partitions`.
+    /// Parses `--topic-partitions`.
     fn read_all(text: &str) -> Result<Vec<Self>, Stop> {
         let mut patterns: Vec<&str> = text.split(',').collect();
         while patterns.len() > 1 && patterns.last().is_some_and(|pattern| pattern.is_empty()) {
@@ -200,7 +203,7 @@ impl Rule {
             None => (pattern, None),
         };
         let partitions = Partitions::read(partitions.unwrap_or_default()).ok_or_else(|| {
-            Stop::error(format!("--topic-partitions '{pattern}': write topic:0 or topic:0-3"))
+            Stop::error(format!("--topic-partitions '{pattern}': expected topic:0 or topic:0-3"))
         })?;
         let topics = Filter::new(Some(topic).filter(|topic| !topic.is_empty()), false)?;
         Ok(Self { topics, partitions })
@@ -216,7 +219,7 @@ impl Rule {
 }
 
 impl Partitions {
-    /// `3`, `0-3`, `3-`, `-3`, or nothing.
+    /// Parses `3`, `0-3`, `3-`, `-3` or the empty string.
     fn read(text: &str) -> Option<Self> {
         let number = |text: &str, otherwise: i32| match text {
             "" => Some(otherwise),

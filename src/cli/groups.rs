@@ -1,16 +1,12 @@
-//! `ottla groups`: who reads what, and how far behind. With the name of a group or an action it is
-//! `ottla consumer-groups`.
+//! `ottla groups`: summarises consumer groups and their lag. Given a group name or an action, it
+//! behaves as `ottla consumer-groups`.
 
 use super::consumer_groups;
 use super::kit::{Added, Given, Out, Spec, Stop, Tool, exception};
 
-/// The command.
-pub(super) const TOOL: Tool = Tool {
-    name: "groups",
-    about: "Show consumer groups: who reads, and how far they lag behind",
-    spec,
-    run,
-};
+/// The `groups` command.
+pub(super) const TOOL: Tool =
+    Tool { name: "groups", about: "Show consumer groups, their members and their lag", spec, run };
 
 fn spec() -> Spec {
     Spec {
@@ -28,7 +24,7 @@ fn spec() -> Spec {
     .usual(usual)
 }
 
-/// A group is described; all of them get a line each.
+/// Describes a named group by default. Without one, each group gets a summary line.
 fn usual(given: &Given) -> Added {
     match given.has("group") || given.has("all-groups") {
         true => consumer_groups::usual(given),
@@ -39,7 +35,8 @@ fn usual(given: &Given) -> Added {
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     exception::leave_names_out();
     out.keep_errors_out();
-    // Many take -1 for the end; Kafka's tool rewinds the group to the first record.
+    // Users often expect -1 to mean the log end, but Kafka's tool rewinds the group to the first
+    // record.
     if let Some(offset) = given.values("to-offset").iter().find(|it| it.starts_with('-')) {
         let why = format!("{offset} is not an offset: use --to-earliest or --to-latest");
         return Err(given.usage(&why));

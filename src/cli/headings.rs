@@ -1,10 +1,10 @@
-//! `ottla --help`: the commands under headings, by what people come for.
+//! `ottla --help`: groups the commands under headings, by task.
 
 use std::fmt::Write;
 
 use clap::Command;
 
-/// Every command once; within a heading those come first that are wanted most.
+/// Lists each command once. Within a heading, the most used come first.
 const HEADINGS: [(&str, &[&str]); 6] = [
     (
         "Broker",
@@ -26,8 +26,11 @@ const HEADINGS: [(&str, &[&str]); 6] = [
         &["topics", "consume", "produce", "trim", "configs", "get-offsets", "cat"],
     ),
     ("Groups", &["groups", "consumer-groups"]),
-    ("Looking into it", &["top", "doctor", "log-dirs", "dump-log"]),
-    ("Measuring", &["bench", "sim", "producer-perf-test", "consumer-perf-test", "e2e-latency"]),
+    ("Diagnostics", &["top", "doctor", "log-dirs", "dump-log"]),
+    (
+        "Benchmarks and simulation",
+        &["bench", "sim", "producer-perf-test", "consumer-perf-test", "e2e-latency"],
+    ),
     (
         "Kafka's other tools",
         &[
@@ -45,10 +48,10 @@ const HEADINGS: [(&str, &[&str]); 6] = [
     ),
 ];
 
-/// Commands about this program, which stand below the others.
+/// Commands about the program itself, listed below the others.
 const REST: [&str; 4] = ["completions", "man", "version", "help"];
 
-/// The same command line, whose help has headings.
+/// Returns the command with a help template that has headings.
 pub(super) fn with_headings(line: Command) -> Command {
     let about = |name: &str| {
         let found = line.get_subcommands().find(|command| command.get_name() == name);
@@ -56,14 +59,14 @@ pub(super) fn with_headings(line: Command) -> Command {
     };
     let mut text = String::from("{about}\n\n{usage-heading} {usage}\n");
     for (heading, names) in HEADINGS {
-        // a text takes everything
+        // Writing to a `String` cannot fail.
         _ = write!(text, "\n{heading}:\n");
         for name in names {
             _ = writeln!(text, "  {name:<21}{}", about(name));
         }
     }
     _ = write!(text, "\nAlso: {}\n\n{{options}}\n", REST.join(", "));
-    text.push_str("\nEach command explains itself: ottla topics --help\n");
+    text.push_str("\nFor help on a command: ottla topics --help\n");
     line.help_template(text)
 }
 

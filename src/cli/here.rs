@@ -1,7 +1,7 @@
-//! What `status`, `stop` and `logs` share: which broker of this machine is meant.
+//! Finds the local broker for `status`, `stop` and `logs`.
 //!
-//! It is the one that has the data directory open. That directory is named as for `ottla start`, by
-//! `--data` or by settings, so that the same words lead to the broker that they have started.
+//! The broker is the process that has the data directory open. The directory is given as for `ottla
+//! start`, by `--data` or by settings, so the arguments that started a broker also find it.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -12,7 +12,7 @@ use super::Failure;
 use super::kit::{absolute, listed};
 use super::process::{Holder, Process};
 
-/// The exit code where no broker runs, as of `systemctl status`.
+/// The exit code if no broker is running, the same as for `systemctl status`.
 const NOT_RUNNING: u8 = 3;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -20,31 +20,34 @@ const NOT_RUNNING: u8 = 3;
 pub(super) struct Arguments {
     #[command(flatten)]
     settings: super::settings::Arguments,
-    /// The data directory of the broker [default: data, below the current one]
+    /// The broker's data directory [default: ./data]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
 }
 
-/// What there is to find.
+/// The result of looking for the local broker.
 #[derive(Debug)]
 pub(super) struct Found {
-    /// The settings that the command line leads to.
+    /// The settings that result from the command line.
     pub(super) settings: Settings,
     /// The data directories, as absolute paths.
     pub(super) dirs: Vec<PathBuf>,
-    /// Who has one of them open.
+    /// The process that has one of the directories open.
     pub(super) holder: Holder,
 }
 
 impl Arguments {
-    /// Looks who has the data directory open.
+    /// Finds the process that has the data directory open.
     pub(super) fn find(&self) -> Result<Found, Failure> {
         let settings = self.settings.with_data(self.data.as_deref()).load()?.settings;
         let dirs = directories(&settings);
         let mut holder = Holder::Nobody;
         for dir in &dirs {
             holder = Holder::of(dir).map_err(|error| {
-                Failure::Here(format!("cannot tell who uses {}: {error}", dir.display()))
+                Failure::Here(format!(
+                    "cannot determine which process uses {}: {error}",
+                    dir.display()
+                ))
             })?;
             if !matches!(holder, Holder::Nobody) {
                 break;
@@ -55,17 +58,17 @@ impl Arguments {
 }
 
 impl Found {
-    /// The data directories, for sentences.
+    /// Returns the data directories as text for messages.
     pub(super) fn place(&self) -> String {
         listed(&self.dirs)
     }
 
-    /// The data directories, for programs.
+    /// Returns the data directories as a list for JSON output.
     pub(super) fn paths(&self) -> Vec<String> {
         self.dirs.iter().map(|dir| dir.display().to_string()).collect()
     }
 
-    /// Says that no broker runs there, and where others do.
+    /// Reports that no broker uses the directories, and lists other running brokers.
     pub(super) fn nobody(&self) -> ExitCode {
         let there = match self.dirs.iter().any(|dir| dir.exists()) {
             true => format!("no broker uses {}", self.place()),
@@ -76,25 +79,31 @@ impl Found {
             let (pid, dirs) = (broker.pid, broker.data());
             match dirs.first() {
                 Some(dir) => {
-                    eprintln!("Another one runs (process {pid}): add --data {}", dir.display());
+                    eprintln!(
+                        "Another broker is running (process {pid}): add --data {}",
+                        dir.display()
+                    );
                 }
-                None => eprintln!("Another one runs (process {pid}), of another user: try sudo"),
+                None => eprintln!(
+                    "Another broker is running (process {pid}) as a different user: try sudo"
+                ),
             }
         }
         ExitCode::from(NOT_RUNNING)
     }
 
-    /// What to say of a holder that is no broker that can be dealt with.
+    /// Returns an error if the directory is held by a process that is not a manageable broker.
     pub(super) fn stranger(&self) -> Option<Failure> {
         let place = self.place();
         let text = match &self.holder {
             Holder::Nobody | Holder::Broker(_) => return None,
             Holder::Other(pid, name) => {
-                format!("{place} is in use by process {pid} ({name}), which is no `ottla start`")
+                format!("{place} is in use by process {pid} ({name}), which is not `ottla start`")
             }
             Holder::Hidden => {
                 format!(
-                    "{place} is in use by a process that cannot be seen here, as in a container"
+                    "{place} is in use by a process that is not visible from here, perhaps in a \
+                     container"
                 )
             }
         };

@@ -1,4 +1,4 @@
-//! `ottla install-links`: links under the names of Kafka's scripts.
+//! `ottla install-links`: creates symlinks named after Kafka's scripts.
 
 use std::fs;
 use std::io;
@@ -14,17 +14,17 @@ use super::tools::TOOLS;
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Arguments {
-    /// Where the links go; it is made if it is not there
+    /// The directory for the links; created if it does not exist
     dir: PathBuf,
-    /// Also replace files and links of these names that belong to something else
+    /// Also replace existing files and links that belong to other programs
     #[arg(long)]
     force: bool,
-    /// How the result is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
-/// What became of one name.
+/// The outcome for one link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Done {
     Made,
@@ -33,13 +33,13 @@ enum Done {
     Kept,
 }
 
-/// Makes a link for every command, with and without `.sh`, and says what it did.
+/// Creates a link for every command, with and without `.sh`, and reports each outcome.
 ///
-/// The exit code is 1 if a name was taken.
+/// The exit code is 1 if a name was already taken.
 pub(super) fn run(arguments: &Arguments) -> Result<bool, Failure> {
     let cannot = |what: &Path, source| Failure::Write { what: what.display().to_string(), source };
     let program =
-        std::env::current_exe().map_err(|source| cannot(Path::new("this program"), source))?;
+        std::env::current_exe().map_err(|source| cannot(Path::new("the ottla binary"), source))?;
     let dir = &arguments.dir;
     fs::create_dir_all(dir).map_err(|source| cannot(dir, source))?;
     let (mut text, mut rows) = (String::new(), Vec::new());
@@ -56,7 +56,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<bool, Failure> {
     }
     arguments.output.print(&text, &rows.into())?;
     if taken {
-        eprintln!("ottla: names marked as kept belong to something else; --force replaces them");
+        eprintln!(
+            "ottla: names marked as kept belong to another program; pass --force to replace them"
+        );
     }
     Ok(!taken)
 }
@@ -80,7 +82,7 @@ fn link(program: &Path, path: &Path, force: bool) -> io::Result<Done> {
         Ok(_) if !force && !is_left_over(path) => Ok(Done::Kept),
         Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
         Ok(_) => {
-            // under another name first, so that there is always one of this name
+            // Create the link under a temporary name and rename it, so that the name always exists.
             let mut fresh = path.as_os_str().to_owned();
             fresh.push(format!(".{}", std::process::id()));
             symlink(program, &fresh)?;
@@ -89,7 +91,7 @@ fn link(program: &Path, path: &Path, force: bool) -> io::Result<Done> {
     }
 }
 
-/// Whether a link led to this program where it is no more: it was moved, or an older one removed.
+/// Whether `path` is a dangling link to an `ottla` binary that was moved or removed.
 fn is_left_over(path: &Path) -> bool {
     let ours =
         fs::read_link(path).is_ok_and(|to| to.file_name().is_some_and(|name| name == "ottla"));
@@ -127,9 +129,9 @@ mod tests {
         };
         assert_eq!(link_over(&old), Done::Replaced);
         assert_eq!(fs::read_link(&path).expect("a link"), program);
-        // gone too, but never one of ours
+        // Also dangling, but it never pointed to ottla.
         assert_eq!(link_over(&dir.path().join("kafka/bin/kafka-topics.sh")), Done::Kept);
-        // one that works is somebody's choice
+        // A working link is the user's choice.
         fs::create_dir(dir.path().join("old")).expect("a directory");
         fs::write(&old, "").expect("a file");
         assert_eq!(link_over(&old), Done::Kept);

@@ -1,20 +1,19 @@
-//! `kafka-leader-election`: gives partitions the leaders that they were placed with, or any that
-//! live.
+//! `kafka-leader-election`: triggers preferred or unclean leader elections.
 
 use ottla_core::base::TopicPartition;
 use serde_json::{Value, json};
 
 use super::kit::{Given, JsonFile, Kind, Out, Spec, Stop, Tool, block_on, exception};
 
-/// The command.
+/// The `leader-election` command.
 pub(super) const TOOL: Tool = Tool {
     name: "leader-election",
-    about: "Elect the preferred leaders of partitions, or any live replica",
+    about: "Trigger a preferred or unclean leader election",
     spec,
     run,
 };
 
-/// Of these, one says which partitions are meant.
+/// The options that select partitions. Exactly one must be given.
 const WHICH: [&str; 3] = ["topic", "all-topic-partitions", "path-to-json-file"];
 
 fn spec() -> Spec {
@@ -26,18 +25,19 @@ fn spec() -> Spec {
             "election-type",
             Kind::Text,
             "preferred|unclean",
-            "preferred: the first replica, where another one leads. unclean: any replica that \
-             lives, where none leads; records that it lacks are lost.",
+            "preferred: elect the first replica where it is not the leader. unclean: elect any \
+             live replica where there is no leader; records that it lacks are lost.",
         )
         .required()
-        .flag("all-topic-partitions", "Every partition that needs it.")
-        .value("topic", Kind::Text, "topic", "The topic of one partition.")
-        .value("partition", Kind::Integer, "number", "Which partition of --topic.")
+        .flag("all-topic-partitions", "All partitions that need an election.")
+        .value("topic", Kind::Text, "topic", "The topic; requires --partition.")
+        .value("partition", Kind::Integer, "number", "The partition of --topic.")
         .value(
             "path-to-json-file",
             Kind::File,
             "file",
-            "Which partitions: {\"partitions\": [{\"topic\": \"orders\", \"partition\": 1}]}",
+            "The partitions, as JSON: {\"partitions\": [{\"topic\": \"orders\", \"partition\": \
+             1}]}",
         )
         .command_config()
         .old_name("admin.config", Kind::File, "command-config")
@@ -47,18 +47,18 @@ fn spec() -> Spec {
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     given.require(&["bootstrap-server", "election-type"])?;
     if WHICH.iter().filter(|name| given.has(name)).count() != 1 {
-        let text = "say which partitions, in one way: topic, all-topic-partitions, \
-                    path-to-json-file";
+        let text = "select the partitions with exactly one of: topic, all-topic-partitions, \
+             path-to-json-file";
         return Err(Stop::error(text));
     }
     if given.has("topic") != given.has("partition") {
-        return Err(Stop::error("--topic and --partition belong together"));
+        return Err(Stop::error("--topic and --partition must be given together"));
     }
     let kind = given.value("election-type")?.unwrap_or_default().to_ascii_uppercase();
     let unclean = match &*kind {
         "PREFERRED" => false,
         "UNCLEAN" => true,
-        _ => return Err(given.usage("--election-type is preferred or unclean")),
+        _ => return Err(given.usage("--election-type must be preferred or unclean")),
     };
     let (partitions, output) = (which(given)?, given.output()?);
     block_on(async {
@@ -103,7 +103,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// The partitions that are named; none for all.
+/// Returns the selected partitions, or `None` for all.
 fn which(given: &Given) -> Result<Option<Vec<TopicPartition>>, Stop> {
     if let Some(topic) = given.value("topic")? {
         let partition = given.number("partition")?.unwrap_or_default();
@@ -121,7 +121,7 @@ fn read(file: &JsonFile) -> Result<Vec<TopicPartition>, Stop> {
     };
     file.entries("partitions", |entry| {
         let wanted = "{\"topic\": \"orders\", \"partition\": 1}";
-        one(entry).ok_or_else(|| format!("a partition looks like {wanted}, not {entry}"))
+        one(entry).ok_or_else(|| format!("expected a partition such as {wanted}, not {entry}"))
     })
 }
 

@@ -1,5 +1,5 @@
-//! Replicas that `reassign-partitions` sends to log directories of their brokers (`log_dirs` in its
-//! file).
+//! Moves replicas between the log directories of a broker, for `reassign-partitions` (`log_dirs` in
+//! its file).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -10,31 +10,31 @@ use ottla_core::base::TopicPartition;
 
 use super::kit::{Out, Stop, exception};
 
-/// A replica: its broker and its partition.
+/// A replica, identified by broker id and partition.
 pub(super) type Replica = (i32, TopicPartition);
 
-/// The path of a log directory for each of some replicas.
+/// The log directory path of each replica.
 pub(super) type Dirs = BTreeMap<Replica, String>;
 
-/// What stands in the file for a replica that may lie anywhere.
+/// The file's value for a replica that may be in any log directory.
 pub(super) const ANY: &str = "any";
 
-/// A replica that is to come to its broker first is asked for so often.
+/// The retry backoff for a replica that does not exist on its broker yet.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// As Kafka's tools name a replica.
+/// Formats a replica as Kafka's tools do.
 fn named((broker, at): &Replica) -> String {
     format!("{at}-{broker}")
 }
 
-/// Where a replica lies, and where it is on its way to.
+/// The log directories of a replica and of its future replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Place {
     now: Option<String>,
     then: Option<String>,
 }
 
-/// Asks the brokers for the places of these replicas. One that no broker has is left out.
+/// Fetches the log directories of these replicas. Replicas that no broker has are omitted.
 async fn places(
     admin: &Admin,
     replicas: impl Iterator<Item = &Replica>,
@@ -58,7 +58,7 @@ async fn places(
     Ok(places)
 }
 
-/// Where these replicas lie now.
+/// Returns the current log directories of these replicas.
 pub(super) async fn current(
     admin: &Admin,
     replicas: impl Iterator<Item = &Replica>,
@@ -67,7 +67,7 @@ pub(super) async fn current(
     Ok(places.into_iter().filter_map(|(replica, place)| Some((replica, place.now?))).collect())
 }
 
-/// Sends replicas to their directories, and waits for those that are not at their brokers yet.
+/// Starts moving replicas to their directories, retrying those that are not on their brokers yet.
 pub(super) async fn begin(
     admin: &Admin,
     mut left: Dirs,
@@ -85,7 +85,7 @@ pub(super) async fn begin(
                 match result {
                     Ok(()) => {
                         let path = left.remove(&replica).unwrap_or_default();
-                        // the space at the end is Kafka's
+                        // Kafka's output has the trailing space too.
                         out.line(format!(
                             "Successfully started moving log directory to {path} for replica {} \
                              with broker {broker} ",
@@ -115,20 +115,20 @@ pub(super) async fn begin(
     }
 }
 
-/// How far replicas are on the way to their directories.
+/// The progress of log directory moves.
 pub(super) struct Progress {
-    /// Whether any is still on its way.
+    /// Whether any move is still in progress.
     pub(super) is_copying: bool,
-    /// The partitions with a replica that does not lie where it is to.
+    /// The partitions with a replica that is not in its target directory.
     pub(super) misplaced: BTreeSet<TopicPartition>,
 }
 
-/// Says how far they are.
+/// Prints and returns the progress of the moves.
 pub(super) async fn verify(admin: &Admin, wanted: &Dirs, out: &mut Out) -> Result<Progress, Stop> {
     let places = places(admin, wanted.keys()).await?;
     let states = wanted.iter().map(|(replica, path)| state(replica, path, places.get(replica)));
     let lines: Vec<String> = states.collect();
-    // an empty line if there is none, as Kafka prints it
+    // With no moves this prints an empty line, as Kafka does.
     out.line(lines.join("\n"))?;
     let lies_in = |replica| places.get(replica).and_then(|place| place.now.as_ref());
     let misplaced = wanted.iter().filter(|(replica, path)| lies_in(*replica) != Some(path));
@@ -161,7 +161,8 @@ fn state(replica: &Replica, path: &str, place: Option<&Place>) -> String {
     }
 }
 
-/// Keeps replicas where they are that are on their way to other directories; false if none was.
+/// Cancels moves in progress, keeping the replicas in their current directories. Returns false if
+/// there were none.
 pub(super) async fn cancel(
     admin: &Admin,
     wanted: &Dirs,

@@ -1,5 +1,5 @@
-//! `kafka-log-dirs`: what lies in the log directories of the brokers, as JSON; `ottla log-dirs`
-//! alone prints a table of topics.
+//! `kafka-log-dirs`: describes the brokers' log directories as JSON. Plain `ottla log-dirs` prints
+//! a table of topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,10 @@ use super::kit::{
     Given, Kind, Out, Output, Spec, Stop, Tool, block_on, exception, left, times, widest,
 };
 
-/// The command.
+/// The `log-dirs` command.
 pub(super) const TOOL: Tool = Tool {
     name: "log-dirs",
-    about: "Show how much lies in the log directories of brokers, by partition",
+    about: "Show the disk usage of the brokers' log directories",
     spec,
     run,
 };
@@ -30,7 +30,7 @@ fn spec() -> Spec {
         .required()
         .value("topic-list", Kind::Text, "t1,t2", "Only these topics.")
         .default("")
-        .value("broker-list", Kind::Text, "1,2", "Only these brokers, by their ids.")
+        .value("broker-list", Kind::Text, "1,2", "Only these broker ids.")
         .default("")
         .command_config()
         .output()
@@ -56,7 +56,9 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         let unknown: BTreeSet<i32> = asked.difference(&known).copied().collect();
         if !unknown.is_empty() {
             let (unknown, known) = (listed(&unknown), listed(&known));
-            return Err(Stop::error(format!("ERROR: no broker {unknown}; there are {known}")));
+            return Err(Stop::error(format!(
+                "ERROR: no broker {unknown}; the cluster has {known}"
+            )));
         }
         let chosen = if asked.is_empty() { known } else { asked };
         let talks = given.has("describe") && output == Output::Table;
@@ -86,16 +88,16 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// What a topic takes.
+/// The disk usage of a topic.
 #[derive(Debug, Default)]
 struct Size {
     partitions: BTreeSet<i32>,
     bytes: i64,
-    /// When its first record was made, if it has one.
+    /// The timestamp of the topic's oldest record, if any.
     oldest: Option<i64>,
 }
 
-/// The topics, over all directories.
+/// Returns the disk usage per topic, summed over all directories.
 async fn sizes(
     admin: &Admin,
     brokers: &[(i32, Vec<LogDirDescription>)],
@@ -114,7 +116,7 @@ async fn sizes(
         }
     }
     for (at, first) in admin.offsets(&asked).await? {
-        // of a partition without a leader there is the size alone
+        // For a partition without a leader, only the size is known.
         let first = first.ok().flatten().map(|first| first.timestamp);
         if let Some(size) = sizes.get_mut(&*at.topic) {
             size.oldest = [size.oldest, first].into_iter().flatten().min();
@@ -123,7 +125,7 @@ async fn sizes(
     Ok(sizes)
 }
 
-/// The largest first.
+/// Prints the topics, largest first.
 fn print(sizes: &BTreeMap<String, Size>, output: Output, out: &mut Out) -> Result<(), Stop> {
     let mut rows: Vec<_> = sizes.iter().collect();
     rows.sort_by_key(|(_, size)| std::cmp::Reverse(size.bytes));
@@ -146,7 +148,7 @@ fn print(sizes: &BTreeMap<String, Size>, output: Output, out: &mut Out) -> Resul
     })
 }
 
-/// A number of bytes in few characters.
+/// Formats a byte count with a unit.
 fn shown(bytes: i64) -> String {
     let units =
         [(1_000_000_000_000, "TB"), (1_000_000_000, "GB"), (1_000_000, "MB"), (1_000, "kB")];
@@ -156,12 +158,12 @@ fn shown(bytes: i64) -> String {
     }
 }
 
-/// The parts of a list, without those that are empty.
+/// Splits a comma-separated list, skipping empty items.
 fn parts(list: Option<&str>) -> impl Iterator<Item = &str> {
     list.unwrap_or_default().split(',').filter(|part| !part.is_empty())
 }
 
-/// Ids in the order of Java's hash set.
+/// Returns the ids in the iteration order of a Java `HashSet`.
 fn in_order(ids: &BTreeSet<i32>) -> Vec<i32> {
     hash_order(16, ids.iter().copied().collect(), |id| *id)
 }
@@ -170,7 +172,7 @@ fn listed(ids: &BTreeSet<i32>) -> String {
     in_order(ids).iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// The document, with fields and entries where Java's hash maps have them.
+/// Builds the JSON document, with fields and entries in the order of Java's hash maps.
 fn json(brokers: Vec<(i32, Vec<LogDirDescription>)>, topics: &BTreeSet<&str>) -> String {
     let brokers: Vec<String> = brokers
         .into_iter()

@@ -1,4 +1,4 @@
-//! The broker's own log lines: to standard output and to files, as text or JSON.
+//! The broker's application log: to stdout and files, as text or JSON.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -22,17 +22,16 @@ use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 
 use super::Failure;
 
-/// A broker in the background serves: its console need not tell what its files do.
+/// Whether the broker is serving. A background broker's console then need not repeat its log files.
 static SERVES: AtomicBool = AtomicBool::new(false);
 
-/// From now on the console of a broker in the background has warnings and errors alone, or
-/// everything again.
+/// While `serving` is set, a background broker logs only warnings and errors to the console.
 pub(super) fn serves(serves: bool) {
     SERVES.store(serves, Ordering::Relaxed);
 }
 
-/// Starts logging as the settings say. RUST_LOG goes before `ottla.log.level`. A broker in the
-/// background writes files in `beside` if the settings name no directory.
+/// Starts logging as configured. RUST_LOG takes precedence over `ottla.log.level`. A background
+/// broker writes its files to `background_dir` if the settings name no directory.
 pub(super) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), Failure> {
     let (place, value) = match std::env::var("RUST_LOG") {
         Ok(value) if is_about_ottla(&value) => ("RUST_LOG", value),
@@ -57,8 +56,8 @@ pub(super) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), 
         }
     };
     let is_terminal = std::io::stdout().is_terminal() && settings.ottla_log_dir.is_none();
-    // whoever read the lines may have gone away, and standard error with them: that is no reason
-    // for a panic, which would keep the broker from stopping in order
+    // The reader of the log may be gone, and stderr with it. That must not cause a panic, which
+    // would prevent a clean shutdown.
     let lines = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter);
     let lines = lines.with_writer(writer);
     let change: Box<Change> = if settings.ottla_log_format == "json" {
@@ -67,7 +66,7 @@ pub(super) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), 
         lines.init();
         Box::new(move |filter| drop(handle.reload(filter)))
     } else {
-        // who writes code finds the module of a line in JSON
+        // The module is omitted from text; developers can find it in the JSON format.
         let lines = lines.fmt_fields(OneLine).with_ansi(is_terminal).with_target(false);
         let lines = lines.with_filter_reloading();
         let handle = lines.reload_handle();
@@ -79,16 +78,16 @@ pub(super) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), 
     Ok(())
 }
 
-/// Whether RUST_LOG says anything of this program. One that only names modules of another, as
-/// `myapp=debug`, was exported for that one, and would silence even errors.
+/// Whether RUST_LOG applies to this program. A value that names only other modules, such as
+/// `myapp=debug`, was exported for another program and would silence even errors.
 fn is_about_ottla(value: &str) -> bool {
     let ours = |module: &str| ["ottla", "openraft", "["].iter().any(|it| module.starts_with(it));
     let mut items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
     items.any(|item| !item.contains('=') || ours(item))
 }
 
-/// The files of a directory: one for each day, and no more than `count`. An error tells who `set`
-/// the directory.
+/// Opens daily log files in `dir`, keeping at most `count`. `set` says where the directory was
+/// configured, for error messages.
 fn files(dir: PathBuf, count: usize, set: &str) -> Result<RollingFileAppender, Failure> {
     let failed =
         |source| Failure::Write { what: format!("log files in {}{set}", dir.display()), source };
@@ -98,7 +97,7 @@ fn files(dir: PathBuf, count: usize, set: &str) -> Result<RollingFileAppender, F
     files.build(&dir).map_err(|error| failed(std::io::Error::other(error)))
 }
 
-/// What a text means, and the filter for it; or why it is none.
+/// Parses a log filter into its normalised text and the filter itself.
 fn filter(text: &str) -> Result<(String, EnvFilter), String> {
     let meant = log_filter(text).map_err(|word| {
         format!("'{word}' is not a level: expected error, warn, info, debug, trace or off")
@@ -107,20 +106,20 @@ fn filter(text: &str) -> Result<(String, EnvFilter), String> {
     Ok((meant, filter))
 }
 
-/// The module that a logger stands for.
+/// Converts a logger name to a module path.
 fn module(logger: &str) -> String {
     logger.replace('.', "::")
 }
 
-/// Puts another filter in force.
+/// A callback that installs a new filter.
 type Change = dyn Fn(EnvFilter) + Send + Sync;
 
-/// Which lines are written.
+/// The effective log levels.
 #[derive(Debug)]
 struct Levels {
-    /// What the settings say, or clients have said of all.
+    /// The base filter: from the settings, or the root level that a client set.
     base: String,
-    /// What clients have said of some.
+    /// The per-logger levels that clients set.
     loggers: BTreeMap<String, &'static str>,
 }
 
@@ -130,7 +129,7 @@ impl Levels {
         std::iter::once(self.base.clone()).chain(some).collect::<Vec<_>>().join(",")
     }
 
-    /// The level of a logger, by the longest directive that it is named in.
+    /// Returns a logger's level, taken from the longest directive that matches it.
     fn of(&self, logger: &str) -> &'static str {
         let (directives, logger) = (self.directives(), module(logger));
         let named = directives.split(',').rev().filter_map(|item| match item.split_once('=') {
@@ -142,7 +141,7 @@ impl Levels {
             }
             None => Some((0, log_level(item)?)),
         });
-        // of those that are as long, the last one counts, which comes first here
+        // Among equally long directives the last wins, and the iterator is reversed.
         let found = named.fold(None, |best: Option<(usize, &str)>, it| match best {
             Some(best) if best.0 >= it.0 => Some(best),
             _ => Some(it),
@@ -151,17 +150,17 @@ impl Levels {
     }
 }
 
-/// The levels as clients and settings change them.
+/// The log levels, which clients and settings can change at run time.
 struct Shared {
     levels: Mutex<Levels>,
-    /// RUST_LOG goes before the setting.
+    /// Whether RUST_LOG is in effect, which overrides the setting.
     is_fixed: bool,
     change: Box<Change>,
 }
 
 impl Shared {
     fn put(&self, levels: &Levels) {
-        // every part of it was checked
+        // Every directive has already been validated.
         if let Ok(filter) = EnvFilter::try_new(levels.directives()) {
             (self.change)(filter);
         }
@@ -187,12 +186,12 @@ impl LogLevels for Shared {
 
     fn follow(&self, setting: &str) {
         if self.is_fixed {
-            tracing::warn!("ottla.log.level has no effect: RUST_LOG goes before it");
+            tracing::warn!("ottla.log.level has no effect: RUST_LOG overrides it");
             return;
         }
         let mut levels = self.levels.lock();
         if let Ok((base, _)) = filter(setting) {
-            // while it is still written
+            // Log this first, because the new level may suppress it.
             tracing::info!(setting, "ottla.log.level has changed");
             levels.base = base;
             self.put(&levels);
@@ -200,7 +199,7 @@ impl LogLevels for Shared {
     }
 }
 
-/// Starts logging to standard error with the time of the simulation that a line comes from.
+/// Starts logging to stderr with simulated timestamps.
 pub(super) fn start_simulated(level: &str) -> Result<(), Failure> {
     let (_, filter) = filter(level).map_err(|reason| Failure::LogLevel {
         place: "--log",
@@ -212,7 +211,7 @@ pub(super) fn start_simulated(level: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Seconds since the simulation began, and on which machine.
+/// Formats the seconds since the start of the simulation, and the simulated machine.
 struct SimulatedTime;
 
 impl FormatTime for SimulatedTime {
@@ -226,8 +225,8 @@ impl FormatTime for SimulatedTime {
     }
 }
 
-/// What is said and its fields, on the one line of their event. Names come from clients, and must
-/// not begin lines of their own, nor speak to the terminal.
+/// Formats an event's message and fields on one line. Names come from clients and must not be able
+/// to inject log lines or terminal escapes.
 struct OneLine;
 
 impl<'w> FormatFields<'w> for OneLine {
@@ -237,7 +236,7 @@ impl<'w> FormatFields<'w> for OneLine {
     }
 }
 
-/// Writes characters that cannot be seen as Rust does in a literal.
+/// A writer that escapes non-printable characters as in a Rust literal.
 struct Visible<W>(W);
 
 impl<W: Write> Write for Visible<W> {
@@ -255,7 +254,7 @@ impl<W: Write> Write for Visible<W> {
     }
 }
 
-/// Control characters, and those that end a line or turn its direction.
+/// Whether `c` is a control character, a line separator or a bidirectional control.
 fn is_unseen(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
@@ -280,7 +279,7 @@ mod tests {
     fn what_peers_send_stays_on_its_line() {
         let mut out = String::new();
         let sent = "g\n2026 ERROR disk on fire \u{1b}[31mred\r\u{9b}0m\u{2028}\u{202e}Zürich 東京";
-        Visible(&mut out).write_str(sent).expect("a string takes all");
+        Visible(&mut out).write_str(sent).expect("writing to a string cannot fail");
         let seen =
             "g\\n2026 ERROR disk on fire \\u{1b}[31mred\\r\\u{9b}0m\\u{2028}\\u{202e}Zürich 東京";
         assert_eq!(out, seen);

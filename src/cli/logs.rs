@@ -1,7 +1,7 @@
-//! `ottla logs`: the log of the broker of this machine, or where it goes.
+//! `ottla logs`: prints the local broker's log, or says where to find it.
 //!
-//! A broker writes daily files if `ottla.log.dir` says so or it was started in the background, and
-//! otherwise to its standard output, which may lead to a file too.
+//! A broker writes daily files if `ottla.log.dir` is set or it was started in the background.
+//! Otherwise it logs to stdout, which may be redirected to a file.
 
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -14,11 +14,11 @@ use super::kit::absolute;
 use super::process::{Holder, Process};
 use super::{Failure, server_start};
 
-/// How many lines `--follow` begins with.
+/// The number of existing lines that `--follow` prints first.
 const LAST: usize = 10;
-/// How often it is looked whether there is more.
+/// How often to poll for new lines.
 const LOOK: Duration = Duration::from_millis(200);
-/// So many bytes of a file are read at once on the way back to a line.
+/// The number of bytes read at a time when scanning a file backwards for line starts.
 const CHUNK: u64 = 64 << 10;
 
 #[derive(Debug, clap::Args)]
@@ -26,35 +26,35 @@ const CHUNK: u64 = 64 << 10;
 pub(super) struct Arguments {
     #[command(flatten)]
     place: here::Arguments,
-    /// Print new lines as they come, until Ctrl-C
+    /// Keep printing new lines until Ctrl-C
     #[arg(long, short)]
     follow: bool,
-    /// Begin with the last N lines [default: all of the newest file; with --follow 10]
+    /// Start with the last N lines [default: the whole newest file; 10 with --follow]
     #[arg(long, short = 'n', value_name = "N")]
     lines: Option<usize>,
 }
 
-/// Where the lines are.
+/// The location of the broker's log.
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
-    /// A directory with a file for each day.
+    /// A directory with one file per day.
     Daily(PathBuf),
-    /// One file.
+    /// A single file.
     File(PathBuf),
-    /// No file that could be read; where else, and how they are seen there.
+    /// No readable file. The text says where the log goes and how to view it.
     Elsewhere(String),
 }
 
 impl Source {
     fn of(found: &Found) -> Self {
         let Holder::Broker(broker) = &found.holder else {
-            // what the one before has left
+            // No broker is running: use the files that the last one left.
             let set = found.settings.ottla_log_dir.as_ref().map(PathBuf::from);
             let dir = set.unwrap_or_else(server_start::own_log_dir);
             return match newest(&dir) {
                 Some(_) => Self::Daily(dir),
                 None => Self::Elsewhere(format!(
-                    "no broker uses {}, and {} has none; see {ADVICE}",
+                    "no broker uses {}, and {} contains no log; see {ADVICE}",
                     found.place(),
                     absolute(dir).display()
                 )),
@@ -71,11 +71,11 @@ impl Source {
         }
     }
 
-    /// What the standard output of a broker leads to.
+    /// Resolves where a broker's stdout is redirected to.
     fn printed(broker: &Process) -> Self {
         let pid = broker.pid;
         let Ok(to) = fs::read_link(broker.about("fd/1")) else {
-            let why = format!("what process {pid} prints cannot be seen: try sudo, or {ADVICE}");
+            let why = format!("cannot read the stdout of process {pid}: try sudo, or {ADVICE}");
             return Self::Elsewhere(why);
         };
         if to.is_file() {
@@ -92,7 +92,7 @@ impl Source {
         Self::Elsewhere(format!("process {pid} writes its log to {where_to}"))
     }
 
-    /// The file that is written now.
+    /// Returns the file that is currently being written.
     fn newest(&self) -> Option<PathBuf> {
         match self {
             Self::Daily(dir) => newest(dir),
@@ -102,11 +102,11 @@ impl Source {
     }
 }
 
-/// Where the log of a broker without files is.
+/// Advice on finding the log of a broker that writes no files.
 const ADVICE: &str = "`journalctl -u ottla` for a service, `docker logs` for a container, and \
                       ottla.log.dir for files";
 
-/// The command that prints the journal of a broker.
+/// Returns the command that prints the broker's journal.
 fn journal(broker: &Process) -> String {
     let groups = fs::read_to_string(broker.about("cgroup")).unwrap_or_default();
     let last = groups.lines().filter_map(|line| line.rsplit('/').next());
@@ -116,8 +116,8 @@ fn journal(broker: &Process) -> String {
     }
 }
 
-/// The file of the last day in a directory, or that of a broker in the background which has written
-/// no other yet.
+/// Returns the latest daily file in `dir`, or else the console file of a background broker that has
+/// written no other yet.
 fn newest(dir: &Path) -> Option<PathBuf> {
     let names = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.file_name());
     let names = names.filter_map(|name| name.into_string().ok());
@@ -138,7 +138,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     let lines = arguments.lines.or(arguments.follow.then_some(LAST));
     match show(&source, lines, arguments.follow) {
-        // whoever read it has seen enough
+        // The reader has closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         Err(source) => Err(Failure::Write { what: "the log to standard output".into(), source }),
         Ok(()) => Ok(()),
@@ -154,7 +154,8 @@ fn show(source: &Source, lines: Option<usize>, follow: bool) -> io::Result<()> {
         file.seek(SeekFrom::Start(from))?;
     }
     loop {
-        // what is read after a newer file was there is all that this one will have
+        // Check for a newer file before reading: if one exists, this read gets the rest of the old
+        // file.
         let newest = source.newest();
         let copied = io::copy(&mut file, &mut out)?;
         out.flush()?;
@@ -170,7 +171,7 @@ fn show(source: &Source, lines: Option<usize>, follow: bool) -> io::Result<()> {
                 path = newer;
             }
             None => {
-                // somebody has emptied it
+                // The file was truncated.
                 if file.metadata()?.len() < file.stream_position()? {
                     file.rewind()?;
                 }
@@ -180,10 +181,10 @@ fn show(source: &Source, lines: Option<usize>, follow: bool) -> io::Result<()> {
     }
 }
 
-/// Where the last lines of a file begin.
+/// Returns the position at which the last `lines` lines of the file start.
 fn last_lines(file: &File, lines: usize) -> io::Result<u64> {
     let mut end = file.metadata()?.len();
-    // the last one ends with such a character too
+    // The last line ends with a newline too.
     let mut ends = lines.saturating_add(1);
     while end > 0 {
         let from = end.saturating_sub(CHUNK);

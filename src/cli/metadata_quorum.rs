@@ -1,4 +1,4 @@
-//! `kafka-metadata-quorum`: who agrees on the metadata, and who is to.
+//! `kafka-metadata-quorum`: describes the metadata quorum, and adds or removes voters.
 
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,28 +15,28 @@ use super::kit::{
     widest,
 };
 
-/// The command.
+/// The `metadata-quorum` command.
 pub(super) const TOOL: Tool = Tool {
     name: "metadata-quorum",
-    about: "Show which nodes agree on the metadata, and change them",
+    about: "Describe the metadata quorum; add or remove controllers",
     spec,
     run,
 };
 
 fn spec() -> Spec {
     let describe = Spec::argparse4j()
-        .flag("status", "A short summary.")
-        .flag("replication", "How far each node is.")
-        .flag("human-readable", "Say times as people do.")
+        .flag("status", "Show a summary of the quorum.")
+        .flag("replication", "Show each node's replication progress.")
+        .flag("human-readable", "Print relative times instead of timestamps.")
         .output();
-    let id = Spec::argparse4j().flag("dry-run", "Only say what would be done.");
+    let id = Spec::argparse4j().flag("dry-run", "Only show what would be done.");
     let remove = Spec::argparse4j()
-        .value("controller-id", Kind::Integer, "id", "The controller.")
+        .value("controller-id", Kind::Integer, "id", "The controller's node id.")
         .short("i")
         .required()
         .value("controller-directory-id", Kind::Text, "id", "The id of its metadata directory.")
         .short("d")
-        .flag("dry-run", "Only say what would be done.");
+        .flag("dry-run", "Only show what would be done.");
     Spec::argparse4j()
         .example("--bootstrap-server localhost:9092 describe --status")
         .bootstrap()
@@ -44,20 +44,20 @@ fn spec() -> Spec {
         .bootstrap_controller()
         .group(1)
         .command_config()
-        .command("describe", "Show the nodes that agree on the metadata", describe)
+        .command("describe", "Describe the metadata quorum", describe)
         .command(
             "add-controller",
-            "Let a node vote; --command-config has its settings",
+            "Add a voter to the quorum; --command-config is its config file",
             id.output(),
         )
-        .command("remove-controller", "Stop a node from voting", remove.output())
+        .command("remove-controller", "Remove a voter from the quorum", remove.output())
 }
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let Some((command, asked)) = given.command() else { return Ok(()) };
     given.refuse_controllers()?;
     let config = match command {
-        // The file is the new controller's own, so most of its keys are not for a client.
+        // The file is the new controller's own config, so most of its keys are not client settings.
         "add-controller" => given.client_with(&given.properties("command-config")?)?,
         _ => given.client("command-config")?,
     };
@@ -72,7 +72,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
 
 async fn describe(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<(), Stop> {
     if asked.has("status") == asked.has("replication") {
-        return Err(Stop::error("describe shows --status or --replication: say which"));
+        return Err(Stop::error("describe needs exactly one of --status and --replication"));
     }
     let admin = Admin::start(config)?;
     let quorum =
@@ -81,7 +81,7 @@ async fn describe(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<
             false => error.into(),
         })?;
     let partition = quorum.topics.first().and_then(|topic| topic.partitions.first());
-    let partition = partition.ok_or_else(|| Stop::error("the answer says nothing"))?;
+    let partition = partition.ok_or_else(|| Stop::error("the DescribeQuorum response is empty"))?;
     let output = asked.output()?;
     if asked.has("replication") {
         let rows = rows(partition, asked.has("human-readable"));
@@ -115,7 +115,7 @@ async fn describe(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<
         ("CurrentObservers:", nodes(&quorum, &partition.observers)),
     ];
     let fields = lines.iter().map(|(name, value)| {
-        // lists of nodes are JSON already
+        // The node lists are already JSON.
         let value = serde_json::from_str(value).unwrap_or_else(|_| Value::from(value.as_str()));
         (name.trim_end_matches(':').to_owned(), value)
     });
@@ -125,7 +125,7 @@ async fn describe(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<
     lines.iter().try_for_each(|(name, value)| out.line(format!("{}{value}", left(name, 24))))
 }
 
-/// The rows of a table below its titles, as objects.
+/// Converts the table's rows to JSON objects, keyed by the header row.
 fn objects(rows: &[String]) -> Value {
     let cells =
         |row: &String| row.split('\t').map(|cell| cell.trim().to_owned()).collect::<Vec<_>>();
@@ -137,7 +137,7 @@ fn objects(rows: &[String]) -> Value {
     rows.iter().skip(1).map(object).collect()
 }
 
-/// Nodes as Kafka's command writes them: JSON with spaces.
+/// Formats nodes as Kafka's tool does: JSON with spaces.
 fn nodes(quorum: &DescribeQuorumResponse, states: &[ReplicaState]) -> String {
     let one = |state: &ReplicaState| {
         let mut text = format!("{{\"id\": {}", state.replica_id.0);
@@ -159,7 +159,7 @@ fn nodes(quorum: &DescribeQuorumResponse, states: &[ReplicaState]) -> String {
     format!("[{}]", states.iter().map(one).collect::<Vec<_>>().join(", "))
 }
 
-/// The table of `--replication`.
+/// Builds the table for `--replication`.
 fn rows(partition: &PartitionData, is_for_people: bool) -> Vec<String> {
     let leader = partition.leader_id;
     let voters = partition
@@ -208,7 +208,7 @@ fn wall_ms() -> i64 {
     since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The node whose property file `--command-config` names.
+/// Adds the node whose properties file `--command-config` names as a voter.
 async fn add(
     given: &Given,
     asked: &Given,
@@ -223,7 +223,9 @@ async fn add(
     let missing = |key: &str| Stop::error(format!("{path}: {key} is missing"));
     let roles = settings.get("process.roles").unwrap_or("broker,controller");
     if !roles.contains("controller") {
-        return Err(Stop::error(format!("{path}: process.roles is {roles}, without controller")));
+        return Err(Stop::error(format!(
+            "{path}: process.roles is {roles}, which does not include controller"
+        )));
     }
     let id: i32 = settings.number("node.id")?.ok_or_else(|| missing("node.id"))?;
     let dirs = ["metadata.log.dir", "log.dirs", "log.dir"];
@@ -243,12 +245,12 @@ async fn add(
     asked.report(&json!({"added": id, "executed": !asked.has("dry-run")}), &done, out)
 }
 
-/// The id in a log directory's `meta.properties`.
+/// Reads the directory id from a log directory's `meta.properties`.
 fn directory_id(dir: &str) -> Result<Uuid, Stop> {
     let path = Path::new(dir).join("meta.properties");
     let meta = Properties::file(&path.display().to_string())?;
     let id = meta.get("directory.id").and_then(read_uuid);
-    id.ok_or_else(|| Stop::error(format!("{} names no directory.id", path.display())))
+    id.ok_or_else(|| Stop::error(format!("{} has no directory.id", path.display())))
 }
 
 fn read_uuid(text: &str) -> Option<Uuid> {
@@ -261,7 +263,7 @@ async fn remove(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<()
     let directory = match text {
         "" => Uuid::nil(),
         text => read_uuid(text).ok_or_else(|| {
-            Stop::error(format!("--controller-directory-id: '{text}' is not an id of a directory"))
+            Stop::error(format!("--controller-directory-id: '{text}' is not a directory id"))
         })?,
     };
     if !asked.has("dry-run") {

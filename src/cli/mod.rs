@@ -1,10 +1,11 @@
-//! One file a command.
+//! The command line, with one module per command.
 //!
-//! Commands of Kafka's names stand in [`tools`] and end as Kafka's do: 0 done, 1 anything else. By
-//! a link of Kafka's name they are Kafka's in all; called as `ottla NAME` they serve people.
-//! Ottla's own are clap commands here, with exit codes 0 done, 1 it did not work (a port in use, a
-//! directory that cannot be written), 2 the command line or a setting is wrong. `bench` ends with
-//! 130 after Ctrl-C; `status` and `stop` with 3 where no broker runs.
+//! Commands named after Kafka's tools are listed in [`tools`] and use Kafka's exit codes: 0 on
+//! success, 1 otherwise. Invoked through a link with Kafka's name, they behave like Kafka's tool in
+//! every respect; invoked as `ottla NAME`, they are adapted to interactive use. Ottla's own
+//! commands are the clap commands here. Their exit codes are 0 for success, 1 for a runtime failure
+//! (a port in use, an unwritable directory) and 2 for an invalid command line or setting. `bench`
+//! exits with 130 after Ctrl-C; `status` and `stop` exit with 3 if no broker is running.
 
 mod bench;
 mod broker_api_versions;
@@ -91,51 +92,51 @@ enum Command {
     #[command(after_help = "Examples:\n  ottla start --port 19092 --data /var/lib/ottla\n  \
                             ottla start server.properties")]
     Start(start::Arguments),
-    /// Say whether a broker runs on this machine; exit code 3 if none does
+    /// Show whether a local broker is running; exit code 3 if not
     #[command(after_help = "Examples:\n  ottla status --data /var/lib/ottla --output json")]
     Status(status::Arguments),
-    /// Stop the broker that runs on this machine
+    /// Stop the local broker
     #[command(after_help = "Examples:\n  ottla stop --data /var/lib/ottla")]
     Stop(stop::Arguments),
-    /// Print the log of the broker that runs on this machine
+    /// Print the local broker's log
     #[command(after_help = "Examples:\n  ottla logs --follow\n  \
                             ottla logs -n 100")]
     Logs(logs::Arguments),
-    /// Print every setting in force, and which layer it comes from
+    /// Print the effective settings and the source of each
     #[command(after_help = "Examples:\n  ottla config --changed server.properties\n  \
                             ottla config --all")]
     Config(config::Arguments),
-    /// Measure a broker with bench actors
+    /// Benchmark a broker
     Bench(Box<bench::Arguments>),
-    /// Check a data directory, a setting file or a running broker
+    /// Diagnose a data directory, a config file or a running broker
     #[command(after_help = "Examples:\n  ottla doctor --bootstrap-server localhost:9092\n  \
                             ottla doctor --log-dirs data")]
     Doctor(doctor::Arguments),
-    /// Show rates of topics, lag of groups and the busiest partitions
+    /// Show topic throughput, consumer lag and the busiest partitions
     #[command(after_help = "Examples:\n  ottla top\n  \
                             ottla top --once --output json")]
     Top(top::Arguments),
-    /// Produce, consume and list as kcat does
+    /// Produce, consume and list metadata, like kcat
     Cat(cat::Arguments),
-    /// Print a script that makes a shell complete the words of commands
+    /// Print a shell completion script
     Completions(completions::CompletionArguments),
-    /// Save the addresses of clusters under names
+    /// Manage named connections to clusters
     #[command(after_help = "Examples:\n  ottla context add prod a:9092,b:9092 --protected\n  \
                             ottla context use prod")]
     Context(context::Arguments),
-    /// Make links under the names of Kafka's scripts
+    /// Create symlinks named after Kafka's scripts
     #[command(after_help = "Examples:\n  ottla install-links ~/bin")]
     InstallLinks(install_links::Arguments),
-    /// Write a manual page for each command
+    /// Generate a man page for each command
     Man(completions::ManArguments),
-    /// Run brokers and clients in a simulated world, with faults from a seed
+    /// Run a deterministic simulation with seeded fault injection
     #[command(after_help = "Examples:\n  ottla sim --seeds 0..100 --brokers 3")]
     Sim(sim::Arguments),
     /// Print the version
     Version(version::Arguments),
 }
 
-/// Runs the command that the command line asks for; `begun` is when the process started.
+/// Parses the command line and runs the command. `begun` is the process start time.
 pub(crate) fn run(begun: Instant) -> ExitCode {
     let call = called::Call::of(std::env::args_os());
     if let Some(tool) = tools::find(&call) {
@@ -170,7 +171,7 @@ pub(crate) fn run(begun: Instant) -> ExitCode {
     ended(outcome)
 }
 
-/// The exit code; what went wrong is said.
+/// Converts the outcome to an exit code, printing any failure to stderr.
 fn ended(outcome: Result<ExitCode, Failure>) -> ExitCode {
     match outcome {
         Ok(code) => code,
@@ -181,7 +182,7 @@ fn ended(outcome: Result<ExitCode, Failure>) -> ExitCode {
     }
 }
 
-/// All commands, those of Kafka's names among them.
+/// Builds the clap definition of all commands, including the Kafka-compatible tools.
 fn command_line() -> clap::Command {
     let own = Cli::command();
     let tools = tools::TOOLS.iter().chain(tools::SHORT);
@@ -192,31 +193,31 @@ fn done((): ()) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Why a command did not do what it was asked.
+/// The reason a command failed.
 #[derive(Debug)]
 enum Failure {
-    /// A setting cannot be used.
+    /// A setting is invalid.
     Settings(ottla_config::LoadError),
-    /// What RUST_LOG or `ottla.log.level` says is not a filter.
+    /// RUST_LOG or `ottla.log.level` is not a valid log filter.
     LogLevel { place: &'static str, value: String, reason: String },
-    /// The broker did not start. What else is known of it: where directories lie that were named
-    /// from the current one, and who set the key that is at fault.
+    /// The broker failed to start. `hints` adds context: where relative directories resolve to, and
+    /// which source set the offending key.
     Start { error: ottla::StartError, beside: Vec<String> },
-    /// Settings that clients changed could not be reset.
+    /// Dynamic settings could not be reset.
     Reset(String),
-    /// A measurement has no result.
+    /// A benchmark produced no result.
     Bench(BenchError),
-    /// The broker of this machine cannot be found, ended or read.
+    /// The local broker cannot be found or stopped, or its files cannot be read.
     Here(String),
-    /// The file of contexts cannot be used, or has no such context.
+    /// The contexts file is unusable or lacks the requested context.
     Context(String),
-    /// The broker could not go on, and something should start it again.
+    /// The broker hit a fatal error and should be restarted by its process manager.
     Lost { why: String },
-    /// No broker answers.
+    /// No broker responds.
     Client(ottla_actors::client::ClientError),
-    /// A screen is asked for where there is none.
+    /// An interactive display was requested, but stdout is not a terminal.
     NoTerminal,
-    /// The terminal does not do what it is told.
+    /// A terminal operation failed.
     Terminal(std::io::Error),
     /// A file or the terminal could not be written.
     Write { what: String, source: std::io::Error },
@@ -257,12 +258,13 @@ impl fmt::Display for Failure {
             Self::Bench(error) => error.fmt(f),
             Self::Context(reason) | Self::Here(reason) => f.write_str(reason),
             Self::Lost { why } => write!(f, "{why}; see the errors above"),
-            Self::Reset(reason) => write!(f, "the settings could not be reset: {reason}"),
+            Self::Reset(reason) => write!(f, "cannot reset the settings: {reason}"),
             Self::Client(error) => error.fmt(f),
             Self::NoTerminal => f.write_str(
-                "standard output is not a terminal: use --once or --output json, or run it in one",
+                "standard output is not a terminal: use --once or --output json, or run in a \
+                 terminal",
             ),
-            Self::Terminal(source) => write!(f, "the terminal cannot be used: {source}"),
+            Self::Terminal(source) => write!(f, "cannot use the terminal: {source}"),
             Self::Write { what, source } => write!(f, "cannot write {what}: {source}"),
         }
     }

@@ -1,21 +1,21 @@
-//! `--output` of commands that have a text and a document.
+//! The `--output` option of commands that print either text or JSON.
 
 use serde_json::Value;
 
 use super::Failure;
 use super::config::print;
 
-/// How a result is printed.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Output {
-    /// For people
+    /// Human-readable text
     Table,
-    /// For programs
+    /// Machine-readable JSON
     Json,
 }
 
 impl Output {
-    /// Prints a result in the form that was asked for.
+    /// Prints a result in this format.
     pub(super) fn print(self, text: &str, document: &Value) -> Result<(), Failure> {
         match self {
             Self::Table => print(text),

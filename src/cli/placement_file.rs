@@ -1,4 +1,4 @@
-//! The JSON files of `reassign-partitions`: which topics to move, and where partitions are to be.
+//! The JSON files of `reassign-partitions`: the topics to move, and the target replica assignment.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,7 +10,7 @@ use super::kit::{Given, JsonFile, Out, Stop};
 use super::log_dir_moves::{ANY, Dirs};
 use super::spread::Placement;
 
-/// The brokers of partitions, and the log directories that are named for some of their replicas.
+/// A replica assignment, with the log directories given for some of the replicas.
 #[derive(Debug, Default)]
 pub(super) struct PlacementFile {
     pub(super) brokers: Placement,
@@ -27,7 +27,7 @@ impl PlacementFile {
         let mut all = Self::default();
         file.entries("partitions", |entry| all.add(entry))?;
         if all.brokers.is_empty() {
-            return Err(file.error("the file names no partition"));
+            return Err(file.error("the file lists no partitions"));
         }
         Ok(all)
     }
@@ -36,21 +36,21 @@ impl PlacementFile {
         let form = r#"{"topic": "orders", "partition": 0, "replicas": [1, 2, 3]}"#;
         let (at, replicas, dirs) = fields(entry).ok_or_else(|| unlike(form, entry))?;
         if replicas.iter().collect::<BTreeSet<_>>().len() != replicas.len() {
-            return Err(format!("{at} has a broker twice: {replicas:?}"));
+            return Err(format!("{at} lists a broker twice: {replicas:?}"));
         }
         if let Some(dirs) = dirs {
             if dirs.len() != replicas.len() {
                 let (dirs, count) = (dirs.len(), replicas.len());
                 return Err(format!(
-                    "{at} has {count} \"replicas\" and {dirs} \"log_dirs\": name one for each, or \
-                     \"any\""
+                    "{at} has {count} \"replicas\" but {dirs} \"log_dirs\": give a directory or \
+                     \"any\" for each replica"
                 ));
             }
             let chosen = replicas.iter().zip(dirs).filter(|(_, dir)| dir != ANY);
             self.dirs.extend(chosen.map(|(id, dir)| ((*id, at.clone()), dir)));
         }
         match self.brokers.insert(at.clone(), replicas) {
-            Some(_) => Err(format!("the file has {at} twice")),
+            Some(_) => Err(format!("the file lists {at} twice")),
             None => Ok(()),
         }
     }
@@ -65,7 +65,7 @@ impl PlacementFile {
     }
 }
 
-/// One line, with its fields in the order in which Kafka's tool prints them.
+/// Formats the assignment on one line, with the fields in the order that Kafka's tool prints them.
 impl fmt::Display for PlacementFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let entries = self.entries().map(|entry| {
@@ -76,7 +76,7 @@ impl fmt::Display for PlacementFile {
     }
 }
 
-/// The partition of an entry, its brokers, and their directories if it names them.
+/// Returns an entry's partition, its replicas and, if given, their log directories.
 fn fields(entry: &Value) -> Option<(TopicPartition, Vec<i32>, Option<Vec<String>>)> {
     let number = |value: &Value| i32::try_from(value.as_i64()?).ok();
     let name = |value: &Value| Some(value.as_str()?.to_owned());
@@ -90,7 +90,7 @@ fn fields(entry: &Value) -> Option<(TopicPartition, Vec<i32>, Option<Vec<String>
 }
 
 fn unlike(form: &str, entry: &Value) -> String {
-    format!("an entry looks like {form}, not {entry}")
+    format!("expected an entry such as {form}, not {entry}")
 }
 
 /// Reads `--topics-to-move-json-file`.
@@ -103,8 +103,8 @@ pub(super) fn topics_to_move(given: &Given) -> Result<BTreeSet<String>, Stop> {
     Ok(topics.into_iter().collect())
 }
 
-/// Prints the current and the proposed placement as one document, if `--output` asks for one;
-/// whether it did.
+/// Prints the current and proposed assignments as one document if `--output` selects one. Returns
+/// whether it printed.
 pub(super) fn print_plan(
     given: &Given,
     files: [&PlacementFile; 2],
@@ -136,10 +136,10 @@ mod tests {
     #[test]
     fn every_complaint_about_an_entry_names_file_and_line() {
         for (entry, why) in [
-            (FIRST, "the file has t-0 twice"),
-            (r#"{"topic":"t","partition":1,"replicas":[1,1]}"#, "t-1 has a broker twice"),
+            (FIRST, "the file lists t-0 twice"),
+            (r#"{"topic":"t","partition":1,"replicas":[1,1]}"#, "t-1 lists a broker twice"),
             (r#"{"topic":"t","partition":1,"replicas":[1],"log_dirs":[]}"#, "t-1 has 1"),
-            (r#"{"topic":"t","replicas":[1]}"#, "an entry looks like"),
+            (r#"{"topic":"t","replicas":[1]}"#, "expected an entry such as"),
         ] {
             let refused = read(format!("{{\"partitions\": [\n{FIRST},\n{entry}]}}"));
             let refused = format!("{refused:?}");

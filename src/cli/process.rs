@@ -1,5 +1,5 @@
-//! Brokers of this machine as processes: which one has a data directory open, what it was started
-//! with, and how it is ended.
+//! Local broker processes: which one has a data directory open, what it was started with, and how
+//! to signal it.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -25,22 +25,22 @@ use super::{Cli, Command, Failure, server_start, start};
 /// The file that a process keeps locked while it has a data directory open.
 const LOCK: &str = ".lock";
 
-/// Who has a data directory open.
+/// The process that has a data directory open.
 #[derive(Debug)]
 pub(super) enum Holder {
     Nobody,
     Broker(Process),
-    /// A program that is none of ours, or does something else than run a broker.
+    /// Another program, or an ottla process that is not running a broker.
     Other(i32, String),
-    /// A process that cannot be seen from here.
+    /// A process that is not visible from this pid namespace.
     Hidden,
 }
 
 impl Holder {
-    /// Looks at the lock of a directory.
+    /// Finds the holder of a directory's lock.
     ///
     /// # Errors
-    /// The lock file cannot be read, which may be there all the same.
+    /// Fails if the lock file cannot be read, although it may exist.
     pub(super) fn of(dir: &Path) -> io::Result<Self> {
         let file = match File::open(dir.join(LOCK)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Nobody),
@@ -50,7 +50,7 @@ impl Holder {
             let Some(id) = holder(&file)? else { return Ok(Self::Nobody) };
             let Some(id) = id else { return Ok(Self::Hidden) };
             let process = Process::of(id.as_raw_pid());
-            // the handle is that of the holder if the lock is still held by this id
+            // The pidfd refers to the holder only if the same pid still holds the lock.
             if holder(&file)? != Some(Some(id)) {
                 continue;
             }
@@ -66,15 +66,15 @@ impl Holder {
     }
 }
 
-/// The process that stands against taking the lock; the inner `None` if it has no id here, as from
-/// another container.
+/// Returns the process that holds the lock. The inner value is `None` if it has no pid here, for
+/// example because it runs in another container.
 fn holder(file: &File) -> io::Result<Option<Option<Pid>>> {
     let wanted = Flock::from(FlockType::WriteLock);
     Ok(fcntl_getlk(file, &wanted)?.map(|lock| lock.pid))
 }
 
-/// A running instance of this program. The handle means this very process, even when it ends and
-/// its id is given to another.
+/// A running instance of this program. The pidfd keeps referring to the same process even if it
+/// exits and its pid is reused.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) pid: i32,
@@ -89,14 +89,14 @@ impl Process {
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
     }
 
-    /// The process, if it runs this program. What it is gets looked at when the handle is there:
-    /// from then on the id is not another's.
+    /// Opens the process if it runs this program. The pidfd is opened before the process is
+    /// inspected, to guard against pid reuse.
     pub(super) fn of(pid: i32) -> Option<Self> {
         let id = Pid::from_raw(pid).filter(|id| *id != getpid())?;
         let handle = pidfd_open(id, PidfdFlags::empty()).ok()?;
         let dir = Self::dir_of(pid);
         let words = words(&fs::read(dir.join("cmdline")).ok()?);
-        // the program of another user's process cannot be seen, its words can
+        // Another user's executable link is unreadable, but the command line is readable.
         let program = fs::read_link(dir.join("exe")).ok();
         let program = program.or_else(|| words.first().map(PathBuf::from))?;
         let own = std::env::current_exe().ok()?;
@@ -108,27 +108,27 @@ impl Process {
         PathBuf::from(format!("/proc/{pid}"))
     }
 
-    /// A file about it in `/proc`.
+    /// Returns the path of one of the process's files in `/proc`.
     pub(super) fn about(&self, name: &str) -> PathBuf {
         Self::dir_of(self.pid).join(name)
     }
 
-    /// Whose it is.
+    /// Returns the id of the owning user.
     pub(super) fn user(&self) -> Option<u32> {
         Some(fs::metadata(self.about("")).ok()?.uid())
     }
 
-    /// How it was called.
+    /// Returns how the process was invoked.
     pub(super) fn call(&self) -> Call {
         Call::of(self.words.iter().map(OsString::from))
     }
 
-    /// What the broker was started with; `None` if it runs none.
+    /// Returns the broker's start arguments, or `None` if the process is not a broker.
     pub(super) fn arguments(&self) -> Option<start::Arguments> {
         arguments(&self.call(), &self.surroundings())
     }
 
-    /// Its environment, and where it runs.
+    /// Returns the process's environment and working directory.
     pub(super) fn surroundings(&self) -> Surroundings {
         let environment = words(&fs::read(self.about("environ")).unwrap_or_default());
         let pairs = environment.iter().filter_map(|pair| pair.split_once('='));
@@ -138,24 +138,24 @@ impl Process {
         }
     }
 
-    /// The settings that it was started with, as they would be read now.
+    /// Reloads the settings from the sources that the broker was started with.
     ///
     /// # Errors
-    /// They cannot be read any more, or it runs no broker.
+    /// Fails if the settings can no longer be read, or the process is not a broker.
     pub(super) fn settings(&self) -> Result<Loaded, Failure> {
         let Some(arguments) = self.arguments() else {
-            return Err(Failure::Here(format!("process {} runs no broker", self.pid)));
+            return Err(Failure::Here(format!("process {} is not a broker", self.pid)));
         };
         arguments.load(&self.surroundings())
     }
 
-    /// What its descriptors lead to; nothing if it belongs to somebody else.
+    /// Returns the targets of the process's file descriptors; empty for another user's process.
     fn open(&self) -> impl Iterator<Item = PathBuf> {
         let open = fs::read_dir(self.about("fd")).into_iter().flatten().flatten();
         open.filter_map(|entry| fs::read_link(entry.path()).ok())
     }
 
-    /// The directories that it has locked; none if it belongs to somebody else.
+    /// Returns the directories that the process has locked; empty for another user's process.
     pub(super) fn data(&self) -> Vec<PathBuf> {
         let locks = self.open().filter(|path| path.file_name() == Some(OsStr::new(LOCK)));
         let mut dirs: Vec<PathBuf> = locks.filter_map(|it| Some(it.parent()?.to_owned())).collect();
@@ -163,7 +163,7 @@ impl Process {
         dirs
     }
 
-    /// The ports that it listens at; none if it belongs to somebody else.
+    /// Returns the ports that the process listens on; empty for another user's process.
     pub(super) fn ports(&self) -> Vec<u16> {
         let sockets = self.open().map(|path| path.to_string_lossy().into_owned());
         let sockets: BTreeSet<String> = sockets.collect();
@@ -177,10 +177,10 @@ impl Process {
         ports
     }
 
-    /// Ends it. One that has ended by itself in the meantime is ended too.
+    /// Sends a signal. Succeeds if the process has already exited.
     ///
     /// # Errors
-    /// It belongs to somebody else.
+    /// Fails if the process belongs to another user.
     pub(super) fn send(&self, signal: Signal) -> io::Result<()> {
         match pidfd_send_signal(&self.handle, signal) {
             Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
@@ -188,7 +188,7 @@ impl Process {
         }
     }
 
-    /// Waits for its end, or for so long; whether it has ended.
+    /// Waits up to `limit` for the process to exit, and returns whether it did.
     pub(super) fn ended_within(&self, limit: Duration) -> io::Result<bool> {
         let limit = Timespec::try_from(limit).map_err(io::Error::other)?;
         let mut ended = [PollFd::new(&self.handle, PollFlags::IN)];
@@ -196,7 +196,8 @@ impl Process {
     }
 }
 
-/// What a call that runs a broker there gives it; `None` for any other.
+/// Parses the broker's start arguments from an invocation, or returns `None` if it does not run a
+/// broker.
 fn arguments(call: &Call, there: &Surroundings) -> Option<start::Arguments> {
     match call.name.as_str() {
         "server-start" => server_start::arguments(&call.words, there),
@@ -208,9 +209,9 @@ fn arguments(call: &Call, there: &Surroundings) -> Option<start::Arguments> {
     }
 }
 
-/// The inode and the port of a socket that waits for connections, from its line in `/proc`.
+/// Returns the inode and port of a listening socket from its line in `/proc`.
 fn listening(line: &str) -> Option<(&str, u16)> {
-    /// The state of such a socket.
+    /// The TCP state of a listening socket.
     const LISTEN: &str = "0A";
     let mut words = line.split_whitespace().skip(1);
     let (_, port) = words.next()?.rsplit_once(':')?;
@@ -219,13 +220,13 @@ fn listening(line: &str) -> Option<(&str, u16)> {
     (state == LISTEN).then_some((inode, u16::from_str_radix(port, 16).ok()?))
 }
 
-/// The name of a program, also of one that was replaced while it runs.
+/// Returns an executable's file name, even if the file was replaced while running.
 fn file_name(path: &Path) -> Option<String> {
     let name = path.file_name()?.to_string_lossy().into_owned();
     Some(name.strip_suffix(" (deleted)").map_or(name.clone(), str::to_owned))
 }
 
-/// Words that end with a zero byte each.
+/// Splits NUL-terminated strings.
 fn words(bytes: &[u8]) -> Vec<String> {
     let words = bytes.split(|byte| *byte == 0).filter(|word| !word.is_empty());
     words.map(|word| OsStr::from_bytes(word).to_string_lossy().into_owned()).collect()

@@ -1,16 +1,17 @@
-//! `ottla produce TOPIC`: `ottla console-producer` for every day. A line is sent at once.
+//! `ottla produce TOPIC`: an everyday shorthand for `ottla console-producer` that sends each line
+//! promptly.
 
 use super::console_producer::{self, Input};
 use super::kit::{Added, Given, Kind, Out, Spec, Stop, Tool, exception};
 
-/// The command.
+/// The `produce` command.
 pub(super) const TOOL: Tool =
-    Tool { name: "produce", about: "Send each line of standard input to a topic", spec, run };
+    Tool { name: "produce", about: "Produce each line of standard input to a topic", spec, run };
 
-/// How long a line waits for others, in milliseconds: Kafka's tool lets it wait a second.
+/// The linger time in milliseconds. Kafka's tool waits a second.
 const LINGER: &str = "5";
 
-/// What one needs to send records.
+/// The options shown in the help: those needed to produce records.
 const SHOWN: [&str; 8] = [
     "key-separator",
     "compression-codec",
@@ -28,12 +29,17 @@ fn spec() -> Spec {
         examples: &["orders", "orders --key-separator : < pairs.txt"],
         ..(console_producer::TOOL.spec)()
     };
-    spec.value("key-separator", Kind::Text, "text", "What parts the key of a line from its value.")
-        .ours()
-        .output()
-        .word("topic", "TOPIC")
-        .shown(&SHOWN)
-        .usual(usual)
+    spec.value(
+        "key-separator",
+        Kind::Text,
+        "text",
+        "The separator between key and value in each line.",
+    )
+    .ours()
+    .output()
+    .word("topic", "TOPIC")
+    .shown(&SHOWN)
+    .usual(usual)
 }
 
 fn usual(given: &Given) -> Added {

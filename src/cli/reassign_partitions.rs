@@ -1,4 +1,5 @@
-//! `kafka-reassign-partitions`: gives partitions other brokers, and replicas other log directories.
+//! `kafka-reassign-partitions`: moves partitions between brokers, and replicas between log
+//! directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,18 +15,18 @@ use super::placement_file::{PlacementFile, print_plan, topics_to_move};
 use super::spread::{Cluster, Placement};
 use super::throttles;
 
-/// The command.
+/// The `reassign-partitions` command.
 pub(super) const TOOL: Tool = Tool {
     name: "reassign-partitions",
-    about: "Move partitions to other brokers or directories, or change their replicas",
+    about: "Reassign partitions to other brokers or log directories",
     spec,
     run,
 };
 
-/// So many partitions are described in one answer.
+/// The maximum number of partitions described per response.
 const PAGE: i32 = 2_000;
 
-/// Of these, one says what to do.
+/// The actions. Exactly one must be given.
 const ACTIONS: [&str; 5] = ["execute", "verify", "generate", "cancel", "list"];
 
 fn spec() -> Spec {
@@ -33,19 +34,23 @@ fn spec() -> Spec {
         .example("--execute --reassignment-json-file moves.json")
         .bootstrap()
         .bootstrap_controller()
-        .flag("generate", "Print where partitions are, and where they could be; nothing moves.")
-        .flag("execute", "Begin the moves of --reassignment-json-file.")
-        .flag("verify", "Say how far they are.")
-        .flag("cancel", "Leave off, and keep the replicas that were there before.")
-        .flag("list", "Print every move under way.")
+        .flag(
+            "generate",
+            "Print the current assignment and a proposed one, without changing anything.",
+        )
+        .flag("execute", "Start the reassignment in --reassignment-json-file.")
+        .flag("verify", "Show the progress of the reassignment.")
+        .flag("cancel", "Cancel the reassignment and keep the original replicas.")
+        .flag("list", "List the reassignments in progress.")
         .value(
             "reassignment-json-file",
             Kind::File,
             "file",
-            "Which brokers partitions are to have, the preferred leader first:\n\
+            "The target replicas of each partition, preferred leader first:\n\
              {\"version\": 1, \"partitions\": [{\"topic\": \"orders\", \"partition\": 0, \
              \"replicas\": [1, 2, 3]}]}\n\
-             \"log_dirs\": [\"/data2\", \"any\", \"any\"] beside it names a directory for each.",
+             Add \"log_dirs\": [\"/data2\", \"any\", \"any\"] to choose a directory for each \
+             replica.",
         )
         .value(
             "topics-to-move-json-file",
@@ -54,24 +59,24 @@ fn spec() -> Spec {
             "For --generate: {\"version\": 1, \"topics\": [{\"topic\": \"orders\"}]}",
         )
         .value("broker-list", Kind::Text, "1,2,3", "For --generate: the brokers to use.")
-        .flag("disable-rack-aware", "For --generate: racks do not matter.")
-        .flag("additional", "Begin although others move. Ottla always does.")
-        .flag("disallow-replication-factor-change", "Refuse another number of replicas.")
+        .flag("disable-rack-aware", "For --generate: ignore racks.")
+        .flag("additional", "Start even if other reassignments are in progress. Ottla always does.")
+        .flag("disallow-replication-factor-change", "Reject changes of the replication factor.")
         .value(
             "throttle",
             Kind::Long,
             "bytes/s",
-            "Copy at most so much from and to each broker. --verify takes the limit away when all \
-             moves are done.",
+            "Limit replication traffic from and to each broker. --verify removes the throttle \
+             once all reassignments are complete.",
         )
         .value(
             "replica-alter-log-dirs-throttle",
             Kind::Long,
             "bytes/s",
-            "Copy at most so much between the log directories of each broker.",
+            "Limit the copy rate between the log directories of each broker.",
         )
-        .flag("preserve-throttles", "Leave throttles as they are.")
-        .value("timeout", Kind::Long, "ms", "How long to wait for log directories.")
+        .flag("preserve-throttles", "Do not remove the throttles.")
+        .value("timeout", Kind::Long, "ms", "How long to wait for log directory moves to start.")
         .command_config()
         .yes()
         .output()
@@ -81,7 +86,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let asked: Vec<&str> = ACTIONS.into_iter().filter(|name| given.has(name)).collect();
     let [action] = asked.as_slice() else {
         let all = ACTIONS.map(|name| format!("--{name}")).join(", ");
-        return Err(given.usage(&format!("one of these says what to do: {all}")));
+        return Err(given.usage(&format!("specify exactly one action: {all}")));
     };
     given.refuse_controllers()?;
     given.require(&["bootstrap-server"])?;
@@ -102,13 +107,13 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// How long to wait for replicas that are to come to their brokers first.
+/// Returns how long to wait for replicas that do not exist on their brokers yet.
 fn patience(given: &Given) -> Result<Duration, Stop> {
     let timeout = given.number::<i64>("timeout")?.unwrap_or(10_000);
     Ok(Duration::from_millis(u64::try_from(timeout).unwrap_or(0)))
 }
 
-/// The partitions of these topics, as they are.
+/// Describes the current partitions of these topics.
 async fn describe(admin: &Admin, topics: &BTreeSet<String>) -> Result<Vec<TopicDescription>, Stop> {
     let names: Vec<String> = topics.iter().cloned().collect();
     let described = admin.describe_topics(&names, PAGE).await?;
@@ -148,12 +153,14 @@ async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Sto
         cluster.brokers.insert(broker.broker_id.0, rack);
     }
     if let Some(unknown) = ids.iter().find(|id| !cluster.brokers.contains_key(id)) {
-        return Err(Stop::error(format!("--broker-list: no broker runs with the id {unknown}")));
+        return Err(Stop::error(format!("--broker-list: no live broker has the id {unknown}")));
     }
     let before = placement_of(&describe(admin, &topics).await?);
     if let Some((at, replicas)) = before.iter().find(|(_, all)| all.len() > ids.len()) {
         let (count, brokers) = (replicas.len(), ids.len());
-        return Err(Stop::error(format!("{at} has {count} replicas, more than {brokers} brokers")));
+        return Err(Stop::error(format!(
+            "{at} has {count} replicas, but only {brokers} brokers are listed"
+        )));
     }
     let then = PlacementFile { brokers: cluster.spread(&before), dirs: Dirs::new() };
     let now = with_dirs(admin, before).await?;
@@ -164,7 +171,7 @@ async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Sto
     out.line(format!("\nProposed partition reassignment configuration\n{then}"))
 }
 
-/// A placement with the directories in which its replicas lie.
+/// Adds each replica's current log directory to an assignment.
 async fn with_dirs(admin: &Admin, placement: Placement) -> Result<PlacementFile, Stop> {
     let running = admin.describe_cluster().await?.brokers;
     let running: BTreeSet<i32> = running.iter().map(|broker| broker.broker_id.0).collect();
@@ -173,7 +180,7 @@ async fn with_dirs(admin: &Admin, placement: Placement) -> Result<PlacementFile,
     Ok(PlacementFile { brokers: placement, dirs: log_dir_moves::current(admin, all.iter()).await? })
 }
 
-/// `t-0,t-1`
+/// Formats partitions as `t-0,t-1`.
 fn names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> String {
     partitions.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
@@ -186,14 +193,16 @@ async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop
     if let Some(at) = targets.keys().find(|at| !before.contains_key(at)) {
         return Err(Stop::error(format!("there is no partition {at}")));
     }
-    given.confirm_change(admin, &format!("Move {}", counted(targets.len(), "partition"))).await?;
+    given
+        .confirm_change(admin, &format!("Reassign {}", counted(targets.len(), "partition")))
+        .await?;
     let now = with_dirs(admin, before).await?;
     if given.output()? == Output::Table {
         out.line(format!("Current partition replica assignment\n\n{now}\n"))?;
         out.line("Save this to use as the --reassignment-json-file option during rollback")?;
     }
     if let Some(rate) = given.number::<i64>("throttle")?.filter(|rate| *rate >= 0) {
-        // before the first record is copied
+        // Set the throttle before the first record is replicated.
         throttles::set(admin, (&now.brokers, targets), rate, out).await?;
         out.line("Run --verify until all moves are done: it takes the throttle away then.")?;
     }
@@ -207,12 +216,13 @@ async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop
     if begun.is_ok() && !dirs.is_empty() {
         begun = log_dir_moves::begin(admin, dirs.clone(), patience(given)?, out).await;
     }
-    // Some may have begun where others were refused, so the way back is printed in any case.
+    // Some reassignments may have started even if others were rejected, so always print the
+    // rollback plan.
     print_plan(given, [&now, &then], begun.is_ok(), out)?;
     begun
 }
 
-/// Begins moves, and says which have begun.
+/// Starts reassignments and prints those that were accepted.
 pub(super) async fn begin(
     admin: &Admin,
     targets: &Placement,
@@ -244,7 +254,7 @@ async fn verify(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop>
         admin.all_reassignments().await?.into_iter().map(|it| (it.partition.clone(), it)).collect();
     let mut found = Placement::new();
     for topic in topics_of(&targets) {
-        // what does not exist has no replicas
+        // A topic that does not exist has no replicas.
         let described = admin.describe_topics(&[topic], PAGE).await?.into_iter().flatten();
         found.extend(placement_of(&described.collect::<Vec<_>>()));
     }
@@ -282,7 +292,7 @@ async fn verify(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop>
     Ok(())
 }
 
-/// The brokers that a move leads to.
+/// Returns the target replicas of a reassignment.
 fn target_of(it: &Reassignment) -> Vec<i32> {
     it.replicas.iter().copied().filter(|id| !it.removing.contains(id)).collect()
 }

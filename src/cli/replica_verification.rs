@@ -1,4 +1,4 @@
-//! `kafka-replica-verification`: whether all replicas of partitions hold the same records.
+//! `kafka-replica-verification`: checks that all replicas of a partition hold the same records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -15,7 +15,7 @@ use super::kit::{Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, 
 use super::producing::now_ms;
 use super::topics::filter::Filter;
 
-/// The command.
+/// The `replica-verification` command.
 pub(super) const TOOL: Tool = Tool {
     name: "replica-verification",
     about: "Check that all replicas of topics hold the same records",
@@ -23,7 +23,7 @@ pub(super) const TOOL: Tool = Tool {
     run,
 };
 
-/// How long `--once` waits for a replica that is behind or does not answer.
+/// How long `--once` waits for a lagging or unresponsive replica.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 fn spec() -> Spec {
@@ -32,42 +32,52 @@ fn spec() -> Spec {
         .examples(&["--once", "--topic orders --once"])
         .bootstrap()
         .required()
-        .value("topics-include", Kind::Text, "regex", "Only topics with such a name.")
+        .value("topics-include", Kind::Text, "regex", "Only topics whose name matches.")
         .formerly("topic-white-list")
         .formerly("topic")
         .value(
             "time",
             Kind::Long,
             "when",
-            "Where to begin: -1 at the end (the default), -2 at the first record (the default \
-             with --once), or at a time in milliseconds since 1970.",
+            "Where to start: -1 for the latest offset (the default), -2 for the earliest (the \
+             default with --once), or a Unix time in milliseconds.",
         )
-        .value("fetch-size", Kind::Integer, "bytes", "How much of a partition is read at a time.")
+        .value(
+            "fetch-size",
+            Kind::Integer,
+            "bytes",
+            "The maximum bytes per partition in each fetch.",
+        )
         .default("1048576")
-        .value("max-wait-ms", Kind::Integer, "ms", "How long to pause when there is nothing new.")
+        .value(
+            "max-wait-ms",
+            Kind::Integer,
+            "ms",
+            "How long to wait when there are no new records.",
+        )
         .default("1000")
-        .value("report-interval-ms", Kind::Long, "ms", "How often the largest lag is printed.")
+        .value("report-interval-ms", Kind::Long, "ms", "How often to print the maximum lag.")
         .default("30000")
-        .flag("once", "Compare what is there now, and end: with exit code 1 if replicas differ.")
+        .flag("once", "Compare the existing records and exit, with code 1 if replicas differ.")
         .ours()
         .command_config()
         .ours()
         .output()
 }
 
-/// How far a partition has been compared.
+/// The verification progress of a partition.
 struct Progress {
     replicas: Vec<BrokerId>,
     next: Offset,
-    /// Where its committed records end.
+    /// The high watermark.
     end: Offset,
-    /// Why a replica could not be read the last time.
+    /// The error of the last failed replica fetch.
     trouble: Option<String>,
 }
 
 type Partitions = BTreeMap<TopicPartition, Progress>;
 
-/// What each replica of a partition has.
+/// The records fetched from each replica of a partition.
 type Copies = Vec<(BrokerId, ReplicaRecords)>;
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
@@ -80,7 +90,7 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let (pause, interval) = (millis("max-wait-ms")?, millis("report-interval-ms")?);
     let (once, max_bytes) = (given.has("once"), given.number("fetch-size")?.unwrap_or(0));
     if max_bytes < 1 {
-        return Err(given.usage("--fetch-size is 1 at least"));
+        return Err(given.usage("--fetch-size must be at least 1"));
     }
     let output = given.output()?;
     if output != Output::Table && !once {
@@ -100,7 +110,7 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
         partitions.retain(|_, it| !once || it.next < it.end);
         let Some((first, progress)) = partitions.first_key_value() else { break };
         if once && moved.elapsed() > PATIENCE {
-            let why = progress.trouble.as_deref().unwrap_or("a replica is behind");
+            let why = progress.trouble.as_deref().unwrap_or("a replica is lagging");
             let next = progress.next;
             return Err(Stop::error(format!(
                 "{first} cannot be compared from offset {next}: {why}"
@@ -140,14 +150,14 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
     }
 }
 
-/// The partitions that are asked for, each at its beginning. Brokers that are down are named and
-/// left out, and so is what has no second replica to compare with.
+/// Selects the requested partitions, each at its start offset. Brokers that are down are reported
+/// and skipped, as are partitions without a second replica to compare with.
 async fn choose(admin: &Admin, given: &Given, out: &mut Out) -> Result<Partitions, Stop> {
     let from = match given.number("time")?.unwrap_or(if given.has("once") { -2 } else { -1 }) {
         -1 => OffsetSpec::Latest,
         -2 => OffsetSpec::Earliest,
         ms @ 0.. => OffsetSpec::At(ms),
-        _ => return Err(given.usage("--time takes -1, -2 or milliseconds since 1970")),
+        _ => return Err(given.usage("--time must be -1, -2 or a Unix time in milliseconds")),
     };
     let pattern = given.value("topics-include")?;
     let filter = Filter::new(pattern, false)?;
@@ -172,7 +182,7 @@ async fn choose(admin: &Admin, given: &Given, out: &mut Out) -> Result<Partition
     }
     if replicas.is_empty() {
         let pattern = pattern.unwrap_or(".*");
-        return Err(Stop::error(format!("no topic with two running replicas matches '{pattern}'")));
+        return Err(Stop::error(format!("no topic with two live replicas matches '{pattern}'")));
     }
     let each = |spec| replicas.keys().map(|at| (at.clone(), spec)).collect();
     let mut starts = admin.offsets(&each(from)).await?;
@@ -188,7 +198,7 @@ async fn choose(admin: &Admin, given: &Given, out: &mut Out) -> Result<Partition
     replicas.into_iter().map(begin).collect()
 }
 
-/// Reads on in every replica, and notes why that fails where it does.
+/// Fetches the next records from every replica, and records any errors.
 async fn read(
     admin: &Admin,
     partitions: &mut Partitions,
@@ -218,8 +228,8 @@ async fn read(
     found
 }
 
-/// Compares the batches that all replicas have brought, and moves `next` behind them; how many
-/// differences it has printed. Batches that end at different offsets end the comparison.
+/// Compares the batches that all replicas returned and advances `next` past them. Returns the
+/// number of differences printed. Batches that end at different offsets abort the comparison.
 fn compare(
     at: &TopicPartition,
     copies: &Copies,
@@ -240,8 +250,7 @@ fn compare(
                 let of = |id, offset| format!("replica {id}'s offset {offset}");
                 let (one, other) = (of(one, offset), of(other, its_offset));
                 out.tell(&format!("partition {at}: {one} doesn't match {other}"))?;
-                let why =
-                    format!("the replicas of {at} have different histories from offset {next} on");
+                let why = format!("the replicas of {at} diverge from offset {next} on");
                 return Err(Stop::error(why));
             }
             let how = if verify_crc(batch.bytes).is_err() {
@@ -258,7 +267,7 @@ fn compare(
     }
 }
 
-/// Prints where most is committed that has not been found in all replicas yet.
+/// Prints the partition with the most committed records not yet verified on all replicas.
 fn report(partitions: &Partitions, count: usize, out: &mut Findings<'_>) -> Result<(), Stop> {
     let lags = partitions.iter().map(|(at, it)| (it.end.0 - it.next.0, at, it));
     let Some((lag, at, progress)) = lags.max_by_key(|it| it.0) else { return Ok(()) };
@@ -269,16 +278,16 @@ fn report(partitions: &Partitions, count: usize, out: &mut Findings<'_>) -> Resu
     out.tell(&format!("max lag is {lag} for {place} among {count} partitions"))
 }
 
-/// Where what is found goes.
+/// The destination of the findings.
 struct Findings<'a> {
     out: &'a mut Out,
     output: Output,
-    /// The first lines, for the result in JSON or YAML.
+    /// The first lines, kept for JSON or YAML output.
     kept: Vec<String>,
 }
 
 impl Findings<'_> {
-    /// Prints a line with the time, at once: the command may run until it is interrupted.
+    /// Prints a timestamped line and flushes it, because the command may run until interrupted.
     fn tell(&mut self, text: &str) -> Result<(), Stop> {
         const MOST_KEPT: usize = 10_000;
         if self.output == Output::Table {

@@ -1,4 +1,4 @@
-//! `kafka-server-start`: the broker with a property file, in front or in the background.
+//! `kafka-server-start`: starts the broker with a properties file, in the foreground or background.
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -11,21 +11,22 @@ use super::kit::{Given, Kind, Out, Spec, Stop, Tool};
 use super::settings::Surroundings;
 use super::start;
 
-/// What the broker in the background is started with, so that it leaves the terminal.
+/// The flag that makes the background broker detach from the terminal.
 const DETACHED: &str = "detached";
-/// The file that a broker in the background prints to, as Kafka's script names it.
+/// The file that receives a background broker's console output, named as by Kafka's script.
 pub(super) const CONSOLE: &str = "kafkaServer.out";
 
-/// How long a broker may take to open its logs before whoever starts it gets on.
+/// How long `-daemon` waits for the broker to open its logs before returning anyway.
 const LONGEST: Duration = Duration::from_secs(30);
-/// How long that is for one of several: what is wrong with its settings or ports is known by then.
+/// The same wait for a broker that needs other voters. Setting and port errors have surfaced by
+/// then.
 const AMONG_OTHERS: Duration = Duration::from_secs(1);
-/// How often it is looked at.
+/// How often to poll the starting broker.
 const LOOK: Duration = Duration::from_millis(5);
 
 pub(super) const TOOL: Tool = Tool {
     name: "server-start",
-    about: "Start a broker with a property file; -daemon starts it in the background",
+    about: "Start a broker from a properties file; -daemon runs it in the background",
     spec,
     run,
 };
@@ -34,19 +35,24 @@ fn spec() -> Spec {
     Spec::joptsimple()
         .words(1)
         .example("-daemon server.properties --override node.id=2")
-        .flag("daemon", "Run in the background, and print to LOG_DIR/kafkaServer.out.")
-        .value("override", Kind::Text, "key=value", "One setting, which wins over the file.")
-        .value("port-file", Kind::File, "file", "Where to write the address once clients can come.")
+        .flag("daemon", "Run in the background, with console output in LOG_DIR/kafkaServer.out.")
+        .value("override", Kind::Text, "key=value", "Override a setting of the file.")
+        .value(
+            "port-file",
+            Kind::File,
+            "file",
+            "Write the listener address to this file once the broker is ready.",
+        )
         .ours()
-        .flag(DETACHED, "Leave the terminal; -daemon does this for you.")
+        .flag(DETACHED, "Detach from the terminal; used by -daemon.")
         .ours()
 }
 
 fn run(given: &Given, _: &mut Out) -> Result<(), Stop> {
     let [file] = given.positional() else {
         return match given.positional() {
-            [] => Err(given.usage("which server.properties?")),
-            _ => Err(given.usage("one server.properties is enough")),
+            [] => Err(given.usage("the path of server.properties is missing")),
+            _ => Err(given.usage("only one server.properties can be given")),
         };
     };
     if given.has("daemon") {
@@ -55,22 +61,22 @@ fn run(given: &Given, _: &mut Out) -> Result<(), Stop> {
     let is_detached = given.has(DETACHED);
     if is_detached {
         rustix::process::setsid()
-            .map_err(|error| Stop::error(format!("cannot leave the terminal: {error}")))?;
+            .map_err(|error| Stop::error(format!("cannot detach from the terminal: {error}")))?;
     }
     let beside = is_detached.then(own_log_dir);
     start::run(&told(given, file, beside)?, Instant::now())
         .map_err(|failure| Stop::error(format!("ottla: {failure}")))
 }
 
-/// What the broker is told.
+/// Builds the broker's start arguments.
 fn told(given: &Given, file: &str, beside: Option<PathBuf>) -> Result<start::Arguments, Stop> {
     let overrides = given.values("override").into_iter().map(str::to_owned).collect();
     let port_file = given.value("port-file")?.map(PathBuf::from);
     Ok(start::Arguments::new(PathBuf::from(file), overrides, port_file, beside))
 }
 
-/// What these words, in the surroundings of another process, tell the broker that it runs; `None`
-/// if it runs none.
+/// Parses the start arguments of another process from its command line and environment. Returns
+/// `None` if it does not run a broker.
 pub(super) fn arguments(words: &[String], there: &Surroundings) -> Option<start::Arguments> {
     let given = TOOL.given("server-start", words).ok()?;
     let [file] = given.positional() else { return None };
@@ -79,7 +85,7 @@ pub(super) fn arguments(words: &[String], there: &Surroundings) -> Option<start:
     (!given.has("daemon")).then(|| told(&given, file, beside).ok()).flatten()
 }
 
-/// Where a broker in the background writes what it has to say, by the variable LOG_DIR.
+/// Returns a background broker's log directory, given the LOG_DIR variable.
 fn log_dir(variable: Option<OsString>) -> PathBuf {
     variable.map_or_else(|| PathBuf::from("logs"), PathBuf::from)
 }
@@ -89,28 +95,29 @@ pub(super) fn own_log_dir() -> PathBuf {
     log_dir(std::env::var_os("LOG_DIR"))
 }
 
-/// Starts this program once more, away from the terminal, and waits until it serves or has ended.
+/// Re-executes this program detached from the terminal, and waits until it is ready or has exited.
 fn daemon(given: &Given, file: &str) -> Result<(), Stop> {
     let failed = |what: &str, error: std::io::Error| Stop::error(format!("cannot {what}: {error}"));
-    let program = std::env::current_exe().map_err(|error| failed("find this program", error))?;
+    let program =
+        std::env::current_exe().map_err(|error| failed("locate the ottla binary", error))?;
     let dir = own_log_dir();
     fs::create_dir_all(&dir)
         .map_err(|error| failed(&format!("create {}", dir.display()), error))?;
     let console = dir.join(CONSOLE);
-    // what an earlier broker has said stays, also of one that still runs
+    // Append, to keep the output of an earlier broker, which may still be running.
     let open = OpenOptions::new().create(true).append(true).open(&console);
     let out = open.map_err(|error| failed(&format!("write {}", console.display()), error))?;
     let said_before = out.metadata().map_or(0, |file| file.len());
-    let err = out.try_clone().map_err(|error| failed("print there twice", error))?;
+    let err = out.try_clone().map_err(|error| failed("redirect stderr", error))?;
     let overrides: Vec<String> = given.values("override").into_iter().map(str::to_owned).collect();
     let mut command = Command::new(program);
     command.arg("server-start").arg(format!("--{DETACHED}")).arg(file);
     for value in &overrides {
         command.args(["--override", value]);
     }
-    // one of several waits for the others, which may be started after it
+    // A broker in a cluster waits for the others, which may be started after it.
     let is_alone = stands_alone(file, overrides);
-    // the file is written once the broker serves
+    // The broker writes the port file once it is ready.
     let own = dir.join(format!(".started-{}", std::process::id()));
     let told = given.value("port-file")?.map(PathBuf::from);
     let ready = told.clone().or_else(|| is_alone.then(|| own.clone()));
@@ -124,22 +131,22 @@ fn daemon(given: &Given, file: &str) -> Result<(), Stop> {
     let longest = if is_alone { LONGEST } else { AMONG_OTHERS };
     let ended = wait(broker, longest, || of_ready() != before);
     if told.is_none() {
-        // there is none if the broker has ended
+        // The file does not exist if the broker has exited.
         drop(fs::remove_file(&own));
     }
     let Some(code) = ended else { return Ok(()) };
     let said = last_line(&console, said_before);
-    Err(Stop::Said(format!("{said}\n(more in {})", console.display()), code))
+    Err(Stop::Said(format!("{said}\n(see {})", console.display()), code))
 }
 
-/// Whether the broker of these settings needs no other to serve.
+/// Whether a broker with these settings can serve without other nodes.
 fn stands_alone(file: &str, overrides: Vec<String>) -> bool {
     let settings = super::settings::Arguments::new(PathBuf::from(file), overrides).load();
     let quorum = settings.ok().and_then(|loaded| loaded.settings.quorum);
     quorum.is_none_or(|quorum| quorum.voters.len() == 1)
 }
 
-/// Waits until the broker serves, or for so long; its exit code if it has ended.
+/// Waits until the broker is ready or the timeout expires. Returns the exit code if it exited.
 fn wait(mut broker: Child, longest: Duration, serves: impl Fn() -> bool) -> Option<u8> {
     let begun = Instant::now();
     while begun.elapsed() < longest {
@@ -154,15 +161,15 @@ fn wait(mut broker: Child, longest: Duration, serves: impl Fn() -> bool) -> Opti
     None
 }
 
-/// Which file has this name now.
+/// Returns the inode that `path` currently refers to.
 fn identity(path: &Path) -> Option<u64> {
     fs::metadata(path).map(|file| file.ino()).ok()
 }
 
-/// The last line of a file behind so many bytes.
+/// Returns the last line of a file after byte position `from`.
 fn last_line(path: &Path, from: u64) -> String {
     let text = fs::read(path).unwrap_or_default();
     let new = text.get(usize::try_from(from).unwrap_or(0)..).unwrap_or_default();
     let new = String::from_utf8_lossy(new);
-    new.lines().last().unwrap_or("the broker ended without a word").to_owned()
+    new.lines().last().unwrap_or("the broker exited without any output").to_owned()
 }

@@ -1,12 +1,16 @@
-//! `kafka-server-stop`: ends the brokers of this user that `kafka-server-start` started.
+//! `kafka-server-stop`: stops this user's brokers that `kafka-server-start` started.
 
 use rustix::process::{Signal, geteuid};
 
 use super::kit::{Given, Kind, Out, Spec, Stop, Tool};
 use super::process::Process;
 
-pub(super) const TOOL: Tool =
-    Tool { name: "server-stop", about: "Stop your brokers that server-start started", spec, run };
+pub(super) const TOOL: Tool = Tool {
+    name: "server-stop",
+    about: "Stop your brokers that were started with server-start",
+    spec,
+    run,
+};
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -37,20 +41,21 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         match meant {
             Ok(true) => {
                 broker.send(signal).map_err(|error| {
-                    Stop::error(format!("cannot end process {}: {error}", broker.pid))
+                    Stop::error(format!("cannot signal process {}: {error}", broker.pid))
                 })?;
                 stopped = true;
             }
             Ok(false) => {}
-            // it may not be the one that is meant, and does not stand before the others
+            // This may not be the targeted broker, so it must not keep the others from being
+            // stopped.
             Err(error) => untold = Some(error),
         }
     }
-    // there may be more of a role
+    // Several brokers may have the same role.
     untold.filter(|_| !stopped || id.is_none()).map_or(Ok(()), Err)
 }
 
-/// The signal that the variable SIGNAL names, as for Kafka's script.
+/// Returns the signal named by the SIGNAL variable, as in Kafka's script.
 fn signal() -> Result<Signal, Stop> {
     let name = std::env::var("SIGNAL").unwrap_or_else(|_| "TERM".to_owned());
     match name.strip_prefix("SIG").unwrap_or(&name) {
@@ -59,11 +64,11 @@ fn signal() -> Result<Signal, Stop> {
         "KILL" | "9" => Ok(Signal::KILL),
         "HUP" | "1" => Ok(Signal::HUP),
         "QUIT" | "3" => Ok(Signal::QUIT),
-        other => Err(Stop::error(format!("SIGNAL={other} is not a signal that ends a broker"))),
+        other => Err(Stop::error(format!("SIGNAL={other} is not a signal that stops a broker"))),
     }
 }
 
-/// The process, if it is a broker of this user that `server-start` runs.
+/// Returns the process if it is a broker of this user, started by `server-start`.
 fn broker(pid: i32) -> Option<Process> {
     let process = Process::of(pid)?;
     let is_own = process.user()? == geteuid().as_raw();
@@ -74,7 +79,7 @@ fn broker(pid: i32) -> Option<Process> {
 /// Whether the broker was started with this value of a setting.
 fn has(broker: &Process, key: &str, value: &str) -> Result<bool, Stop> {
     let loaded = broker.settings().map_err(|error| {
-        Stop::error(format!("cannot tell the settings of process {}: {error}", broker.pid))
+        Stop::error(format!("cannot read the settings of process {}: {error}", broker.pid))
     })?;
     Ok(loaded.settings.get(key).is_some_and(|found| found == value))
 }

@@ -1,4 +1,4 @@
-//! What commands with settings share: where these come from.
+//! The settings sources, shared by all commands that read broker settings.
 
 use std::path::{Path, PathBuf};
 
@@ -6,35 +6,35 @@ use ottla_config::{Loaded, Settings, Sources};
 
 use super::Failure;
 
-/// The sources of settings that a command line names.
+/// The settings sources given on the command line.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Arguments {
-    /// A property file of Kafka's (server.properties) [default: none, all settings have defaults]
+    /// A Kafka properties file (server.properties) [default: none, all settings have defaults]
     #[arg(value_name = "server.properties")]
     file: Option<PathBuf>,
-    /// Set one property; wins over the file and the environment
+    /// Set one property; overrides the file and the environment
     #[arg(long = "override", value_name = "key=value")]
     overrides: Vec<String>,
 }
 
 impl Arguments {
-    /// A file and overrides.
+    /// Creates the arguments from a file and overrides.
     pub(super) fn new(file: PathBuf, overrides: Vec<String>) -> Self {
         Self { file: Some(file), overrides }
     }
 
-    /// The file, if one is named.
+    /// The properties file, if given.
     pub(super) fn file(&self) -> Option<&PathBuf> {
         self.file.as_ref()
     }
 
-    /// Sets one more, as `--override` does.
+    /// Adds an override, as `--override` does.
     pub(super) fn set(&mut self, key: &str, value: &str) {
         self.overrides.push(format!("{key}={value}"));
     }
 
-    /// The same with this data directory, if one is named.
+    /// Returns a copy with `log.dirs` set to `data`, if given.
     pub(super) fn with_data(&self, data: Option<&Path>) -> Self {
         let mut settings = self.clone();
         if let Some(data) = data {
@@ -43,12 +43,12 @@ impl Arguments {
         settings
     }
 
-    /// Reads all layers.
+    /// Loads all settings layers.
     pub(super) fn load(&self) -> Result<Loaded, Failure> {
         self.load_in(&Surroundings::own())
     }
 
-    /// Reads all layers as a process does that was started there.
+    /// Loads all settings layers as a process with this environment would.
     pub(super) fn load_in(&self, there: &Surroundings) -> Result<Loaded, Failure> {
         let file = self.file.as_ref().map(|file| there.dir.join(file));
         let (environment, overrides) = (there.environment.clone(), self.overrides.clone());
@@ -56,17 +56,17 @@ impl Arguments {
     }
 }
 
-/// What a process finds where it is started.
+/// A process's working directory and environment variables.
 #[derive(Clone, Debug)]
 pub(super) struct Surroundings {
-    /// What relative paths begin at; empty for this process.
+    /// The base of relative paths; empty for this process.
     pub(super) dir: PathBuf,
-    /// Its variables.
+    /// The environment variables.
     pub(super) environment: Vec<(String, String)>,
 }
 
 impl Surroundings {
-    /// Those of this process.
+    /// Returns the environment of this process.
     pub(super) fn own() -> Self {
         let variables = std::env::vars_os();
         let texts = variables.filter_map(|(name, value)| {

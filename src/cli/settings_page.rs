@@ -1,6 +1,6 @@
-//! `ottla config --output markdown`: the page of the manual that explains the settings.
+//! `ottla config --output markdown`: generates the manual's settings reference.
 //!
-//! What has an effect gets a row. Of the others that Kafka knows, only the names are there.
+//! Each setting that has an effect gets a row. Kafka's other settings are listed by name only.
 
 use ottla_config::{Definition, Kind, Standing, Update, definitions, topic_definitions};
 
@@ -24,11 +24,11 @@ Ottla reads and checks them, so that a file written for Kafka can be used as it 
 `ottla config --all` says for each why it does nothing.
 ";
 
-/// They say how several brokers find each other, and do nothing for one that stands alone.
+/// Settings for cluster discovery, which have no effect on a standalone broker.
 const IN_CLUSTERS: [&str; 3] =
     ["controller.quorum.bootstrap.servers", "controller.quorum.voters", "process.roles"];
 
-/// The page; it depends on nothing but this release.
+/// Renders the page. It depends only on this release, not on any configuration.
 pub(super) fn page() -> String {
     let broker = sorted(definitions().collect());
     let topic = sorted(topic_definitions().iter().collect());
@@ -55,7 +55,7 @@ pub(super) fn page() -> String {
     .concat()
 }
 
-/// Those that people are told of, by name.
+/// Returns the public (non-internal) settings, sorted by name.
 fn sorted(mut all: Vec<&'static Definition>) -> Vec<&'static Definition> {
     all.retain(|one| !one.internal);
     all.sort_unstable_by_key(|one| one.name);
@@ -72,7 +72,7 @@ fn table(all: &[&Definition], changes: impl Fn(&Definition) -> bool) -> String {
         |one: &&&Definition| one.standing == Standing::Honoured || IN_CLUSTERS.contains(&one.name);
     for one in all.iter().filter(works) {
         let star = if changes(one) { "\\*" } else { "" };
-        // what parts cells must not stand in one
+        // Escape the table's cell separator.
         let mut doc = one.doc.replace('|', "\\|");
         if IN_CLUSTERS.contains(&one.name) {
             doc.push_str(" For [clusters](clusters.md).");
@@ -82,12 +82,12 @@ fn table(all: &[&Definition], changes: impl Fn(&Definition) -> bool) -> String {
     text
 }
 
-/// The default, as somebody would say it.
+/// Formats the default value for readers.
 fn default(one: &Definition) -> String {
     match one.default {
         None | Some("") => String::new(),
         Some(_) if one.kind == Kind::Password => String::new(),
-        // the greatest numbers stand for "as many as you like"
+        // The maximum integers mean "unlimited".
         Some("2147483647" | "9223372036854775807") => "no limit".to_owned(),
         Some(text) => format!("`{}`", text.replace(',', ", ")),
     }

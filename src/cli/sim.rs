@@ -1,4 +1,4 @@
-//! `ottla sim`: whole brokers on one thread, under faults that follow from a seed.
+//! `ottla sim`: runs whole brokers on one thread, with faults derived from a seed.
 
 use std::io::IsTerminal;
 use std::ops::Range;
@@ -14,46 +14,46 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::output::Output;
 
-/// Seeds that are looked at when one is found whose run breaks something: no more are begun.
+/// The maximum number of seeds run in parallel. After a run finds a violation, no further seeds are
+/// started.
 const AT_ONCE: usize = 64;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Arguments {
-    /// From what everything follows; without one, any
+    /// The seed that determines the whole run; random by default
     #[arg(long, value_name = "N", conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Many seeds, as 0..1000 (the last one is left out); on all processors
+    /// A range of seeds, such as 0..1000 (end exclusive); uses all CPUs
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// How long faults come, in simulated minutes
+    /// How long faults are injected, in simulated minutes
     #[arg(long, value_name = "M", default_value = "1", value_parser = minutes)]
     minutes: f64,
-    /// How many brokers there are; several form a cluster
+    /// The number of brokers; several form a cluster
     #[arg(long, value_name = "N", default_value = "1", value_parser = brokers)]
     brokers: u8,
-    /// What goes wrong: all, none, or some of kill, power, restart, reset, silence, slow-disk,
-    /// full-disk, broken-disk, rot, gap, dirs, pause, cut, new-disks and clock, with commas between
+    /// The faults to inject: all, none, or a comma-separated list of kill, power, restart, reset,
+    /// silence, slow-disk, full-disk, broken-disk, rot, gap, dirs, pause, cut, new-disks and clock
     #[arg(long, value_name = "LIST", default_value = "all")]
     faults: Faults,
-    /// Write the log lines of the brokers to standard error, from this level on, with the simulated
-    /// time
+    /// Write the brokers' logs at this level and above to stderr, with simulated timestamps
     #[arg(long, value_name = "LEVEL")]
     log: Option<String>,
-    /// How the result is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
-/// More than a year in one run is a slip of the hand.
+/// More than a year in one run is assumed to be a typo.
 const MOST_MINUTES: f64 = 525_600.0;
 
 fn minutes(text: &str) -> Result<f64, String> {
     let minutes = text.parse().ok().filter(|minutes| *minutes > 0.0 && *minutes <= MOST_MINUTES);
-    minutes.ok_or_else(|| format!("a number above 0 is wanted, {MOST_MINUTES} at most"))
+    minutes.ok_or_else(|| format!("expected a number above 0 and at most {MOST_MINUTES}"))
 }
 
-/// As many as vote in a cluster of the largest size that makes sense.
+/// Parses the broker count. The limit is the largest useful number of voters.
 fn brokers(text: &str) -> Result<u8, String> {
     let brokers = text.parse().ok().filter(|brokers| (1..=5).contains(brokers));
     brokers.ok_or_else(|| "1 to 5 brokers can be simulated".to_owned())
@@ -70,7 +70,7 @@ impl FromStr for Seeds {
             text.split_once("..").and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
         match ends {
             Some((first, end)) if first < end => Ok(Self(first..end)),
-            _ => Err("two numbers are wanted, as 0..1000".to_owned()),
+            _ => Err("expected a range such as 0..1000".to_owned()),
         }
     }
 }
@@ -92,7 +92,7 @@ impl FromStr for Faults {
     }
 }
 
-/// Simulates; exit code 1 if something that must hold does not.
+/// Runs the simulation. The exit code is 1 if an invariant is violated.
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     if let Some(level) = &arguments.log {
         super::logging::start_simulated(level)?;
@@ -122,7 +122,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         arguments.output.print(&summary(only, &seeds, took), &result(true, only))?;
         return Ok(ExitCode::SUCCESS);
     };
-    // whoever reads its log wants this very run
+    // Do not minimise the run if its log is being read: the report must match the log.
     let shown = match arguments.log {
         Some(_) => broken,
         None => ottla_sim::shorten(broken, &options),
@@ -131,8 +131,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     Ok(ExitCode::FAILURE)
 }
 
-/// Runs them all, or until one breaks something: the last one that held, and the lowest that does
-/// not.
+/// Runs all seeds, or until one violates an invariant. Returns the last passing run and the failing
+/// run with the lowest seed.
 fn all(seeds: &Range<u64>, options: &Options) -> (Option<Outcome>, Option<Outcome>) {
     let count = seeds.end - seeds.start;
     let progress = match count > 1 && std::io::stderr().is_terminal() {
@@ -212,7 +212,7 @@ fn document(run: &Outcome, arguments: &Arguments) -> Value {
     })
 }
 
-/// The command that repeats the run of a seed.
+/// Returns the command that reproduces a seed's run.
 fn command(seed: u64, arguments: &Arguments) -> String {
     let Arguments { minutes, brokers, .. } = arguments;
     let mut text = format!("ottla sim --seed {seed} --minutes {minutes}");

@@ -1,4 +1,4 @@
-//! A mistake in the command line of one of Ottla's own commands, answered in two lines.
+//! Reports a usage error in one of Ottla's own commands, in two lines.
 
 use std::process::ExitCode;
 
@@ -7,10 +7,10 @@ use clap::error::ErrorKind;
 use super::called::Call;
 use super::command_line;
 
-/// The exit code after a mistake.
+/// The exit code for a usage error.
 const WRONG: u8 = 2;
 
-/// Says what is wrong and where the help is. Who has given no words at all gets the help itself.
+/// Prints the error and a pointer to the help. With no arguments at all, prints the help itself.
 pub(super) fn answer(complaint: &clap::Error, call: &Call) -> ExitCode {
     if complaint.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         complaint.exit();
@@ -20,17 +20,18 @@ pub(super) fn answer(complaint: &clap::Error, call: &Call) -> ExitCode {
     ExitCode::from(WRONG)
 }
 
-/// What clap has to say above the usage.
+/// Returns the text that clap prints above the usage, on one line.
 fn one_line(complaint: &clap::Error) -> String {
     let text = complaint.render().to_string();
     let is_usage = |line: &str| line.starts_with("Usage:") || line.starts_with("For more info");
     let lines = text.lines().map(str::trim).take_while(|line| !is_usage(line));
-    // Nobody means an unknown option as the name of a file.
+    // Drop clap's tip on passing the argument as a value: an unknown option is never meant as a
+    // file name.
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with("tip: to pass"));
     lines.collect::<Vec<_>>().join(" ").replace(" tip: ", "; ")
 }
 
-/// The command that these words begin with, as far as there is one.
+/// Returns the longest known subcommand path that the arguments start with.
 fn command(words: impl Iterator<Item = String>) -> String {
     let all = command_line();
     let (mut command, mut name) = (&all, "ottla".to_owned());

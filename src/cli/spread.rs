@@ -1,23 +1,23 @@
-//! Spreads replicas over brokers with as few moves as that takes.
+//! Balances replicas across brokers with as few moves as possible.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_core::base::TopicPartition;
 
-/// Brokers of partitions, the preferred leader first.
+/// A replica assignment: the brokers of each partition, preferred leader first.
 pub(super) type Placement = BTreeMap<TopicPartition, Vec<i32>>;
 
-/// A move must take off the fullest broker at least this share of what one has on average.
+/// A move must reduce the most loaded broker's load by at least the mean load divided by this.
 const WORTH: u64 = 20;
 
-/// What is known of a cluster.
+/// The cluster state that balancing works from.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cluster {
-    /// The brokers that may have replicas, with their racks.
+    /// The brokers that may host replicas, with their racks.
     pub(super) brokers: BTreeMap<i32, Option<String>>,
-    /// How much a replica of a partition weighs.
+    /// The weight of one replica of each partition.
     pub(super) weights: BTreeMap<TopicPartition, u64>,
-    /// How many replicas partitions are to have at least; as many as they have where none is said.
+    /// The minimum replica count per partition. Partitions not listed keep their current count.
     pub(super) replicas: BTreeMap<TopicPartition, usize>,
 }
 
@@ -26,7 +26,7 @@ impl Cluster {
         self.weights.get(at).copied().unwrap_or(0) + 1
     }
 
-    /// How much lies on each broker.
+    /// Returns the total replica weight on each broker.
     pub(super) fn loads(&self, placement: &Placement) -> BTreeMap<i32, u64> {
         let mut loads: BTreeMap<i32, u64> = self.brokers.keys().map(|id| (*id, 0)).collect();
         for (at, brokers) in placement {
@@ -39,23 +39,23 @@ impl Cluster {
         loads
     }
 
-    /// Whether another replica of the partition has this broker's rack.
+    /// Whether another replica of the partition is in this broker's rack.
     fn shares_rack(&self, broker: i32, others: &[i32]) -> bool {
         let rack = |id: &i32| self.brokers.get(id).and_then(Option::as_deref);
         let own = rack(&broker);
         own.is_some() && others.iter().any(|id| *id != broker && rack(id) == own)
     }
 
-    /// The least loaded broker that has no replica yet, if possible in another rack.
+    /// Returns the least loaded broker without a replica of the partition, preferring a different
+    /// rack.
     fn home_for(&self, loads: &BTreeMap<i32, u64>, others: &[i32]) -> Option<i32> {
         let free = loads.iter().filter(|(id, _)| !others.contains(id));
         free.min_by_key(|(id, load)| (self.shares_rack(**id, others), **load, **id)).map(|it| *it.0)
     }
 
-    /// The placement after the moves that matter: partitions get the replicas that they lack,
-    /// replicas leave brokers that may have none, then the fullest broker gives to the emptiest as
-    /// long as that is worth it. Preferred leaders are spread by changing the order of replicas,
-    /// which moves nothing.
+    /// Returns the balanced assignment. Replicas leave ineligible brokers, missing replicas are
+    /// added, and then replicas move from the most to the least loaded broker while the gain is
+    /// significant. Preferred leaders are balanced by reordering replicas, which moves no data.
     pub(super) fn spread(&self, before: &Placement) -> Placement {
         let mut placement = before.clone();
         let mut loads = self.loads(&placement);
@@ -78,7 +78,8 @@ impl Cluster {
                 brokers.push(home);
             }
         }
-        // each move takes something off the fullest one; there are fewer than replicas
+        // Each move unloads the most loaded broker, so the replica count bounds the number of
+        // moves.
         let most = placement.values().map(Vec::len).sum::<usize>();
         for _ in 0..most {
             if !self.move_one(&mut placement, &mut loads) {
@@ -104,7 +105,7 @@ impl Cluster {
                 !self.shares_rack(to, &others) || self.shares_rack(from, &others)
             })
             .map(|(at, _)| (self.weight(at), at))
-            // what is heavier than the gap would only turn it round
+            // A replica heavier than the gap would only reverse the imbalance.
             .filter(|(weight, _)| *weight < gap)
             .max_by_key(|(weight, _)| (*weight).min(gap - weight));
         let Some((weight, at)) = best else { return false };
@@ -133,7 +134,7 @@ impl Cluster {
                 let Some(first) = brokers.first().copied() else { continue };
                 let least = brokers.iter().enumerate().min_by_key(|(_, id)| count(id));
                 let Some((index, next)) = least.map(|(index, id)| (index, *id)) else { continue };
-                // the sum of squares falls with each change, so this ends
+                // Each swap lowers the sum of squares, so the loop terminates.
                 if count(&first) > count(&next) + 1 {
                     brokers.swap(0, index);
                     *leads.entry(first).or_default() -= 1;
@@ -145,7 +146,7 @@ impl Cluster {
     }
 }
 
-/// The replicas that a broker gets, each with where it comes from, if one leaves for it.
+/// Returns each added replica's broker, paired with the broker it replaces, if any.
 pub(super) fn moves(before: &[i32], after: &[i32]) -> Vec<(Option<i32>, i32)> {
     let old: BTreeSet<i32> = before.iter().copied().collect();
     let new: BTreeSet<i32> = after.iter().copied().collect();

@@ -1,4 +1,4 @@
-//! `ottla start`: the broker as a process.
+//! `ottla start`: runs the broker as a process.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,20 +26,21 @@ pub(super) struct Arguments {
     /// Listen on this port [default: 9092]
     #[arg(long, value_name = "N")]
     port: Option<u16>,
-    /// Keep the data in this directory [default: data, below the current one]
+    /// The data directory [default: ./data]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Write the addresses to this file once clients are served: a line `NAME host:port` for each
+    /// Write the addresses to this file once the broker is ready: one line `NAME host:port` per
     /// listener, in the order of `listeners`
     #[arg(long, value_name = "F")]
     port_file: Option<PathBuf>,
-    /// Where a broker in the background writes its log files, unless the settings say it
+    /// The log file directory of a background broker, unless the settings name one
     #[arg(skip)]
     pub(super) beside: Option<PathBuf>,
 }
 
 impl Arguments {
-    /// What `server-start` was given; `beside` if it is in the background.
+    /// Builds the arguments from those of `server-start`. `beside` is the log file directory of a
+    /// background broker.
     pub(super) fn new(
         file: PathBuf,
         overrides: Vec<String>,
@@ -50,8 +51,8 @@ impl Arguments {
         Self { settings, port: None, data: None, port_file, beside }
     }
 
-    /// Reads all layers as a process does that was started there; --port and --data are settings
-    /// under shorter names.
+    /// Loads all settings layers as a process with this environment would. --port and --data are
+    /// shorthands for settings.
     pub(super) fn load(&self, there: &Surroundings) -> Result<Loaded, Failure> {
         let mut settings = self.settings.with_data(self.data.as_deref());
         let load = |settings: &super::settings::Arguments, port| {
@@ -67,8 +68,8 @@ impl Arguments {
             let key = values.causes("listeners").first().map_or("listeners", String::as_str);
             let value = values.text(key).unwrap_or_default().to_owned();
             let reason = format!(
-                "--port {port} is for a broker whose listeners nobody sets: change the port here, \
-                 or leave --port out"
+                "--port {port} cannot be used when listeners is set: change the port here, or \
+                 omit --port"
             );
             let error = SettingError::Conflict { key: key.to_owned(), value, reason };
             return Err(Failure::Settings(LoadError { place: Some(place), ..error.into() }));
@@ -77,7 +78,8 @@ impl Arguments {
         load(&settings, self.port)
     }
 
-    /// The option that set this key, if one did; --port does so when all else is known to be right.
+    /// Returns the option that set this key, if any. --port counts only after all other settings
+    /// have been validated.
     fn option(&self, key: &str, port: Option<u16>) -> Option<&'static str> {
         match key {
             "listeners" if port.is_some() => Some("by --port"),
@@ -86,7 +88,7 @@ impl Arguments {
         }
     }
 
-    /// The same error, with the options that were used.
+    /// Attributes the error to the option (--port or --data) that set the offending key.
     fn by_own_name(&self, mut error: LoadError, port: Option<u16>) -> LoadError {
         let name = |one: &mut LoadError| {
             if let Some(option) = one.error.key().and_then(|key| self.option(key, port)) {
@@ -98,22 +100,22 @@ impl Arguments {
         error
     }
 
-    /// Who set the key that kept the broker from starting.
+    /// Says where the key that made startup fail was set.
     fn blame(&self, error: &StartError, settings: &Settings) -> Option<String> {
         let key = error.key(settings)?;
         let option = self.option(&key, self.port).map(str::to_owned);
         let place = option.or_else(|| settings.values().place(&key))?;
         match error {
-            // it names the key
+            // The error already names the key.
             StartError::Setting(_) => Some(format!("set {place}")),
-            // so does what is said of data, which doctor says in the same words
+            // Data directory errors name the key too; `doctor` prints the same text.
             StartError::LogDir(StorageError::Refused(it)) if it.to_string().contains(&key) => None,
             _ => Some(format!("{key} is set {place}")),
         }
     }
 }
 
-/// Starts a broker and waits until it is asked to stop.
+/// Starts a broker and runs until it is told to stop.
 pub(super) fn run(arguments: &Arguments, begun: Instant) -> Result<(), Failure> {
     let Loaded { settings, notices } = arguments.load(&Surroundings::own())?;
     logging::start(&settings, arguments.beside.clone())?;
@@ -124,7 +126,7 @@ pub(super) fn run(arguments: &Arguments, begun: Instant) -> Result<(), Failure> 
     }
     let idle: Vec<&str> = notices.iter().filter_map(Notice::not_needed).collect();
     if !idle.is_empty() {
-        tracing::info!("settings that are not needed here: {}", idle.join(", "));
+        tracing::info!("ignoring settings that are not needed here: {}", idle.join(", "));
     }
     actix::System::new().block_on(serve(settings, arguments, begun))
 }
@@ -146,13 +148,14 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
             Failure::Start { error, beside: beside.into_iter().flatten().collect() }
         })?,
         name = signals.next() => {
-            // one that is nearly there closes its logs; the others may never come, and a recovery
-            // begins again at the next start: nothing was served yet, and nothing is lost
+            // Let a nearly started broker close its logs. Otherwise exit at once: the other voters
+            // may never come, and recovery restarts at the next start. Nothing has been served yet,
+            // so nothing is lost.
             let patience = if waits_for_others { Duration::ZERO } else { ALMOST_READY };
             if let Ok(Ok(engine)) = timeout(patience, starting).await {
                 engine.stop().await;
             }
-            tracing::info!("{name}: stopped before it served");
+            tracing::info!("{name}: stopped before startup completed");
             return Ok(());
         }
     };
@@ -163,22 +166,22 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
             let s = if topics.len() == 1 { "" } else { "s" };
             tracing::info!("found {} topic{s} in {data}", topics.len());
         }
-        // a controller alone has none
-        Err(error) => tracing::debug!(%error, "topics cannot be counted"),
+        // A controller-only node has no topics.
+        Err(error) => tracing::debug!(%error, "cannot count the topics"),
     }
     let listeners = engine.listeners().iter();
     let addresses: Vec<_> = listeners.map(|one| address(one, &unnamed)).collect();
     let addresses = match addresses.is_empty() {
-        true => "controllers alone".to_owned(),
+        true => "controllers only".to_owned(),
         false => addresses.join(", "),
     };
     tracing::info!(
-        "ottla {} serves {addresses}, data in {data}, ready in {} ms",
+        "ottla {} started and serves {addresses}, data in {data}, ready in {} ms",
         env!("CARGO_PKG_VERSION"),
         begun.elapsed().as_millis()
     );
     logging::serves(true);
-    // It comes last: whoever waits for it may read the log at once.
+    // Write the port file last: a process that waits for it may read the log immediately.
     if let Some(path) = &arguments.port_file {
         write_port_file(path, engine.listeners())?;
     }
@@ -193,7 +196,7 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
     lost.map_or(Ok(()), |why| Err(Failure::Lost { why: why.to_string() }))
 }
 
-/// The process that has the data directory, or the other broker that has the port.
+/// Identifies the process that holds the data directory, or the other broker that holds the port.
 fn in_the_way(error: &StartError) -> Option<String> {
     let (pid, program) = match error {
         StartError::Listen { listener, source } if source.kind() == ErrorKind::AddrInUse => {
@@ -208,16 +211,16 @@ fn in_the_way(error: &StartError) -> Option<String> {
         },
         _ => return None,
     };
-    Some(format!("it is process {pid}, {program}"))
+    Some(format!("held by process {pid}, {program}"))
 }
 
-/// The listeners of which nobody says how clients reach them.
+/// Returns the listeners that have no advertised host.
 fn unnamed(settings: &Settings) -> BTreeSet<String> {
     let all = settings.advertised_listeners.iter().filter(|one| one.host.is_empty());
     all.map(|one| one.name.clone()).collect()
 }
 
-/// What clients are told, and where the broker listens.
+/// Formats a listener's advertised and bound addresses.
 fn address(listener: &Listener, unnamed: &BTreeSet<String>) -> String {
     let (name, port) = (&listener.name, listener.advertised_port);
     let told = host_and_port(listener);
@@ -225,28 +228,28 @@ fn address(listener: &Listener, unnamed: &BTreeSet<String>) -> String {
         true => format!("*:{}", listener.bound.port()),
         false => listener.bound.to_string(),
     };
-    // both addresses of `localhost` have to lead here
+    // `localhost` is usable only if both its IPv4 and IPv6 addresses reach this listener.
     match unnamed.contains(name) && listener.bound.is_ipv6() {
         false => format!("{name}://{told} (listening on {bound})"),
         true if listener.advertised_host == HERE => {
             format!("{name}://{HERE}:{port} (listening on {bound})")
         }
         true => format!(
-            "{name}://{HERE}:{port} (listening on {bound}; clients on other machines are told \
-             {told})"
+            "{name}://{HERE}:{port} (listening on {bound}; advertised to remote clients as {told})"
         ),
     }
 }
 
-/// What clients on this machine are told where nobody says what clients are told.
+/// The host advertised to local clients if no advertised host is set.
 const HERE: &str = "localhost";
 
-/// The address that clients are told, which they can use at once.
+/// Returns the advertised address, ready for clients to use.
 fn host_and_port(listener: &Listener) -> String {
     ottla_core::base::host_and_port(&listener.advertised_host, listener.advertised_port)
 }
 
-/// Writes the file under another name first, so that whoever waits for it never reads half of it.
+/// Writes the port file under a temporary name and renames it, so that readers never see a partial
+/// file.
 fn write_port_file(path: &Path, listeners: &[std::sync::Arc<Listener>]) -> Result<(), Failure> {
     let lines: String =
         listeners.iter().map(|one| format!("{} {}\n", one.name, host_and_port(one))).collect();
@@ -256,18 +259,18 @@ fn write_port_file(path: &Path, listeners: &[std::sync::Arc<Listener>]) -> Resul
     written.map_err(|source| Failure::Write { what: path.display().to_string(), source })
 }
 
-/// How long a start that is asked to stop may take to finish.
+/// How long a startup that is interrupted by a signal may take to finish.
 const ALMOST_READY: Duration = Duration::from_secs(1);
 
 const INTERRUPT: &str = "SIGINT";
 
-/// SIGTERM, SIGINT, and SIGHUP, which comes when a terminal is closed. The first stops in order.
-/// After it another SIGTERM changes nothing, as in Kafka: whoever stops services may send it twice.
-/// Another SIGINT ends the process at once.
+/// Handles SIGTERM, SIGINT and SIGHUP (sent when a terminal closes). The first signal starts a
+/// clean shutdown. A further SIGTERM is ignored, as in Kafka, because service managers may send it
+/// twice. A further SIGINT exits immediately.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// None if the broker is to outlive its terminal: `nohup` starts it so.
+    /// `None` if SIGHUP is ignored so that the broker outlives its terminal, as under `nohup`.
     hangup: Option<Signal>,
 }
 
@@ -276,7 +279,8 @@ impl Signals {
         let on = |kind| {
             signal(kind).map_err(|source| Failure::Write { what: "signal handlers".into(), source })
         };
-        // would end the process where a file grows beyond `ulimit -f`; the write fails as well
+        // By default SIGXFSZ kills the process when a file exceeds `ulimit -f`. The write fails
+        // anyway.
         _ = on(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;
         Ok(Self {
             terminate: on(SignalKind::terminate())?,
@@ -285,15 +289,18 @@ impl Signals {
         })
     }
 
-    /// Returns at the first signal, and from then on ends the process at the next Ctrl-C.
+    /// Returns at the first signal. From then on, the next Ctrl-C exits the process.
     async fn first_then_end_at_interrupt(mut self) {
         let name = self.next().await;
         logging::serves(false);
         let again = if name == INTERRUPT { " again" } else { "" };
-        tracing::info!("stopping ({name}); press Ctrl-C{again} to end at once");
+        tracing::info!("stopping ({name}); press Ctrl-C{again} to exit immediately");
         actix::spawn(async move {
             while self.next().await != INTERRUPT {}
-            tracing::warn!("{INTERRUPT}: ending at once, the next start recovers the logs");
+            tracing::warn!(
+                "{INTERRUPT}: exiting immediately without a clean shutdown; the next \
+                 start recovers the logs"
+            );
             std::process::exit(1);
         });
     }
@@ -313,11 +320,11 @@ impl Signals {
     }
 }
 
-/// Whether this process was started to ignore SIGHUP.
+/// Whether this process was started with SIGHUP ignored.
 fn ignores_hangup() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // the first bit is signal 1
+    // Bit 0 is signal 1 (SIGHUP).
     ignored.is_some_and(|mask| mask & 1 != 0)
 }

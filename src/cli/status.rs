@@ -1,7 +1,7 @@
-//! `ottla status`: whether a broker runs on this machine.
+//! `ottla status`: shows whether a local broker is running.
 //!
-//! The exit code is 0 if one does and 3 if none does, as of `systemctl status`; 1 if that cannot be
-//! told, or another program uses the data directory.
+//! The exit code is 0 if a broker is running and 3 if not, as for `systemctl status`. It is 1 if
+//! that cannot be determined or another program uses the data directory.
 
 use std::process::ExitCode;
 
@@ -17,12 +17,12 @@ use super::process::{Holder, Process};
 pub(super) struct Arguments {
     #[command(flatten)]
     place: here::Arguments,
-    /// How it is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
-/// Says whether the broker runs.
+/// Prints whether the broker is running.
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let found = arguments.place.find()?;
     if let Some(stranger) = found.stranger() {
@@ -41,11 +41,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     Ok(if broker.is_some() { ExitCode::SUCCESS } else { found.nobody() })
 }
 
-/// The process, and where it listens.
+/// Describes the broker's process and listening ports.
 fn told(broker: &Process) -> String {
     let ports: Vec<String> = broker.ports().iter().map(u16::to_string).collect();
     match &ports[..] {
-        // it recovers its logs, or is another user's
+        // The broker is still recovering its logs, or belongs to another user.
         [] => format!("process {}", broker.pid),
         [port] => format!("process {}, port {port}", broker.pid),
         _ => format!("process {}, ports {}", broker.pid, ports.join(", ")),

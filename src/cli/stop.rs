@@ -1,4 +1,4 @@
-//! `ottla stop`: ends the broker of this machine cleanly, and waits until it has ended.
+//! `ottla stop`: shuts the local broker down cleanly and waits for it to exit.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::here;
 use super::output::Output;
 use super::process::{Holder, Process};
 
-/// After how long it is said what is waited for.
+/// How long to wait before printing a progress message.
 const SILENCE: Duration = Duration::from_secs(2);
 /// How long a broker may take to close its logs.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -21,12 +21,12 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(super) struct Arguments {
     #[command(flatten)]
     place: here::Arguments,
-    /// How the result is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
-/// Ends the broker that has the data directory open, and no other process.
+/// Stops the broker that has the data directory open, and no other process.
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let found = arguments.place.find()?;
     if let Some(stranger) = found.stranger() {
@@ -41,12 +41,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         return Ok(found.nobody());
     };
     let pid = broker.pid;
-    let cannot = |error| Failure::Here(format!("cannot end process {pid}: {error}"));
+    let cannot = |error| Failure::Here(format!("cannot stop process {pid}: {error}"));
     broker.send(Signal::TERM).map_err(cannot)?;
     if !ended(broker).map_err(cannot)? {
         let seconds = PATIENCE.as_secs();
         return Err(Failure::Here(format!(
-            "process {pid} was asked to stop and still runs after {seconds} s: see `ottla logs`"
+            "process {pid} is still running {seconds} s after SIGTERM: see `ottla logs`"
         )));
     }
     report(&format!("Stopped: process {pid}, data in {}\n", found.place()), Some(pid))?;

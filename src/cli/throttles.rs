@@ -1,5 +1,5 @@
-//! Limits for moves (`--throttle`): settings of the brokers and topics that take part, as Kafka's
-//! tools make them and take them away.
+//! Reassignment throttles (`--throttle`): sets and removes the same broker and topic settings as
+//! Kafka's tools.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ const RATES: [&str; 2] =
 const REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
-/// The limit of copies between the log directories of a broker.
+/// The setting that throttles moves between a broker's log directories.
 const BETWEEN_DIRS: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 async fn alter(
@@ -27,8 +27,8 @@ async fn alter(
     done.map_err(|refusal| Stop::error(format!("{name}: {}", exception::refused(&refusal))))
 }
 
-/// Lets the moves from one placement to another copy at most `rate` bytes a second from each
-/// broker, and as many to each.
+/// Throttles the reassignment from `before` to `after` to `rate` bytes per second, both from and to
+/// each broker.
 pub(super) async fn set(
     admin: &Admin,
     (before, after): (&Placement, &Placement),
@@ -59,7 +59,7 @@ pub(super) async fn set(
     out.line(format!("Copies are held to {rate} B/s, from and to each broker"))
 }
 
-/// Lets each of these brokers copy at most `rate` bytes a second between its log directories.
+/// Throttles moves between log directories to `rate` bytes per second on each of these brokers.
 pub(super) async fn set_for_dirs(
     admin: &Admin,
     brokers: &BTreeSet<i32>,
@@ -73,7 +73,7 @@ pub(super) async fn set_for_dirs(
     out.line(format!("Copies between log directories are held to {rate} B/s on each broker"))
 }
 
-/// Takes all limits from these topics, and from all brokers.
+/// Removes all throttles from these topics and from all brokers.
 pub(super) async fn clear(
     admin: &Admin,
     topics: &BTreeSet<String>,

@@ -1,4 +1,4 @@
-//! The commands of Kafka's names, in alphabetical order, and the short ones that only Ottla has.
+//! The Kafka-compatible commands, in alphabetical order, and Ottla's own shorthand commands.
 
 use super::called::Call;
 use super::kit::Tool;
@@ -10,7 +10,7 @@ use super::{
     verifiable_consumer, verifiable_producer,
 };
 
-/// Every command that `ottla NAME`, `kafka-NAME` and `kafka-NAME.sh` run.
+/// The commands that can be run as `ottla NAME`, `kafka-NAME` and `kafka-NAME.sh`.
 pub(super) const TOOLS: &[Tool] = &[
     broker_api_versions::TOOL,
     cluster::TOOL,
@@ -36,11 +36,10 @@ pub(super) const TOOLS: &[Tool] = &[
     verifiable_producer::TOOL,
 ];
 
-/// What people do every day, in few words: layers over the others, which no name of Kafka's leads
-/// to.
+/// Shorthands for everyday tasks. They wrap the other commands and have no `kafka-` name.
 pub(super) const SHORT: &[Tool] = &[consume::TOOL, groups::TOOL, produce::TOOL, trim::TOOL];
 
-/// The command that is called so.
+/// Returns the command that this invocation names.
 pub(super) fn find(call: &Call) -> Option<&'static Tool> {
     let short = if call.is_own { SHORT } else { &[] };
     TOOLS.iter().chain(short).find(|tool| tool.name == call.name)
@@ -56,7 +55,7 @@ mod tests {
         for tool in TOOLS.iter().chain(SHORT) {
             let spec = tool.whole_spec();
             let unknown = spec.shown.iter().find(|name| spec.option(name).is_none());
-            assert_eq!(unknown, None, "{} shows an option that it has not", tool.name);
+            assert_eq!(unknown, None, "{} shows an option that it does not declare", tool.name);
             let mut names: Vec<_> = spec.options.iter().flat_map(|o| o.names.clone()).collect();
             let all = names.len();
             names.sort_unstable();

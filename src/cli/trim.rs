@@ -1,4 +1,4 @@
-//! `ottla trim TOPIC`: deletes the oldest records of a topic, before an offset or a time.
+//! `ottla trim TOPIC`: deletes a topic's oldest records, up to an offset or a time.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::kit::{self, Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, times};
 use super::producing::now_ms;
 
-/// The command.
+/// The `trim` command.
 pub(super) const TOOL: Tool =
     Tool { name: "trim", about: "Delete the oldest records of a topic", spec, run };
 
@@ -19,14 +19,14 @@ fn spec() -> Spec {
         .example("orders --before 7d")
         .examples(&["orders --offset 500 --partition 0", "orders --before 2026-01-31T18:30 --yes"])
         .word("topic", "TOPIC")
-        .value("topic", Kind::Text, "name", "The topic, if no word in front names it.")
+        .value("topic", Kind::Text, "name", "The topic, if it is not given as the first argument.")
         .value("offset", Kind::Long, "offset", "Delete records before this offset.")
         .value(
             "before",
             Kind::Text,
             "time",
-            "Delete records that are older: than 45s, 30m, 2h or 7d, or than a time in UTC, as \
-             2026-01-31T18:30. Those that were sent late lie behind younger ones, and stay.",
+            "Delete records older than an age (45s, 30m, 2h, 7d) or a UTC time \
+             (2026-01-31T18:30). Late records that follow newer ones in the log are kept.",
         )
         .value("partition", Kind::Integer, "number", "Only in this partition. Default: all.")
         .bootstrap()
@@ -37,12 +37,12 @@ fn spec() -> Spec {
 
 fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let Some(topic) = given.value("topic")? else {
-        return Err(given.usage("which topic?"));
+        return Err(given.usage("the topic is missing"));
     };
     given.require_one(&["offset", "before"])?;
     let offset = given.number::<i64>("offset")?;
     if offset.is_some_and(|offset| offset < 0) {
-        return Err(given.usage("offsets begin with 0"));
+        return Err(given.usage("--offset must be at least 0"));
     }
     let time = given.value("before")?.map(|text| times::moment(text, now_ms())).transpose();
     let time = time.map_err(|why| given.usage(&format!("--before: {why}")))?;
@@ -77,7 +77,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// Where each partition begins, and where it is to begin.
+/// Returns each partition's current and new log start offset.
 async fn plan(
     admin: &Admin,
     partitions: &[TopicPartition],
@@ -88,7 +88,9 @@ async fn plan(
     let ends = kit::offsets(admin, partitions, OffsetSpec::Latest).await?;
     let last = ends.values().copied().max().unwrap_or(0);
     if let Some(offset) = offset.filter(|offset| *offset > last) {
-        return Err(Stop::error(format!("there is no offset {offset}: the records end at {last}")));
+        return Err(Stop::error(format!(
+            "there is no offset {offset}: the highest log end offset is {last}"
+        )));
     }
     let since = match time {
         Some(time) => kit::offsets(admin, partitions, OffsetSpec::At(time)).await?,
@@ -97,7 +99,7 @@ async fn plan(
     let places = partitions.iter().map(|at| {
         let of = |found: &BTreeMap<_, i64>| found.get(at).copied();
         let (start, end) = (of(&starts).unwrap_or(0), of(&ends).unwrap_or(0));
-        // where nothing is younger, all of it goes
+        // If no record is newer than the time, delete them all.
         let wanted = offset.or(of(&since)).unwrap_or(end);
         (at.clone(), (start, wanted.clamp(start, end.max(start))))
     });

@@ -1,4 +1,4 @@
-//! `ottla verifiable-consumer`: what a member of a group reads and commits, in lines of JSON.
+//! `ottla verifiable-consumer`: prints what a group member consumes and commits, as JSON lines.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -19,7 +19,7 @@ use super::producing::now_ms;
 /// `ottla verifiable-consumer`, `kafka-verifiable-consumer`.
 pub(super) const TOOL: Tool = Tool {
     name: "verifiable-consumer",
-    about: "Read as a member of a group, and print as JSON what happens",
+    about: "Consume as a group member and print each event as JSON",
     spec,
     run,
 };
@@ -32,24 +32,34 @@ fn spec() -> Spec {
         .example("--topic orders --group-id test --bootstrap-server localhost:9092")
         .bootstrap()
         .required()
-        .value("topic", Kind::Text, "name", "The topic to read.")
+        .value("topic", Kind::Text, "name", "The topic to consume.")
         .required()
         .value("group-id", Kind::Text, "id", "The group to join.")
         .required()
-        .value("group-instance-id", Kind::Text, "id", "Keep the member's place when it restarts.")
-        .value("max-messages", Kind::Integer, "count", "End after so many records; -1 for never.")
+        .value(
+            "group-instance-id",
+            Kind::Text,
+            "id",
+            "The static member id, which keeps the assignment across restarts.",
+        )
+        .value(
+            "max-messages",
+            Kind::Integer,
+            "count",
+            "Exit after this many records; -1 for no limit.",
+        )
         .default("-1")
-        .value("session-timeout", Kind::Integer, "ms", "When a silent member loses its place.")
+        .value("session-timeout", Kind::Integer, "ms", "The group session timeout.")
         .value(
             "reset-policy",
             Kind::Text,
             "policy",
-            "Where a new group begins: earliest, latest, none.",
+            "The offset reset policy: earliest, latest or none.",
         )
         .default("earliest")
-        .value("assignment-strategy", Kind::Text, "class", "How partitions are shared out.")
+        .value("assignment-strategy", Kind::Text, "class", "The partition assignor.")
         .default("org.apache.kafka.clients.consumer.RangeAssignor")
-        .flag("enable-autocommit", "Commit at intervals, not after each read.")
+        .flag("enable-autocommit", "Commit periodically instead of after each poll.")
         .flag("verbose", "Print each record.")
         .command_config()
         .old_name("consumer.config", Kind::File, "command-config")
@@ -80,7 +90,7 @@ fn consumer(given: &Given, out: &mut Out) -> Result<ConsumerConfig, Stop> {
     Ok(config)
 }
 
-/// A line about something.
+/// Formats one event line.
 fn event(name: &str, rest: &str) -> String {
     format!(r#"{{"timestamp":{},"name":"{name}"{rest}}}"#, now_ms())
 }
@@ -89,7 +99,7 @@ fn text(text: &str) -> String {
     Value::from(text).to_string()
 }
 
-/// Partitions as Kafka's tool writes them; `more` stands behind each of them.
+/// Formats partitions as Kafka's tool does, each followed by its extra fields.
 fn listed<'a>(partitions: impl IntoIterator<Item = (&'a TopicPartition, String)>) -> String {
     let one = |(partition, more): (&TopicPartition, String)| {
         let topic = text(&partition.topic);
@@ -101,7 +111,7 @@ fn listed<'a>(partitions: impl IntoIterator<Item = (&'a TopicPartition, String)>
 /// Lines not yet printed.
 type Lines = Arc<Mutex<Vec<String>>>;
 
-/// Writes down when partitions come and go.
+/// Records partition assignments and revocations.
 struct Listener(Lines);
 
 impl Listener {
@@ -131,10 +141,10 @@ impl RebalanceListener for Listener {
     }
 }
 
-/// One run.
+/// The state of one run.
 struct Run {
     topic: String,
-    /// Messages still to be read, if there is a limit.
+    /// The number of records left to consume, if there is a limit.
     left: Option<usize>,
     verbose: bool,
     commits: bool,
@@ -168,7 +178,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         run.print(out)?;
         out.line(event("shutdown_complete", ""))?;
         match read {
-            // Kafka's tool hears of the end of its process when it is already over
+            // Kafka's tool prints this event from its shutdown hook, after it has already finished.
             Some(Ok(())) => out.line(event("shutdown_requested", "")),
             Some(Err(stop)) => Err(stop),
             None => Err(Stop::Exit(INTERRUPTED)),
@@ -198,7 +208,7 @@ impl Run {
         Ok(())
     }
 
-    /// Writes down what was read, up to the limit; the offsets behind it.
+    /// Records the events for the consumed records, up to the limit. Returns the next offsets.
     fn take(&mut self, records: &[ConsumerRecord]) -> BTreeMap<TopicPartition, i64> {
         let mut by_partition: BTreeMap<TopicPartition, Vec<&ConsumerRecord>> = BTreeMap::new();
         for record in records {
@@ -255,7 +265,7 @@ impl Run {
     }
 }
 
-/// The line about one record.
+/// Formats the event for one record.
 fn data(partition: &TopicPartition, record: &ConsumerRecord) -> String {
     let field = |field: &Option<bytes::Bytes>| match field {
         Some(bytes) => text(&String::from_utf8_lossy(bytes)),

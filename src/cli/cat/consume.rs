@@ -1,4 +1,4 @@
-//! `-C`: messages of a topic, from where to where and in what form.
+//! `-C`: consumes a range of a topic's messages and prints them.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -16,10 +16,10 @@ use super::settings::fatal;
 use super::text::{Format, Message};
 use crate::cli::kit::{Out, Stop, interrupted};
 
-/// How long a poll waits; the end of a partition is looked for in between.
+/// The poll timeout. The end of each partition is checked between polls.
 const POLL: Duration = Duration::from_millis(100);
 
-/// How messages are printed.
+/// Formats and prints messages.
 pub(super) struct Printer {
     json: bool,
     format: Format,
@@ -27,7 +27,7 @@ pub(super) struct Printer {
 }
 
 impl Printer {
-    /// What the command line asks for.
+    /// Creates the printer that the options describe.
     pub(super) fn new(options: &Options) -> Result<Self, Stop> {
         let wrong = |error: super::text::TextError| fatal(&error.to_string());
         let format = match &options.format {
@@ -40,7 +40,7 @@ impl Printer {
         Ok(Self { json: options.json, format, unbuffered: options.unbuffered })
     }
 
-    /// Prints a message that broker `broker` leads.
+    /// Prints a message. `broker` is the leader of its partition.
     pub(super) fn print(
         &self,
         record: &ConsumerRecord,
@@ -63,7 +63,7 @@ impl Printer {
         };
         if self.json {
             out.write_all(&envelope(&message))?;
-            // with -J a format is what stands between the objects
+            // With -J, the format string is the delimiter between objects.
             match options.format.as_deref() {
                 Some(format) => out.write_all(format.as_bytes())?,
                 None => out.write_all(&options.delimiter)?,
@@ -89,7 +89,7 @@ impl Printer {
     }
 }
 
-/// An error that ends kcat, unless it was told to go on (`-E`).
+/// Reports an error, which is fatal unless `-E` is given.
 fn complain(text: &str, options: &Options) -> Result<(), Stop> {
     if options.go_on {
         eprintln!("% ERROR: {text}");
@@ -98,7 +98,7 @@ fn complain(text: &str, options: &Options) -> Result<(), Stop> {
     Err(fatal(&format!("{text}: terminating")))
 }
 
-/// Reads partitions of a topic.
+/// Consumes partitions of a topic.
 pub(super) async fn consume(
     options: &Options,
     config: ConsumerConfig,
@@ -112,12 +112,12 @@ pub(super) async fn consume(
     let mut reading = Reading::new(options, printer, leaders);
     tokio::select! {
         read = reading.run(&consumer, out) => read,
-        // kcat ends as if it had been told when
+        // kcat exits normally on an interrupt.
         () = interrupted() => Ok(()),
     }
 }
 
-/// The partitions to read, each with its leader.
+/// Returns the partitions to consume, each with its leader.
 async fn partitions(
     admin: &Admin,
     topic: &str,
@@ -125,7 +125,7 @@ async fn partitions(
 ) -> Result<BTreeMap<TopicPartition, i32>, Stop> {
     let answer = metadata(admin, Some(&[topic]), options.timeout).await.map_err(|error| {
         let words = client_words(&error);
-        fatal(&format!("nothing is known of {topic}: {words}"))
+        fatal(&format!("cannot fetch metadata for {topic}: {words}"))
     })?;
     let Some(found) = answer.topics.first() else {
         return Err(fatal(&format!("there is no topic {topic}")));
@@ -151,16 +151,16 @@ async fn partitions(
     Ok(all)
 }
 
-/// What a partition has come to.
+/// The consumption state of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct End {
-    /// The offset behind the last message that is known to be there.
+    /// The highest known end offset.
     known: i64,
     /// The next offset to be read.
     next: Option<i64>,
-    /// Whether its end has been reported since the last message.
+    /// Whether the end of the partition has been reported since the last message.
     said: bool,
-    /// Nothing more is printed of it.
+    /// Whether printing has stopped for this partition.
     stopped: bool,
 }
 
@@ -173,7 +173,7 @@ pub(super) struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    /// Nothing read yet.
+    /// Creates the initial state.
     pub(super) fn new(
         options: &'a Options,
         printer: Printer,
@@ -193,7 +193,7 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Messages that come within a moment.
+    /// Polls briefly for messages.
     pub(super) async fn poll(&self, consumer: &Consumer) -> Result<Vec<ConsumerRecord>, Stop> {
         match consumer.poll(POLL).await {
             Ok(records) => Ok(records),
@@ -201,7 +201,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Prints messages; whether the last one was among them.
+    /// Prints messages. Returns whether consumption is finished.
     pub(super) fn take_all(
         &mut self,
         records: &[ConsumerRecord],
@@ -217,7 +217,7 @@ impl<'a> Reading<'a> {
         Ok(false)
     }
 
-    /// Takes notice of the partitions that a group gives and takes away.
+    /// Updates the tracked partitions to match the group assignment.
     pub(super) async fn follow(&mut self, consumer: &Consumer) -> Result<(), Stop> {
         let assigned = consumer.assignment();
         self.ends.retain(|partition, _| assigned.contains(partition));
@@ -225,7 +225,7 @@ impl<'a> Reading<'a> {
             if self.ends.get(&partition).is_some_and(|end| end.next.is_some()) {
                 continue;
             }
-            // a partition that has gone again has no position
+            // A partition that has been revoked again has no position.
             let next = consumer.position(&partition).await.ok().map(|offset| offset.0);
             let end = End { known: i64::MAX, next, said: false, stopped: false };
             self.ends.insert(partition, end);
@@ -233,7 +233,7 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Goes to where reading begins.
+    /// Assigns the partitions and seeks to the start offsets.
     async fn begin(&mut self, consumer: &Consumer) -> Result<(), Stop> {
         let all: Vec<TopicPartition> = self.leaders.keys().cloned().collect();
         let failed = |error: ConsumerError| fatal(&words(&error));
@@ -247,7 +247,7 @@ impl<'a> Reading<'a> {
                 consumer.seek_to(&all, SeekTo::Beginning).map_err(failed)?;
             }
             (None, Some(Start::End)) => consumer.seek_to(&all, SeekTo::End).map_err(failed)?,
-            // without a group there is nothing stored: the reset policy decides
+            // Without a group there are no stored offsets, so the reset policy applies.
             (None, Some(Start::Stored)) => {}
             (None, Some(Start::At(offset))) => {
                 for partition in &all {
@@ -274,7 +274,7 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Prints a message; whether it was the last one.
+    /// Prints a message. Returns whether it was the last one.
     fn take(
         &mut self,
         record: &ConsumerRecord,
@@ -291,7 +291,7 @@ impl<'a> Reading<'a> {
         if self.options.stop_ts.is_some_and(|stop| record.timestamp >= stop) {
             end.stopped = true;
             let last = self.ends.values().all(|end| end.stopped);
-            // what is paused is not fetched; it was assigned a moment ago
+            // A paused partition is not fetched. This cannot fail: the partition is assigned.
             _ = consumer.pause(std::slice::from_ref(&partition));
             self.say(&format!(
                 "Reached stop timestamp for topic {} [{}] at offset {}{}",
@@ -308,7 +308,7 @@ impl<'a> Reading<'a> {
         Ok(self.options.count == Some(self.count))
     }
 
-    /// Says which partitions have come to their ends; whether that is the end of all.
+    /// Reports the partitions that have reached their end. Returns whether consumption is finished.
     pub(super) fn at_ends(&mut self, consumer: &Consumer) -> Result<bool, Stop> {
         let partitions: Vec<TopicPartition> = self.ends.keys().cloned().collect();
         for partition in partitions {
@@ -316,11 +316,11 @@ impl<'a> Reading<'a> {
             let Some(end) = self.ends.get_mut(&partition) else { continue };
             let Some(next) = end.next.filter(|_| !end.said && !end.stopped) else { continue };
             if let Some(lag) = lag {
-                // in a group nothing is known before the first answer
+                // In a group, the end offset is unknown until the first fetch response.
                 let known = Some(end.known).filter(|known| *known < i64::MAX).unwrap_or(next);
                 end.known = known.max(next.saturating_add(lag));
             }
-            // markers of transactions are never delivered, but they are passed
+            // Transaction markers are never delivered, but the position advances past them.
             let passed = lag == Some(0);
             if next < end.known && !passed {
                 continue;
@@ -342,7 +342,7 @@ impl<'a> Reading<'a> {
         Ok(false)
     }
 
-    /// Says something on standard error, unless kcat is to be quiet.
+    /// Prints a notice to stderr, unless `-q` is given.
     pub(super) fn say(&self, text: &str) {
         if self.options.verbosity > 0 {
             eprintln!("% {text}");
@@ -350,7 +350,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// kcat's words for what a consumer cannot do.
+/// Formats a consumer error as kcat does.
 pub(super) fn words(error: &ConsumerError) -> String {
     match error {
         ConsumerError::Fetch(error) => format!("Consumer error: {error}"),

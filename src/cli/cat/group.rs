@@ -1,4 +1,4 @@
-//! `-G`: messages of the partitions that a group gives this member.
+//! `-G`: consumes the partitions that a group assigns to this member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use super::options::{Options, Start};
 use super::settings::fatal;
 use crate::cli::kit::{Out, Stop, interrupted};
 
-/// What changes hands, and where reading begins.
+/// Records assignment changes and seeks to the start offset.
 struct Listener {
     start: Option<Start>,
-    /// What is to be said about it.
+    /// The assignment changes that are yet to be printed.
     changes: Changes,
 }
 
@@ -38,7 +38,7 @@ impl RebalanceListener for Listener {
         partitions: &'a Partitions,
     ) -> LocalBoxFuture<'a, ()> {
         for partition in partitions {
-            // it was assigned a moment ago
+            // This cannot fail: the partition has just been assigned.
             _ = match self.start {
                 Some(Start::Beginning) => rebalance.seek_to(partition, SeekTo::Beginning),
                 Some(Start::End) => rebalance.seek_to(partition, SeekTo::End),
@@ -60,17 +60,17 @@ impl RebalanceListener for Listener {
     }
 }
 
-/// Reads as a member of a group; what was printed is committed.
+/// Consumes as a group member. Printed messages are committed.
 pub(super) async fn join(
     options: &Options,
     config: ConsumerConfig,
     out: &mut Out,
 ) -> Result<(), Stop> {
     if options.start_ts.is_some() || options.stop_ts.is_some() {
-        return Err(fatal("-G reads on from where the group is: -o takes no time"));
+        return Err(fatal("-G resumes from the group's committed offsets: -o cannot be a time"));
     }
     if matches!(options.start, Some(Start::BeforeEnd(_))) {
-        return Err(fatal("-G reads on from where the group is: -o takes no -N"));
+        return Err(fatal("-G resumes from the group's committed offsets: -o cannot be -N"));
     }
     let printer = Printer::new(options)?;
     let consumer = Consumer::start(config)?;
@@ -91,7 +91,7 @@ pub(super) async fn join(
     };
     let read = tokio::select! {
         read = read => read,
-        // kcat ends as if it had been told when
+        // kcat exits normally on an interrupt.
         () = interrupted() => Ok(()),
     };
     let member = member(&consumer);
@@ -102,7 +102,7 @@ pub(super) async fn join(
     read
 }
 
-/// Topics by name, or those whose names match where a word begins with `^`.
+/// Subscribes to the named topics. An argument that starts with `^` is a regular expression.
 fn subscribe(options: &Options, consumer: &Consumer, listener: Listener) -> Result<(), Stop> {
     let patterns = options.words.iter().any(|word| word.starts_with('^'));
     let failed = |error| fatal(&words(&error));

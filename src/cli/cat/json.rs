@@ -1,4 +1,4 @@
-//! JSON as kcat's library writes it: in one line, strings byte for byte.
+//! Writes JSON as kcat's library does: on one line, with strings copied byte for byte.
 
 use super::text::Message;
 
@@ -6,12 +6,12 @@ use super::text::Message;
 #[derive(Debug, Default)]
 pub(super) struct Json {
     out: Vec<u8>,
-    /// Whether the next value or key stands behind another one.
+    /// Whether the next key or value needs a comma before it.
     follows: bool,
 }
 
 impl Json {
-    /// What was written.
+    /// Returns the JSON written so far.
     pub(super) fn into_bytes(self) -> Vec<u8> {
         self.out
     }
@@ -36,20 +36,20 @@ impl Json {
         self.follows = true;
     }
 
-    /// A key; its value comes next.
+    /// Writes a key. Its value must follow.
     pub(super) fn key(&mut self, name: &str) {
         self.string(name.as_bytes());
         self.out.push(b':');
         self.follows = false;
     }
 
-    /// A number.
+    /// Writes a number.
     pub(super) fn number(&mut self, number: i64) {
         self.separate();
         self.out.extend(number.to_string().bytes());
     }
 
-    /// A string, or null.
+    /// Writes a string, or null.
     pub(super) fn optional(&mut self, bytes: Option<&[u8]>) {
         match bytes {
             Some(bytes) => self.string(bytes),
@@ -60,7 +60,7 @@ impl Json {
         }
     }
 
-    /// A string; what is not UTF-8 stays as it is.
+    /// Writes a string. Invalid UTF-8 is copied unchanged.
     pub(super) fn string(&mut self, bytes: &[u8]) {
         self.separate();
         self.out.push(b'"');
@@ -79,13 +79,13 @@ impl Json {
         self.out.push(b'"');
     }
 
-    /// A key with a string.
+    /// Writes a key with a string value.
     pub(super) fn text(&mut self, name: &str, value: &str) {
         self.key(name);
         self.string(value.as_bytes());
     }
 
-    /// A key with a number.
+    /// Writes a key with a number value.
     pub(super) fn integer(&mut self, name: &str, value: i64) {
         self.key(name);
         self.number(value);

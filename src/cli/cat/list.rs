@@ -1,4 +1,4 @@
-//! `-L`: what the brokers know.
+//! `-L`: lists the cluster metadata.
 
 use std::io::Write;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::options::Options;
 use super::settings::fatal;
 use crate::cli::kit::{Out, Stop};
 
-/// An error of a broker by the name that librdkafka gives it.
+/// Returns librdkafka's text for a broker error.
 pub(super) fn response_words(error: ResponseError) -> String {
     let text = match error {
         ResponseError::UnknownTopicOrPartition => "Unknown topic or partition",
@@ -42,7 +42,7 @@ pub(super) fn response_words(error: ResponseError) -> String {
     format!("Broker: {text}")
 }
 
-/// A request without an answer by the name that librdkafka gives it.
+/// Returns librdkafka's text for a request that got no response.
 pub(super) fn client_words(error: &ClientError) -> String {
     match error {
         ClientError::Refused(error) => response_words(*error),
@@ -56,7 +56,7 @@ pub(super) fn client_words(error: &ClientError) -> String {
     }
 }
 
-/// The topics asked for, or all of them, within `-m` seconds.
+/// Fetches the metadata of the given topics, or of all, with the `-m` timeout.
 pub(super) async fn metadata(
     admin: &Admin,
     topics: Option<&[&str]>,
@@ -91,7 +91,7 @@ pub(super) async fn list(
         let words = client_words(&error);
         let hint = match error {
             ClientError::Refused(_) => "",
-            _ => "; is the address right? -m 30 waits longer",
+            _ => "; check the address, or wait longer with -m 30",
         };
         fatal(&format!("Failed to acquire metadata: {words}{hint}"))
     })?;
@@ -103,8 +103,8 @@ pub(super) async fn list(
     Ok(())
 }
 
-/// Which broker answered, as kcat names it: the only one, or one that listens at the address that
-/// was asked; otherwise just that address.
+/// Names the responding broker as kcat does: the only broker, or the one at the bootstrap address,
+/// or else that address itself.
 fn origin(answer: &MetadataResponse, from: &str) -> (i32, String) {
     let broker = match answer.brokers.as_slice() {
         [only] => Some(only),

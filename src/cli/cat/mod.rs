@@ -1,4 +1,4 @@
-//! `ottla cat`: what kcat does, with kcat's letters, formats and messages.
+//! `ottla cat`: a kcat equivalent, with kcat's options, formats and messages.
 
 mod consume;
 mod group;
@@ -22,53 +22,52 @@ use super::kit::{Out, Properties, Stop, block_on, note};
 use super::{consuming, producing};
 use options::{Ends, Mode, Options};
 
-const USAGE: &str = "\
-Usage: ottla cat <options> [file1 file2 .. | topic1 topic2 ..]
-       ottla cat <topic>   print what is in a topic, and end
+const USAGE: &str = "Usage: ottla cat <options> [file1 file2 .. | topic1 topic2 ..]
+       ottla cat <topic>   print the contents of a topic and exit
 
 Mode:
   -P  produce     -C  consume     -L  list metadata     -Q  query offsets by time
-  -G <group>      consume the topics behind the options as a member of a group
+  -G <group>      consume the topics given after the options as a group member
 
 For most modes:
-  -b <host:port,..>  brokers to begin with; else those of the context in use; who only reads
-                     needs neither for localhost:9092
-  --context <name>   the cluster, as `ottla context list` names it
-  -t <topic>         topic; with -Q: topic:partition:timestamp, several times
+  -b <host:port,..>  bootstrap servers; default: the current context, or else (except when
+                     producing) localhost:9092
+  --context <name>   the cluster, as named in `ottla context list`
+  -t <topic>         topic; with -Q: topic:partition:timestamp, repeatable
   -p <partition>     partition
-  -D <delimiter>     between messages (default \\n)
-  -K <delimiter>     between key and message
-  -c <count>         end after so many messages
-  -m <seconds>       how long metadata may take (default 5)
-  -F <file>          settings, as property=value; else $KCAT_CONFIG or ~/.config/kcat.conf
-  -X <name>=<value>  a setting; -X list: those there are, -X dump: what they come to
-  -q / -v            say less / more
-  -V / -h            version / this text
+  -D <delimiter>     message delimiter (default \\n)
+  -K <delimiter>     key delimiter
+  -c <count>         exit after this many messages
+  -m <seconds>       metadata timeout (default 5)
+  -F <file>          config file of property=value; default: $KCAT_CONFIG or ~/.config/kcat.conf
+  -X <name>=<value>  set a property; -X list: supported names, -X dump: effective values
+  -q / -v            quiet / verbose
+  -V / -h            version / this help
 
 Producing:
   -z <codec>         none, gzip, snappy, lz4 or zstd
-  -k <key>           a key for every message without its own
-  -H <name=value>    a header; several times
-  -Z                 an empty key or message (with -K) is null
-  -T                 also write what is sent to standard output
-  -l                 a file holds messages between delimiters; otherwise a file is a message
+  -k <key>           the key for messages that have none
+  -H <name=value>    add a header; repeatable
+  -Z                 send an empty key or message (with -K) as null
+  -T                 also write the messages to standard output
+  -l                 split the file at delimiters; otherwise each file is one message
 
 Consuming:
   -o <offset>        beginning, end, stored, N, -N (before the end), s@ms (from), e@ms (until)
-  -e                 end at the end of every partition
-  -f <format>        %t topic, %p partition, %o offset, %T timestamp, %k key, %K its length,
+  -e                 exit once every partition has been read to its end
+  -f <format>        %t topic, %p partition, %o offset, %T timestamp, %k key, %K key length,
                      %s payload, %S its length, %R the same in 4 bytes, %h headers, %% percent
-  -J, --output json  a JSON object for each message
+  -J, --output json  print each message as a JSON object
   -s [key=|value=]<letters>  unpack: < > b B h H i I q Q c s $
   -Z                 print NULL for null
-  -u                 write each message at once
+  -u                 unbuffered output
 
 Examples:
   ottla cat orders
   ottla cat -C -t orders -o -10 -e -f '%o %s\\n'
 ";
 
-/// kcat's letters, taken as they are.
+/// kcat's options, passed through unparsed.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 #[command(disable_help_flag = true)]
@@ -78,14 +77,14 @@ pub(super) struct Arguments {
     words: Vec<String>,
 }
 
-/// Does what kcat does with these words.
+/// Runs the command as kcat would with these arguments.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     let mut out = Out::new();
     let done = start(&arguments.words, &mut out);
     let flushed = out.flush().map_err(Stop::from);
     match done.and(flushed) {
         Ok(()) => ExitCode::SUCCESS,
-        // kcat treats a reader that went away as an order to stop
+        // kcat treats a closed stdout as a request to stop.
         Err(Stop::Closed) => ExitCode::SUCCESS,
         Err(stop) => stop.end(),
     }
@@ -119,7 +118,7 @@ fn start(words: &[String], out: &mut Out) -> Result<(), Stop> {
         from_context(options.context.as_deref(), &mut properties)?;
     }
     name_alone(&mut options);
-    // who writes has to say where, as for kcat
+    // As with kcat, producing requires an explicit address.
     let usual =
         (options.mode.is_some() && options.mode != Some(Mode::Produce)).then_some(contexts::USUAL);
     let Some(brokers) = properties.get("bootstrap.servers").or(usual).map(str::to_owned) else {
@@ -130,7 +129,7 @@ fn start(words: &[String], out: &mut Out) -> Result<(), Stop> {
     work(mode, &options, &brokers, properties, out).map_err(as_kcat)
 }
 
-/// What other commands word as Kafka's tools, kcat begins with its own sign.
+/// Adds kcat's `% ERROR:` prefix to messages from code shared with the other commands.
 fn as_kcat(stop: Stop) -> Stop {
     match stop {
         Stop::Said(message, code) if !message.starts_with('%') => {
@@ -167,7 +166,8 @@ fn work(
     }
 }
 
-/// The address of a context, and what its property file sets and the words do not.
+/// Adds the context's address and the settings of its properties file. Explicit settings take
+/// precedence.
 fn from_context(named: Option<&str>, properties: &mut Properties) -> Result<(), Stop> {
     let Some((_, context)) = contexts::chosen(named).map_err(Stop::error)? else {
         return Ok(());
@@ -183,8 +183,8 @@ fn usage(text: &str) -> Stop {
     Stop::error(format!("Error: {text}\ntry: ottla cat --help"))
 }
 
-/// A word and nothing that says what to do with it is a topic to be read to its end. kcat has no
-/// meaning for it.
+/// Treats a lone argument without a mode as a topic to read to its end. kcat gives this form no
+/// meaning.
 fn name_alone(options: &mut Options) {
     if let ([topic], None, None) = (&options.words[..], options.mode, &options.topic) {
         options.topic = Some(topic.clone());
@@ -194,14 +194,14 @@ fn name_alone(options: &mut Options) {
     }
 }
 
-/// The mode of the command line, or the one that standard input suggests.
+/// Returns the explicit mode, or infers one from whether stdin is a terminal.
 fn mode(options: &mut Options) -> Mode {
     if let Some(mode) = options.mode {
         return mode;
     }
     let (mode, doing) = match io::stdin().is_terminal() {
-        true => (Mode::Consume, "Reading (-C), as nothing is piped in"),
-        false => (Mode::Produce, "Writing (-P) what is piped in"),
+        true => (Mode::Consume, "Consuming (-C), because stdin is a terminal"),
+        false => (Mode::Produce, "Producing (-P) from stdin"),
     };
     if options.verbosity > 0 {
         eprintln!("% {doing}");
@@ -219,16 +219,16 @@ fn check(mode: Mode, options: &Options) -> Result<(), Stop> {
         return Err(usage("-t <topic>:<partition>:<offset_or_timestamp> missing"));
     }
     if !options.words.is_empty() && !matches!(mode, Mode::Produce | Mode::Group) {
-        return Err(usage("only -P takes files, and only -G topics, without a letter in front"));
+        return Err(usage("positional arguments are only allowed with -P (files) and -G (topics)"));
     }
     let unpacks = options.key_pack.is_some() || options.payload_pack.is_some();
     if unpacks && !matches!(mode, Mode::Consume | Mode::Group) {
-        return Err(settings::fatal("-s is for reading only: -C or -G"));
+        return Err(settings::fatal("-s is only allowed when consuming: -C or -G"));
     }
     Ok(())
 }
 
-/// A consumer with librdkafka's defaults.
+/// Builds a consumer configuration with librdkafka's defaults.
 fn consumer(client: ClientConfig, properties: &Properties) -> Result<ConsumerConfig, Stop> {
     let mut properties = properties.clone();
     let reset = match properties.get("auto.offset.reset") {
@@ -246,7 +246,7 @@ fn consumer(client: ClientConfig, properties: &Properties) -> Result<ConsumerCon
 }
 
 fn client(brokers: &str, properties: &Properties) -> Result<ClientConfig, Stop> {
-    // an address without a port means Kafka's
+    // An address without a port uses Kafka's default port.
     let with_port = |address: &str| match address.trim().rsplit_once(':') {
         Some(_) => address.trim().to_owned(),
         None => format!("{}:9092", address.trim()),

@@ -1,31 +1,30 @@
-//! librdkafka's settings that this client has too: what they are called, and which values they
-//! take.
+//! The librdkafka settings that this client supports: their names and valid values.
 
 use self::Kind::{Acks, Flag, Float, Integer, Text, Word};
 
 /// A setting under one of its names.
 pub(super) struct Name {
-    /// As `-X` has it.
+    /// The name that `-X` accepts.
     pub(super) theirs: &'static str,
-    /// As Kafka's own clients have it.
+    /// The name in Kafka's Java clients.
     pub(super) ours: &'static str,
-    /// As librdkafka calls it first of all, and so do complaints.
+    /// librdkafka's canonical name, which error messages use.
     proper: &'static str,
     kind: Kind,
 }
 
-/// What a value may be.
+/// The type of a setting's value.
 #[derive(Clone, Copy)]
 enum Kind {
     Text,
     Flag,
-    /// From one number to another.
+    /// An integer in this inclusive range.
     Integer(i64, i64),
     /// An integer, or `all`.
     Acks,
-    /// Milliseconds with a fraction, up to this.
+    /// Fractional milliseconds, up to this maximum.
     Float(i32),
-    /// One of these, in any case.
+    /// One of these words, case-insensitive.
     Word(&'static [&'static str]),
 }
 
@@ -40,12 +39,12 @@ const fn name(theirs: &'static str, ours: &'static str, proper: &'static str, ki
     Name { theirs, ours, proper, kind }
 }
 
-/// One that is called the same everywhere.
+/// A setting that has the same name in all clients.
 const fn same(name: &'static str, kind: Kind) -> Name {
     Name { theirs: name, ours: name, proper: name, kind }
 }
 
-/// All of them, with the ranges of librdkafka 2.
+/// The supported settings, with the ranges of librdkafka 2.
 pub(super) const NAMES: &[Name] = &[
     same("allow.auto.create.topics", Flag),
     same("auto.commit.interval.ms", Integer(10, 86_400_000)),
@@ -106,19 +105,20 @@ pub(super) const NAMES: &[Name] = &[
 const IN_FLIGHT: &str = "max.in.flight.requests.per.connection";
 
 impl Name {
-    /// The value as Kafka's own clients read it; none if it is empty and so left as it is.
+    /// Converts a value to the form that Kafka's Java clients use. Returns `None` for an empty text
+    /// value, which leaves the setting unchanged.
     ///
     /// # Errors
-    /// It cannot be used.
+    /// Fails if the value is invalid.
     pub(super) fn value(&self, text: &str) -> Result<Option<String>, String> {
         let proper = self.proper;
         if text.is_empty() {
             let left = matches!(self.kind, Text);
             return if left { Ok(None) } else { Err(format!("{proper} needs a value")) };
         }
-        let invalid = || format!("{proper} is a number, not '{text}'");
+        let invalid = || format!("{proper} must be a number, not '{text}'");
         let range = |value: String, low: i64, high: i64| {
-            format!("{proper} is from {low} to {high}, not {value}")
+            format!("{proper} must be from {low} to {high}, not {value}")
         };
         let value = match self.kind {
             Acks if text.eq_ignore_ascii_case("all") => "-1".to_owned(),
@@ -131,12 +131,15 @@ impl Name {
             Flag => match text.to_ascii_lowercase().as_str() {
                 "true" | "t" | "1" => "true".to_owned(),
                 "false" | "f" | "0" => "false".to_owned(),
-                _ => return Err(format!("{proper} is true or false, not '{text}'")),
+                _ => return Err(format!("{proper} must be true or false, not '{text}'")),
             },
             Word(words) => match words.iter().find(|word| word.eq_ignore_ascii_case(text)) {
                 Some(word) => (*word).to_owned(),
                 None => {
-                    return Err(format!("{proper} is one of {}, not '{text}'", words.join(", ")));
+                    return Err(format!(
+                        "{proper} must be one of {}, not '{text}'",
+                        words.join(", ")
+                    ));
                 }
             },
             Text => text.to_owned(),
@@ -157,8 +160,7 @@ fn within(
     }
 }
 
-/// The number at the front as C's `strtol` reads it with base 0: decimal, `0x…`, or octal after a
-/// zero.
+/// Parses the leading number like C's `strtol` with base 0: decimal, `0x…`, or octal after a zero.
 fn integer(text: &str) -> Option<i64> {
     let text = text.trim_start();
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
@@ -175,7 +177,7 @@ fn integer(text: &str) -> Option<i64> {
     Some(if text.starts_with('-') { value.saturating_neg() } else { value })
 }
 
-/// The number at the front as C's `strtod` reads it.
+/// Parses the leading number like C's `strtod`.
 fn float(text: &str) -> Option<f64> {
     let ends = text.char_indices().map(|(at, c)| at + c.len_utf8());
     ends.rev().find_map(|end| text.get(..end)?.trim_start().parse().ok())

@@ -1,10 +1,10 @@
-//! kcat's command line: letters, as `getopt` reads them.
+//! Parses kcat's single-letter options as `getopt` does.
 
 use std::fmt;
 
 use super::text::{TextError, check_pack, delimiter};
 
-/// What is to be done.
+/// The mode of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     /// `-P`
@@ -19,18 +19,18 @@ pub(super) enum Mode {
     Query,
 }
 
-/// Where reading begins (`-o`).
+/// The start offset (`-o`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Start {
     /// The first record.
     Beginning,
-    /// The next record that is written.
+    /// The next record to be produced.
     End,
-    /// Where the group has committed.
+    /// The group's committed offset.
     Stored,
-    /// This offset.
+    /// An absolute offset.
     At(i64),
-    /// So many records before the end.
+    /// This many records before the end.
     BeforeEnd(i64),
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Query {
     pub(super) timestamp: i64,
 }
 
-/// A command line that was understood.
+/// The parsed command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Options {
     pub(super) mode: Option<Mode>,
@@ -67,23 +67,23 @@ pub(super) struct Options {
     pub(super) headers: Vec<(String, Option<String>)>,
     pub(super) lines_of_file: bool,
     pub(super) count: Option<u64>,
-    /// Seconds that the first metadata may take.
+    /// The metadata timeout, in seconds.
     pub(super) timeout: u64,
     pub(super) null: bool,
     pub(super) verbosity: i32,
     pub(super) tee: bool,
     pub(super) unbuffered: bool,
-    /// Files of settings, in order; none if the usual ones are to be looked for.
+    /// The config files, in order; `None` to search the default locations.
     pub(super) files: Option<Vec<String>>,
-    /// Settings, in order.
+    /// The settings given on the command line, in order.
     pub(super) properties: Vec<(String, String)>,
-    /// The settings are printed, and nothing else is done.
+    /// Whether to print the settings and exit.
     pub(super) dump: bool,
-    /// What is no option: files to send, or topics to join.
+    /// The positional arguments: files to produce, or topics to subscribe to.
     pub(super) words: Vec<String>,
 }
 
-/// What ends the reading of a command line.
+/// A reason to stop parsing the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ends {
     /// `-h`
@@ -92,11 +92,11 @@ pub(super) enum Ends {
     Version,
     /// `-X list`
     List,
-    /// This word is no option, or lacks its value.
+    /// The argument is not a known option, or lacks its value.
     Unknown(String),
-    /// The line cannot be used: a message alone.
+    /// The command line is invalid; only this message is printed.
     Fatal(String),
-    /// As [`Fatal`](Self::Fatal), but kcat does not call it an error.
+    /// Like [`Fatal`](Self::Fatal), but without kcat's error prefix.
     Plain(String),
 }
 
@@ -116,14 +116,14 @@ impl fmt::Display for Ends {
     }
 }
 
-/// What is said to whoever asks for Avro.
-const NO_AVRO: &str = "Avro cannot be read here, and no registry of schemas be asked";
-/// The letters that take a value.
+/// The error message for the Avro options.
+const NO_AVRO: &str = "Avro and schema registries are not supported";
+/// The options that take a value.
 const WITH_VALUE: &str = "GtpbzoDKkHdFXcfsrm";
-/// The letters that take none.
+/// The options that take no value.
 const FLAGS: &str = "PCLQeEOqvTuZlVhJ";
 
-/// Understands the words behind the command's name.
+/// Parses the arguments after the command name.
 pub(super) fn parse(words: &[String]) -> Result<Options, Ends> {
     let mut options =
         Options { delimiter: b"\n".to_vec(), timeout: 5, verbosity: 1, ..Options::default() };
@@ -194,7 +194,7 @@ impl Options {
             'Z' => self.null = true,
             'V' => return Err(Ends::Version),
             'h' => return Err(Ends::Help),
-            // -O changes nothing in kcat 1.7 either
+            // -O has no effect in kcat 1.7 either.
             _ => {}
         }
         Ok(())
@@ -290,7 +290,7 @@ impl Options {
     }
 }
 
-/// The number at the front as C's `strtoll` reads it, and whether there is one.
+/// Parses the leading number like C's `strtoll`. Also returns whether there is one.
 fn number(text: &str) -> (i64, bool) {
     let text = text.trim_start();
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);

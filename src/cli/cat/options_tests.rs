@@ -1,4 +1,4 @@
-//! Tests of reading kcat's command line.
+//! Tests of parsing kcat's command line.
 
 use super::{Ends, Mode, Options, Query, Start, parse};
 
@@ -58,7 +58,7 @@ fn what_is_wrong_is_said_as_kcat_says_it() {
     assert!(fatal("-X acks").starts_with("-X takes name=value, not acks;"));
     assert_eq!(fatal("-y"), "unknown argument: -y");
     assert_eq!(fatal("-t"), "unknown argument: -t");
-    assert_eq!(fatal("-s z"), "-s knows no letter 'z' (key)");
+    assert_eq!(fatal("-s z"), "-s: unknown format letter 'z' (key)");
     assert_eq!(fatal("-Q -t a:1"), "-Q takes -t topic:partition:time");
     assert_eq!(fatal("-H =1"), "-H takes name=value, or a name alone");
     assert_eq!(parsed("-h"), Err(Ends::Help));

@@ -1,4 +1,4 @@
-//! `-P`: what stands between delimiters, or in files, becomes messages.
+//! `-P`: produces messages from delimited input or from files.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -17,20 +17,20 @@ use super::options::Options;
 use super::settings::{fatal, reason};
 use crate::cli::kit::{Out, Stop};
 
-/// Read at most this much at a time.
+/// The read buffer size.
 const BUFFER: usize = 128 << 10;
-/// Pieces read ahead of what is sent.
+/// The number of chunks read ahead of the producer.
 const AHEAD: usize = 4;
 
-/// What is read.
+/// The source of the messages.
 enum Input {
     /// Messages between delimiters, from standard input or from a file.
     Stream(Box<dyn Read + Send>),
-    /// One message a file.
+    /// One message per file.
     Files(Vec<String>),
 }
 
-/// How a message is made of what stands between two delimiters.
+/// Builds a record from the bytes between two delimiters.
 struct Maker {
     topic: String,
     partition: Option<i32>,
@@ -92,13 +92,13 @@ fn find(hay: &[u8], needle: &[u8], from: usize) -> Option<usize> {
     found.map(|at| from + at)
 }
 
-/// Messages that were read together, and what ended the reading behind them.
+/// The messages from one read, and the error that ended the input after them, if any.
 type Piece = (Vec<Bytes>, Option<String>);
 
 /// Reads `input` on a thread of its own.
 fn read(mut input: Box<dyn Read + Send>, delimiter: Vec<u8>, most: usize) -> mpsc::Receiver<Piece> {
     let (to, pieces) = mpsc::channel(AHEAD);
-    // it ends with the input, or with the process
+    // The thread ends with the input or with the process.
     std::thread::spawn(move || {
         let mut buffer = vec![0; BUFFER];
         let mut held = BytesMut::new();
@@ -108,7 +108,7 @@ fn read(mut input: Box<dyn Read + Send>, delimiter: Vec<u8>, most: usize) -> mps
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => {
                     let text = format!("Unable to read message: {error}");
-                    // whoever sends may have stopped
+                    // The receiver may have stopped.
                     _ = to.blocking_send((Vec::new(), Some(text)));
                     return;
                 }
@@ -128,7 +128,7 @@ fn read(mut input: Box<dyn Read + Send>, delimiter: Vec<u8>, most: usize) -> mps
             let error = too_large
                 .then(|| format!("a message is larger than {most} bytes (message.max.bytes)"));
             let ends = length == 0 || too_large;
-            // a delimiter behind a delimiter is no message
+            // Consecutive delimiters do not make an empty message.
             found.retain(|message| !message.is_empty());
             if to.blocking_send((found, error)).is_err() || ends {
                 return;
@@ -138,14 +138,14 @@ fn read(mut input: Box<dyn Read + Send>, delimiter: Vec<u8>, most: usize) -> mps
     pieces
 }
 
-/// Sends everything; every message that is not written is reported.
+/// Produces all input and reports every message that fails.
 pub(super) async fn produce(
     options: &Options,
     config: ProducerConfig,
     out: &mut Out,
 ) -> Result<(), Stop> {
     if options.delimiter.is_empty() {
-        return Err(fatal("-P cannot cut messages without a -D"));
+        return Err(fatal("-P needs a non-empty delimiter (-D)"));
     }
     let input = input(options)?;
     let most = config.batching.max_request_size;
@@ -164,7 +164,7 @@ pub(super) async fn produce(
             let pieces = read(stream, options.delimiter.clone(), most);
             tokio::select! {
                 sent = sender.send_stream(pieces, &maker, options, out) => sent,
-                // kcat sends what it has, and is content
+                // On an interrupt, kcat flushes what it has and exits normally.
                 () = crate::cli::kit::interrupted() => Ok(()),
             }
         }
@@ -174,8 +174,8 @@ pub(super) async fn produce(
     if sender.failed.load(Ordering::Relaxed) == 0 { Ok(()) } else { Err(Stop::Exit(1)) }
 }
 
-/// Whether the topic is there without the partition that is asked for: a producer would wait for
-/// it as long as for a topic that is being made.
+/// Whether the topic exists but lacks the requested partition. The producer would wait for it as
+/// long as for a topic that is being created.
 async fn lacks_partition(options: &Options, client: ClientConfig) -> Result<bool, Stop> {
     let (Some(topic), Some(partition)) = (options.topic.as_deref(), options.partition) else {
         return Ok(false);
@@ -183,7 +183,7 @@ async fn lacks_partition(options: &Options, client: ClientConfig) -> Result<bool
     let admin = Admin::start(client)?;
     let answer = metadata(&admin, Some(&[topic]), options.timeout).await;
     admin.close().await;
-    // a broker that does not answer is the producer's to report
+    // Leave it to the producer to report an unresponsive broker.
     let found = answer.ok().and_then(|answer| answer.topics.into_iter().next());
     let found = found.filter(|found| found.error_code == 0 && !found.partitions.is_empty());
     let lacks = found.map(|found| !found.partitions.iter().any(|p| p.partition_index == partition));
@@ -209,7 +209,7 @@ fn input(options: &Options) -> Result<Input, Stop> {
 
 struct Sender {
     producer: Producer,
-    /// The partition for the messages does not exist.
+    /// Whether the target partition does not exist.
     nowhere: bool,
     failed: Arc<AtomicU64>,
     verbose: bool,
@@ -311,11 +311,11 @@ impl Sender {
     }
 }
 
-/// librdkafka's words for a message that was not written.
+/// Returns librdkafka's text for a failed delivery.
 fn words(error: &ProduceError) -> String {
     match error {
         ProduceError::TooLarge { .. } => "Broker: Message size too large".to_owned(),
-        // it was waited for as long as a message may wait
+        // The producer has already waited for the whole message timeout.
         ProduceError::UnknownPartition => "Local: Message timed out".to_owned(),
         ProduceError::BufferFull => "Local: Queue full".to_owned(),
         ProduceError::TimedOut(None) => "Local: Message timed out".to_owned(),

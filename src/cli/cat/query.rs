@@ -1,4 +1,4 @@
-//! `-Q`: offsets by time.
+//! `-Q`: queries offsets by timestamp.
 
 use std::io::Write;
 use std::time::Duration;
@@ -14,19 +14,19 @@ use super::options::{Options, Query};
 use super::settings::fatal;
 use crate::cli::kit::{Out, Stop};
 
-/// librdkafka's word for what the metadata does not have.
+/// librdkafka's text for a partition that is not in the metadata.
 const UNKNOWN: &str = "Local: Unknown partition";
 
-/// What came of one `-t`.
+/// The result of one `-t` query.
 struct Found<'a> {
     topic: &'a str,
     partition: i32,
-    /// What was asked for where there is an error.
+    /// The offset found or, after an error, the requested timestamp.
     offset: i64,
     error: Option<String>,
 }
 
-/// Prints the offset of each partition and time that was asked for, by topic and partition.
+/// Prints the offset for each requested partition and timestamp, sorted by topic and partition.
 pub(super) async fn query(
     options: &Options,
     config: ClientConfig,
@@ -66,7 +66,7 @@ pub(super) async fn query(
     Ok(())
 }
 
-/// The offset; -1 if there is no record that young.
+/// Looks up the offset. Returns -1 if no record is that recent.
 async fn offset(admin: &Admin, query: &Query, timeout: u64) -> Result<i64, ClientError> {
     let partition = TopicPartition::new(query.topic.as_str(), query.partition);
     let spec = match query.timestamp {
@@ -80,7 +80,8 @@ async fn offset(admin: &Admin, query: &Query, timeout: u64) -> Result<i64, Clien
     Ok(offset.map_or(-1, |(offset, _)| offset.0))
 }
 
-/// Whose word it is that there is no such partition: the broker's where there is no such topic.
+/// Returns the error text for a missing partition: the broker's error if the whole topic is
+/// missing.
 async fn unknown(admin: &Admin, topic: &str, timeout: u64) -> String {
     let answer = metadata(admin, Some(&[topic]), timeout).await;
     let refused = |answer: kafka_protocol::messages::MetadataResponse| {

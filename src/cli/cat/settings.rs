@@ -1,4 +1,4 @@
-//! Settings in librdkafka's names, from files and `-X`, as those of this client.
+//! Translates librdkafka settings, from files and `-X`, into this client's settings.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,10 +10,10 @@ use super::names::NAMES;
 use super::options::Options;
 use crate::cli::kit::{Properties, Stop};
 
-/// All settings of a command line and of the files that belong to it.
+/// Collects the settings from the command line and its config files.
 pub(super) fn properties(options: &Options) -> Result<Properties, Stop> {
     let mut properties = Properties::default();
-    // a message is written once, and tried as long as kcat tries it
+    // Retry a message for as long as kcat does.
     properties.set("delivery.timeout.ms", "300000");
     properties.set("client.id", "rdkafka");
     for path in files(options)? {
@@ -25,7 +25,8 @@ pub(super) fn properties(options: &Options) -> Result<Properties, Stop> {
     for (name, value) in &options.properties {
         set(&mut properties, name, value).map_err(|error| fatal(&error))?;
     }
-    // here a request has its own limit; there it ends with the message
+    // This client has a separate request timeout; in librdkafka the message timeout bounds a
+    // request.
     let limit = properties.number::<u64>("delivery.timeout.ms")?.unwrap_or(300_000);
     properties.set("max.block.ms", &limit.to_string());
     if properties.get("request.timeout.ms").is_none() {
@@ -34,7 +35,7 @@ pub(super) fn properties(options: &Options) -> Result<Properties, Stop> {
     Ok(properties)
 }
 
-/// Every name that `-X` takes, and what Kafka's own clients call it.
+/// Lists every name that `-X` accepts, with its name in Kafka's Java clients.
 pub(super) fn list() -> String {
     let mut text = format!("{:<40} {}\n", "Property", "In Kafka's clients");
     for name in NAMES {
@@ -43,7 +44,7 @@ pub(super) fn list() -> String {
     text
 }
 
-/// What is set, by this command line, its files and this command itself.
+/// Lists the settings made by the command line, its files and this command's defaults.
 pub(super) fn dump(properties: &Properties) -> String {
     let mut lines = String::from("# Global config\n");
     for name in BTreeSet::from_iter(NAMES.iter().map(|name| name.ours)) {
@@ -54,12 +55,12 @@ pub(super) fn dump(properties: &Properties) -> String {
     lines
 }
 
-/// kcat's complaint.
+/// Builds an error with kcat's prefix.
 pub(super) fn fatal(message: &str) -> Stop {
     Stop::error(format!("% ERROR: {message}"))
 }
 
-/// What the system says, without the number.
+/// Returns the OS error text without the error number.
 pub(super) fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_owned()
@@ -68,7 +69,7 @@ pub(super) fn reason(error: &std::io::Error) -> String {
 fn set(properties: &mut Properties, name: &str, value: &str) -> Result<(), String> {
     let plain = name.strip_prefix("topic.").unwrap_or(name);
     let Some(known) = NAMES.iter().find(|known| known.theirs == plain) else {
-        return Err(format!("there is no setting {name}; -X list prints them"));
+        return Err(format!("unknown setting {name}; -X list prints the supported ones"));
     };
     if let Some(value) = known.value(value)? {
         properties.set(known.ours, &value);
@@ -76,7 +77,7 @@ fn set(properties: &mut Properties, name: &str, value: &str) -> Result<(), Strin
     Ok(())
 }
 
-/// The files that settings are read from: those of `-F`, or the usual one.
+/// Returns the config files to read: those given with `-F`, or the default one.
 fn files(options: &Options) -> Result<Vec<String>, Stop> {
     match &options.files {
         Some(files) if !files.is_empty() => return Ok(files.clone()),
@@ -101,13 +102,13 @@ fn read(path: &str) -> Result<Vec<(String, String)>, Stop> {
     let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     lines
         .map(|(number, line)| {
-            // files of Java's clients have these escapes
+            // Java properties files use these escapes.
             let line = line.replace("\\:", ":").replace("\\=", "=");
             match line.split_once('=') {
                 Some((name, value)) if !name.is_empty() => {
                     Ok((name.trim().to_owned(), value.trim().to_owned()))
                 }
-                _ => Err(fatal(&format!("{path}:{number}: a line is name=value"))),
+                _ => Err(fatal(&format!("{path}:{number}: expected name=value"))),
             }
         })
         .collect()
@@ -150,16 +151,16 @@ mod tests {
         assert_eq!((found.get("acks"), found.get("linger.ms")), (Some("1"), Some("9")));
         std::fs::write(&path, "nonsense\n").expect("written");
         let error = properties(&options).expect_err("refused");
-        let wanted = format!("% ERROR: {path}:1: a line is name=value");
+        let wanted = format!("% ERROR: {path}:1: expected name=value");
         assert_eq!(error.message(), Some(wanted.as_str()));
         options.files = Some(Vec::new());
         options.properties = vec![("compression.codec".to_owned(), "bogus".to_owned())];
         let error = properties(&options).expect_err("refused");
-        let wanted = "compression.codec is one of none, gzip, snappy, lz4, zstd, not 'bogus'";
+        let wanted = "compression.codec must be one of none, gzip, snappy, lz4, zstd, not 'bogus'";
         assert_eq!(error.message(), Some(format!("% ERROR: {wanted}").as_str()));
         options.properties = vec![("no.such".to_owned(), String::new())];
         let error = properties(&options).expect_err("refused");
-        let wanted = "% ERROR: there is no setting no.such; -X list prints them";
+        let wanted = "% ERROR: unknown setting no.such; -X list prints the supported ones";
         assert_eq!(error.message(), Some(wanted));
     }
 
@@ -172,18 +173,22 @@ mod tests {
             properties(&options)
         };
         let refused = [
-            ("fetch.wait.max.ms", "abc", "fetch.wait.max.ms is a number, not 'abc'"),
-            ("linger.ms", "abc", "queue.buffering.max.ms is a number, not 'abc'"),
-            ("topic.acks", "all1", "request.required.acks is a number, not 'all1'"),
+            ("fetch.wait.max.ms", "abc", "fetch.wait.max.ms must be a number, not 'abc'"),
+            ("linger.ms", "abc", "queue.buffering.max.ms must be a number, not 'abc'"),
+            ("topic.acks", "all1", "request.required.acks must be a number, not 'all1'"),
             ("retries", "", "message.send.max.retries needs a value"),
-            ("enable.auto.commit", "maybe", "auto.commit.enable is true or false, not 'maybe'"),
+            (
+                "enable.auto.commit",
+                "maybe",
+                "auto.commit.enable must be true or false, not 'maybe'",
+            ),
             (
                 "isolation.level",
                 "x",
-                "isolation.level is one of read_uncommitted, read_committed, not 'x'",
+                "isolation.level must be one of read_uncommitted, read_committed, not 'x'",
             ),
-            ("fetch.wait.max.ms", "-5", "fetch.wait.max.ms is from 0 to 300000, not -5"),
-            ("linger.ms", "-1", "queue.buffering.max.ms is from 0 to 900000, not -1"),
+            ("fetch.wait.max.ms", "-5", "fetch.wait.max.ms must be from 0 to 300000, not -5"),
+            ("linger.ms", "-1", "queue.buffering.max.ms must be from 0 to 900000, not -1"),
         ];
         for (name, value, wanted) in refused {
             let error = found(name, value).expect_err(name);

@@ -1,8 +1,8 @@
-//! kcat's little languages: delimiters, format strings, and how bytes are unpacked.
+//! kcat's text syntaxes: delimiters, format strings and unpack specifications.
 
 use std::fmt;
 
-/// A record that was read, as far as it is printed.
+/// The printable fields of a consumed record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Message<'a> {
     pub(super) topic: &'a str,
@@ -17,22 +17,22 @@ pub(super) struct Message<'a> {
     pub(super) headers: &'a [(&'a [u8], Option<&'a [u8]>)],
 }
 
-/// Why a text of the command line cannot be used, or a message cannot be printed.
+/// An invalid delimiter, format or unpack specification, or a message that cannot be printed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TextError {
     /// `%` at the end of a format.
     EmptyFormatter,
-    /// A letter behind `%` that means nothing.
+    /// An unknown letter after `%`.
     Formatter(char),
     /// `\x` without a number.
     Hex(String),
-    /// No letters at all.
+    /// An empty unpack specification.
     EmptyPack(&'static str),
-    /// A letter that unpacks nothing.
+    /// An unknown letter in an unpack specification.
     PackToken(char, &'static str),
-    /// Fewer bytes than a letter takes.
+    /// The field has fewer bytes than an unpack letter needs.
     Truncated { what: &'static str, needed: usize, token: char, left: usize },
-    /// Bytes where there should be none.
+    /// Bytes remain where the field should end.
     NotAtEnd { what: &'static str, left: usize },
 }
 
@@ -40,11 +40,11 @@ impl fmt::Display for TextError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::EmptyFormatter => f.write_str("-f ends with a single %"),
-            Self::Formatter(letter) => write!(f, "-f knows no %{letter}"),
-            Self::Hex(text) => write!(f, "{text}: \\x stands before two hexadecimal digits"),
-            Self::EmptyPack(what) => write!(f, "-s has no letter for the {what}"),
+            Self::Formatter(letter) => write!(f, "-f: unknown format %{letter}"),
+            Self::Hex(text) => write!(f, "{text}: \\x must be followed by two hexadecimal digits"),
+            Self::EmptyPack(what) => write!(f, "-s: empty format for the {what}"),
             Self::PackToken(token, what) => {
-                write!(f, "-s knows no letter '{token}' ({what})")
+                write!(f, "-s: unknown format letter '{token}' ({what})")
             }
             Self::Truncated { what, needed, token, left } => {
                 write!(f, "{what} is too short: {token} takes {needed} bytes, {left} are left")
@@ -56,7 +56,7 @@ impl fmt::Display for TextError {
     }
 }
 
-/// A delimiter: `\n`, `\t` and `\xNN` stand for bytes.
+/// Parses a delimiter, in which `\n`, `\t` and `\xNN` stand for bytes.
 pub(super) fn delimiter(text: &str) -> Result<Vec<u8>, TextError> {
     let mut out = Vec::new();
     let mut rest = text;
@@ -80,7 +80,7 @@ pub(super) fn delimiter(text: &str) -> Result<Vec<u8>, TextError> {
     Ok(out)
 }
 
-/// The number at the front, its lowest eight bits.
+/// Parses the leading number and keeps its lowest eight bits.
 fn number(text: &str, base: u32) -> Option<(u8, &str)> {
     let digits = text.find(|c: char| !c.is_digit(base)).unwrap_or(text.len());
     let (digits, rest) = text.split_at(digits);
@@ -105,18 +105,18 @@ enum Part {
     Headers,
 }
 
-/// How messages are printed.
+/// A parsed output format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Format {
     parts: Vec<Part>,
-    /// What stands for nothing, if anything does.
+    /// The text printed for a null or empty field, if any.
     null: Option<&'static str>,
     key_pack: Option<String>,
     payload_pack: Option<String>,
 }
 
 impl Format {
-    /// Reads a format string.
+    /// Parses a format string.
     pub(super) fn parse(text: &str) -> Result<Self, TextError> {
         let mut parts = Vec::new();
         let mut rest = text;
@@ -147,7 +147,7 @@ impl Format {
         Ok(Self { parts, ..Self::default() })
     }
 
-    /// The payload, behind the key if there is something to part them.
+    /// Returns the default format: the payload, preceded by the key if there is a key delimiter.
     pub(super) fn delimited(key: Option<&[u8]>, delimiter: &[u8]) -> Self {
         let mut parts = Vec::new();
         if let Some(key) = key {
@@ -157,7 +157,7 @@ impl Format {
         Self { parts, ..Self::default() }
     }
 
-    /// What stands for null (`-Z`), and how keys and payloads are unpacked (`-s`).
+    /// Sets the text for null (`-Z`) and the unpack specifications for keys and payloads (`-s`).
     pub(super) fn with(
         self,
         null: Option<&'static str>,
@@ -167,7 +167,7 @@ impl Format {
         Self { null, key_pack, payload_pack, ..self }
     }
 
-    /// Appends a message to `out`; what was appended before an error stays.
+    /// Appends a message to `out`. Output appended before an error is kept.
     pub(super) fn write(&self, message: &Message<'_>, out: &mut Vec<u8>) -> Result<(), TextError> {
         let length = |field: Option<&[u8]>| match field {
             Some(bytes) => i64::try_from(bytes.len()).unwrap_or(i64::MAX),
@@ -217,7 +217,8 @@ impl Format {
     }
 }
 
-/// The escapes of a format: `\n`, `\r`, `\t`, `\xNN`, `\NNN`; another character stands for itself.
+/// Expands a format's escapes: `\n`, `\r`, `\t`, `\xNN`, `\NNN`. Any other escaped character stands
+/// for itself.
 fn escapes(text: &str) -> Vec<u8> {
     let mut out = Vec::new();
     let mut rest = text;
@@ -240,7 +241,7 @@ fn escapes(text: &str) -> Vec<u8> {
                 out.push(byte);
                 rest = left;
             }
-            // as C reads numbers: octal behind a zero
+            // As in C, a leading zero means octal.
             '0'..='9' => {
                 let base = if escaped == '0' { 8 } else { 10 };
                 let (byte, left) = number(after, base).unwrap_or_default();
@@ -264,7 +265,7 @@ fn headers(headers: &[(&[u8], Option<&[u8]>)], out: &mut Vec<u8>) {
     }
 }
 
-/// Checks the letters that unpack a field.
+/// Validates an unpack specification.
 pub(super) fn check_pack(what: &'static str, pack: &str) -> Result<(), TextError> {
     if pack.is_empty() {
         return Err(TextError::EmptyPack(what));

@@ -1,4 +1,4 @@
-//! Tests of kcat's little languages.
+//! Tests of kcat's delimiters, format strings and unpack specifications.
 
 use super::{Format, Message, TextError, check_pack, delimiter};
 

@@ -1,4 +1,4 @@
-//! Settings to be added and taken away, as the command line and files name them.
+//! Parses the settings to add and delete from the command line and from files.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::super::kit::{Given, Properties, Stop};
 /// Settings by name.
 pub(super) type Added = BTreeMap<String, String>;
 
-/// What `--add-config` and `--add-config-file` say.
+/// Returns the settings from `--add-config` and `--add-config-file`.
 pub(super) fn added(given: &Given) -> Result<Properties, Stop> {
     let file = given.value("add-config-file")?.map(Properties::file);
     let mut added = file.transpose()?.unwrap_or_default();
@@ -20,20 +20,20 @@ pub(super) fn added(given: &Given) -> Result<Properties, Stop> {
     if let Some((bad, _)) = added.iter().find(|(key, _)| !key.chars().all(allowed)) {
         let origin = added.origin(bad);
         return Err(Stop::error(format!(
-            "'{bad}' is not the name of a setting: letters, digits and $ . _ - only{origin}"
+            "'{bad}' is not a valid setting name: use only letters, digits and $ . _ -{origin}"
         )));
     }
     Ok(added)
 }
 
-/// A broker's refusal, with the file and line of the first setting that it names.
+/// Appends to a broker error the file and line of the first setting that it names.
 pub(super) fn with_origin(refusal: &str, added: &Properties) -> String {
     let words = refusal.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
     let origin = words.map(|word| added.origin(word)).find(|origin| !origin.is_empty());
     format!("{refusal}{}", origin.unwrap_or_default())
 }
 
-/// `k1=v1,k2=[a,b]`: commas within brackets belong to a value.
+/// Parses `k1=v1,k2=[a,b]`. Commas within brackets are part of the value.
 fn pairs(text: &str) -> Result<Added, Stop> {
     let mut pieces = vec![String::new()];
     let mut open = false;
@@ -49,22 +49,22 @@ fn pairs(text: &str) -> Result<Added, Stop> {
             (_, None) => {}
         }
     }
-    // Java's split drops empty pieces at the end
+    // Java's `split` drops trailing empty strings.
     while pieces.len() > 1 && pieces.last().is_some_and(String::is_empty) {
         pieces.pop();
     }
     let mut added = Added::new();
     for piece in pieces {
         let (key, value) = pair(&piece).ok_or_else(|| {
-            let wanted = "write key=value, and key=[a,b] where a value has commas";
-            Stop::error(format!("--add-config: '{piece}' sets nothing; {wanted}"))
+            let wanted = "write key=value, or key=[a,b] if the value has commas";
+            Stop::error(format!("--add-config: invalid entry '{piece}'; {wanted}"))
         })?;
         added.insert(key, value);
     }
     Ok(added)
 }
 
-/// One pair; an equals sign within brackets belongs to the value.
+/// Parses one pair. An equals sign within brackets is part of the value.
 fn pair(piece: &str) -> Option<(String, String)> {
     let (key, value) = piece.split_once('=')?;
     let outside = match value.split_once('[') {
@@ -78,12 +78,13 @@ fn pair(piece: &str) -> Option<(String, String)> {
     (!outside).then(|| (key.trim().to_owned(), plain.trim().to_owned()))
 }
 
-/// What `--delete-config` says.
+/// Returns the keys from `--delete-config`.
 pub(super) fn deleted(given: &Given) -> Vec<String> {
     given.values("delete-config").into_iter().map(|key| key.trim().to_owned()).collect()
 }
 
-/// Brokers delete an unknown setting of a topic without a word, and the one that was meant stays.
+/// Warns about unknown topic settings. Brokers silently accept deleting one, so a typo would leave
+/// the intended setting in place.
 pub(super) fn warn_of_unknown<'a>(keys: impl Iterator<Item = &'a String>) {
     let known = || topic_definitions().iter().map(|key| key.name);
     for key in keys.filter(|key| known().all(|name| name != *key)) {

@@ -1,4 +1,4 @@
-//! `--describe`.
+//! `configs --describe`.
 
 use ottla_actors::client::Admin;
 use ottla_actors::client::admin::{ConfigEntry, ResourceKind};
@@ -14,7 +14,8 @@ pub(super) async fn describe(call: &Call<'_>, admin: &Admin, out: &mut Out) -> R
         return quotas::describe(call, admin, output, out).await;
     };
     let all = call.given.has("all");
-    // what is in force everywhere is in force for what does not exist, too; but a broker tells it
+    // With --all, defaults are shown even for an entity that does not exist. A broker must exist,
+    // because it has to respond itself.
     let asks_one = matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger);
     let looks = !all || asks_one && call.given.is_own();
     let names = match call.entities.names.first() {
@@ -28,7 +29,7 @@ pub(super) async fn describe(call: &Call<'_>, admin: &Admin, out: &mut Out) -> R
     let mut shown = Vec::with_capacity(names.len());
     for name in names {
         if output == Output::Table {
-            // before the broker is asked, as Kafka's tool does
+            // Print the heading before sending the request, as Kafka's tool does.
             out.line(head(call, &name))?;
         }
         if kind == ResourceKind::Topic {
@@ -87,7 +88,7 @@ fn as_json(entry: &ConfigEntry) -> Value {
     })
 }
 
-/// Whether there is such a thing; the default of all always is.
+/// Whether the entity exists. The default entity always does.
 async fn exists(
     call: &Call<'_>,
     admin: &Admin,
@@ -106,7 +107,7 @@ async fn exists(
     Ok(known.iter().any(|known| known == name))
 }
 
-/// Every entity of the kind, in the order of Kafka's tool.
+/// Lists all entities of this kind, in the order of Kafka's tool.
 async fn everything(
     call: &Call<'_>,
     admin: &Admin,
@@ -130,7 +131,7 @@ async fn everything(
         ResourceKind::Group => {
             let groups = admin.list_groups().await.map_err(failed)?;
             let mut ids: Vec<String> = groups.iter().map(|g| g.group_id.to_string()).collect();
-            // brokers before 4.1 do not know which groups have settings
+            // Brokers before 4.1 cannot list the groups that have settings.
             for id in admin.list_config_resources(kind).await.unwrap_or_default() {
                 if !ids.contains(&id) {
                     ids.push(id);

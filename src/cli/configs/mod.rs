@@ -16,7 +16,7 @@ use options::Entities;
 
 pub(super) const TOOL: Tool = Tool {
     name: "configs",
-    about: "Show and change settings of topics, brokers, groups, users and others",
+    about: "Describe and alter the settings of topics, brokers, groups, users and more",
     spec: options::spec,
     run,
 };
@@ -27,7 +27,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let call = Call { given, entities };
     let config = given.client("command-config").map_err(|stop| call.unexpected(&stop))?;
     if given.has("alter") && call.entities.types.len() != call.entities.names.len() {
-        return Err(given.usage("--alter needs a name for each type"));
+        return Err(given.usage("--alter needs an entity name for each entity type"));
     }
     block_on(async {
         let admin = Admin::start(config).map_err(|error| call.failed(&error))?;
@@ -38,14 +38,14 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// One call of the command.
+/// One invocation of the command.
 struct Call<'a> {
     given: &'a Given,
     entities: Entities,
 }
 
 impl Call<'_> {
-    /// What Kafka's tool says of errors that it did not expect, which those of brokers are.
+    /// Wraps a message as Kafka's tool does for unexpected errors, which include all broker errors.
     fn error(&self, message: &str) -> Stop {
         let words = self.given.words().join(" ");
         Stop::error(format!("Error while executing config command with args '{words}'\n{message}"))
@@ -103,7 +103,7 @@ impl Call<'_> {
         self.given.report(&result, &sentence, out)
     }
 
-    /// Whose settings they are: `topic orders`, or `all brokers`.
+    /// Describes the entity, such as `topic orders` or `all brokers`.
     fn whose(&self) -> String {
         match (self.entities.kind(), self.name()) {
             (kind, "") => format!("all {kind}"),
@@ -127,7 +127,7 @@ impl Call<'_> {
         }
     }
 
-    /// The settings of one entity, by name: all of them, or those that were set for it.
+    /// Returns one entity's settings, sorted by name: all of them, or only its own overrides.
     async fn settings(
         &self,
         admin: &Admin,
@@ -153,7 +153,7 @@ impl Call<'_> {
     }
 }
 
-/// The resource that an entity type stands for; none for those that have quotas.
+/// Returns the config resource for an entity type, or `None` for the quota types.
 fn resource(kind: &str) -> Option<ResourceKind> {
     match kind {
         "topics" => Some(ResourceKind::Topic),
@@ -165,7 +165,7 @@ fn resource(kind: &str) -> Option<ResourceKind> {
     }
 }
 
-/// The type without its last letter, as Kafka's tool makes a singular of it.
+/// Drops the type's last letter, which is how Kafka's tool forms the singular.
 fn singular(kind: &str) -> &str {
     kind.get(..kind.len().saturating_sub(1)).unwrap_or(kind)
 }

@@ -1,4 +1,4 @@
-//! What `kafka-configs` accepts, and which options go together.
+//! The options of `kafka-configs`, and their valid combinations.
 
 use std::net::ToSocketAddrs;
 
@@ -20,17 +20,17 @@ const FLAGS: [(&str, &str); 8] = [
     ("client-metrics", "client-metrics"),
     ("group", "groups"),
 ];
-/// The short options that mean the default of all, with the type.
+/// The short options that select a default entity, with its type.
 const DEFAULTS: [(&str, &str); 4] = [
     ("client-defaults", "clients"),
     ("user-defaults", "users"),
     ("broker-defaults", "brokers"),
     ("ip-defaults", "ips"),
 ];
-/// The types that have quotas or defaults of all.
+/// The entity types that have a default entity.
 const WITH_DEFAULT: [&str; 4] = ["users", "clients", "brokers", "ips"];
 
-/// What one needs for the topics and the broker of one machine.
+/// The options shown in the short help: those needed for topics and a single broker.
 const SHOWN: [&str; 13] = [
     "describe",
     "alter",
@@ -67,24 +67,24 @@ pub(super) fn spec() -> Spec {
         .required()
         .bootstrap_controller()
         .command_config()
-        .flag("describe", "Print settings that were changed; with --all every setting.")
-        .flag("alter", "Change settings: --add-config, --delete-config.")
-        .flag("all", "With --describe: defaults and the broker's file as well.")
+        .flag("describe", "Print the dynamic settings; with --all, every setting.")
+        .flag("alter", "Change settings with --add-config or --delete-config.")
+        .flag("all", "With --describe: include defaults and static broker settings.")
         .value(
             "add-config",
             Kind::Text,
             "k1=v1,k2=[a,b]",
-            "Settings to add; brackets keep the commas of a value.",
+            "Settings to add; put a value with commas in brackets.",
         )
         .more(names_of_settings())
-        .value("add-config-file", Kind::File, "file", "Settings to add, as a property file.")
-        .value("delete-config", Kind::Text, "k1,k2", "Settings that go back to their defaults.")
+        .value("add-config-file", Kind::File, "file", "Settings to add, as a properties file.")
+        .value("delete-config", Kind::Text, "k1,k2", "Settings to reset to their defaults.")
         .separated_by(',');
     let types = format!("Long form: one of {}.", TYPES.join(", "));
     entities(spec)
         .value("entity-type", Kind::Text, "type", types)
-        .value("entity-name", Kind::Text, "name", "Long form: which one.")
-        .flag("entity-default", "Long form: the default for all of the type.")
+        .value("entity-name", Kind::Text, "name", "Long form: the name of the entity.")
+        .flag("entity-default", "Long form: the default entity of the type.")
         .output()
         .yes()
 }
@@ -92,24 +92,24 @@ pub(super) fn spec() -> Spec {
 fn entities(spec: Spec) -> Spec {
     spec.value("topic", Kind::Text, "name", "Settings of a topic.")
         .value("broker", Kind::Text, "id", "Settings of one broker.")
-        .flag("broker-defaults", "Settings of all brokers.")
+        .flag("broker-defaults", "Cluster-wide defaults for all brokers.")
         .value("broker-logger", Kind::Text, "id", "Log levels of a broker.")
         .value("group", Kind::Text, "id", "Settings of a group.")
-        .value("user", Kind::Text, "name", "Quotas and passwords of a user.")
-        .flag("user-defaults", "Quotas of users without their own.")
+        .value("user", Kind::Text, "name", "Quotas and credentials of a user.")
+        .flag("user-defaults", "Default quotas for users.")
         .value(
             "client",
             Kind::Text,
             "id",
-            "Quotas of a client.id; beside --user, of both together.",
+            "Quotas of a client.id; with --user, of that combination.",
         )
-        .flag("client-defaults", "Quotas of clients without their own.")
-        .value("ip", Kind::Text, "address", "Quotas of an address.")
-        .flag("ip-defaults", "Quotas of addresses without their own.")
-        .value("client-metrics", Kind::Text, "name", "A subscription to metrics of clients.")
+        .flag("client-defaults", "Default quotas for clients.")
+        .value("ip", Kind::Text, "address", "Quotas of an IP address.")
+        .flag("ip-defaults", "Default quotas for IP addresses.")
+        .value("client-metrics", Kind::Text, "name", "A client metrics subscription.")
 }
 
-/// Every setting of every type.
+/// Lists the setting names of every entity type, for the help.
 fn names_of_settings() -> String {
     let mut text = String::from("Names:");
     let of = |scope: Scope| {
@@ -136,12 +136,12 @@ fn names_of_settings() -> String {
     text
 }
 
-/// What the options are about.
+/// The entities that the options select.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entities {
-    /// Types, in the order of Kafka's tool.
+    /// The entity types, in the order of Kafka's tool.
     pub(super) types: Vec<String>,
-    /// Names; the empty one means the default of all.
+    /// The entity names. An empty name means the default entity.
     pub(super) names: Vec<String>,
 }
 
@@ -168,7 +168,7 @@ impl Entities {
         Ok(Self { types, names })
     }
 
-    /// The first type.
+    /// Returns the first entity type.
     pub(super) fn kind(&self) -> &str {
         self.types.first().map_or("", String::as_str)
     }
@@ -178,10 +178,10 @@ impl Entities {
     }
 }
 
-/// Checks what goes with what, in the order of Kafka's tool.
+/// Validates the combination of options, in the same order as Kafka's tool.
 pub(super) fn check(given: &Given) -> Result<Entities, Stop> {
     if given.has("alter") == given.has("describe") {
-        return Err(given.usage("say one thing to do: --describe, --alter"));
+        return Err(given.usage("specify exactly one action: --describe, --alter"));
     }
     given.exclude("describe", &["alter", "add-config", "delete-config"])?;
     let entities = Entities::new(given)?;
@@ -204,7 +204,7 @@ fn types(given: &Given, entities: &Entities) -> Result<(), Stop> {
     }
     if !twice.is_empty() {
         let twice = twice.join(",");
-        return Err(given.usage(&format!("given twice: {twice}")));
+        return Err(given.usage(&format!("duplicate entity type: {twice}")));
     }
     let (server, controller) = (given.has("bootstrap-server"), given.has("bootstrap-controller"));
     if !server && !controller {
@@ -212,10 +212,10 @@ fn types(given: &Given, entities: &Entities) -> Result<(), Stop> {
     }
     if let Some(bad) = types.iter().find(|kind| !TYPES.contains(&kind.as_str())) {
         let all = TYPES.join(", ");
-        return Err(given.usage(&format!("--entity-type is one of {all}, not '{bad}'")));
+        return Err(given.usage(&format!("--entity-type must be one of {all}, not '{bad}'")));
     }
     if types.is_empty() {
-        return Err(given.usage("whose settings? Say --topic, --broker, --group or another"));
+        return Err(given.usage("specify an entity, such as --topic, --broker or --group"));
     }
     let pair = types.len() == 2 && entities.is_any(&["users"]) && entities.is_any(&["clients"]);
     if types.len() > 1 && !pair {
@@ -241,14 +241,18 @@ fn names(given: &Given, entities: &Entities) -> Result<(), Stop> {
     if entities.is_any(&["brokers", "broker-loggers"]) {
         for id in named(&["entity-name", "broker", "broker-logger"])? {
             if id.parse::<i32>().is_err() {
-                return Err(given.usage(&format!("{kind} are named by numbers, not '{id}'")));
+                return Err(
+                    given.usage(&format!("{kind} must be named by a numeric id, not '{id}'"))
+                );
             }
         }
     }
     if entities.is_any(&["ips"]) {
         for name in named(&["entity-name", "ip"])? {
             if (name.as_str(), 0).to_socket_addrs().is_err() {
-                return Err(given.usage(&format!("{kind} are addresses or hosts, not '{name}'")));
+                return Err(given.usage(&format!(
+                    "{kind} must be addresses or resolvable hosts, not '{name}'"
+                )));
             }
         }
     }
@@ -261,7 +265,7 @@ fn described(given: &Given, entities: &Entities) -> Result<(), Stop> {
         return Err(given.usage(&format!("{types} have no --entity-default")));
     }
     if entities.is_any(&["broker-loggers"]) && entities.names.iter().all(String::is_empty) {
-        return Err(given.usage(&format!("--describe needs to know which of the {types}")));
+        return Err(given.usage(&format!("--describe of {types} needs an entity name")));
     }
     Ok(())
 }
@@ -278,11 +282,11 @@ fn altered(given: &Given, entities: &Entities) -> Result<(), Stop> {
         }
     } else if !named {
         let types = entities.types.join(",");
-        return Err(given.usage(&format!("--alter needs to know which of the {types}")));
+        return Err(given.usage(&format!("--alter of {types} needs an entity name")));
     }
     given.exclude("add-config", &["add-config-file"])?;
     match ["add-config", "add-config-file", "delete-config"].iter().any(|name| given.has(name)) {
         true => Ok(()),
-        false => Err(given.usage("nothing to change: say --add-config or --delete-config")),
+        false => Err(given.usage("nothing to change: specify --add-config or --delete-config")),
     }
 }

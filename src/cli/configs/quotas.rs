@@ -1,4 +1,4 @@
-//! Users, clients and addresses: quotas, and the SCRAM credentials of users.
+//! Quotas of users, clients and IP addresses, and the SCRAM credentials of users.
 
 use ottla_actors::client::Admin;
 use ottla_actors::client::admin::{QuotaMatch, Quotas, Refusal};
@@ -11,10 +11,10 @@ use super::change::Added;
 const QUOTAS: [&str; 4] =
     ["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"];
 const IP_QUOTA: &str = "connection_creation_rate";
-/// The mechanisms by their codes.
+/// The SCRAM mechanisms and their protocol codes.
 const SCRAM: [(i8, &str); 2] = [(1, "SCRAM-SHA-256"), (2, "SCRAM-SHA-512")];
 
-/// The type of a quota's entity.
+/// Maps an `--entity-type` to the quota entity type of the protocol.
 fn entity_type(kind: &str) -> &'static str {
     match kind {
         "users" => "user",
@@ -23,11 +23,11 @@ fn entity_type(kind: &str) -> &'static str {
     }
 }
 
-/// The quotas of what is asked for.
+/// Fetches the quotas of the selected entities.
 async fn quotas(call: &Call<'_>, admin: &Admin) -> Result<Vec<Quotas>, Stop> {
     let entities = &call.entities;
     if entities.names.len() > entities.types.len() {
-        return Err(Stop::error("more names than types are given"));
+        return Err(Stop::error("there are more entity names than entity types"));
     }
     let mut names = entities.names.iter();
     let wanted: Vec<_> = entities
@@ -128,7 +128,7 @@ pub(super) async fn alter(
         let unknown: Vec<&str> = keys.map(String::as_str).filter(|key| *key != IP_QUOTA).collect();
         if !unknown.is_empty() {
             let unknown = unknown.join(", ");
-            return Err(Stop::error(format!("ips have {IP_QUOTA} only, no {unknown}")));
+            return Err(Stop::error(format!("ips support only {IP_QUOTA}, not {unknown}")));
         }
         return alter_quotas(call, admin, add, delete).await;
     }
@@ -147,11 +147,12 @@ pub(super) async fn alter(
     let scram = add.keys().chain(delete).any(|key| is_scram(key));
     match (quota, scram) {
         (_, false) => alter_quotas(call, admin, add, delete).await,
-        (_, true) if entities.names.iter().any(String::is_empty) => {
-            Err(Stop::error("a password belongs to one user: say --user, not the default of all"))
-        }
+        (_, true) if entities.names.iter().any(String::is_empty) => Err(Stop::error(
+            "SCRAM credentials belong to one user: specify --user instead of the \
+                 default entity",
+        )),
         (true, true) => {
-            Err(Stop::error("change quotas and passwords one after the other, in two calls"))
+            Err(Stop::error("quotas and SCRAM credentials must be changed in separate commands"))
         }
         (false, true) => alter_scram(call, admin, add, delete).await,
     }
@@ -171,14 +172,17 @@ async fn alter_quotas(
         .filter(|key| !present.iter().any(|(known, _)| known == key))
         .collect();
     if !missing.is_empty() {
-        return Err(Stop::error(format!("not set, so not deleted: {}", missing.join(", "))));
+        return Err(Stop::error(format!(
+            "cannot delete quotas that are not set: {}",
+            missing.join(", ")
+        )));
     }
     let mut changes: Vec<(&str, Option<f64>)> = Vec::new();
     for (key, value) in add {
         let number = value
             .trim()
             .parse()
-            .map_err(|_| Stop::error(format!("{key}={value}: a quota is a number")))?;
+            .map_err(|_| Stop::error(format!("{key}={value}: a quota must be a number")))?;
         changes.push((key, Some(number)));
     }
     changes.extend(delete.iter().map(|key| (key.as_str(), None)));
@@ -198,7 +202,7 @@ async fn alter_scram(
 ) -> Result<(), Stop> {
     if let Some(mechanism) = add.keys().next() {
         return Err(Stop::error(format!(
-            "{mechanism}: this command cannot make credentials, it can only take them away"
+            "{mechanism}: this command can only delete credentials, not create them"
         )));
     }
     let mechanisms: Vec<i8> = SCRAM

@@ -1,21 +1,21 @@
-//! Records of `__consumer_offsets` as JSON, with the fields in the order of Kafka's schemas.
+//! Formats `__consumer_offsets` records as JSON, with the fields in the order of Kafka's schemas.
 
 use ottla_actors::client::ConsumerRecord;
 use ottla_core::group::{CommittedOffset, GroupMetadata, GroupRecord, MemberMetadata};
 
 use super::format::FormatError;
 
-/// Which records are printed.
+/// The kind of coordinator record to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Coordinator {
     /// Committed offsets.
     Offsets,
-    /// Groups and their members.
+    /// Group metadata, including the members.
     Groups,
 }
 
 impl Coordinator {
-    /// Adds the text of a record, if it is of this kind.
+    /// Appends a record's JSON if the record is of this kind.
     pub(super) fn write(
         self,
         record: &ConsumerRecord,
@@ -46,13 +46,13 @@ impl Coordinator {
         let value = value.map_or("null".to_owned(), |data| {
             object(&[("version", written.to_string()), ("data", data)])
         });
-        // without a line end, as Kafka's
+        // No trailing newline, as in Kafka's formatter.
         out.extend_from_slice(object(&[("key", key), ("value", value)]).as_bytes());
         Ok(())
     }
 }
 
-/// The number that a key or a value begins with.
+/// Reads the version prefix of a key or value.
 fn version(bytes: &[u8]) -> i16 {
     bytes.first_chunk::<2>().map_or(-1, |version| i16::from_be_bytes(*version))
 }
@@ -132,7 +132,7 @@ fn quoted(text: &str) -> String {
     out
 }
 
-/// The last two digits of base64, in its two alphabets.
+/// The last two characters of the two base64 alphabets.
 const STANDARD: [char; 2] = ['+', '/'];
 const URL_SAFE: [char; 2] = ['-', '_'];
 

@@ -1,9 +1,9 @@
-//! Kafka's own deserializers, as far as they turn bytes into text.
+//! Equivalents of Kafka's built-in deserializers, for printing.
 
 /// The package of Kafka's deserializers.
 const PACKAGE: &str = "org.apache.kafka.common.serialization.";
 
-/// What turns bytes into text.
+/// A deserializer that converts bytes to text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deserializer {
     Text,
@@ -19,7 +19,7 @@ pub(super) enum Deserializer {
 }
 
 impl Deserializer {
-    /// The deserializer of this class, if it is known.
+    /// Returns the deserializer for a Java class name, if it is known.
     pub(super) fn of_class(name: &str) -> Option<Self> {
         match name.strip_prefix(PACKAGE)? {
             "StringDeserializer" => Some(Self::Text),
@@ -36,10 +36,10 @@ impl Deserializer {
         }
     }
 
-    /// The text of `bytes`, as Java prints the value.
+    /// Converts `bytes` to text, as Java would print the value.
     ///
     /// # Errors
-    /// The bytes are not such a value.
+    /// Fails if the bytes are not a valid value of this type.
     pub(super) fn text(self, bytes: &[u8]) -> Result<String, String> {
         match self {
             Self::Text => Ok(String::from_utf8_lossy(bytes).into_owned()),
@@ -57,9 +57,9 @@ impl Deserializer {
             Self::Boolean => match bytes {
                 [0] => Ok("false".to_owned()),
                 [1] => Ok("true".to_owned()),
-                _ => Err(format!("not true or false, which is a byte of 1 or 0: {bytes:?}")),
+                _ => Err(format!("expected a boolean (one byte, 1 or 0), got {bytes:?}")),
             },
-            Self::Uuid => uuid(bytes).ok_or_else(|| "not a UUID in text".to_owned()),
+            Self::Uuid => uuid(bytes).ok_or_else(|| "not a valid UUID string".to_owned()),
             Self::Bytes => Ok(printable(bytes)),
             Self::ByteBuffer => {
                 let length = bytes.len();
@@ -69,7 +69,8 @@ impl Deserializer {
     }
 }
 
-/// `UUID.fromString` and back: five numbers, of which leading zeros may be missing.
+/// Parses like `UUID.fromString` and reformats: five hex numbers whose leading zeros may be
+/// missing.
 fn uuid(bytes: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(bytes).ok().filter(|text| text.len() <= 36)?;
     let widths = [8, 4, 4, 4, 12];
@@ -78,7 +79,7 @@ fn uuid(bytes: &[u8]) -> Option<String> {
     for width in widths {
         let part = parts.next().filter(|part| part.bytes().all(|b| b.is_ascii_hexdigit()))?;
         let part = u64::from_str_radix(part, 16).ok()?;
-        // what is too long is cut
+        // An overlong part is truncated.
         number = number << (4 * width) | u128::from(part & ((1 << (4 * width)) - 1));
     }
     parts.next().is_none().then(|| uuid::Uuid::from_u128(number).to_string())
@@ -86,10 +87,10 @@ fn uuid(bytes: &[u8]) -> Option<String> {
 
 fn sized<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
     let length = bytes.len();
-    bytes.try_into().map_err(|_| format!("not a number of {N} bytes, but {length} bytes"))
+    bytes.try_into().map_err(|_| format!("expected a number of {N} bytes, got {length} bytes"))
 }
 
-/// Kafka's `Bytes.toString`: what is not printable ASCII in hexadecimal.
+/// Formats like Kafka's `Bytes.toString`: bytes other than printable ASCII are shown in hex.
 fn printable(bytes: &[u8]) -> String {
     let mut out = String::new();
     for byte in bytes {
@@ -101,7 +102,7 @@ fn printable(bytes: &[u8]) -> String {
     out
 }
 
-/// A number as Java's `Double.toString` writes it, from its shortest digits in scientific form.
+/// Formats a number like Java's `Double.toString`, given its shortest scientific form.
 fn java_number(nan: bool, number: f64, scientific: &str) -> String {
     if nan {
         return "NaN".to_owned();
@@ -172,7 +173,7 @@ mod tests {
             assert_eq!(deserializer.text(&bytes), Ok(text.to_owned()), "{deserializer:?}");
         }
         let wrong = D::Long.text(b"null").unwrap_err();
-        assert_eq!(wrong, "not a number of 8 bytes, but 4 bytes");
+        assert_eq!(wrong, "expected a number of 8 bytes, got 4 bytes");
         for wrong in ["", "1-2-3-4", "1-2-3-4-5-6", "1-2-3-4-x", "null"] {
             assert!(D::Uuid.text(wrong.as_bytes()).is_err(), "{wrong:?}");
         }

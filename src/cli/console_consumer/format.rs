@@ -11,17 +11,17 @@ use serde_json::{Value, json};
 use super::coordinator::Coordinator;
 use super::deserialize::Deserializer;
 
-/// Where Kafka's formatters live, and where they lived in former releases.
+/// The Java packages of Kafka's formatters, in current and older releases.
 const PACKAGES: [&str; 3] = [
     "org.apache.kafka.tools.consumer.",
     "kafka.tools.",
     "kafka.coordinator.group.GroupMetadataManager$",
 ];
 
-/// The deserializer that does nothing.
+/// The identity deserializer.
 const BYTES_AS_THEY_ARE: &str = "org.apache.kafka.common.serialization.ByteArrayDeserializer";
 
-/// Why a record has no text: it is not what the formatter expects.
+/// A record could not be formatted because it is not what the formatter expects.
 #[derive(Debug)]
 pub(super) struct FormatError(pub(super) String);
 
@@ -31,23 +31,23 @@ impl fmt::Display for FormatError {
     }
 }
 
-/// What makes a line of a record.
+/// Formats a record as a line of output.
 #[derive(Clone, Debug)]
 pub(super) enum Formatter {
     /// `DefaultMessageFormatter`.
     Plain(Box<Plain>),
-    /// `LoggingMessageFormatter`: the same, and a line of log besides.
+    /// `LoggingMessageFormatter`: like the default, plus a log line.
     Logging(Box<Plain>),
     /// `NoOpMessageFormatter`.
     Nothing,
     /// `OffsetsMessageFormatter` and `GroupMetadataMessageFormatter`.
     Coordinator(Coordinator),
-    /// Ottla's own: a JSON object on a line.
+    /// Ottla's own format: one JSON object per line.
     Json,
 }
 
 impl Formatter {
-    /// The formatter of this class, if it is known.
+    /// Returns the formatter for a Java class name, if it is known.
     pub(super) fn of_class(name: &str, properties: &BTreeMap<String, String>) -> Option<Self> {
         let class = PACKAGES.iter().find_map(|package| name.strip_prefix(package))?;
         match class {
@@ -60,10 +60,11 @@ impl Formatter {
         }
     }
 
-    /// Adds the text of a record.
+    /// Appends the formatted record to `out`.
     ///
     /// # Errors
-    /// The record is not what the formatter expects; what was written before that stays.
+    /// Fails if the record is not what the formatter expects. Output appended before the error is
+    /// kept.
     pub(super) fn write(
         &self,
         record: &ConsumerRecord,
@@ -87,7 +88,7 @@ impl Formatter {
     }
 }
 
-/// What is no text is shown as far as it is.
+/// Converts a record to JSON. Invalid UTF-8 is decoded lossily.
 fn json(record: &ConsumerRecord) -> Value {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let headers = record.headers.iter().map(
@@ -119,10 +120,10 @@ fn logged(record: &ConsumerRecord) -> String {
     format!("{}, key:{key}value:{value}", timestamp(record))
 }
 
-/// What `DefaultMessageFormatter` prints.
+/// The configuration of `DefaultMessageFormatter`.
 #[derive(Clone, Debug)]
 pub(super) struct Plain {
-    /// In Kafka's order.
+    /// The fields to print, in Kafka's order.
     fields: Vec<Field>,
     key_separator: Vec<u8>,
     line_separator: Vec<u8>,
@@ -142,11 +143,14 @@ impl Plain {
             properties.get(name).map_or(default, String::as_str).as_bytes().to_vec()
         };
         let deserializer = |name: &str| {
-            // Java would print an array's type and address, which says nothing
+            // Java would print the array's type and address, which is useless.
             let class = properties.get(name).filter(|class| *class != BYTES_AS_THEY_ARE)?;
             let known = Deserializer::of_class(class);
             if known.is_none() {
-                eprintln!("ERROR {class} is none of Kafka's own: its field is printed as text");
+                eprintln!(
+                    "ERROR {class} is not one of Kafka's built-in deserializers: the field \
+                     is printed as text"
+                );
             }
             known
         };
@@ -182,7 +186,7 @@ impl Plain {
                 Field::Timestamp => put(out, timestamp(record)),
                 Field::Partition => put(out, format_args!("Partition:{}", record.partition)),
                 Field::Offset => put(out, format_args!("Offset:{}", record.offset)),
-                // the tool hands neither on to its formatter
+                // Kafka's tool passes neither value to its formatter.
                 Field::Delivery => out.extend_from_slice(b"Delivery:NOT_PRESENT"),
                 Field::Epoch => out.extend_from_slice(b"Epoch:NOT_PRESENT"),
                 Field::Headers => self.headers(record, out)?,
@@ -219,7 +223,7 @@ impl Plain {
         deserializer: Option<Deserializer>,
         out: &mut Vec<u8>,
     ) -> Result<(), FormatError> {
-        // Kafka's tool deserializes the null literal too
+        // Kafka's tool deserializes the null literal too.
         let bytes = bytes.unwrap_or(&self.null_literal);
         match deserializer {
             None => out.extend_from_slice(bytes),
@@ -233,7 +237,7 @@ impl Plain {
 }
 
 fn put(out: &mut Vec<u8>, text: impl Display) {
-    // memory takes everything
+    // Writing to a `Vec` cannot fail.
     _ = write!(out, "{text}");
 }
 

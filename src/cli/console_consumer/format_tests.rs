@@ -1,4 +1,4 @@
-//! Lines of records, as Kafka's formatters write them.
+//! Tests that records are formatted as Kafka's formatters do.
 
 use bytes::Bytes;
 use ottla_core::base::{LeaderEpoch, Offset};
@@ -73,5 +73,5 @@ fn a_value_that_does_not_fit_its_deserializer_is_an_error() {
     let mut wrong = record();
     wrong.value = Some(Bytes::from_static(b"12345"));
     let error = formatter.write(&wrong, &mut Vec::new()).unwrap_err();
-    assert_eq!(error.0, "not a number of 4 bytes, but 5 bytes");
+    assert_eq!(error.0, "expected a number of 4 bytes, got 5 bytes");
 }

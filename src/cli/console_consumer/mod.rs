@@ -1,7 +1,7 @@
-//! `kafka-console-consumer`: records on standard output.
+//! `kafka-console-consumer`: prints records to stdout.
 //!
-//! What one poll gave is written before the next one, so that what is committed has been written:
-//! a poll says that everything before it was dealt with.
+//! The records of one poll are written before the next poll, because a poll marks everything before
+//! it as processed. So whatever is committed has been written.
 
 mod coordinator;
 mod deserialize;
@@ -25,46 +25,46 @@ use super::kit::{Given, Out, Progress, Stop, Tool, block_on, exception, signalle
 use options::{From, Options, Source};
 use output::Output;
 
-/// How long one poll waits where nothing ends the waiting.
+/// The poll timeout when `--timeout-ms` is not given.
 const PATIENCE: Duration = Duration::from_secs(3_600);
-/// Text that is gathered before it is written, within one poll.
+/// How many bytes of output are buffered before a write, within one poll.
 const CHUNK: usize = 256 << 10;
-/// How long a text that is being written may take to its end after Ctrl-C.
+/// How long a write in progress may take to finish after Ctrl-C.
 const GRACE: Duration = Duration::from_millis(500);
-/// After how long without partitions somebody wants to know why.
+/// How long to wait for partitions before printing why there are none.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// The command.
+/// The `console-consumer` command.
 pub(super) const TOOL: Tool = Tool {
     name: "console-consumer",
-    about: "Print the records of topics",
+    about: "Consume records and print them",
     spec: options::spec,
     run,
 };
 
-/// How the reading ended.
+/// The reason consumption ended.
 enum End {
-    /// All was read that was to be read, or nothing more came in time.
+    /// The record limit was reached, or the timeout expired.
     Done,
-    /// Nothing more can be read, which has been said. Kafka's tool calls it a success.
+    /// The consumer failed, and the error has been printed. Kafka's tool treats this as success.
     Broken,
-    /// Nobody reads the output any more.
+    /// The reader closed stdout.
     Closed,
-    /// Ctrl-C or SIGTERM: the exit code.
+    /// Ctrl-C or SIGTERM arrived. Holds the exit code.
     Signalled(u8),
-    /// Something is wrong.
+    /// Formatting or writing failed.
     Failed(Stop),
 }
 
 pub(super) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let options = Options::read(given, out)?;
-    // warnings stand before records, which go another way
+    // Flush the warnings first: records are written through a different handle.
     io::Write::flush(out)?;
     let include = match &options.source {
         Source::Include(pattern) => {
-            // a complaint names what was given
+            // Compile the bare pattern first, so that an error quotes what the user typed.
             Regex::new(pattern).map_err(fatal)?;
-            // the whole name has to match, as in Java
+            // As in Java, the whole name must match.
             Some(Regex::new(&format!("^(?:{pattern})$")).map_err(fatal)?)
         }
         Source::Topic(_) | Source::Partition(..) => None,
@@ -130,7 +130,7 @@ fn begin(
     }
 }
 
-/// Says, after some silence, that a topic or a partition is not there: it is waited for.
+/// Warns after a delay if the topic or partition does not exist. The consumer keeps waiting for it.
 async fn complain(consumer: &Consumer, source: &Source) -> std::convert::Infallible {
     let (topic, wanted) = match source {
         Source::Topic(topic) => (topic, 0),
@@ -146,33 +146,36 @@ async fn complain(consumer: &Consumer, source: &Source) -> std::convert::Infalli
                 "WARN topic {topic} does not exist (UNKNOWN_TOPIC_OR_PARTITION); waiting for it"
             );
         } else if usize::try_from(wanted).is_ok_and(|wanted| wanted >= count) {
-            eprintln!("WARN topic {topic} has no partition {wanted}: its last is {}", count - 1);
+            eprintln!(
+                "WARN topic {topic} has no partition {wanted}: its highest partition is {}",
+                count - 1
+            );
         }
     }
     std::future::pending().await
 }
 
-/// Reads and writes.
+/// Polls records and prints them.
 struct Reader<'a> {
     consumer: &'a Consumer,
     options: &'a Options,
     output: Output,
     text: Vec<u8>,
-    /// Records that were dealt with.
+    /// The number of records processed.
     count: u64,
-    /// The signal that came while something was being written.
+    /// The exit code of a signal that arrived during a write.
     signalled: Option<u8>,
     progress: Option<Progress>,
 }
 
-/// A bar where it is known how many records will come, and they do not go to the terminal.
+/// Returns a progress bar if the record count is known and stdout is not a terminal.
 fn progress(records: Option<u64>) -> Option<Progress> {
     let elsewhere = !io::stdout().is_terminal();
     Progress::of_records(records.filter(|_| elsewhere))
 }
 
 impl Reader<'_> {
-    /// Goes on until there is a reason to end; `ended` is Ctrl-C.
+    /// Consumes until a stop condition is met. `ended` resolves on Ctrl-C.
     async fn read(&mut self, mut ended: Pin<&mut impl Future<Output = u8>>) -> End {
         let mut last = Instant::now();
         let limit = self.options.timeout_ms.map(Duration::from_millis);
@@ -202,9 +205,11 @@ impl Reader<'_> {
                 }
                 last = Instant::now();
             } else if limit.is_some_and(|limit| last.elapsed() >= limit) {
-                // It is no error, but scripts for Kafka's tool know it as one.
-                let why =
-                    exception::named(ResponseError::RequestTimedOut, "no record came in time");
+                // This is not an error, but scripts written for Kafka's tool expect one.
+                let why = exception::named(
+                    ResponseError::RequestTimedOut,
+                    "timed out waiting for records",
+                );
                 eprintln!("{}{why}", if exception::has_names() { "ERROR " } else { "" });
                 return End::Done;
             }
@@ -217,14 +222,14 @@ impl Reader<'_> {
         left.and_then(|left| usize::try_from(left).ok()).unwrap_or(usize::MAX)
     }
 
-    /// Writes records; those that are not written are not counted as read either.
+    /// Prints records. Those that are not written do not count as consumed.
     async fn print(
         &mut self,
         records: &[ConsumerRecord],
         mut ended: Pin<&mut impl Future<Output = u8>>,
     ) -> Result<(), End> {
         let wanted = records.len().min(self.left());
-        // the first record whose text is not written, and the first that is not yet text
+        // `first` is the first record not yet written, and `next` the first not yet formatted.
         let (mut first, mut next) = (0, 0);
         let mut failed = None;
         while next < wanted && failed.is_none() && self.signalled.is_none() {
@@ -255,7 +260,7 @@ impl Reader<'_> {
         failed.map_or(Ok(()), |stop| Err(End::Failed(stop)))
     }
 
-    /// Writes what is text by now.
+    /// Writes the buffered text.
     async fn write(&mut self, mut ended: Pin<&mut impl Future<Output = u8>>) -> Result<(), End> {
         if self.text.is_empty() {
             return Ok(());
@@ -276,20 +281,20 @@ impl Reader<'_> {
                 Err(End::Failed(error.into()))
             }
             (Some(Err(_)) | None, _) => {
-                eprintln!("nobody reads standard output any more");
+                eprintln!("standard output was closed by its reader");
                 Err(End::Closed)
             }
         }
     }
 
-    /// Records that were polled and not written are not to be committed.
+    /// Seeks back over records that were polled but not written, so that they are not committed.
     fn give_back(&self, records: &[ConsumerRecord]) {
         let mut first: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
         for record in records {
             first.entry(record.topic_partition()).or_insert(record.offset);
         }
         for (partition, offset) in first {
-            // a partition that went to another member meanwhile is not ours to move
+            // Seeking fails if the partition has been assigned to another member meanwhile.
             if let Err(error) = self.consumer.seek(&partition, offset) {
                 eprintln!("WARN {error}");
             }

@@ -1,4 +1,4 @@
-//! What the console consumer accepts.
+//! The options of the console consumer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +9,14 @@ use super::format::Formatter;
 use crate::cli::consuming::configure;
 use crate::cli::kit::{Given, Kind, Out, Output, Properties, Spec, Stop};
 
-/// Records of one poll.
+/// The default for `max.poll.records`.
 const POLL_RECORDS: usize = 5_000;
 
-/// What can be said of each line.
-const FORMATTER_PROPERTY: &str = "What a line shows, once for each: print.key=true. Off unless \
-set: print.timestamp, print.key, print.offset, print.partition, print.headers, print.epoch; on: \
-print.value. Texts: key.separator, line.separator, headers.separator, null.literal. What bytes \
-are: key.deserializer, value.deserializer, headers.deserializer.";
+/// The help text of `--formatter-property`.
+const FORMATTER_PROPERTY: &str = "A formatter property, such as print.key=true; repeatable. Off \
+     by default: print.timestamp, print.key, print.offset, print.partition, print.headers, \
+     print.epoch; on: print.value. Strings: key.separator, line.separator, headers.separator, \
+     null.literal. Deserializers: key.deserializer, value.deserializer, headers.deserializer.";
 
 pub(super) fn spec() -> Spec {
     let spec = Spec::joptsimple()
@@ -24,54 +24,57 @@ pub(super) fn spec() -> Spec {
         .bootstrap()
         .required();
     let spec = printing(reading(spec));
-    spec.value("max-messages", Kind::Integer, "count", "End after this many records.")
-        .value("timeout-ms", Kind::Long, "ms", "End when no record has come for so long.")
-        .value("group", Kind::Text, "id", "Read as a member of this group, and commit.")
+    spec.value("max-messages", Kind::Integer, "count", "Exit after this many records.")
+        .value("timeout-ms", Kind::Long, "ms", "Exit when no record has arrived for this long.")
+        .value("group", Kind::Text, "id", "Join this consumer group and commit offsets.")
         .value(
             "isolation-level",
             Kind::Text,
             "level",
-            "read_committed leaves out records of transactions that are open or were given up.",
+            "read_committed skips the records of open or aborted transactions.",
         )
         .default("read_uncommitted")
         .flag("enable-systest-events", "Print a line when the consumer has shut down, for tests.")
         .command_config()
-        .value("command-property", Kind::Text, "key=value", "One setting of the consumer.")
+        .value("command-property", Kind::Text, "key=value", "Set a consumer property.")
         .old_name("consumer-property", Kind::Text, "command-property")
         .old_name("consumer.config", Kind::File, "command-config")
 }
 
-/// What is read.
+/// Adds the options that select what to consume.
 fn reading(spec: Spec) -> Spec {
-    spec.value("topic", Kind::Text, "name", "The topic to read.")
-        .value("include", Kind::Text, "regex", "Read every topic whose whole name matches.")
+    spec.value("topic", Kind::Text, "name", "The topic to consume.")
+        .value("include", Kind::Text, "regex", "Consume every topic whose full name matches.")
         .formerly("whitelist")
-        .flag("from-beginning", "Begin with the oldest record, unless the group has read before.")
-        .value("partition", Kind::Integer, "number", "Read only this partition of --topic.")
+        .flag(
+            "from-beginning",
+            "Start at the earliest offset, unless the group has committed offsets.",
+        )
+        .value("partition", Kind::Integer, "number", "Consume only this partition of --topic.")
         .value(
             "offset",
             Kind::Text,
             "number",
-            "Where to begin in --partition: an offset, earliest or latest.",
+            "The start offset in --partition: a number, earliest or latest.",
         )
         .default("latest")
 }
 
-/// How it is printed.
+/// Adds the output formatting options.
 fn printing(spec: Spec) -> Spec {
     spec.value("formatter-property", Kind::Text, "key=value", FORMATTER_PROPERTY)
         .old_name("property", Kind::Text, "formatter-property")
-        .value("formatter-config", Kind::File, "file", "The same as a property file.")
-        .value("formatter", Kind::Text, "class", "What makes lines of records, by Kafka's name.")
+        .value("formatter-config", Kind::File, "file", "Formatter properties, as a file.")
+        .value("formatter", Kind::Text, "class", "The message formatter, by its Kafka class name.")
         .default("org.apache.kafka.tools.consumer.DefaultMessageFormatter")
-        .value("key-deserializer", Kind::Text, "class", "What the bytes of keys are.")
-        .value("value-deserializer", Kind::Text, "class", "What the bytes of values are.")
-        .flag("skip-message-on-error", "Go on behind a record that cannot be printed.")
-        .value("output", Kind::Text, "text|json", "json: an object on a line for each record.")
+        .value("key-deserializer", Kind::Text, "class", "The deserializer for keys.")
+        .value("value-deserializer", Kind::Text, "class", "The deserializer for values.")
+        .flag("skip-message-on-error", "Skip records that cannot be formatted.")
+        .value("output", Kind::Text, "text|json", "json: one object per line for each record.")
         .ours()
 }
 
-/// What is read.
+/// The topics or partition to consume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Topic(String),
@@ -79,14 +82,14 @@ pub(super) enum Source {
     Partition(String, i32, From),
 }
 
-/// Where one partition is read from.
+/// The start position in a single partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum From {
     Offset(Offset),
     Seek(SeekTo),
 }
 
-/// The command line, understood.
+/// The parsed command line.
 pub(super) struct Options {
     pub(super) source: Source,
     pub(super) consumer: ConsumerConfig,
@@ -98,7 +101,8 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Reads the command line in the order in which Kafka's tool does: the first mistake counts.
+    /// Parses the command line in the same order as Kafka's tool, so that the same error is
+    /// reported first.
     pub(super) fn read(given: &Given, out: &mut Out) -> Result<Self, Stop> {
         check(given, out)?;
         let properties = consumer_properties(given)?;
@@ -114,7 +118,7 @@ impl Options {
         let client = given.client_with(&properties)?;
         let mut consumer = configure(client, &properties)?;
         if properties.get("max.poll.records").is_none() {
-            // each poll is one write
+            // Each poll results in one write, so large polls are cheaper.
             consumer.max_poll_records = POLL_RECORDS;
         }
         properties.warn_of_unused();
@@ -122,7 +126,7 @@ impl Options {
             source,
             consumer,
             formatter,
-            // -1 means no end; below it nothing is left to read
+            // -1 means no limit; any lower value means no records.
             max_messages: max_messages
                 .filter(|most| *most != -1)
                 .map(|most| u64::try_from(most).unwrap_or(0)),
@@ -150,7 +154,7 @@ fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
     )
 }
 
-/// The settings of the consumer; its group is one of them.
+/// Collects the consumer properties, including the group id.
 fn consumer_properties(given: &Given) -> Result<Properties, Stop> {
     let file = if given.has("consumer.config") { "consumer.config" } else { "command-config" };
     let mut properties = given.properties(file)?;
@@ -166,12 +170,12 @@ fn consumer_properties(given: &Given) -> Result<Properties, Stop> {
         .collect();
     if groups.len() > 1 {
         let listed: Vec<String> = groups.iter().map(|group| format!("'{group}'")).collect();
-        return Err(given.usage(&format!("which group? Given are {}", listed.join(", "))));
+        return Err(given.usage(&format!("conflicting group ids: {}", listed.join(", "))));
     }
     if !groups.is_empty() {
         given.exclude("partition", &["group"])?;
         if given.has("partition") {
-            return Err(given.usage("--partition reads without a group, but group.id is set"));
+            return Err(given.usage("--partition consumes without a group, but group.id is set"));
         }
     }
     match properties.get("auto.offset.reset").map(str::to_owned) {
@@ -195,7 +199,7 @@ fn consumer_properties(given: &Given) -> Result<Properties, Stop> {
     let group = match groups.into_iter().next() {
         Some(group) => group,
         None => {
-            // nobody will use this group again: nothing need be remembered of it
+            // A generated group is never reused, so there is no need to commit.
             if properties.get("enable.auto.commit").is_none() {
                 properties.set("enable.auto.commit", "false");
             }
@@ -217,9 +221,8 @@ fn offset(given: &Given) -> Result<From, Stop> {
         "latest" => Ok(From::Seek(SeekTo::End)),
         _ => match text.parse::<i64>() {
             Ok(offset) if offset >= 0 => Ok(From::Offset(Offset(offset))),
-            _ => {
-                Err(given.usage(&format!("--offset is a number, earliest or latest, not '{text}'")))
-            }
+            _ => Err(given
+                .usage(&format!("--offset must be a number, earliest or latest, not '{text}'"))),
         },
     }
 }
@@ -245,6 +248,7 @@ fn formatter(given: &Given, out: &mut Out) -> Result<Formatter, Stop> {
     let properties: BTreeMap<String, String> =
         properties.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     let class = given.value("formatter")?.unwrap_or_default();
-    let unknown = || given.usage(&format!("--formatter: {class} is none of Kafka's own"));
+    let unknown =
+        || given.usage(&format!("--formatter: {class} is not one of Kafka's built-in formatters"));
     Formatter::of_class(class, &properties).ok_or_else(unknown)
 }

@@ -1,5 +1,5 @@
-//! Standard output on a thread of its own: whoever reads it slowly holds up neither the group's
-//! heartbeats nor Ctrl-C.
+//! Writes stdout on a dedicated thread, so that a slow reader blocks neither group heartbeats nor
+//! Ctrl-C.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -8,23 +8,24 @@ use std::sync::mpsc as std_mpsc;
 
 use tokio::sync::mpsc;
 
-/// Standard output.
+/// A handle to the stdout writer thread.
 pub(super) struct Output {
     texts: std_mpsc::Sender<Vec<u8>>,
     written: mpsc::Receiver<io::Result<Vec<u8>>>,
 }
 
 impl Output {
-    /// Begins to write.
+    /// Starts the writer thread.
     ///
     /// # Errors
-    /// There is no standard output.
+    /// Fails if stdout is not open.
     pub(super) fn start() -> io::Result<Self> {
-        // past the lock and the line buffer of the standard library
+        // Bypass the standard library's lock and line buffer.
         let mut to = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let (texts, from) = std_mpsc::channel::<Vec<u8>>();
         let (done, written) = mpsc::channel(1);
-        // it ends with this value; where nobody reads, with the process
+        // The thread ends when this value is dropped or, if it is blocked on a write, with the
+        // process.
         std::thread::Builder::new().name("stdout".to_owned()).spawn(move || {
             for mut text in from {
                 let result = to.write_all(&text).map(|()| {
@@ -39,11 +40,11 @@ impl Output {
         Ok(Self { texts, written })
     }
 
-    /// Writes all of `text` and gives its memory back. One text at a time: after a call that was
-    /// dropped, nothing more can be written.
+    /// Writes all of `text` and returns the emptied buffer for reuse. Only one write may be in
+    /// flight: after a cancelled call, no further writes are possible.
     ///
     /// # Errors
-    /// As the file says.
+    /// Returns the error of the underlying write.
     pub(super) async fn write(&mut self, text: Vec<u8>) -> io::Result<Vec<u8>> {
         let gone = || io::Error::from(io::ErrorKind::BrokenPipe);
         self.texts.send(text).map_err(|_| gone())?;

@@ -1,4 +1,4 @@
-//! Input that begins with a byte-order mark: the mark is taken off, and UTF-16 becomes UTF-8.
+//! Handles a byte-order mark in the input: strips it, and converts UTF-16 to UTF-8.
 
 use std::borrow::Cow;
 
@@ -6,22 +6,22 @@ use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 const MARKS: [&[u8]; 3] = [b"\xEF\xBB\xBF", b"\xFF\xFE", b"\xFE\xFF"];
 
-/// How the bytes of the input are taken.
+/// How the input bytes are interpreted.
 pub(crate) enum Input {
-    /// As they are.
+    /// Raw bytes, unchanged.
     Bytes,
-    /// As a mark says, if one comes; these bytes may be its beginning.
+    /// Text whose encoding is not known yet. The held bytes may be the start of a byte-order mark.
     Text(Vec<u8>),
-    /// As a mark has said.
+    /// UTF-16, as a byte-order mark indicated.
     Utf16(Decoder),
 }
 
 impl Input {
-    /// What the next bytes stand for; none are the end. Nothing that cannot be part of a mark or of
-    /// a character is held back, so a short line that is typed goes out at once.
+    /// Decodes the next bytes; an empty slice marks the end. Only a partial byte-order mark or
+    /// character is held back, so a short typed line is sent immediately.
     ///
     /// # Errors
-    /// They are not what the mark says.
+    /// Fails if the bytes are invalid in the encoding that the byte-order mark indicated.
     pub(super) fn decode<'a>(&mut self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
         match self {
             Self::Bytes => Ok(bytes.into()),
@@ -44,7 +44,10 @@ impl Input {
                 let is_end = bytes.is_empty();
                 match decoder.decode_to_string_without_replacement(bytes, &mut text, is_end).0 {
                     DecoderResult::InputEmpty => Ok(text.into_bytes().into()),
-                    _ => Err("its byte-order mark says UTF-16, and it is not".to_owned()),
+                    _ => {
+                        Err("the input has a UTF-16 byte-order mark but is not valid UTF-16"
+                            .to_owned())
+                    }
                 }
             }
         }

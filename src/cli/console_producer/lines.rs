@@ -1,19 +1,19 @@
-//! Cuts what is read into lines: each ends at LF, CR or CR LF, the last one also at the end.
+//! Splits the input into lines. A line ends at LF, CR, CR LF or the end of the input.
 
 use bytes::{Bytes, BytesMut};
 
-/// Bytes of a line not yet ended, and what is known of the byte before.
+/// A line splitter that buffers the incomplete last line.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     held: BytesMut,
-    /// The last line ended in CR: an LF that follows belongs to it.
+    /// Whether the last line ended in CR, so that a following LF belongs to it.
     after_cr: bool,
-    /// How much of `held` has been looked through.
+    /// How many bytes of `held` have already been searched.
     searched: usize,
 }
 
 impl Lines {
-    /// Takes bytes in and passes on each line that ends in them.
+    /// Appends bytes and calls `each` for every line that they complete.
     pub(super) fn push(&mut self, bytes: &[u8], mut each: impl FnMut(Bytes)) {
         self.held.extend_from_slice(bytes);
         let mut whole = std::mem::take(&mut self.held);
@@ -41,7 +41,7 @@ impl Lines {
         self.held = whole;
     }
 
-    /// The line that the end of the input ends.
+    /// Returns the unterminated last line, if any.
     pub(super) fn finish(&mut self) -> Option<Bytes> {
         let last = std::mem::take(&mut self.held);
         (!last.is_empty()).then(|| last.freeze())

@@ -1,8 +1,8 @@
 //! `ottla console-producer`: each line of standard input becomes a record.
 //!
-//! A thread reads and takes lines apart; the rest of the program sends. Every record is either
-//! acknowledged by the broker or reported on standard error before the program ends, also when it
-//! ends by Ctrl-C or by a line that cannot be used.
+//! One thread reads and parses lines while the rest of the program sends. Before the program exits,
+//! every record has either been acknowledged by the broker or reported on stderr, even after Ctrl-C
+//! or an invalid line.
 
 mod encoding;
 mod lines;
@@ -31,7 +31,7 @@ use source::{Piece, Source};
 /// `ottla console-producer`, `kafka-console-producer`.
 pub(super) const TOOL: Tool = Tool {
     name: "console-producer",
-    about: "Send each line of standard input to a topic",
+    about: "Produce each line of standard input to a topic",
     spec,
     run: |given, out| run(given, Input::Bytes, out),
 };
@@ -49,7 +49,7 @@ pub(super) fn run(given: &Given, input: Input, out: &mut Out) -> Result<(), Stop
     let rules = Rules::new(&options::reader(given)?).map_err(Stop::error)?;
     let config = options::producer(given)?;
     let sync = given.has("sync");
-    // Only `ottla produce` reads text, and it says what it has changed.
+    // Only `ottla produce` reads its input as text, and it reports what it has written.
     let reports = matches!(input, Input::Text(_)) && given.output()? == Output::Table;
     block_on(async {
         let producer = start(&config)?;
@@ -81,7 +81,7 @@ struct Sender {
     shared: Arc<Shared>,
 }
 
-/// What has become of the records.
+/// The delivery counts, shared with the completion callbacks.
 struct Shared {
     topic: String,
     written: AtomicU64,
@@ -97,12 +97,12 @@ impl Shared {
         let topic = &self.topic;
         let [key, value] = sizes.map(size);
         let why = Failed::new(error);
-        eprintln!("ERROR not written to {topic}: key: {key}, value: {value}, because {why}");
+        eprintln!("ERROR failed to produce to {topic} (key: {key}, value: {value}): {why}");
     }
 }
 
 impl Sender {
-    /// Sends what is read, to the end of the input or to the first thing that ends it.
+    /// Sends records until the end of the input or the first fatal error.
     async fn send_all(&self, mut source: Source, sync: bool) -> Result<(), Stop> {
         while let Some(piece) = source.next().await {
             let (records, end) = match piece {
@@ -117,7 +117,7 @@ impl Sender {
             if let Some(error) = end {
                 return Err(Stop::error(error));
             }
-            // the producer sends what it has, however fast more is read
+            // Yield so that the producer can send, however fast the input arrives.
             tokio::task::yield_now().await;
         }
         Ok(())
@@ -145,7 +145,7 @@ impl Sender {
         sent.map(drop).map_err(|error| Stop::error(Failed::new(&error)))
     }
 
-    /// Waits until every record has its result; a second Ctrl-C gives the rest up.
+    /// Waits until every record has a result. A second Ctrl-C abandons the rest.
     async fn finish(self, read: Result<(), Stop>) -> Result<(), Stop> {
         let gone = Rc::new(Cell::new(false));
         tokio::select! {
@@ -159,7 +159,7 @@ impl Sender {
         read?;
         match self.shared.failed.load(Ordering::Relaxed) {
             0 => Ok(()),
-            // each has been reported
+            // Each failure has already been reported.
             _ => Err(Stop::Exit(1)),
         }
     }

@@ -1,4 +1,4 @@
-//! What the console producer can be told, and what that makes of a producer.
+//! The console producer's options, and the producer configuration built from them.
 
 use std::collections::BTreeMap;
 
@@ -7,48 +7,49 @@ use ottla_actors::client::ProducerConfig;
 use crate::cli::kit::{Given, Kind, Out, Properties, Spec, Stop};
 use crate::cli::producing::configure;
 
-const NO_ADDRESS: &str = "--bootstrap-server takes host:port, as localhost:9092";
+const NO_ADDRESS: &str = "--bootstrap-server must be host:port, such as localhost:9092";
 
-/// Kafka's own reader, the only one there is.
+/// Kafka's built-in line reader, the only one supported.
 const READER: &str = "org.apache.kafka.tools.LineMessageReader";
 
-const PROPERTY: &str = "How a line is read, once for each: parse.key=true and key.separator=: make \
-key k and value v of k:v. With parse.headers=true headers stand in front, as h1:v1,h2:v2 and a \
-tab. Separators: key.separator, headers.delimiter (both a tab), headers.separator (a comma), \
-headers.key.separator (a colon). null.marker is a text that stands for no key or no value. \
-ignore.error=true takes lines that lack a separator as a value.";
+const PROPERTY: &str = "A reader property; repeatable. With parse.key=true and key.separator=:, \
+     the line k:v has key k and value v. With parse.headers=true, headers come first, as \
+     h1:v1,h2:v2 and a tab. Separators: key.separator, headers.delimiter (both a tab), \
+     headers.separator (a comma), headers.key.separator (a colon). null.marker is the text that \
+     stands for a null key or value. ignore.error=true treats a line without a separator as a \
+     value.";
 
 pub(super) fn spec() -> Spec {
     let spec = Spec::joptsimple()
         .example("--topic orders --bootstrap-server localhost:9092")
         .bootstrap()
         .required()
-        .value("topic", Kind::Text, "name", "Where the records go.")
+        .value("topic", Kind::Text, "name", "The topic to produce to.")
         .required()
         .value("reader-property", Kind::Text, "key=value", PROPERTY)
         .old_name("property", Kind::Text, "reader-property")
-        .value("reader-config", Kind::File, "file", "The same as a property file.")
-        .value("line-reader", Kind::Text, "class", "What makes records of lines, by Kafka's name.")
+        .value("reader-config", Kind::File, "file", "Reader properties, as a file.")
+        .value("line-reader", Kind::Text, "class", "The line reader, by its Kafka class name.")
         .default(READER)
-        .flag("sync", "Wait for each record before the next is sent.")
+        .flag("sync", "Wait for each acknowledgement before sending the next record.")
         .value(
             "compression-codec",
             Kind::Text,
             "codec",
-            "Compress with gzip (also without a word behind it), snappy, lz4 or zstd.",
+            "Compress with gzip (if no codec is given), snappy, lz4 or zstd.",
         )
         .optional();
     batching(spec)
         .command_config()
-        .value("command-property", Kind::Text, "key=value", "One setting of the producer.")
+        .value("command-property", Kind::Text, "key=value", "Set a producer property.")
         .old_name("producer-property", Kind::Text, "command-property")
         .old_name("producer.config", Kind::File, "command-config")
 }
 
-/// Options that are settings of the producer under other names.
+/// Adds the options that are aliases of producer settings.
 fn batching(spec: Spec) -> Spec {
     let setting = |spec: Spec, option, kind, described, key: &str, default| {
-        spec.value(option, kind, described, format!("The setting {key}.")).default(default)
+        spec.value(option, kind, described, format!("Sets {key}.")).default(default)
     };
     let (int, long) = (Kind::Integer, Kind::Long);
     let spec = setting(spec, "request-required-acks", Kind::Text, "all|1|0", "acks", "-1");
@@ -64,7 +65,7 @@ fn batching(spec: Spec) -> Spec {
     spec.old_name("max-partition-memory-bytes", int, "batch-size").default("16384")
 }
 
-/// Refuses what does not go together, and warns of what is old, in Kafka's order.
+/// Rejects conflicting options and warns about deprecated ones, in the same order as Kafka's tool.
 pub(super) fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
     given.require(&["topic"])?;
     given.renamed(
@@ -75,7 +76,7 @@ pub(super) fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
         ],
         out,
     )?;
-    // Kafka's tool takes both, and the old one wins
+    // Kafka's tool accepts both names, and the old one wins.
     if given.has("max-partition-memory-bytes") {
         out.line("Warning: --max-partition-memory-bytes is the old name of --batch-size")?;
     }
@@ -95,11 +96,11 @@ fn check_addresses(given: &Given) -> Result<(), Stop> {
     Err(given.usage(NO_ADDRESS))
 }
 
-/// What the reader is told.
+/// Collects the line reader's properties.
 pub(super) fn reader(given: &Given) -> Result<BTreeMap<String, String>, Stop> {
     let class = given.value("line-reader")?.unwrap_or(READER);
     if class != READER {
-        return Err(given.usage(&format!("--line-reader {class}: there is {READER} only")));
+        return Err(given.usage(&format!("--line-reader {class}: only {READER} is supported")));
     }
     let mut properties = match given.value("reader-config")? {
         Some(path) => Properties::file(path)?,
@@ -110,7 +111,7 @@ pub(super) fn reader(given: &Given) -> Result<BTreeMap<String, String>, Stop> {
     Ok(properties.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
 }
 
-/// The producer that the command line asks for.
+/// Builds the producer configuration from the command line.
 pub(super) fn producer(given: &Given) -> Result<ProducerConfig, Stop> {
     let mut properties = given.properties("command-config")?;
     if let Some(path) = given.value("producer.config")? {
@@ -140,7 +141,7 @@ pub(super) fn producer(given: &Given) -> Result<ProducerConfig, Stop> {
         ("metadata.max.age.ms", "metadata-expiry-ms"),
         ("max.block.ms", "max-block-ms"),
     ] {
-        // the command line wins over files, files win over the tool's defaults
+        // The command line overrides files, and files override the tool's defaults.
         if given.has(option) || properties.get(key).is_none() {
             properties.set(key, given.value(option)?.unwrap_or_default());
         }

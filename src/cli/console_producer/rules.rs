@@ -1,10 +1,10 @@
-//! How a line becomes a record: Kafka's `LineMessageReader`.
+//! Parses a line into a record, like Kafka's `LineMessageReader`.
 //!
 //! ```text
 //! parse.headers=true and parse.key=true:  h1:v1,h2:v2 TAB key TAB value
 //! ```
 //!
-//! Lines are taken as bytes, so what is not UTF-8 reaches the log as it was read.
+//! Lines are handled as bytes, so invalid UTF-8 reaches the log unchanged.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use std::fmt;
 use bytes::Bytes;
 use ottla_core::record::Header;
 
-/// What a reader can be told (`--reader-property`).
+/// The line reader's configuration (`--reader-property`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rules {
     parse_key: bool,
@@ -33,10 +33,10 @@ pub(super) struct Parts {
     pub(super) headers: Vec<Header>,
 }
 
-/// Why the rules, or a line, cannot be used.
+/// An invalid reader configuration or input line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RuleError {
-    /// Two properties that must differ.
+    /// Two properties that must differ are equal.
     Equal(&'static str, &'static str),
     /// A line without one of its separators.
     Missing { what: &'static str, line: u64, text: String },
@@ -49,7 +49,7 @@ pub(super) enum RuleError {
 impl fmt::Display for RuleError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Equal(one, other) => write!(f, "{one} and {other} have to differ"),
+            Self::Equal(one, other) => write!(f, "{one} and {other} must differ"),
             Self::Missing { what, line, text } => {
                 write!(f, "line {line} has no {what}: '{text}'")
             }
@@ -57,7 +57,7 @@ impl fmt::Display for RuleError {
                 write!(f, "line {line} has no headers.key.separator in '{pair}'")
             }
             Self::NullKey { marker } => {
-                write!(f, "a header needs a key, but '{marker}' (null.marker) stands for none")
+                write!(f, "a header key cannot be null, but '{marker}' is the null.marker")
             }
         }
     }
@@ -66,7 +66,7 @@ impl fmt::Display for RuleError {
 impl std::error::Error for RuleError {}
 
 impl Rules {
-    /// The rules that these properties make; keys of other readers are ignored, as Kafka does.
+    /// Builds the rules from properties. Unknown keys are ignored, as in Kafka.
     pub(super) fn new(properties: &BTreeMap<String, String>) -> Result<Self, RuleError> {
         let truth = |key: &str| {
             properties.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
@@ -109,7 +109,7 @@ impl Rules {
         }
     }
 
-    /// Takes line `number`, counted from 1, apart.
+    /// Parses a line. `number` is the 1-based line number, for errors.
     pub(super) fn parse(&self, line: &Bytes, number: u64) -> Result<Parts, RuleError> {
         let mut rest = line.clone();
         let mut take = |wanted: bool, separator: &str, what: &'static str| {
@@ -146,7 +146,7 @@ impl Rules {
             drop(rest.split_to(self.headers_separator.len()));
         }
         pairs.push(rest);
-        // Java's split drops what is empty at the end, if there was anything to split
+        // Java's `split` drops trailing empty strings, if there was a separator at all.
         while pairs.len() > 1 && pairs.last().is_some_and(Bytes::is_empty) {
             pairs.pop();
         }
@@ -173,7 +173,7 @@ fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Where `needle` begins in `hay`.
+/// Returns the position of `needle` in `hay`.
 fn find(hay: &[u8], needle: &str) -> Option<usize> {
     match needle.as_bytes() {
         [] => Some(0),

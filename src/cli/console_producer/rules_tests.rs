@@ -1,4 +1,4 @@
-//! Tests of taking lines apart.
+//! Tests of line parsing.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ fn what_is_missing_is_named() {
     let error = parse(&[headers], "h\tv").expect_err("no separator");
     assert_eq!(error, "line 7 has no headers.key.separator in 'h'");
     let error = parse(&[headers, ("null.marker", "N")], "N:1\tv").expect_err("null key");
-    assert_eq!(error, "a header needs a key, but 'N' (null.marker) stands for none");
+    assert_eq!(error, "a header key cannot be null, but 'N' is the null.marker");
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn errors_may_be_ignored() {
 fn separators_must_differ() {
     let equal = |properties: &[_]| rules(properties).expect_err("equal").to_string();
     let text = equal(&[("headers.delimiter", ",")]);
-    assert_eq!(text, "headers.delimiter and headers.separator have to differ");
+    assert_eq!(text, "headers.delimiter and headers.separator must differ");
     let text = equal(&[("null.marker", "\t")]);
-    assert_eq!(text, "null.marker and key.separator have to differ");
+    assert_eq!(text, "null.marker and key.separator must differ");
 }

@@ -1,4 +1,4 @@
-//! Standard input on a thread of its own, so that waiting for it holds nothing up.
+//! Reads stdin on a dedicated thread, so that waiting for input blocks nothing else.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
@@ -12,37 +12,37 @@ use super::lines::Lines;
 use super::rules::Rules;
 use crate::cli::kit::{Progress, length_of_input};
 
-/// Read at most this much at a time.
+/// The read buffer size.
 const BUFFER: usize = 128 << 10;
-/// Pieces read ahead of what is sent.
+/// The number of chunks read ahead of the producer.
 const AHEAD: usize = 4;
 
-/// Records that were read together.
+/// The records from one read.
 #[derive(Debug)]
 pub(super) enum Piece {
     /// Records, in order.
     Records(Vec<NewRecord>),
-    /// Records, and what ended the reading behind them.
+    /// Records, followed by the error that ended the input.
     Failed(Vec<NewRecord>, String),
 }
 
-/// The records of standard input.
+/// A stream of records parsed from stdin.
 pub(super) struct Source {
     pieces: mpsc::Receiver<Piece>,
 }
 
 impl Source {
-    /// Begins to read.
+    /// Starts the reader thread.
     pub(super) fn start(rules: Rules, input: Input) -> Self {
         let (to, pieces) = mpsc::channel(AHEAD);
         let asks = io::stdin().is_terminal() && io::stdout().is_terminal();
         let prompt = asks.then(|| io::stdout().as_fd().try_clone_to_owned().ok()).flatten();
-        // it ends with the input, or with the process
+        // The thread ends with the input or with the process.
         std::thread::spawn(move || read(&rules, input, prompt.map(File::from), &to));
         Self { pieces }
     }
 
-    /// The next records; none at the end of the input.
+    /// Returns the next records, or `None` at the end of the input.
     pub(super) async fn next(&mut self) -> Option<Piece> {
         self.pieces.recv().await
     }
@@ -68,7 +68,7 @@ fn read(rules: &Rules, mut input: Input, prompt: Option<File>, to: &mpsc::Sender
             Ok(text) => taken.take(&text, is_end),
             Err(why) => {
                 let line = taken.number + 1;
-                let error = format!("standard input cannot be read from line {line} on: {why}");
+                let error = format!("cannot read standard input at line {line}: {why}");
                 Piece::Failed(Vec::new(), error)
             }
         };
@@ -79,12 +79,13 @@ fn read(rules: &Rules, mut input: Input, prompt: Option<File>, to: &mpsc::Sender
     }
 }
 
-/// What has been read so far.
+/// The parser state.
 struct Taken<'a> {
     rules: &'a Rules,
     lines: Lines,
     number: u64,
-    /// Standard output where it is a terminal, past the lock that the command holds.
+    /// A handle to stdout for the prompt, if it is a terminal. It bypasses the lock that the
+    /// command holds.
     prompt: Option<File>,
 }
 
@@ -118,7 +119,7 @@ impl Taken<'_> {
 
     fn ask(&self) {
         if let Some(mut prompt) = self.prompt.as_ref() {
-            // where nobody can be asked, the next read says why
+            // If the terminal is gone, the next read reports it.
             _ = prompt.write_all(b">");
         }
     }

@@ -13,7 +13,7 @@ use super::{Trouble, chosen, error, leaving, print};
 use crate::cli::kit::java::{hash_order, string_hash};
 use crate::cli::kit::{Given, Out, exception};
 
-/// Deletes groups, and says which could not be deleted.
+/// Deletes groups and reports those that could not be deleted.
 pub(super) async fn groups(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
     let (mut gone, mut kept) = (Vec::new(), Vec::new());
     let asked = chosen(given, admin).await?;
@@ -50,7 +50,7 @@ pub(super) async fn groups(given: &Given, admin: &Admin, out: &mut Out) -> Resul
     Ok(())
 }
 
-/// Deletes what a group has committed for some topics.
+/// Deletes a group's committed offsets for some topics.
 pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
     let group = given.value("group")?.unwrap_or_default();
     let mut partitions = BTreeSet::new();
@@ -61,7 +61,7 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
             Scope::Partitions(named) => partitions.extend(named),
         }
     }
-    // each with the number of the partition, -1 where there is none, and what became of it
+    // Each row holds the topic, the partition (-1 if there is none) and the error, if any.
     let mut rows: Vec<(String, i32, Option<String>)> = Vec::new();
     let mut first = None;
     let described = topics::describe(admin, names.iter().map(String::as_str)).await;
@@ -73,14 +73,14 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
                 partitions.extend(each);
             }
             Err(error) => {
-                // Kafka's tool calls that a success.
+                // Kafka's tool treats this as success.
                 first = first.or(given.is_own().then_some(error));
                 rows.push((name, -1, Some(exception::explained(error))));
             }
         }
     }
     let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
-    given.confirm(admin, &format!("Delete what {group} has committed there")).await?;
+    given.confirm(admin, &format!("Delete these committed offsets of {group}")).await?;
     match admin.delete_group_offsets(group, &partitions).await {
         Ok(results) => {
             for (partition, result) in results {
@@ -110,7 +110,7 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
     Ok(())
 }
 
-/// What is said of the whole.
+/// Prints the overall result.
 fn headline(group: &str, first: Option<ResponseError>, out: &mut Out) -> Result<(), Trouble> {
     use ResponseError as E;
     match first {
@@ -131,7 +131,7 @@ fn headline(group: &str, first: Option<ResponseError>, out: &mut Out) -> Result<
     Ok(())
 }
 
-/// The rows by topic and partition as one text, which is how the tool sorts them.
+/// Formats the rows, sorted by topic and partition concatenated as text, as Kafka's tool does.
 fn lines(mut rows: Vec<(String, i32, Option<String>)>) -> Vec<(String, String, String)> {
     rows.sort_by_key(|(topic, index, _)| format!("{topic}{index}"));
     let each = rows.into_iter().map(|(topic, index, thrown)| {

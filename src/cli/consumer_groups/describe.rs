@@ -1,4 +1,4 @@
-//! `--describe`: offsets with lag, members, or state of groups.
+//! `--describe`: shows the offsets and lag, the members or the state of groups.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::print::{self, OffsetRow};
 use super::{Trouble, chosen, error, topics};
 use crate::cli::kit::{Given, Out, exception};
 
-/// Prints what `--offsets` (the default), `--members` or `--state` asks for.
+/// Prints the view selected by `--offsets` (the default), `--members` or `--state`.
 pub(super) async fn describe(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
     let output = given.output()?;
     let verbose = given.has("verbose");
@@ -22,7 +22,7 @@ pub(super) async fn describe(given: &Given, admin: &Admin, out: &mut Out) -> Res
             return Ok(());
         }
         for group in &groups {
-            // the tool prints the titles even where it has nothing to say
+            // Kafka's tool prints the header even if there are no rows.
             if should_print(group, group.members.len(), out)? {
                 print::members(group, verbose, out)?;
             } else {
@@ -64,7 +64,7 @@ pub(super) async fn describe(given: &Given, admin: &Admin, out: &mut Out) -> Res
     Ok(())
 }
 
-/// The groups by id, each of which must be known and of consumers.
+/// Describes the groups, sorted by id. Each must exist and be a consumer group.
 pub(super) async fn described(
     admin: &Admin,
     groups: &[String],
@@ -75,7 +75,9 @@ pub(super) async fn described(
         let group = group.map_err(|refusal| Trouble::Failed(exception::refused(&refusal)))?;
         if !matches!(group.protocol_type.as_str(), "" | "consumer") {
             let kind = &group.protocol_type;
-            return Err(Trouble::Failed(format!("{id} is not a group of consumers but of {kind}")));
+            return Err(Trouble::Failed(format!(
+                "{id} is not a consumer group: its protocol type is {kind}"
+            )));
         }
         described.push(group);
     }
@@ -83,7 +85,7 @@ pub(super) async fn described(
     Ok(described)
 }
 
-/// Says what there is to say of the group's state; whether its table is printed.
+/// Prints any notice about the group's state. Returns whether its table should be printed.
 fn should_print(group: &GroupDescription, rows: usize, out: &mut Out) -> Result<bool, Trouble> {
     let id = &group.id;
     match group.state.as_str() {
@@ -94,13 +96,13 @@ fn should_print(group: &GroupDescription, rows: usize, out: &mut Out) -> Result<
         }
         "Stable" => {}
         other => {
-            return Err(Trouble::Failed(format!("{id} is in a state that is not known: {other}")));
+            return Err(Trouble::Failed(format!("{id} is in an unknown state: {other}")));
         }
     }
     Ok(group.state != "Dead" && rows > 0)
 }
 
-/// Every partition that a member reads or that the group has committed.
+/// Returns a row for every partition that is assigned to a member or has a committed offset.
 pub(super) async fn rows(
     admin: &Admin,
     group: &GroupDescription,
@@ -114,7 +116,7 @@ pub(super) async fn rows(
     Ok(arranged(group, &committed, &ends))
 }
 
-/// The end of each partition that has a leader.
+/// Returns the latest offset of each partition that has a leader.
 async fn ends(
     admin: &Admin,
     partitions: &[TopicPartition],
@@ -124,7 +126,7 @@ async fn ends(
     let described = topics::describe(admin, names).await.map_err(wrapped)?;
     let mut wanted = BTreeMap::new();
     for partition in partitions {
-        // of a topic that is gone there is no end, but there is what the group has committed
+        // A deleted topic has no end offset, but the group may still have committed offsets for it.
         let Some(Ok(found)) = described.get(&*partition.topic) else { continue };
         if found.contains(&(partition.partition, true)) {
             wanted.insert(partition.clone(), OffsetSpec::Latest);
@@ -139,7 +141,8 @@ async fn ends(
     Ok(ends)
 }
 
-/// The rows in Kafka's order: members with the most partitions first, then what nobody reads.
+/// Orders the rows as Kafka does: members with the most partitions first, unassigned partitions
+/// last.
 fn arranged(
     group: &GroupDescription,
     committed: &BTreeMap<TopicPartition, CommittedOffset>,

@@ -1,7 +1,8 @@
-//! Members that are about to leave.
+//! Waits for group members that are about to leave.
 //!
-//! A group is deleted or reset when its consumers have ended. Whoever has just stopped them need
-//! not try again: for people the command waits a moment, and then names those that stay.
+//! A group can be deleted or reset only after its consumers have left. So that a user who has just
+//! stopped them need not retry, the `ottla` commands wait briefly and then list the remaining
+//! members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,13 +14,13 @@ use tokio::time::{Instant, sleep};
 use super::Trouble;
 use crate::cli::kit::Given;
 
-/// How long members may take to leave.
+/// How long to wait for members to leave.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How often it is looked whether they have.
+/// How often to poll the group.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Waits until these groups have no members. Returns those that stay, as a sentence for each group;
-/// for Kafka's scripts nothing is waited for.
+/// Waits until these groups are empty. Returns a message about the remaining members of each group.
+/// Does not wait when invoked by a Kafka script name.
 pub(super) async fn wait(
     given: &Given,
     admin: &Admin,
@@ -38,8 +39,8 @@ pub(super) async fn wait(
         if stay.is_empty() || Instant::now() >= until {
             let said = |names| {
                 format!(
-                    "still in it: {names}. One that was killed is forgotten when its session ends, \
-                     usually after 45 s"
+                    "remaining members: {names}. A killed member is removed when its session \
+                     times out, usually after 45 s"
                 )
             };
             return Ok(stay.into_iter().map(|(group, names)| (group, said(names))).collect());
@@ -54,7 +55,7 @@ pub(super) async fn wait(
     }
 }
 
-/// What the members call themselves, and where they are.
+/// Formats the members' names and hosts.
 fn names(members: &[GroupMember]) -> String {
     let name = |member: &GroupMember| {
         let name = member.instance_id.as_ref().unwrap_or(&member.client_id);

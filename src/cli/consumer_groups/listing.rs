@@ -1,4 +1,4 @@
-//! `--list`: the groups of the cluster.
+//! `--list`: lists the cluster's consumer groups.
 
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use ottla_actors::client::Admin;
@@ -23,7 +23,7 @@ const STATES: [&str; 7] = [
 /// The types that a consumer group can have.
 const TYPES: [&str; 2] = ["Consumer", "Classic"];
 
-/// Prints the groups; with `--state` or `--type` in a table.
+/// Prints the groups, as a table if `--state` or `--type` is given.
 pub(super) async fn list(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
     let (has_type, has_state) = (given.has("type"), given.has("state"));
     let output = given.output()?;
@@ -64,7 +64,7 @@ pub(super) async fn list(given: &Given, admin: &Admin, out: &mut Out) -> Result<
     Ok(())
 }
 
-/// A type as Kafka's tool spells it; brokers write it in small letters.
+/// Returns the group type as Kafka's tool spells it; brokers send it in lower case.
 fn kind(text: &str) -> &'static str {
     TYPES.into_iter().find(|known| known.eq_ignore_ascii_case(text)).unwrap_or("Unknown")
 }
@@ -73,14 +73,14 @@ fn shown(text: &str) -> &str {
     if text.is_empty() { "Unknown" } else { text }
 }
 
-/// The ids of all consumer groups.
+/// Returns the ids of all consumer groups.
 pub(super) async fn names(admin: &Admin) -> Result<Vec<String>, Trouble> {
     let found = groups(admin, &GroupFilter::default()).await;
     let groups = found.map_err(|error| Trouble::of(&error))?;
     Ok(groups.iter().map(|group| group.group_id.as_str().to_owned()).collect())
 }
 
-/// The groups of consumers, in the order in which the tool prints them.
+/// Lists the consumer groups, in the order that Kafka's tool prints them.
 async fn groups(
     admin: &Admin,
     filter: &GroupFilter,
@@ -95,7 +95,7 @@ async fn groups(
     Ok(hash_order(16, groups, |group| string_hash(&group.group_id)))
 }
 
-/// The names of a list (`stable,empty`) as Kafka spells them; nothing stands for all.
+/// Parses a list such as `stable,empty` into Kafka's spelling. An empty list means all.
 fn named(text: Option<&str>, known: &[&str], what: &str) -> Result<Vec<String>, Trouble> {
     let text = text.unwrap_or_default();
     if text.is_empty() {
@@ -104,8 +104,9 @@ fn named(text: Option<&str>, known: &[&str], what: &str) -> Result<Vec<String>, 
     let find = |name: &str| known.iter().find(|known| known.eq_ignore_ascii_case(name.trim()));
     let names: Option<Vec<String>> =
         text.split(',').map(|name| find(name).map(|name| (*name).to_owned())).collect();
-    names
-        .ok_or_else(|| Trouble::Usage(format!("--{what} is of {}, not '{text}'", known.join(", "))))
+    names.ok_or_else(|| {
+        Trouble::Usage(format!("--{what} must be among {}, not '{text}'", known.join(", ")))
+    })
 }
 
 #[cfg(test)]
@@ -119,7 +120,7 @@ mod tests {
         let two = named(Some("stable, PREPARINGrebalance"), &STATES, "state");
         assert_eq!(two, Ok(vec!["Stable".to_owned(), "PreparingRebalance".to_owned()]));
         let wrong = named(Some("silly"), &TYPES, "type").unwrap_err();
-        let said = "--type is of Consumer, Classic, not 'silly'";
+        let said = "--type must be among Consumer, Classic, not 'silly'";
         assert_eq!(wrong, Trouble::Usage(said.to_owned()));
         assert_eq!((kind("classic"), kind("")), ("Classic", "Unknown"));
     }

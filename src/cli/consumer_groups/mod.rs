@@ -1,9 +1,9 @@
-//! `kafka-consumer-groups`: lists and describes groups, deletes them and their offsets, and resets
-//! what they have committed.
+//! `kafka-consumer-groups`: lists, describes and deletes groups, and resets or deletes their
+//! committed offsets.
 //!
-//! As Kafka's tool does, it prints what went wrong in the cluster on standard output and ends with
-//! 0; a wrong command line ends with 1. That a broker cannot be reached also ends with 1, and as
-//! `ottla consumer-groups` so does whatever did not work.
+//! Like Kafka's tool, it prints cluster errors on stdout and exits with 0; a usage error exits with
+//! 1. An unreachable broker also exits with 1, and so does any failure when invoked as `ottla
+//! consumer-groups`.
 
 mod delete;
 mod describe;
@@ -24,7 +24,7 @@ use super::kit::{Given, Out, Stop, Tool, block_on, exception};
 
 pub(super) use options::{asks_for_action, usual};
 
-/// The command.
+/// The `consumer-groups` command.
 pub(super) const TOOL: Tool = Tool {
     name: "consumer-groups",
     about: "List, describe and delete consumer groups, and reset their offsets",
@@ -32,19 +32,19 @@ pub(super) const TOOL: Tool = Tool {
     run,
 };
 
-/// Why an action is not done.
+/// The reason an action failed.
 #[derive(Debug, PartialEq, Eq)]
 enum Trouble {
-    /// The arguments make no sense: the message and the usage, exit code 1.
+    /// A usage error: prints the message and the usage, and exits with 1.
     Usage(String),
-    /// What Kafka's tool prints as the reason for which the command failed, exit code 0.
+    /// A failure that Kafka's tool prints while still exiting with 0.
     Failed(String),
     /// Anything else that ends a command.
     Stop(Stop),
 }
 
 impl Trouble {
-    /// What a client could not do.
+    /// Classifies a client error.
     fn of(error: &ClientError) -> Self {
         match error {
             ClientError::Connect { .. } | ClientError::NoAddress | ClientError::Wire(_) => {
@@ -61,7 +61,7 @@ impl From<Stop> for Trouble {
     }
 }
 
-/// Does what an action asks for.
+/// Runs the requested action.
 pub(super) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     options::check(given)?;
     if let Some(regex) = given.value("validate-regex")? {
@@ -71,7 +71,7 @@ pub(super) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     told(done, given, out)
 }
 
-/// What Kafka's tool makes of the end of an action.
+/// Reports an action's outcome as Kafka's tool does.
 fn told(done: Result<(), Trouble>, given: &Given, out: &mut Out) -> Result<(), Stop> {
     match done {
         Ok(()) => Ok(()),
@@ -83,7 +83,7 @@ fn told(done: Result<(), Trouble>, given: &Given, out: &mut Out) -> Result<(), S
     }
 }
 
-/// Prints a line for each group.
+/// Prints one summary line per group.
 pub(super) fn summarise(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let done = block_on(async {
         let admin = admin(given, &options::Numbers::read(given)?)?;
@@ -114,7 +114,7 @@ async fn act(given: &Given, out: &mut Out) -> Result<(), Trouble> {
     }
 }
 
-/// The groups that an action is about.
+/// Returns the groups that the action applies to.
 async fn chosen(given: &Given, admin: &Admin) -> Result<Vec<String>, Trouble> {
     if given.has("all-groups") {
         return listing::names(admin).await;
@@ -125,7 +125,7 @@ async fn chosen(given: &Given, admin: &Admin) -> Result<Vec<String>, Trouble> {
     Ok(groups)
 }
 
-/// An error as the tool prints it.
+/// Prints an error in the format of Kafka's tool.
 fn error(out: &mut Out, message: &str) -> Result<(), Stop> {
     out.error(&format!("\nError: {message}"))
 }

@@ -1,15 +1,15 @@
-//! What the command accepts, and which options go together.
+//! The options of `kafka-consumer-groups`, and their valid combinations.
 
 use regex_syntax::ast::ErrorKind;
 
 use super::Trouble;
 use crate::cli::kit::{Added, Given, Kind, Spec, Stop, dashed};
 
-/// Options that say what is done, of which there must be one.
+/// The actions. Exactly one must be given.
 const ACTIONS: [&str; 6] =
     ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
 
-/// Options that say to what offsets are reset.
+/// The options that select the target of an offset reset.
 pub(super) const SCENARIOS: [&str; 8] = [
     "by-duration",
     "to-datetime",
@@ -21,7 +21,7 @@ pub(super) const SCENARIOS: [&str; 8] = [
     "to-latest",
 ];
 
-/// What one needs to look after groups.
+/// The options shown in the short help: those needed to manage groups.
 const SHOWN: [&str; 18] = [
     "list",
     "describe",
@@ -43,7 +43,7 @@ const SHOWN: [&str; 18] = [
     "context",
 ];
 
-/// Without an action a group is described, and without a group all are listed.
+/// Adds the default action: describe if a group is given, otherwise list.
 pub(in crate::cli) fn usual(given: &Given) -> Added {
     if asks_for_action(given) {
         return Vec::new();
@@ -52,7 +52,7 @@ pub(in crate::cli) fn usual(given: &Given) -> Added {
     vec![(if describes { "describe" } else { "list" }, String::new())]
 }
 
-/// Whether it says what is to be done.
+/// Whether an action is given.
 pub(in crate::cli) fn asks_for_action(given: &Given) -> bool {
     ACTIONS.iter().any(|action| given.has(action))
 }
@@ -72,78 +72,90 @@ pub(super) fn spec() -> Spec {
         .command_config()
         .value("timeout", Kind::Long, "ms", "How long to wait for the brokers.")
         .default("30000")
-        .flag("list", "Print the names of the groups.")
-        .flag("describe", "Print how far groups have read, and how far they lag behind.")
+        .flag("list", "List the group ids.")
+        .flag("describe", "Show the committed offsets and lag of groups.")
         .flag("delete", "Delete groups with all their offsets.")
-        .flag("delete-offsets", "Forget what --group has committed for --topic.")
-        .flag("reset-offsets", "Let a group without members read on from elsewhere; see --to-...")
-        .value("group", Kind::Text, "id", "The group; several times for several groups.")
+        .flag("delete-offsets", "Delete the offsets that --group has committed for --topic.")
+        .flag("reset-offsets", "Reset the offsets of a group without members; see --to-...")
+        .value("group", Kind::Text, "id", "The consumer group; repeatable.")
         .flag("all-groups", "Every group.")
         .value(
             "topic",
             Kind::Text,
             "t:0,1",
-            "Whose offsets are reset or deleted: a topic, or some partitions of it; once for each.",
+            "The topic, or some of its partitions, whose offsets are reset or deleted; repeatable.",
         )
-        .flag("all-topics", "With --reset-offsets: every topic that the group has read.");
+        .flag(
+            "all-topics",
+            "With --reset-offsets: every topic for which the group has committed offsets.",
+        );
     reset_options(spec)
-        .flag("offsets", "With --describe: offsets and lag, as without it.")
-        .flag("members", "With --describe: who is in the group.")
+        .flag("offsets", "With --describe: show offsets and lag (the default).")
+        .flag("members", "With --describe: show the group's members.")
         .value(
             "state",
             Kind::Text,
             "stable,empty",
-            "With --describe: the state of the group. With --list: states too, or only groups in \
-             these.",
+            "With --describe: show the group's state. With --list: add a state column, or list \
+             only groups in these states.",
         )
         .optional()
         .value(
             "type",
             Kind::Text,
             "classic,consumer",
-            "With --list: types too, or only groups of these.",
+            "With --list: add a type column, or list only groups of these types.",
         )
         .optional()
-        .flag("verbose", "With --describe: more columns.")
+        .flag("verbose", "With --describe: show more columns.")
         .value(
             "validate-regex",
             Kind::Text,
             "regex",
-            "Say whether brokers would take this as a pattern of topics; needs no broker.",
+            "Check whether brokers would accept this topic subscription pattern; needs no broker.",
         )
         .output()
         .yes()
 }
 
 fn reset_options(spec: Spec) -> Spec {
-    spec.flag("to-earliest", "Reset to the oldest record.")
-        .flag("to-latest", "Reset to the end: only new records are read.")
-        .flag("to-current", "Reset to what is committed; to the end where nothing is.")
+    spec.flag("to-earliest", "Reset to the earliest offset.")
+        .flag("to-latest", "Reset to the latest offset, so that only new records are consumed.")
+        .flag("to-current", "Reset to the committed offset, or to the latest if there is none.")
         .value("to-offset", Kind::Long, "offset", "Reset to this offset.")
         .value("to-datetime", Kind::Text, "2026-01-31T18:30:00.000", "Reset to this time, in UTC.")
-        .value("by-duration", Kind::Text, "PT2H", "Reset to two hours ago; P1D is a day.")
-        .value("shift-by", Kind::Long, "count", "Reset so many records forward, or back: -10.")
+        .value(
+            "by-duration",
+            Kind::Text,
+            "PT2H",
+            "Reset to this long ago: PT2H is two hours, P1D a day.",
+        )
+        .value(
+            "shift-by",
+            Kind::Long,
+            "count",
+            "Shift the offsets forward by this many records, or back if negative: -10.",
+        )
         .value(
             "from-file",
             Kind::File,
             "file",
-            "Reset as a file says, in lines topic,partition,offset (--export writes them).",
+            "Reset to the offsets in a file of topic,partition,offset lines (as written by \
+             --export).",
         )
-        .flag("execute", "With --reset-offsets: do it.")
-        .flag("dry-run", "With --reset-offsets: only show what it would do, as without --execute.")
+        .flag("execute", "With --reset-offsets: commit the new offsets.")
+        .flag("dry-run", "With --reset-offsets: only show the new offsets (the default).")
         .flag("export", "With --reset-offsets: print the new offsets as lines for --from-file.")
 }
 
-/// Complains about options that do not go together, in the order of Kafka's tool.
+/// Rejects invalid combinations of options, in the same order as Kafka's tool.
 pub(super) fn check(given: &Given) -> Result<(), Stop> {
     available(given)?;
     if !given.has("validate-regex") {
         given.require(&["bootstrap-server"])?;
     }
     let chosen = given.has("group") || given.has("all-groups");
-    let no_group = |action: &str| {
-        given.usage(&format!("--{action} of which group? Say --group or --all-groups"))
-    };
+    let no_group = |action: &str| given.usage(&format!("--{action} needs --group or --all-groups"));
     if given.has("describe") {
         if !chosen {
             return Err(no_group("describe"));
@@ -161,7 +173,9 @@ pub(super) fn check(given: &Given) -> Result<(), Stop> {
             return Err(no_group("delete"));
         }
         if given.has("topic") {
-            return Err(given.usage("--delete is for whole groups; for a topic: --delete-offsets"));
+            return Err(
+                given.usage("--delete deletes whole groups; for one topic, use --delete-offsets")
+            );
         }
     }
     if given.has("delete-offsets") && !(given.has("group") && given.has("topic")) {
@@ -177,12 +191,12 @@ pub(super) fn check(given: &Given) -> Result<(), Stop> {
     given.exclude("group", &["list"])?;
     given.exclude("topic", &["list", "describe"])?;
     if ACTIONS.iter().filter(|action| given.has(action)).count() != 1 {
-        return Err(given.usage(&format!("say one thing to do: {}", dashed(&ACTIONS))));
+        return Err(given.usage(&format!("specify exactly one action: {}", dashed(&ACTIONS))));
     }
     Ok(())
 }
 
-/// Options that belong to an action are unknown without it.
+/// Rejects options that are given without the action they belong to.
 fn available(given: &Given) -> Result<(), Stop> {
     let describes = given.has("describe");
     let wrong = ["members", "verbose", "offsets"].into_iter().filter(|_| !describes);
@@ -199,7 +213,9 @@ fn available(given: &Given) -> Result<(), Stop> {
 fn check_reset(given: &Given) -> Result<(), Stop> {
     given.exclude("dry-run", &["execute"])?;
     if !given.has("dry-run") && !given.has("execute") {
-        eprintln!("WARN: nothing is changed yet: --execute does it");
+        eprintln!(
+            "WARN: this is a dry run, nothing is changed: pass --execute to reset the offsets"
+        );
     }
     for scenario in SCENARIOS {
         let others: Vec<&str> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
@@ -208,7 +224,7 @@ fn check_reset(given: &Given) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The options that are numbers.
+/// The numeric options.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Numbers {
     pub(super) to_offset: Option<i64>,
@@ -217,7 +233,8 @@ pub(super) struct Numbers {
 }
 
 impl Numbers {
-    /// Reads them. The tool does so when it has begun, and says it as it says everything then.
+    /// Parses the numeric options. Kafka's tool does this late, so errors are reported as action
+    /// failures rather than usage errors.
     pub(super) fn read(given: &Given) -> Result<Self, Trouble> {
         let failed = |stop: Stop| match stop.reason() {
             Some(message) => Trouble::Failed(message.to_owned()),
@@ -233,7 +250,7 @@ impl Numbers {
     }
 }
 
-/// Whether a regular expression is one, for whoever asks.
+/// Returns the result line of `--validate-regex`.
 pub(super) fn validate_regex(regex: &str) -> String {
     let parsed = regex_syntax::ast::parse::Parser::new().parse(regex);
     match parsed.map_err(|error| described(error.kind())) {
@@ -242,7 +259,7 @@ pub(super) fn validate_regex(regex: &str) -> String {
     }
 }
 
-/// What is wrong with it.
+/// Describes a regular expression syntax error.
 fn described(error: &ErrorKind) -> String {
     match error {
         ErrorKind::GroupUnclosed => "a ( without its )".to_owned(),

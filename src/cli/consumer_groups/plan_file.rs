@@ -1,5 +1,5 @@
-//! The CSV files of `--from-file` and `--export`: `topic,partition,offset`, or with the group in
-//! front where there are several.
+//! The CSV format of `--from-file` and `--export`: `topic,partition,offset`, preceded by the group
+//! if there are several.
 
 use std::str::FromStr;
 
@@ -7,24 +7,24 @@ use ottla_core::base::TopicPartition;
 
 use super::print::NewOffset;
 
-/// Text of more characters is quoted without a look at it, as Jackson does.
+/// Longer text is always quoted, as Jackson does.
 const ALWAYS_QUOTED: usize = 24;
 
-/// What a line is to hold.
+/// The hint on the expected line format.
 const FORM: &str = "write topic,partition,offset";
 
-/// What a file says for each group, in the order of its lines.
+/// The offsets of each group, in file order.
 pub(super) type Plan = Vec<(String, Vec<NewOffset>)>;
 
-/// Reads a file; `only` is the group if the command names exactly one. Beside the plan, the numbers
-/// of lines that contradict an earlier one.
+/// Parses a file. `only` is the group if the command names exactly one. Also returns the numbers of
+/// the lines that contradict an earlier one.
 ///
 /// # Errors
-/// A line is not of the form: its number, and why.
+/// Returns the line number and the reason if a line is malformed.
 pub(super) fn read(text: &str, only: Option<&str>) -> Result<(Plan, Vec<usize>), (usize, String)> {
     let text = text.trim_end_matches(['\n', '\r']);
     let first = text.split('\n').next().unwrap_or_default();
-    // the form without a group counts if the first line has it
+    // The first line decides whether the file has a group column.
     let only = only.filter(|_| cells(first).is_ok_and(|cells| without_group(&cells).is_ok()));
     let (mut plan, mut repeated) = (Plan::new(), Vec::new());
     for (number, line) in (1..).zip(text.split('\n')) {
@@ -36,17 +36,18 @@ pub(super) fn read(text: &str, only: Option<&str>) -> Result<(Plan, Vec<usize>),
     Ok((plan, repeated))
 }
 
-/// The number of the first line that names a partition.
+/// Returns the number of the first line that names the partition.
 pub(super) fn line_of(text: &str, partition: &TopicPartition) -> Option<usize> {
     let named = |line| Some(without_group(cells(line).ok()?.last_chunk::<3>()?).ok()?.0);
     text.split('\n').position(|line| named(line).as_ref() == Some(partition)).map(|at| at + 1)
 }
 
-/// One line: a group, a partition and its offset.
+/// Parses one line into a group, a partition and its offset.
 fn row(line: &str, only: Option<&str>) -> Result<(String, NewOffset), String> {
     let cells = cells(line)?;
     let is_number = |cell: &str| cell.trim().parse::<i64>().is_ok();
-    // What looks like a spreadsheet's empty cell is the offset if a group stands in front.
+    // If the line starts with a group, a trailing empty cell is a missing offset, not spreadsheet
+    // padding.
     if let [_, topic, partition] = &cells[..]
         && !is_number(topic)
         && is_number(partition)
@@ -55,15 +56,17 @@ fn row(line: &str, only: Option<&str>) -> Result<(String, NewOffset), String> {
         return Err("an offset is missing".to_owned());
     }
     match (only, cells.split_first()) {
-        (_, None) => Err(format!("it is empty: {FORM}")),
+        (_, None) => Err(format!("the line is empty: {FORM}")),
         (Some(group), _) => Ok((group.to_owned(), without_group(&cells)?)),
-        // a group in front is not what is missing where there is too little
+        // With too few cells, report the format rather than a missing group.
         (None, Some((group, rest))) if cells.len() > 3 => Ok((group.clone(), without_group(rest)?)),
-        _ => without_group(&cells).and_then(|_| Err(format!("no group stands in front: {line}"))),
+        _ => {
+            without_group(&cells).and_then(|_| Err(format!("the group column is missing: {line}")))
+        }
     }
 }
 
-/// Returns the offset that the partition had before.
+/// Sets a partition's offset in the plan and returns the previous one.
 fn put(plan: &mut Plan, group: String, partition: TopicPartition, offset: i64) -> Option<i64> {
     let place = plan.iter().position(|(known, _)| *known == group).unwrap_or_else(|| {
         plan.push((group, Vec::new()));
@@ -77,7 +80,7 @@ fn put(plan: &mut Plan, group: String, partition: TopicPartition, offset: i64) -
     None
 }
 
-/// `topic,partition,offset`.
+/// Parses the cells `topic,partition,offset`.
 fn without_group(cells: &[String]) -> Result<NewOffset, String> {
     let [topic, partition, offset] = cells else {
         return Err(format!("{FORM}, not {}", cells.join(",")));
@@ -91,10 +94,11 @@ fn number<T: FromStr + PartialOrd + Default>(cell: &str, what: &str) -> Result<T
         return Err(format!("{what} is missing"));
     }
     let number = cell.trim().parse().ok().filter(|number| *number >= T::default());
-    number.ok_or_else(|| format!("'{}' is not {what}: write a whole number from 0 on", cell.trim()))
+    number
+        .ok_or_else(|| format!("'{}' is not {what}: expected a non-negative integer", cell.trim()))
 }
 
-/// The cells of a line. Those that a spreadsheet leaves empty behind the last column do not count.
+/// Splits a line into cells, dropping the empty ones that spreadsheets add after the last column.
 fn cells(line: &str) -> Result<Vec<String>, String> {
     let mut cells = all_cells(line)?;
     while cells.len() > 3 && cells.last().is_some_and(|cell| cell.trim().is_empty()) {
@@ -103,7 +107,7 @@ fn cells(line: &str) -> Result<Vec<String>, String> {
     Ok(cells)
 }
 
-/// A cell may be in quotes, in which a quote stands twice.
+/// Splits a line into cells. A cell may be quoted, with quotes inside it doubled.
 fn all_cells(line: &str) -> Result<Vec<String>, String> {
     let line = line.strip_suffix('\r').unwrap_or(line);
     let mut cells = Vec::new();
@@ -150,7 +154,7 @@ fn quoted_cell(mut rest: &str) -> Result<(String, &str), String> {
     }
 }
 
-/// The lines that `--export` prints, each with its end.
+/// Formats the lines that `--export` prints, each with a newline.
 pub(super) fn write(groups: &[(String, Vec<NewOffset>)], with_group: bool) -> String {
     let mut text = String::new();
     for (group, offsets) in groups {
@@ -164,7 +168,8 @@ pub(super) fn write(groups: &[(String, Vec<NewOffset>)], with_group: bool) -> St
     text
 }
 
-/// In quotes where Jackson's loose rule wants them: long text, and any character up to the comma.
+/// Quotes text when Jackson's loose rule does: if it is long, or has any character up to and
+/// including the comma.
 fn quoted(text: &str) -> String {
     let needs = text.chars().count() > ALWAYS_QUOTED || text.chars().any(|c| c <= ',');
     if needs { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.to_owned() }
@@ -185,7 +190,7 @@ mod tests {
         let long = read("g1,t1,0,1\ng2,\"t,1\",1,0", Some("g1")).unwrap().0;
         assert_eq!(long[0], ("g1".to_owned(), vec![(at("t1", 0), 1)]));
         assert_eq!(long[1], ("g2".to_owned(), vec![(at("t,1", 1), 0)]));
-        // with several groups, only the long form is meant
+        // With several groups, only the form with a group column is valid.
         assert!(read("t1,0,1", None).is_err());
     }
 
@@ -212,7 +217,7 @@ mod tests {
             ("g,t,0,1,2\n", 1, "write topic"),
             ("g,t,99999999999,1\n", 1, "is not a partition"),
             ("\"t,0,1\n", 1, "a quote is not closed"),
-            ("", 1, "it is empty: write topic"),
+            ("", 1, "the line is empty: write topic"),
         ] {
             let (at, said) = read(text, Some("g")).unwrap_err();
             assert!(at == line && said.contains(why), "{text}: {at}, {said}");

@@ -1,21 +1,21 @@
-//! The tables of the command, as Kafka lays them out.
+//! The command's tables, in Kafka's layout.
 
 use ottla_actors::client::admin::{GroupDescription, GroupMember};
 use ottla_core::base::TopicPartition;
 
 use crate::cli::kit::{Out, Stop, left, widest};
 
-/// What stands for nothing.
+/// The placeholder for a missing value.
 pub(super) const NOTHING: &str = "-";
 
-/// A group of `--list`; what is none is not printed.
+/// A row of `--list`. Columns that are `None` are not printed.
 pub(super) struct GroupRow<'a> {
     pub(super) group: &'a str,
     pub(super) kind: Option<&'a str>,
     pub(super) state: Option<&'a str>,
 }
 
-/// `--list --state --type`.
+/// Prints the table of `--list --state --type`.
 pub(super) fn groups(
     rows: &[GroupRow<'_>],
     kinds: bool,
@@ -38,19 +38,19 @@ pub(super) fn groups(
     Ok(())
 }
 
-/// A partition of a group in `--describe`.
+/// A row of `--describe`: one partition of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct OffsetRow {
     pub(super) partition: TopicPartition,
     pub(super) leader_epoch: Option<i32>,
     pub(super) offset: Option<i64>,
     pub(super) end: Option<i64>,
-    /// The member that reads it: its id, host and client id.
+    /// The assigned member: its id, host and client id.
     pub(super) member: Option<(String, String, String)>,
 }
 
 impl OffsetRow {
-    /// How many records are still to be read.
+    /// Returns the consumer lag, in records.
     pub(super) fn lag(&self) -> Option<i64> {
         self.end.zip(self.offset.filter(|offset| *offset != -1)).map(|(end, offset)| end - offset)
     }
@@ -78,7 +78,7 @@ fn or_nothing<T: ToString>(value: Option<T>) -> String {
     value.map_or(NOTHING.to_owned(), |value| value.to_string())
 }
 
-/// `--describe --offsets` of one group.
+/// Prints `--describe --offsets` for one group.
 pub(super) fn offsets(
     group: &str,
     rows: &[OffsetRow],
@@ -96,7 +96,7 @@ pub(super) fn offsets(
         let cells = rows.iter().skip(1).filter_map(|row| row.get(place).map(String::as_str));
         widest(cells, 15)
     };
-    // the partition is narrower, and only names make a column wider
+    // The partition column is narrower, and only name columns grow to fit.
     let epoch = usize::from(verbose);
     let mut widths = vec![column(0, &table), column(1, &table), 10];
     widths.extend(vec![15; 3 + epoch]);
@@ -114,14 +114,14 @@ pub(super) fn offsets(
     out.line("")
 }
 
-/// A line that is begun by the end of the one before it.
+/// Prints a newline followed by `line`, leaving the line unterminated.
 fn begin(line: &str, out: &mut Out) -> Result<(), Stop> {
     use std::io::Write;
     write!(out, "\n{line}")?;
     Ok(())
 }
 
-/// `--describe --members` of one group.
+/// Prints `--describe --members` for one group.
 pub(super) fn members(group: &GroupDescription, verbose: bool, out: &mut Out) -> Result<(), Stop> {
     let all = &group.members;
     let is_static =
@@ -158,7 +158,7 @@ pub(super) fn members(group: &GroupDescription, verbose: bool, out: &mut Out) ->
         let mut line = String::new();
         for (place, (cell, width)) in row.iter().zip(&widths).enumerate() {
             line.push_str(&left(cell, *width));
-            // without assignments, the last column is followed by a blank too
+            // Without the assignment columns, the last column is followed by a space too.
             if place + 1 < row.len() || !verbose {
                 line.push(' ');
             }
@@ -198,7 +198,7 @@ fn member_cells(
     cells
 }
 
-/// `a:0,1;b:2`.
+/// Formats partitions as `a:0,1;b:2`.
 fn assignment(partitions: &[TopicPartition]) -> String {
     if partitions.is_empty() {
         return NOTHING.to_owned();
@@ -217,7 +217,7 @@ fn assignment(partitions: &[TopicPartition]) -> String {
     topics.join(";")
 }
 
-/// `--describe --state` of one group.
+/// Prints `--describe --state` for one group.
 pub(super) fn state(group: &GroupDescription, verbose: bool, out: &mut Out) -> Result<(), Stop> {
     let node = &group.coordinator;
     let coordinator = format!("{}:{}  ({})", node.host, node.port, node.id);
@@ -254,7 +254,7 @@ pub(super) fn state(group: &GroupDescription, verbose: bool, out: &mut Out) -> R
 /// A partition with the offset that it is reset to.
 pub(super) type NewOffset = (TopicPartition, i64);
 
-/// The new offsets of `--reset-offsets`.
+/// Prints the new offsets of `--reset-offsets`.
 pub(super) fn new_offsets(groups: &[(String, Vec<NewOffset>)], out: &mut Out) -> Result<(), Stop> {
     let group_width = widest(groups.iter().map(|(group, _)| group.as_str()), 15);
     let topics = groups.iter().flat_map(|(_, offsets)| offsets);
@@ -275,7 +275,7 @@ pub(super) fn new_offsets(groups: &[(String, Vec<NewOffset>)], out: &mut Out) ->
     out.line("")
 }
 
-/// What became of the offsets of `--delete-offsets`.
+/// Prints the per-partition results of `--delete-offsets`.
 pub(super) fn deleted(rows: &[(String, String, String)], out: &mut Out) -> Result<(), Stop> {
     let width = widest(rows.iter().map(|(topic, ..)| topic.as_str()), 15);
     let line = |topic: &str, partition: &str, status: &str| {

@@ -1,4 +1,4 @@
-//! `--reset-offsets`: to what a group's offsets are set, and that they are.
+//! `--reset-offsets`: computes a group's new offsets and commits them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -54,13 +54,13 @@ pub(super) async fn reset(
             continue;
         }
         if state == "Dead" && given.is_own() {
-            eprintln!("WARN there is no group {group} yet: a reset creates it");
+            eprintln!("WARN group {group} does not exist yet: the reset creates it");
         }
         let one = OneGroup { given, numbers, admin, group: &group, file: file.as_ref() };
         let offsets = one.plan(out).await?;
         plans.push((group, offsets));
     }
-    // only now that nothing is wrong with any group
+    // Commit only after every group's plan has been computed without error.
     let groups = plans.iter().map(|(group, _)| group).filter(|group| !refused.contains(group));
     let groups: Vec<&str> = groups.map(String::as_str).collect();
     if changes && !groups.is_empty() {
@@ -97,7 +97,7 @@ struct PlanFile<'a> {
     plan: Plan,
 }
 
-/// What a file asks for, for each group.
+/// Reads the offsets for each group from a file.
 fn read_plan<'a>(path: &'a str, given: &Given) -> Result<PlanFile<'a>, Trouble> {
     let text = read_text(Path::new(path))
         .map_err(|error| Trouble::Failed(format!("cannot read {path}: {error}")))?;
@@ -126,7 +126,7 @@ async fn commit(admin: &Admin, group: &str, offsets: &[NewOffset]) -> Result<(),
     }
 }
 
-/// The reset of one group.
+/// The offset reset of one group.
 struct OneGroup<'a> {
     given: &'a Given,
     numbers: &'a Numbers,
@@ -135,11 +135,11 @@ struct OneGroup<'a> {
     file: Option<&'a PlanFile<'a>>,
 }
 
-/// A partition with the offset that somebody asks for, before the log has its say.
+/// The requested offsets, before they are clamped to the log's range.
 type Requested = Vec<NewOffset>;
 
 impl OneGroup<'_> {
-    /// The new offsets, in the order in which the tool prints them.
+    /// Computes the new offsets, in the order that Kafka's tool prints them.
     async fn plan(&self, out: &mut Out) -> Result<Vec<NewOffset>, Trouble> {
         let partitions = self.partitions().await?;
         self.must_exist(&partitions).await?;
@@ -147,7 +147,7 @@ impl OneGroup<'_> {
         Ok(hash_order(16, planned, |(partition, _)| partition_hash(partition)))
     }
 
-    /// The partitions that `--all-topics` or `--topic` name.
+    /// Returns the partitions selected by `--all-topics` or `--topic`.
     async fn partitions(&self) -> Result<Vec<TopicPartition>, Trouble> {
         if self.given.has("all-topics") {
             let committed = self.committed().await?.into_keys().collect();
@@ -157,7 +157,7 @@ impl OneGroup<'_> {
             if self.given.has("from-file") {
                 return Ok(Vec::new());
             }
-            let message = "--reset-offsets of which topics? Say --topic or --all-topics";
+            let message = "--reset-offsets needs --topic or --all-topics";
             return Err(Trouble::Usage(message.to_owned()));
         }
         let mut partitions = Vec::new();
@@ -207,7 +207,7 @@ impl OneGroup<'_> {
         }
     }
 
-    /// What each partition is set to, by the scenario that the command line asks for.
+    /// Computes each partition's new offset for the scenario on the command line.
     async fn offsets(
         &self,
         partitions: Vec<TopicPartition>,
@@ -254,7 +254,7 @@ impl OneGroup<'_> {
             planned.extend(self.all_at(&unknown, OffsetSpec::Latest).await?);
             return Ok(planned);
         }
-        Err(Trouble::Usage(format!("--reset-offsets to where? Say one of {}", dashed(&SCENARIOS))))
+        Err(Trouble::Usage(format!("--reset-offsets needs one of {}", dashed(&SCENARIOS))))
     }
 
     async fn planned_in(
@@ -266,7 +266,7 @@ impl OneGroup<'_> {
             return self.in_range(requested.clone()).await;
         }
         let why = format!("{} says nothing of group {}", file.path, self.group);
-        // Kafka's tool goes on with the other groups, as is right for --all-groups.
+        // Kafka's tool continues with the other groups, which is right for --all-groups.
         if self.given.is_own() && self.given.has("group") {
             let has: Vec<_> = file.plan.iter().map(|(group, _)| group.as_str()).collect();
             let why = format!("{why}, only of {}: nothing was changed", has.join(", "));
@@ -276,7 +276,8 @@ impl OneGroup<'_> {
         Ok(Vec::new())
     }
 
-    /// The offsets of a time; where there is no record so late, the end.
+    /// Looks up the offsets for a timestamp. A partition with no record that recent gets its end
+    /// offset.
     async fn at_time(
         &self,
         partitions: Vec<TopicPartition>,
@@ -302,7 +303,7 @@ impl OneGroup<'_> {
         Ok(planned)
     }
 
-    /// The same offset of every partition.
+    /// Looks up the same `OffsetSpec` in every partition.
     async fn all_at(
         &self,
         partitions: &[TopicPartition],
@@ -329,7 +330,7 @@ impl OneGroup<'_> {
         Ok(listed)
     }
 
-    /// What is asked for, as far as the log goes.
+    /// Clamps the requested offsets to each log's range.
     async fn in_range(&self, requested: Requested) -> Result<Vec<NewOffset>, Trouble> {
         let partitions: Vec<TopicPartition> =
             requested.iter().map(|(partition, _)| partition.clone()).collect();
@@ -358,12 +359,12 @@ impl OneGroup<'_> {
     }
 }
 
-/// Why a topic has no partitions.
+/// Builds the error for a topic that could not be described.
 fn undescribed(topic: &str, error: ResponseError) -> Trouble {
     Trouble::Failed(format!("{} (topic {topic})", exception::explained(error)))
 }
 
-/// Why a partition has no offset.
+/// Builds the error for a partition whose offset could not be listed.
 fn unlisted(
     partition: &TopicPartition,
     error: &ClientError,
@@ -379,7 +380,7 @@ fn unlisted(
     Trouble::Failed(exception::named(ResponseError::UnknownTopicOrPartition, &message))
 }
 
-/// `--shift-by`: what is committed, moved.
+/// Computes the offsets for `--shift-by`: the committed offsets plus `by`.
 fn shifted(
     partitions: Vec<TopicPartition>,
     committed: &BTreeMap<TopicPartition, Offset>,
@@ -394,19 +395,19 @@ fn shifted(
     each.collect()
 }
 
-/// An offset within the log, and what is said if it had to be moved there.
+/// Clamps an offset to the log's range. Also returns a warning if it was out of range.
 fn clamped(
     partition: &TopicPartition,
     offset: i64,
     (start, end): (Option<i64>, Option<i64>),
 ) -> (i64, Option<String>) {
     let moved = |to: i64, than: &str| {
-        let warning = format!("{partition}: {offset} is {than} {to}, which is taken instead");
+        let warning = format!("{partition}: {offset} is {than} {to}, which is used instead");
         (to, Some(warning))
     };
     match (start, end) {
-        (_, Some(end)) if offset > end => moved(end, "beyond the end"),
-        (Some(start), _) if offset < start => moved(start, "before the first offset"),
+        (_, Some(end)) if offset > end => moved(end, "beyond the latest offset"),
+        (Some(start), _) if offset < start => moved(start, "before the earliest offset"),
         _ => (offset, None),
     }
 }
@@ -428,7 +429,7 @@ mod tests {
         assert_eq!(clamped(&at, 9, range), (9, None));
         let (offset, warning) = clamped(&at, 10, range);
         assert_eq!(offset, 9);
-        let wanted = "t-1: 10 is beyond the end 9, which is taken instead";
+        let wanted = "t-1: 10 is beyond the latest offset 9, which is used instead";
         assert_eq!(warning.as_deref(), Some(wanted));
         assert_eq!(clamped(&at, -3, range).0, 5);
         assert_eq!(clamped(&at, -3, (None, None)), (-3, None));

@@ -1,4 +1,4 @@
-//! A line for each group: its state, how many members it has, and how far it lags behind.
+//! One summary line per group: its state, member count and lag.
 
 use futures_util::future::try_join_all;
 use ottla_actors::client::Admin;
@@ -7,16 +7,16 @@ use serde_json::{Value, json};
 use super::{Trouble, describe, listing};
 use crate::cli::kit::{Given, Out, Output, left, widest};
 
-/// What is said of a group.
+/// The summary of one group.
 struct Row {
     group: String,
     state: String,
     members: usize,
-    /// None if nothing was committed yet.
+    /// The total lag, or `None` if the group has no committed offsets.
     lag: Option<i64>,
 }
 
-/// Prints all groups, those that lag most first.
+/// Prints all groups, highest lag first.
 pub(super) async fn print(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
     let output = given.output()?;
     let groups = describe::described(admin, &listing::names(admin).await?).await?;
@@ -32,7 +32,7 @@ pub(super) async fn print(given: &Given, admin: &Admin, out: &mut Out) -> Result
         })
     });
     let mut rows = try_join_all(rows).await?;
-    // whoever reads without a group of their own leaves an empty one behind, for a while
+    // Hide the empty groups that consumers with a generated group id leave behind for a while.
     rows.retain(|row| row.members > 0 || row.lag.is_some());
     rows.sort_by(|a, b| b.lag.cmp(&a.lag).then_with(|| a.group.cmp(&b.group)));
     if output == Output::Table {

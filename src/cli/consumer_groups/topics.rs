@@ -1,4 +1,4 @@
-//! The partitions of the topics that an action is about.
+//! Resolves the partitions of the topics that an action applies to.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use ottla_core::base::TopicPartition;
 
 use super::Trouble;
 
-/// A topic's partitions, each with whether it has a leader; or why it has none.
+/// For each topic, its partitions with whether they have a leader, or the error.
 pub(super) type Described = BTreeMap<String, Result<Vec<(i32, bool)>, ResponseError>>;
 
-/// Asks for the partitions of topics.
+/// Fetches the partitions of these topics.
 pub(super) async fn describe(
     admin: &Admin,
     topics: impl IntoIterator<Item = &str>,
@@ -47,19 +47,19 @@ pub(super) async fn describe(
     Ok(described.collect())
 }
 
-/// What `--topic` says: a topic, or some of its partitions (`t:0,1,2`).
+/// The value of `--topic`: a topic, or some of its partitions (`t:0,1,2`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     Topic(String),
     Partitions(Vec<TopicPartition>),
 }
 
-/// Reads one `--topic`.
+/// Parses one `--topic` value.
 pub(super) fn scope(text: &str) -> Result<Scope, Trouble> {
     if !text.contains(':') {
         return Ok(Scope::Topic(text.to_owned()));
     }
-    // as Java's split, which drops what is empty at the end
+    // Like Java's `split`, drop trailing empty strings.
     let mut parts: Vec<&str> = text.split(':').collect();
     while parts.last().is_some_and(|part| part.is_empty()) {
         parts.pop();

@@ -1,4 +1,4 @@
-//! The running brokers of a cluster.
+//! Checks the running brokers of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,17 +24,17 @@ use super::dirs::room;
 use super::report::Section;
 use crate::cli::kit::{self, Properties, Stop, block_on};
 
-/// How long a connection may take.
+/// The connect timeout.
 const CONNECT: Duration = Duration::from_secs(3);
-/// How long an answer may take.
+/// The request timeout.
 const ANSWER: Duration = Duration::from_secs(5);
-/// A controller that was not heard for so much longer than the others is reported.
+/// A voter is reported if its last fetch is this much older than the most recent one.
 const SILENT_MS: i64 = 5_000;
-/// What helps where clients are sent to an address that they do not reach.
-const ADVERTISED: &str = "start it if it is down; if it runs, clients are sent to this address: \
-                          correct advertised.listeners";
+/// The advice for an advertised address that cannot be reached.
+const ADVERTISED: &str = "start the broker if it is down; if it is running, it advertises the \
+     wrong address: fix advertised.listeners";
 
-/// What every client asks for.
+/// The APIs that every client needs.
 const NEEDED: [ApiKey; 12] = [
     ApiKey::Produce,
     ApiKey::Fetch,
@@ -50,7 +50,7 @@ const NEEDED: [ApiKey; 12] = [
     ApiKey::ApiVersions,
 ];
 
-/// Looks at the cluster that these addresses lead to.
+/// Checks the cluster behind these bootstrap addresses.
 pub(super) fn check(bootstrap: &str, command_config: Option<&str>) -> Vec<Section> {
     block_on(async {
         let (mut reach, reached) = addresses(bootstrap).await;
@@ -63,19 +63,24 @@ pub(super) fn check(bootstrap: &str, command_config: Option<&str>) -> Vec<Sectio
             Ok(started) => started,
             Err(stop) => {
                 let what = stop.message().unwrap_or("cannot be used").to_owned();
-                reach.add(Severity::Error, "client", what, "correct the command line or its file");
+                reach.add(
+                    Severity::Error,
+                    "client",
+                    what,
+                    "fix the command line or the --command-config file",
+                );
                 return vec![reach];
             }
         };
         let mut sections = vec![reach];
         sections.extend(several_clusters(bootstrap, &config).await);
-        // what was found before an error is often its cause
+        // Keep the earlier findings: they are often the cause of this error.
         if let Err(error) = cluster(&admin, &mut sections).await {
             let mut section = Section::new("cluster");
             section.seen = "cannot be described".to_owned();
             let advice = match sections.iter().any(|section| !section.lines.is_empty()) {
-                true => "correct what stands above first",
-                false => "look at the log of the broker that was asked",
+                true => "fix the problems above first",
+                false => "check the log of the broker at this address",
             };
             section.add(Severity::Error, bootstrap, error.to_string(), advice);
             sections.push(section);
@@ -98,7 +103,7 @@ fn client(bootstrap: &str, command_config: Option<&str>) -> Result<ClientConfig,
     Ok(config)
 }
 
-/// Whether somebody listens at each address to begin with, and at how many.
+/// Checks that each bootstrap address accepts connections. Also returns how many do.
 async fn addresses(bootstrap: &str) -> (Section, usize) {
     let mut section = Section::new("bootstrap-server");
     let all: Vec<&str> = bootstrap.split(',').map(str::trim).collect();
@@ -107,22 +112,23 @@ async fn addresses(bootstrap: &str) -> (Section, usize) {
         match connect(address).await {
             Ok(()) => reached += 1,
             Err(why) => {
-                // one that answers is enough
+                // One reachable address is enough.
                 let severity = if all.len() > 1 { Severity::Warning } else { Severity::Error };
-                let advice = "is the broker running, and the address right?";
+                let advice = "check that the broker is running and the address is correct";
                 section.add(severity, *address, why, advice);
             }
         }
     }
     if reached == 0 && all.len() > 1 {
-        let advice = "start a broker, or correct the addresses";
+        let advice = "start a broker, or fix the addresses";
         section.add(Severity::Error, bootstrap, "no address can be reached", advice);
     }
     section.seen = format!("{reached} of {} addresses can be reached", all.len());
     (section, reached)
 }
 
-/// Whether the addresses lead to different clusters, as when a node did not find the others.
+/// Checks whether the addresses belong to different clusters, as happens when a node did not find
+/// the others.
 async fn several_clusters(bootstrap: &str, config: &ClientConfig) -> Option<Section> {
     let mut clusters: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let all: Vec<&str> = bootstrap.split(',').map(str::trim).collect();
@@ -135,11 +141,11 @@ async fn several_clusters(bootstrap: &str, config: &ClientConfig) -> Option<Sect
         }
     }
     let mut section = Section::new("clusters");
-    section.seen = format!("the addresses lead to {}", clusters.len());
+    section.seen = format!("the addresses belong to {} clusters", clusters.len());
     for (id, addresses) in &clusters {
-        let what = format!("a cluster of its own, {id}");
-        let advice = "if this is not the right one: copy what its nodes have, empty their log \
-                      directories, and name a controller of the other in their settings";
+        let what = format!("is a separate cluster, {id}");
+        let advice = "if this is the wrong cluster: copy the data off its nodes, empty their log \
+             directories, and point their settings at a controller of the other cluster";
         section.add(Severity::Error, addresses.join(", "), what, advice);
     }
     (clusters.len() > 1).then_some(section)
@@ -153,7 +159,7 @@ async fn connect(address: &str) -> Result<(), String> {
     }
 }
 
-/// Adds what is found to `sections`.
+/// Checks the cluster and appends the findings to `sections`.
 async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), ClientError> {
     let found = admin.describe_cluster().await?;
     let mut section = Section::new("brokers");
@@ -161,7 +167,8 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     section.seen = format!("{} in cluster {id}", found.brokers.len());
     if !found.brokers.iter().any(|broker| broker.broker_id == found.controller_id) {
         let what = format!("controller {} is not among the brokers", found.controller_id.0);
-        let advice = "without a controller topics cannot change: look at the controllers' logs";
+        let advice =
+            "topics cannot be changed without an active controller: check the controllers' logs";
         section.add(Severity::Error, "cluster", what, advice);
     }
     let can_decide = quorum(admin, &mut section).await;
@@ -176,7 +183,7 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
             section.add(
                 Severity::Warning,
                 &*place,
-                format!("does not say its settings: {error}"),
+                format!("cannot describe its settings: {error}"),
                 "",
             );
             Vec::new()
@@ -185,19 +192,24 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
         match admin.describe_log_dirs(broker.broker_id.0).await {
             Ok(found) => log_dirs(&place, &found, room_rules(&settings), &mut dirs),
             Err(error) => {
-                dirs.add(Severity::Warning, &*place, format!("does not say: {error}"), "");
+                dirs.add(
+                    Severity::Warning,
+                    &*place,
+                    format!("cannot describe its log directories: {error}"),
+                    "",
+                );
             }
         }
         first_settings.get_or_insert(settings);
     }
     let is_reached = section.lines.iter().all(|line| line.advice != ADVERTISED);
-    // what is wrong with a disk is often the cause of the rest
+    // List disk problems first: they often cause the others.
     sections.extend(match dirs.lines.is_empty() {
         true => [section, dirs],
         false => [dirs, section],
     });
     if !is_reached {
-        // every other question would go there as well
+        // All further requests would go to the unreachable address too.
         return Ok(());
     }
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0).collect();
@@ -208,13 +220,14 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     Ok(())
 }
 
-/// Whether enough brokers live to agree on anything; those that do not are named.
+/// Checks that the metadata quorum has a majority, and reports unresponsive voters. Returns false
+/// if it has none.
 async fn quorum(admin: &Admin, section: &mut Section) -> bool {
     let partition = PartitionData::default();
     let name = TopicName(StrBytes::from_static_str(CLUSTER_METADATA));
     let topic = TopicData::default().with_topic_name(name).with_partitions(vec![partition]);
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-    // brokers that do not know the question have been asked others
+    // Assume a healthy quorum if the broker does not support DescribeQuorum.
     let Ok(answer) = admin.ask(Route::Any, request).await else { return true };
     let found = answer.topics.first().and_then(|topic| topic.partitions.first());
     silent_voters(found, section);
@@ -224,38 +237,38 @@ async fn quorum(admin: &Admin, section: &mut Section) -> bool {
     let voters: Vec<_> = answer.nodes.iter().map(|node| node.node_id.0.to_string()).collect();
     let named = if voters.is_empty() { String::new() } else { format!(" ({})", voters.join(", ")) };
     let what = format!(
-        "most of the metadata quorum's voters{named} do not answer: replicated partitions take no \
-         records, and groups do not work"
+        "controller quorum lost: a majority of the voters{named} is unreachable; replicated \
+         partitions reject writes, and consumer groups are unavailable"
     );
-    let advice = "start those that are down, or mend the network between them";
+    let advice = "start the voters that are down, or fix the network between them";
     section.add(Severity::Error, "cluster", what, advice);
     false
 }
 
-/// Controllers that the leader of the quorum does not hear. They may be no brokers, and then
-/// nothing else here speaks of them.
+/// Reports voters that the quorum leader has not heard from. They may not be brokers, in which case
+/// no other check covers them.
 fn silent_voters(found: Option<&QuorumState>, section: &mut Section) {
     let Some(found) = found else { return };
     let heard = |voter: &ReplicaState| voter.last_fetch_timestamp;
     let newest = found.current_voters.iter().map(heard).max().unwrap_or(0);
     for voter in &found.current_voters {
         let id = voter.replica_id.0;
-        // the leader does not hear itself
+        // The leader does not fetch from itself.
         if id != found.leader_id.0 && newest - heard(voter) > SILENT_MS {
             let since = match heard(voter) {
                 ..0 => "since the last election".to_owned(),
                 at_ms => format!("for {} s", (newest - at_ms) / 1_000),
             };
-            let what = format!("votes on the metadata and was not heard {since}");
-            let advice = "start it; or, if it will not come back, remove it: `ottla \
-                          metadata-quorum remove-controller`";
+            let what = format!("is a quorum voter and has been unresponsive {since}");
+            let advice = "start it or, if it is gone for good, remove it with `ottla \
+                 metadata-quorum remove-controller`";
             section.add(Severity::Warning, format!("controller {id}"), what, advice);
         }
     }
 }
 
-/// Whether clients reach a broker where it says it is, and what it speaks; false if it does not
-/// answer.
+/// Checks that a broker is reachable at its advertised address and supports the required APIs.
+/// Returns false if it does not respond.
 async fn one_broker(
     admin: &Admin,
     broker: &DescribeClusterBroker,
@@ -275,26 +288,31 @@ async fn one_broker(
         Ok(answer) => {
             let known: BTreeSet<i16> = answer.api_keys.iter().map(|api| api.api_key).collect();
             for key in NEEDED.iter().filter(|key| !known.contains(&(**key as i16))) {
-                let what = format!("does not serve {key:?}");
-                section.add(Severity::Error, place, what, "clients need it: is it a broker?");
+                let what = format!("does not support {key:?}");
+                section.add(
+                    Severity::Error,
+                    place,
+                    what,
+                    "clients need this API: check that the node is a broker",
+                );
             }
             true
         }
         Err(error) => {
-            let advice = "look at the broker's log";
-            section.add(Severity::Error, place, format!("does not answer: {error}"), advice);
+            let advice = "check the broker's log";
+            section.add(Severity::Error, place, format!("does not respond: {error}"), advice);
             false
         }
     }
 }
 
-/// The settings of a broker, with their synonyms; none for who may not read them.
+/// Fetches a broker's settings with their synonyms. Empty if the client may not read them.
 async fn settings_of(admin: &Admin, id: i32) -> Result<Vec<ConfigEntry>, ClientError> {
     let settings = admin.describe_configs(ResourceKind::Broker, &[id.to_string()], true).await?;
     Ok(settings.into_iter().flatten().flatten().collect())
 }
 
-/// How much room a broker leaves on its disks; it only speaks of what was set.
+/// Returns a broker's free space limits. The broker reports the setting only if it was set.
 fn room_rules(settings: &[ConfigEntry]) -> RoomRules {
     let least = settings.iter().find(|entry| entry.name == "ottla.disk.min.free.bytes");
     let least = least.and_then(|entry| entry.value.as_ref()?.parse().ok());
@@ -306,7 +324,7 @@ fn log_dirs(place: &str, dirs: &[LogDirDescription], rules: RoomRules, section: 
     for dir in dirs {
         let mut place = format!("{place} {}", dir.path);
         if let Some(error) = dir.error {
-            let advice = "look at the disk, then start the broker again";
+            let advice = "check the disk, then restart the broker";
             section.add(Severity::Error, &*place, format!("is offline: {error}"), advice);
         }
         let bytes = |value: Option<i64>| value.and_then(|bytes| u64::try_from(bytes).ok());

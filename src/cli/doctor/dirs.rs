@@ -1,4 +1,4 @@
-//! Data directories of a broker that need not run.
+//! Checks data directories. The broker need not be running.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,25 +11,26 @@ use ottla_core::storage::{Disk, DiskSpace, RealDisk, RoomRules};
 use super::report::Section;
 use crate::cli::kit::Progress;
 
-/// Below this share of free space a disk is reported: one part in so many.
+/// A disk is reported as nearly full if less than its size divided by this is free.
 pub(super) const FREE: u64 = 20;
 
-/// What is wrong with the room on a disk, if anything: how bad it is, what, and what to do.
+/// Checks a disk's free space. Returns the severity, the problem and the advice, if there is a
+/// problem.
 pub(super) fn room(space: DiskSpace, rules: RoomRules) -> Option<(Severity, String, &'static str)> {
     if space.free < rules.on(space).least_free.max(1) {
-        let what = format!("the disk is full, {space}: records are refused");
-        let advice = "delete records or topics, lower retention, or give the disk more room; do \
-                      not remove files in the directory";
+        let what = format!("disk full, {space}: writes are rejected");
+        let advice = "delete records or topics, lower the retention, or enlarge the disk; do not \
+             delete files in the directory by hand";
         return Some((Severity::Error, what, advice));
     }
     (space.free < space.total / FREE).then(|| {
-        let advice = "lower retention, delete records, or give the disk more room";
-        (Severity::Warning, format!("the disk is nearly full, {space}"), advice)
+        let advice = "lower the retention, delete records, or enlarge the disk";
+        (Severity::Warning, format!("disk nearly full, {space}"), advice)
     })
 }
 
-/// Looks at each directory, and at whether they belong together; `node` is what the settings say
-/// the broker is, `rules` what room it leaves.
+/// Checks each directory, and that they all belong to the same node. `node` is the configured node
+/// id, and `rules` are the broker's free space limits.
 pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: RoomRules) -> Vec<Section> {
     let mut sections = Vec::new();
     let total = dirs.iter().map(|dir| segment_bytes(&RealDisk, dir)).sum();
@@ -44,15 +45,15 @@ pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: RoomRules) -> Ve
     for dir in dirs {
         let mut section = Section::new(dir.display().to_string());
         if !dir.exists() {
-            section.seen = "is not there".to_owned();
-            let advice = "the broker makes it when it starts; is the path right?";
+            section.seen = "not found".to_owned();
+            let advice = "the broker creates it at startup; check that the path is correct";
             section.add(Severity::Note, dir.display().to_string(), "does not exist", advice);
             sections.push(section);
             continue;
         }
         let checked = check_dir_with(&RealDisk, dir, &read);
         section.seen = seen(&checked);
-        // the cause of much that follows
+        // Report free space first: a full disk causes many of the other findings.
         if let Some(space) = RealDisk.space(dir) {
             section.seen.push_str(&format!("; {space}"));
             if let Some((severity, what, advice)) = room(space, rules) {
@@ -73,7 +74,7 @@ pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: RoomRules) -> Ve
                     "belongs to node {} of cluster {}, not to node {node} of cluster {cluster}",
                     meta.node_id, meta.cluster_id
                 );
-                let advice = "a wrong log directory, or a wrong node.id: the broker will not start";
+                let advice = "the log directory or node.id is wrong: the broker will not start";
                 section.add(Severity::Error, place, what, advice);
             }
         }
@@ -81,7 +82,8 @@ pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: RoomRules) -> Ve
             if let Some(other) = homes.insert(partition.clone(), dir) {
                 let place = dir.join(partition.dir_name()).display().to_string();
                 let what = format!("the partition is also in {}", other.display());
-                let advice = "find out which copy is current and move the other away";
+                let advice = "find out which copy is current and move the other one out of the \
+                     log directories";
                 section.add(Severity::Error, place, what, advice);
             }
         }
@@ -152,9 +154,9 @@ mod tests {
             found.map(|(severity, what, _)| (severity, what))
         };
         assert_eq!(of(1 << 30), None);
-        let nearly = "the disk is nearly full, 100 MB of 10 GB free".to_owned();
+        let nearly = "disk nearly full, 100 MB of 10 GB free".to_owned();
         assert_eq!(of(100 << 20), Some((Severity::Warning, nearly)));
-        let full = "the disk is full, 63 MB of 10 GB free: records are refused".to_owned();
+        let full = "disk full, 63 MB of 10 GB free: writes are rejected".to_owned();
         assert_eq!(of(63 << 20), Some((Severity::Error, full)));
     }
 }

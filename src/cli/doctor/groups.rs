@@ -1,4 +1,4 @@
-//! The consumer groups of a cluster.
+//! Checks the consumer groups of a cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,15 +11,16 @@ use super::report::Section;
 use crate::cli::kit::counted;
 use crate::cli::top::sample::{self, Sample};
 
-/// A rebalance that is still under way after this time is reported.
+/// A rebalance that is still in progress after this long is reported.
 const REBALANCE: Duration = Duration::from_secs(3);
-/// A smaller lag is not worth a second look.
+/// A group with a smaller lag is not sampled again.
 const LAG: i64 = 1_000;
-/// The pauses before further looks at a lag: a short one, after which most are known not to grow,
-/// and one in which every consumer commits (`auto.commit.interval.ms`).
+/// The delays before further lag samples: a short one, which rules out most groups, and one long
+/// enough for every consumer to commit (`auto.commit.interval.ms`).
 const LOOKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 
-/// Groups that do not get out of a rebalance, fall behind, or are ahead of their logs.
+/// Reports groups that are stuck in a rebalance, have a growing lag, or have committed offsets
+/// beyond the log end.
 pub(super) async fn check(admin: &Admin) -> Result<Section, ClientError> {
     let mut section = Section::new("groups");
     let all = admin.list_groups().await?;
@@ -37,7 +38,7 @@ pub(super) async fn check(admin: &Admin) -> Result<Section, ClientError> {
     let now = rebalancing(admin).await?;
     for group in before.intersection(&now) {
         let what = format!("has been rebalancing for more than {} s", REBALANCE.as_secs());
-        let advice = "a member does not join again: look at max.poll.interval.ms and at its log";
+        let advice = "a member is not rejoining: check max.poll.interval.ms and the member's log";
         section.add(Severity::Warning, group.as_str(), what, advice);
     }
     Ok(section)
@@ -69,14 +70,16 @@ async fn falling_behind(
     for id in suspects {
         let (from, to) = (lag(id, &first, &first), lag(id, &last, &last));
         let seconds = (last.at - first.at).as_secs();
-        let what = format!("falls behind: its lag grew from {from} to {to} records in {seconds} s");
-        let advice = format!("start or add consumers; `ottla groups {id}` shows who reads what");
+        let what =
+            format!("is falling behind: its lag grew from {from} to {to} records in {seconds} s");
+        let advice = format!("start or add consumers; `ottla groups {id}` shows the assignments");
         section.add(Severity::Warning, id.as_str(), what, advice);
     }
     Ok(())
 }
 
-/// Groups that have read records which are gone, as after a restore: they may skip new ones.
+/// Reports groups with committed offsets beyond the log end, as after a restore. They may skip new
+/// records.
 async fn ahead_of_logs(
     admin: &Admin,
     look: &Sample,
@@ -86,31 +89,34 @@ async fn ahead_of_logs(
         let mut offsets = look.groups.get(id)?.committed.iter();
         offsets.find_map(|(at, offset)| {
             let end = ends.ends.get(at).filter(|end| **end < offset.0)?;
-            Some(format!("has committed offset {} of {at}, which ends at {end}", offset.0))
+            Some(format!(
+                "has committed offset {} of {at}, beyond the log end offset {end}",
+                offset.0
+            ))
         })
     };
     if look.groups.keys().all(|id| beyond(id, look).is_none()) {
         return Ok(());
     }
-    // The ends of one look are older than its commits.
+    // Sample again: within one sample, the end offsets are older than the commits.
     let later = sample::take(admin).await?;
     for id in look.groups.keys() {
         if let Some(what) = beyond(id, &later) {
             let advice =
-                "records are lost, or the data is an older copy: reset the group's offsets";
+                "records were lost, or the data is from an older backup: reset the group's offsets";
             section.add(Severity::Warning, id.as_str(), what, advice);
         }
     }
     Ok(())
 }
 
-/// Whether a group's lag has grown, and it has not even read what was there at the first look: the
-/// lag of one that keeps up grows too, between two commits.
+/// Whether a group's lag has grown and it has not even consumed up to the first sample's end
+/// offsets. The lag of a group that keeps up also grows between two commits.
 fn falls_behind(id: &str, first: &Sample, last: &Sample) -> bool {
     lag(id, last, last) > lag(id, first, first) && lag(id, last, first) > 0
 }
 
-/// How far what a group had committed at one look is from the ends at another.
+/// Returns the lag of a group's commits in one sample against the end offsets in another.
 fn lag(id: &str, committed: &Sample, ends: &Sample) -> i64 {
     let offsets = committed.groups.get(id).into_iter().flat_map(|group| &group.committed);
     offsets.filter_map(|(at, offset)| Some((ends.ends.get(at)? - offset.0).max(0))).sum()
@@ -127,7 +133,7 @@ mod tests {
         let look = |end, committed| sample::example(Instant::now(), &[(0, end)], &[(0, committed)]);
         let first = look(5_000, 1_000);
         assert!(falls_behind("g", &first, &look(9_000, 2_000)));
-        assert!(!falls_behind("g", &first, &look(5_000, 1_000)), "nothing comes");
+        assert!(!falls_behind("g", &first, &look(5_000, 1_000)), "no new records");
         assert!(!falls_behind("g", &first, &look(11_000, 6_000)), "its next commit is due");
     }
 }

@@ -1,7 +1,7 @@
-//! `ottla doctor`: says what is wrong with a data directory, a setting file or a running broker,
-//! where, and what to do about it. It changes nothing.
+//! `ottla doctor`: diagnoses a data directory, a config file or a running broker, and reports each
+//! problem with its location and a remedy. It changes nothing.
 //!
-//! The exit code is 0 if nothing is an error, 1 if something is.
+//! The exit code is 1 if any finding is an error, otherwise 0.
 
 mod broker;
 mod dirs;
@@ -29,26 +29,26 @@ use super::output::Output;
 pub(super) struct Arguments {
     #[command(flatten)]
     settings: super::settings::Arguments,
-    /// Look at these log directories, whatever the settings say
+    /// Check these log directories, regardless of the settings
     #[arg(long, visible_alias = "data", value_name = "DIR", value_delimiter = ',')]
     #[arg(conflicts_with = "cluster")]
     log_dirs: Vec<PathBuf>,
-    /// Look at the running brokers of a cluster
+    /// Check the running brokers of this cluster
     #[arg(long, value_name = "HOST:PORT", alias = "broker-list", group = "cluster")]
     bootstrap_server: Option<String>,
-    /// Look at a cluster that `ottla context list` names; the one in use is looked at where there
-    /// are neither settings nor data
+    /// Check a cluster from `ottla context list`; the current context is checked if there are no
+    /// settings and no data
     #[arg(long, value_name = "NAME", group = "cluster")]
     context: Option<String>,
-    /// Property file with settings of the client that asks the brokers
+    /// A properties file for the client that connects to the brokers
     #[arg(long, value_name = "FILE", requires = "cluster")]
     command_config: Option<String>,
-    /// How the findings are printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
-/// Looks, and says what it has found.
+/// Runs the checks and prints the findings.
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let file = arguments.command_config.as_deref();
     let in_dirs = |dirs| dirs::check(dirs, None, room_rules(&Settings::defaults()));
@@ -75,7 +75,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     Ok(if report.is_sound() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The context that is named, or the one in use if nothing else is there to look at.
+/// Returns the named context, or the current one if there is nothing else to check.
 fn context(arguments: &Arguments, loaded: Option<&Loaded>) -> Result<Option<Context>, Failure> {
     let is_bare = |settings: &Settings| {
         arguments.settings.file().is_none()
@@ -89,7 +89,7 @@ fn context(arguments: &Arguments, loaded: Option<&Loaded>) -> Result<Option<Cont
     Ok(contexts::chosen(named).map_err(Failure::Context)?.map(|(_, context)| context))
 }
 
-/// The settings, and the log directories that they name.
+/// Checks the settings and the log directories that they name.
 fn from_settings(loaded: Result<Loaded, Failure>) -> Vec<Section> {
     let (section, loaded) = settings::check(loaded);
     let mut sections = vec![section];

@@ -1,26 +1,26 @@
-//! What was looked at, what was found, and how it is printed.
+//! The checks' findings, and their output formats.
 
 use ottla_core::storage::check::Severity;
 use serde_json::{Value, json};
 
 use crate::cli::kit::counted;
 
-/// One thing that is not as it should be.
+/// One problem that a check found.
 #[derive(Debug)]
 pub(super) struct Line {
     pub(super) severity: Severity,
-    /// The file, broker, topic or setting.
+    /// The affected file, broker, topic or setting.
     pub(super) place: String,
     pub(super) what: String,
     pub(super) advice: String,
 }
 
-/// One thing that was looked at.
+/// The results of checking one subject.
 #[derive(Debug, Default)]
 pub(super) struct Section {
-    /// Its name.
+    /// The subject's name.
     pub(super) title: String,
-    /// What was seen there.
+    /// A summary of what was checked.
     pub(super) seen: String,
     pub(super) lines: Vec<Line>,
 }
@@ -42,14 +42,14 @@ impl Section {
     }
 }
 
-/// Everything that was looked at.
+/// The results of all checks.
 #[derive(Debug)]
 pub(super) struct Report {
     pub(super) sections: Vec<Section>,
 }
 
 impl Report {
-    /// Whether nothing is an error.
+    /// Whether no finding is an error.
     pub(super) fn is_sound(&self) -> bool {
         self.count(Severity::Error) == 0
     }
@@ -59,7 +59,7 @@ impl Report {
         lines.filter(|line| line.severity == severity).count()
     }
 
-    /// For people.
+    /// Formats the report as text.
     pub(super) fn text(&self) -> String {
         let mut text = String::new();
         for section in &self.sections {
@@ -80,7 +80,7 @@ impl Report {
         text
     }
 
-    /// For programs.
+    /// Formats the report as JSON.
     pub(super) fn json(&self) -> Value {
         let sections = self.sections.iter().map(|section| {
             let findings = section.lines.iter().map(|line| {

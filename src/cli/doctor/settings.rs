@@ -1,4 +1,4 @@
-//! A setting file, as the broker would read it.
+//! Checks a config file as the broker would read it.
 
 use std::iter;
 
@@ -8,13 +8,13 @@ use ottla_core::storage::check::Severity;
 use super::report::Section;
 use crate::cli::Failure;
 
-/// Judges what `ottla start` would read; the settings are returned if it would start with them.
+/// Checks the settings that `ottla start` would load, and returns them if it would accept them.
 pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Settings>) {
     let mut section = Section::new("settings");
     let loaded = match loaded {
         Ok(loaded) => loaded,
         Err(failure) => {
-            section.seen = "cannot be used".to_owned();
+            section.seen = "invalid".to_owned();
             match failure {
                 Failure::Settings(error) => {
                     for fault in iter::once(&error).chain(&error.beside.more) {
@@ -29,7 +29,7 @@ pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Setting
         }
     };
     let given = loaded.settings.values().fixed().count();
-    section.seen = format!("{given} given, the rest by default");
+    section.seen = format!("{given} set, the rest are defaults");
     note(&loaded.notices, &mut section);
     replication(&loaded.settings, &mut section);
     (section, Some(loaded.settings))
@@ -41,7 +41,8 @@ fn note(notices: &[Notice], section: &mut Section) {
     }
 }
 
-/// Topics that could not be written to, or not with a broker down.
+/// Reports replication settings under which topics could not be written at all, or not with one
+/// broker down.
 fn replication(settings: &Settings, section: &mut Section) {
     let number = |key: &str| settings.get(key).and_then(|text| text.parse::<i64>().ok());
     let (Some(replicas), Some(in_sync)) =
@@ -55,14 +56,16 @@ fn replication(settings: &Settings, section: &mut Section) {
             Severity::Error,
             place,
             format!("{in_sync} is more than default.replication.factor, which is {replicas}"),
-            "new topics would refuse every record with acks=all: lower it, or have more replicas",
+            "new topics would reject every write with acks=all: lower it, or raise the \
+             replication factor",
         );
     } else if in_sync == replicas && replicas > 1 {
         section.add(
             Severity::Warning,
             place,
-            format!("{in_sync} is as much as default.replication.factor"),
-            "while one broker is down, records with acks=all are refused: leave one to spare",
+            format!("{in_sync} equals default.replication.factor"),
+            "writes with acks=all are rejected while any broker is down: keep it below the \
+             replication factor",
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Whether a broker would start on its log directories, by what the start itself goes by.
+//! Checks whether a broker would start on its log directories, using the startup code's own logic.
 
 use ottla_core::storage::check::Severity;
 use ottla_core::storage::start::{Asked, decide, look};
@@ -6,7 +6,7 @@ use ottla_core::storage::{RealDisk, StorageError};
 
 use super::report::Section;
 
-/// Looks at log directories and metadata together, and changes nothing.
+/// Checks the log directories against the metadata, without changing anything.
 pub(super) fn check(asked: &Asked) -> Section {
     let mut section = Section::new("start");
     let plan = look(&RealDisk, asked).and_then(|seen| Ok(decide(asked, &seen)?));
@@ -14,12 +14,12 @@ pub(super) fn check(asked: &Asked) -> Section {
         Ok(plan) => {
             section.seen = format!("the metadata log is in {}", plan.metadata_dir.display());
             for partition in &plan.anew {
-                let what = "its log is gone: it will begin anew, empty";
+                let what = "its log is missing: it will be recreated empty";
                 section.add(Severity::Warning, partition.to_string(), what, "");
             }
             for log in plan.set_aside.iter().chain(&plan.give_up) {
                 let place = log.dir.join(log.partition.dir_name()).display().to_string();
-                let what = "belongs to no topic: it will be renamed";
+                let what = "belongs to no topic: it will be quarantined by renaming";
                 section.add(Severity::Warning, place, what, "");
             }
         }

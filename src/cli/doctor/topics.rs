@@ -1,4 +1,4 @@
-//! The topics of a running cluster: who leads them, and whether they have their replicas.
+//! Checks the topics of a running cluster: their leaders and replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,14 @@ use ottla_core::storage::check::Severity;
 use super::report::Section;
 use crate::cli::kit::counted;
 
-/// Looks at all topics of a cluster in which these `brokers` run, one of them with `settings`.
+/// Checks all topics. `brokers` are the live brokers, and `settings` are those of one of them.
 pub(super) async fn check(
     admin: &Admin,
     mut brokers: BTreeSet<i32>,
     settings: &[ConfigEntry],
 ) -> Result<Section, ClientError> {
     let mut section = Section::new("topics");
-    // an older broker does not know the question
+    // Older brokers do not support this request.
     let moving = admin.all_reassignments().await.unwrap_or_default();
     let listed = admin.list_topics().await?;
     topic_states(&listed, &moving, &mut section);
@@ -26,7 +26,7 @@ pub(super) async fn check(
     let of_topics = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
     too_few_in_sync(&listed, &of_topics, &mut section);
     offsets_of_groups(&listed, settings, brokers.len(), &mut section);
-    // those that are down get replicas, too
+    // Brokers that are down are assigned replicas too.
     let partitions = listed.iter().flat_map(|topic| &topic.partitions);
     brokers.extend(partitions.flat_map(|it| &it.replica_nodes).map(|id| id.0));
     new_topics(settings, brokers.len(), &mut section);
@@ -34,7 +34,7 @@ pub(super) async fn check(
 }
 
 fn topic_states(topics: &[MetadataResponseTopic], moving: &[Reassignment], section: &mut Section) {
-    // a replica that is being made has yet to get its records
+    // A replica that a reassignment is adding has yet to catch up.
     let is_coming = |topic: &str, index: i32, id: i32| {
         let is_it =
             |it: &&Reassignment| &*it.partition.topic == topic && it.partition.partition == index;
@@ -53,11 +53,12 @@ fn topic_states(topics: &[MetadataResponseTopic], moving: &[Reassignment], secti
         for partition in &topic.partitions {
             let place = format!("{name}-{}", partition.partition_index);
             if partition.leader_id.0 < 0 {
-                let advice = "start the brokers of its replicas, or look at their log directories";
+                let advice =
+                    "start the brokers that host its replicas, or check their log directories";
                 section.add(Severity::Error, &*place, "is offline: it has no leader", advice);
             } else if partition.error_code == ResponseError::KafkaStorageError.code() {
-                let what = "is offline: its log is damaged, or its leader failed again and again";
-                let advice = "look at the leader's log, then start it again, or delete the topic";
+                let what = "is offline: its log is corrupt, or its leader failed repeatedly";
+                let advice = "check the leader's log, then restart the leader or delete the topic";
                 section.add(Severity::Error, &*place, what, advice);
             }
             for id in &partition.replica_nodes {
@@ -72,8 +73,10 @@ fn topic_states(topics: &[MetadataResponseTopic], moving: &[Reassignment], secti
     }
     for (id, places) in missing {
         let (count, first) = (places.len(), places.into_iter().next().unwrap_or_default());
-        let what = format!("is not in sync with {count} of its partitions, {first} among them");
-        let advice = "start it if it is down, or look why it lags";
+        let what = format!(
+            "is not in the ISR of {count} of its partitions (under-replicated), including {first}"
+        );
+        let advice = "start it if it is down, or find out why it is lagging";
         section.add(Severity::Warning, format!("broker {id}"), what, advice);
     }
 }
@@ -82,8 +85,8 @@ fn name_of(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_ref().map(|name| name.as_str()).unwrap_or_default()
 }
 
-/// Partitions that refuse records sent with acks=all. `settings` are those of the topics, in their
-/// order, as far as they are told.
+/// Reports partitions below `min.insync.replicas`, which reject writes with acks=all. `settings`
+/// holds the topics' settings in the same order, where available.
 fn too_few_in_sync(
     topics: &[MetadataResponseTopic],
     settings: &[Result<Vec<ConfigEntry>, impl Sized>],
@@ -102,15 +105,16 @@ fn too_few_in_sync(
         }
         let (count, first) = (refuses.len(), refuses.into_iter().next().unwrap_or_default());
         let what = format!(
-            "{count} of its partitions refuse records with acks=all, {first} among them: \
-             min.insync.replicas asks for {least} replicas in sync"
+            "{count} of its partitions reject writes with acks=all, including partition \
+             {first}: the ISR is smaller than min.insync.replicas={least}"
         );
-        let advice = "start the brokers of the others; or lower min.insync.replicas of the topic";
+        let advice =
+            "start the brokers of the missing replicas, or lower the topic's min.insync.replicas";
         section.add(Severity::Error, name_of(topic), what, advice);
     }
 }
 
-/// Whether a topic that nobody has created can have its replicas when a client asks for it.
+/// Checks that there are enough brokers to auto-create a topic with the default replication factor.
 fn new_topics(settings: &[ConfigEntry], brokers: usize, section: &mut Section) {
     let of = |name| value_of(settings, name);
     let replicas = of("default.replication.factor").and_then(|text| text.parse::<usize>().ok());
@@ -118,16 +122,16 @@ fn new_topics(settings: &[ConfigEntry], brokers: usize, section: &mut Section) {
         && of("auto.create.topics.enable") == Some("true")
     {
         let what = format!(
-            "{replicas} replicas need as many brokers, and there are {brokers}: no topic is \
-             created automatically"
+            "{replicas} replicas need as many brokers, but there are only {brokers}: topics \
+             cannot be auto-created"
         );
         let advice = "lower it, start the other brokers, or create topics with fewer replicas";
         section.add(Severity::Warning, "default.replication.factor", what, advice);
     }
 }
 
-/// Whether the offsets of groups have fewer replicas than they could, as after a broker has grown
-/// into a cluster.
+/// Reports if the offsets topic has fewer replicas than it could, as after a single broker has
+/// grown into a cluster.
 fn offsets_of_groups(
     topics: &[MetadataResponseTopic],
     settings: &[ConfigEntry],
@@ -139,8 +143,7 @@ fn offsets_of_groups(
     let wanted = wanted.and_then(|text| text.parse().ok()).unwrap_or(1).min(brokers);
     let partitions = topics.iter().filter(|it| name_of(it) == TOPIC).flat_map(|it| &it.partitions);
     if let Some(has) = partitions.map(|it| it.replica_nodes.len()).min().filter(|n| *n < wanted) {
-        let what =
-            format!("the offsets of groups have {} instead of {wanted}", counted(has, "replica"));
+        let what = format!("the offsets topic has {} instead of {wanted}", counted(has, "replica"));
         section.add(Severity::Warning, TOPIC, what, "`ottla cluster balance --execute` adds them");
     }
 }
@@ -207,8 +210,10 @@ mod tests {
             section.lines.into_iter().map(|line| line.what).collect::<String>()
         };
         assert_eq!(found("1"), "");
-        assert!(found("2").starts_with("2 of its partitions refuse records with acks=all, 1 "));
-        // it cannot ask for more than there are
+        assert!(found("2").starts_with(
+            "2 of its partitions reject writes with acks=all, including partition 1:"
+        ));
+        // The minimum is capped at the number of replicas.
         assert!(found("9").starts_with("2 of its partitions"));
     }
 

@@ -1,4 +1,4 @@
-//! What the keys and values of records are read as.
+//! Decoders for record keys and values.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use super::json;
 use super::schema::{Malformed, Schema, take_version, to_json};
 use super::schemas::{CONSUMERS_VALUE, GROUP_METADATA, OFFSETS, RecordKind, TRANSACTIONS};
 
-/// A class of `org.apache.kafka.tools.api` that can be named for keys and for values.
+/// A decoder class from `org.apache.kafka.tools.api`, usable for keys and values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     /// `StringDecoder`: UTF-8.
@@ -22,7 +22,7 @@ pub(super) enum Class {
 }
 
 impl Class {
-    /// The decoder with a class name.
+    /// Returns the decoder with this class name.
     pub(super) fn named(name: &str) -> Option<Self> {
         match name.strip_prefix("org.apache.kafka.tools.api.")? {
             "StringDecoder" => Some(Self::Text),
@@ -50,21 +50,21 @@ impl Class {
     }
 }
 
-/// How records are read.
+/// The decoder for whole records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decoder {
-    /// By two classes.
+    /// One decoder class each for keys and values.
     Classes { key: Class, value: Class },
-    /// As what `__consumer_offsets` holds.
+    /// The format of `__consumer_offsets`.
     Offsets,
-    /// As what `__transaction_state` holds.
+    /// The format of `__transaction_state`.
     Transactions,
 }
 
-/// Why a record cannot be read.
+/// The reason a record cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DecodeError {
-    /// A number of fewer bytes than it takes.
+    /// The field has too few bytes for its number type.
     TooShort { needed: usize },
     /// A record of an internal topic without a key.
     NoKey { offset: i64 },
@@ -73,19 +73,22 @@ pub(super) enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TooShort { needed } => write!(f, "a number takes {needed} bytes"),
+            Self::TooShort { needed } => write!(f, "the number needs {needed} bytes"),
             Self::NoKey { offset } => {
-                write!(f, "the record at offset {offset} has no key: it is of another topic")
+                write!(
+                    f,
+                    "the record at offset {offset} has no key: it belongs to a different topic"
+                )
             }
         }
     }
 }
 
-/// The key and the payload of a record, as far as there are any.
+/// A record's decoded key and payload, where present.
 pub(super) type Parsed = (Option<String>, Option<String>);
 
 impl Decoder {
-    /// Reads a record that lies at `offset`.
+    /// Decodes the record at `offset`.
     pub(super) fn parse(self, offset: i64, record: &Record) -> Result<Parsed, DecodeError> {
         match self {
             Self::Classes { key, value } => {
@@ -141,7 +144,8 @@ fn read(kinds: &[RecordKind], mut key: &[u8], value: Option<&[u8]>) -> Result<Pa
     Ok((Some(key), Some(with("version", version, data))))
 }
 
-/// The members of a group of consumers tell more than those of other groups.
+/// Selects the value's schema. Members of consumer groups carry more detail than those of other
+/// groups.
 fn schema_of<'a>(kind: &'a RecordKind, version: i16, value: &[u8]) -> &'a Schema {
     let protocol: &[u8] =
         if version < kind.value.flexible { b"\0\x08consumer" } else { b"\x09consumer" };

@@ -1,4 +1,4 @@
-//! Tests of reading keys and values.
+//! Tests of decoding keys and values.
 
 use bytes::Bytes;
 use ottla_core::record::Record;

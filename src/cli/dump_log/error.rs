@@ -1,4 +1,4 @@
-//! Why a file cannot be dumped.
+//! The errors of `dump-log`.
 
 use std::fmt;
 use std::io;
@@ -8,24 +8,24 @@ use ottla_core::record::RecordError;
 
 use super::decoder::DecodeError;
 
-/// What ends a dump.
+/// An error that ends a dump.
 #[derive(Debug)]
 pub(super) enum DumpError {
     /// A file that cannot be opened or read.
     Read { path: PathBuf, source: io::Error },
-    /// What is printed cannot be written.
+    /// The output cannot be written.
     Write(io::Error),
-    /// A decoder's class that is not one of Kafka's own.
+    /// A decoder class that is not one of Kafka's built-in ones.
     Class(String),
-    /// A name that is not that of a segment's file.
+    /// A file name that is not a segment file name.
     Name(PathBuf),
-    /// Bytes that are no batch.
+    /// Bytes that are not a valid batch.
     Batch { path: PathBuf, position: u64, error: RecordError },
-    /// A record that cannot be read.
+    /// A record that cannot be decoded.
     Decode(DecodeError),
-    /// An index that fails its check: what is wrong with it.
+    /// An index failed its sanity check, for the given reason.
     Index(String),
-    /// An index entry with no batch in the log where it points.
+    /// An index entry that points at no batch.
     NoBatch { path: PathBuf, position: u64 },
 }
 
@@ -42,14 +42,14 @@ impl fmt::Display for DumpError {
             Self::Write(source) => write!(f, "cannot write standard output: {source}"),
             Self::Class(name) => write!(
                 f,
-                "no decoder {name}: there are StringDecoder, IntegerDecoder, LongDecoder and \
-                 DefaultDecoder of org.apache.kafka.tools.api"
+                "unknown decoder {name}: use StringDecoder, IntegerDecoder, LongDecoder or \
+                 DefaultDecoder from org.apache.kafka.tools.api"
             ),
             Self::Name(path) => {
-                write!(f, "{}: not the name of a file of a log", path.display())
+                write!(f, "{}: not a log segment file name", path.display())
             }
             Self::Batch { path, position, error } => {
-                write!(f, "{}: no batch at position {position}: {error}", path.display())
+                write!(f, "{}: invalid batch at position {position}: {error}", path.display())
             }
             Self::Decode(error) => error.fmt(f),
             Self::Index(text) => f.write_str(text),

@@ -11,31 +11,31 @@ use super::printer::Printer;
 use super::segment::Segment;
 use super::{Options, absolute, base_offset};
 
-/// Bytes of an entry of an offset index.
+/// The size of an offset index entry, in bytes.
 const OFFSET_ENTRY: usize = 8;
-/// Bytes of an entry of a time index.
+/// The size of a time index entry, in bytes.
 const TIME_ENTRY: usize = 12;
-/// No timestamp.
+/// The sentinel for a missing timestamp.
 const NO_TIMESTAMP: i64 = -1;
 
-/// Pairs of what an index and what the log says, for each index with a fault.
+/// For each faulty index file, the pairs of mismatching values.
 pub(super) type Pairs = Vec<(String, Vec<(i64, i64)>)>;
 
-/// What is wrong with indexes.
+/// The problems found in indexes.
 #[derive(Default)]
 pub(super) struct Faults {
-    /// Offset index: its offset, and the log's.
+    /// Offset index mismatches: the indexed offset and the log's.
     mismatches: Vec<(String, BTreeMap<i64, i64>)>,
-    /// Time index: its timestamp, and the log's.
+    /// Time index mismatches: the indexed timestamp and the log's.
     timestamps: Pairs,
-    /// Time index: its timestamp, and the entry's before.
+    /// Out-of-order time index entries: the timestamp and the previous one.
     out_of_order: Pairs,
-    /// Time index: its offset, and the log's.
+    /// Time index offsets that end no batch: the indexed offset and the log's.
     not_found: Pairs,
 }
 
 impl Faults {
-    /// Kafka's report of all faults.
+    /// Prints the offset index mismatches in Kafka's format.
     pub(super) fn write_offsets(&self, err: &mut dyn Write) -> Result<(), DumpError> {
         for (file, offsets) in &self.mismatches {
             writeln!(err, "Mismatches in :{file}")?;
@@ -46,7 +46,7 @@ impl Faults {
         Ok(())
     }
 
-    /// Kafka's report of the faults of time indexes.
+    /// Prints the time index problems in Kafka's format.
     pub(super) fn write_times(&self, err: &mut dyn Write) -> Result<(), DumpError> {
         for (file, pairs) in &self.timestamps {
             writeln!(err, "Found timestamp mismatch in :{file}")?;
@@ -79,7 +79,7 @@ fn note(pairs: &mut Pairs, path: &Path, pair: (i64, i64)) {
     }
 }
 
-/// An index as it lies in its file.
+/// The raw contents of an index file.
 struct Index {
     path: PathBuf,
     base: i64,
@@ -92,7 +92,7 @@ impl Index {
         Ok(Self { path: path.to_owned(), base, bytes })
     }
 
-    /// Offset and position of each entry.
+    /// Returns the offset and position of each entry.
     fn offsets(&self) -> impl DoubleEndedIterator<Item = (i64, u64)> + '_ {
         self.bytes.chunks_exact(OFFSET_ENTRY).filter_map(|entry| {
             let (offset, rest) = entry.split_first_chunk()?;
@@ -102,7 +102,7 @@ impl Index {
         })
     }
 
-    /// Timestamp and offset of each entry.
+    /// Returns the timestamp and offset of each entry.
     fn times(&self) -> impl DoubleEndedIterator<Item = (i64, i64)> + '_ {
         self.bytes.chunks_exact(TIME_ENTRY).filter_map(|entry| {
             let (timestamp, rest) = entry.split_first_chunk()?;
@@ -111,9 +111,10 @@ impl Index {
         })
     }
 
-    /// The position from which to look for an offset: of the last entry not after it.
+    /// Returns the position from which to scan for `offset`: that of the last entry at or before
+    /// it.
     fn position_before(&self, offset: i64) -> u64 {
-        // zeros behind the last entry are no entries
+        // Trailing zeros are preallocated space, not entries.
         let mut entries = self
             .offsets()
             .enumerate()
@@ -134,7 +135,7 @@ impl Index {
             return Ok(());
         }
         let path = absolute(&self.path);
-        Err(DumpError::Index(format!("{path} is damaged: its last {what} {last} is below {least}")))
+        Err(DumpError::Index(format!("{path} is corrupt: its last {what} {last} is below {least}")))
     }
 }
 
@@ -168,7 +169,7 @@ pub(super) fn dump_offsets(
     let mut found = BTreeMap::new();
     let mut outcome = Ok(());
     for (at, (offset, position)) in index.offsets().enumerate() {
-        // a file that was not closed ends in zeros
+        // An index that was not closed cleanly ends in zeros.
         if at > 0 && offset == base {
             break;
         }
@@ -247,11 +248,11 @@ pub(super) fn dump_times(
     Ok(())
 }
 
-/// What the log has for an entry of a time index.
+/// The result of looking up a time index entry in the log.
 enum Newest {
-    /// The batch that ends at the offset has this newest timestamp.
+    /// The maximum timestamp of the batch that ends at the offset.
     Found(i64),
-    /// No batch ends at the offset; the one that holds it, if any, ends here.
+    /// No batch ends at the offset. Holds the last offset of the batch that contains it, if any.
     NotFound(i64),
 }
 

@@ -34,7 +34,7 @@ fn dir(offsets: &[u8], times: &[u8]) -> Dir {
 
 #[test]
 fn entries_are_printed_and_verified() {
-    // zeros behind the entries are what an open index of Kafka's ends in
+    // An open Kafka index ends in zeros after its entries.
     let dir = dir(&offsets(&[(1, 0), (5, 84), (0, 0)]), &times(&[(1007, 1), (0, 0)]));
     let [out, err] = dumped(std::slice::from_ref(&dir.index), &options());
     assert!(out.ends_with("offset: 1 position: 0\noffset: 5 position: 84\n"), "{out}");

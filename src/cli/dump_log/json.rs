@@ -1,6 +1,6 @@
 //! JSON as Jackson writes it, byte for byte.
 
-/// An object of fields whose values are JSON already.
+/// Builds an object from fields whose values are already JSON.
 pub(super) fn object<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let mut out = String::from("{");
     for (at, (name, value)) in fields.into_iter().enumerate() {
@@ -15,7 +15,7 @@ pub(super) fn object<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) ->
     out
 }
 
-/// A string.
+/// Appends a JSON string.
 pub(super) fn text(value: &str, out: &mut String) {
     out.push('"');
     for c in value.chars() {
@@ -33,7 +33,7 @@ pub(super) fn text(value: &str, out: &mut String) {
     out.push('"');
 }
 
-/// Bytes, in base64 with padding.
+/// Appends bytes as a padded base64 string.
 pub(super) fn bytes(value: &[u8], out: &mut String) {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     out.push('"');

@@ -1,4 +1,4 @@
-//! Dumps segments: a line for each batch, and one for each record where that is asked for.
+//! Dumps segments: one line per batch and, if requested, one per record.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use super::segment::{Found, Segment};
 use super::{Options, absolute, base_offset};
 use crate::cli::kit::Progress;
 
-/// Offsets that do not follow one another: the one before, and the one found.
+/// Non-consecutive offsets: the previous offset and the one found after it.
 pub(super) type Gaps = BTreeMap<i64, i64>;
 
 /// Dumps a segment, or a snapshot of the metadata log.
@@ -34,7 +34,7 @@ pub(super) fn dump(
     let mut segment = Segment::open(path, most)?;
     let mut found_gaps = Gaps::new();
     let (mut position, mut last_offset) = (0, -1);
-    // where the dump itself can be seen, it is progress enough
+    // If the dump goes to a terminal, it shows the progress itself.
     let total = (!io::stdout().is_terminal()).then(|| segment.end());
     let mut progress = Progress::of_bytes(total);
     let outcome = loop {
@@ -175,7 +175,7 @@ impl Records<'_> {
         Ok(())
     }
 
-    /// A record for programs.
+    /// Returns a record's fields for JSON output.
     fn fields(
         &self,
         header: &BatchHeader,
@@ -251,7 +251,7 @@ fn header_keys(record: &Record) -> Vec<Cow<'_, str>> {
     record.headers.iter().map(|header| String::from_utf8_lossy(&header.key)).collect()
 }
 
-/// What a control record says.
+/// Formats the content of a control record.
 fn control(record: &Record) -> String {
     let key = record.key.as_deref().unwrap_or_default();
     let kind = key.get(2..4).and_then(|kind| kind.first_chunk().copied());
@@ -273,7 +273,7 @@ fn control(record: &Record) -> String {
     }
 }
 
-/// A message that begins with its own version, which is also its first field.
+/// Decodes a message whose first field is its own version.
 fn message(schema: &Schema, value: &[u8]) -> String {
     let version = value.first_chunk().copied().map_or(0, i16::from_be_bytes);
     let version = version.clamp(0, schema.newest);

@@ -22,7 +22,7 @@ pub(in super::super) fn options() -> Options {
     }
 }
 
-/// What a dump prints to standard output and to standard error.
+/// Runs a dump and returns its stdout and stderr.
 pub(in super::super) fn dumped(files: &[PathBuf], options: &Options) -> [String; 2] {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     if let Err(error) = dump(files, options, &mut out, &mut err) {
@@ -31,7 +31,7 @@ pub(in super::super) fn dumped(files: &[PathBuf], options: &Options) -> [String;
     [out, err].map(|text| String::from_utf8(text).expect("text"))
 }
 
-/// Two batches: offsets 0 and 1, then 5.
+/// Writes a segment with two batches: offsets 0 and 1, then 5.
 pub(in super::super) fn write_segment(dir: &Path) -> PathBuf {
     let mut first = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), 3);
     let headers = [(&b"h"[..], Some(&b"1"[..])), (&b"i"[..], None)];
@@ -100,7 +100,7 @@ fn what_is_no_batch_is_counted_or_ends_the_dump() {
     let text = format!("Found {rest} invalid bytes at the end of 00000000000000000000.log\n");
     assert!(out.ends_with(&text), "{out}");
     assert_eq!(err, "");
-    // what lies behind the limit is not looked at, and not missed
+    // Bytes beyond the limit are not read, and are not reported as invalid.
     let [out, _] = dumped(std::slice::from_ref(&path), &Options { max_bytes: 100, ..options() });
     assert!(out.lines().count() == 3 && !out.contains("invalid"), "{out}");
     let mut zero = whole.clone();

@@ -1,7 +1,7 @@
-//! `ottla dump-log`: what is in the files of a log, as Kafka's `kafka-dump-log` prints it.
+//! `ottla dump-log`: prints the contents of log files, as `kafka-dump-log` does.
 //!
-//! It reads files and nothing else: no broker is needed, and a file that is being written may be
-//! dumped up to where it ends now.
+//! It only reads files, so no broker is needed. A file that is being written is dumped up to its
+//! current end.
 
 mod decoder;
 mod error;
@@ -23,40 +23,49 @@ use error::DumpError;
 use printer::Printer;
 
 /// `ottla dump-log`, `kafka-dump-log`.
-pub(super) const TOOL: Tool = Tool {
-    name: "dump-log",
-    about: "Print what the files of a log hold, without a broker",
-    spec,
-    run,
-};
+pub(super) const TOOL: Tool =
+    Tool { name: "dump-log", about: "Dump log segments and indexes, without a broker", spec, run };
 
-/// The decoder that Kafka takes when none is named.
+/// Kafka's default decoder.
 const TEXT: &str = "org.apache.kafka.tools.api.StringDecoder";
 
 fn spec() -> Spec {
     let spec = Spec::joptsimple()
         .example("--print-data-log --files /var/lib/ottla/orders-0/00000000000000000000.log")
-        .value("files", Kind::Text, "f1,f2", "Files of a partition: .log, .index, .timeindex, ...")
+        .value(
+            "files",
+            Kind::Text,
+            "f1,f2",
+            "The partition's files to dump: .log, .index, .timeindex, ...",
+        )
         .required()
         .flag("print-data-log", "Print keys and values too.")
         .flag("deep-iteration", "Print each record, not only each batch.")
         .flag("skip-record-metadata", "Print keys and values only.")
-        .flag("offsets-decoder", "Read records as __consumer_offsets has them.")
-        .flag("transaction-log-decoder", "Read records as __transaction_state has them.");
+        .flag("offsets-decoder", "Decode records as those of __consumer_offsets.")
+        .flag("transaction-log-decoder", "Decode records as those of __transaction_state.");
     let decoder = |spec: Spec, name, what| {
-        spec.value(name, Kind::Text, "class", format!("What the bytes of {what} are."))
+        spec.value(name, Kind::Text, "class", format!("The decoder for {what}."))
             .optional()
             .default(TEXT)
     };
     let spec = decoder(spec, "key-decoder-class", "keys");
     decoder(spec, "value-decoder-class", "values")
-        .flag("verify-index-only", "Compare indexes with the log, and print only what is wrong.")
-        .flag("index-sanity-check", "Only check whether a starting broker would build them again.")
-        .value("max-bytes", Kind::Integer, "bytes", "Read no more than this of each log.")
+        .flag("verify-index-only", "Verify indexes against the log, and print only mismatches.")
+        .flag(
+            "index-sanity-check",
+            "Only check whether a starting broker would rebuild the indexes.",
+        )
+        .value("max-bytes", Kind::Integer, "bytes", "Read at most this many bytes of each segment.")
         .default("2147483647")
-        .value("max-message-size", Kind::Integer, "bytes", "The largest batch an index points at.")
+        .value(
+            "max-message-size",
+            Kind::Integer,
+            "bytes",
+            "The maximum size of a batch that an index points at.",
+        )
         .default("5242880")
-        .value("output", Kind::Text, "text|json", "json: an object on each line.")
+        .value("output", Kind::Text, "text|json", "json: one object per line.")
         .ours()
 }
 
@@ -104,11 +113,11 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// How records are read, as far as it is known before there is one.
+/// The choice of decoder, before it is resolved.
 #[derive(Debug, PartialEq, Eq)]
 enum Decoding {
     By(Decoder),
-    /// By classes, looked up when there is a log to read.
+    /// Decoder class names, resolved when a log is first read.
     Named {
         key: String,
         value: String,
@@ -128,29 +137,29 @@ impl Decoding {
     }
 }
 
-/// What is to be dumped, and how.
+/// The dump options.
 struct Options {
-    /// Print the records' keys and values.
+    /// Whether to print the records' keys and values.
     print: bool,
-    /// Go through the records of each batch.
+    /// Whether to iterate over the records of each batch.
     deep: bool,
-    /// Print nothing else of a record.
+    /// Whether to omit each record's metadata.
     skip_metadata: bool,
-    /// How keys and values are read.
+    /// The decoder for keys and values.
     decoder: Decoding,
-    /// Look at this many bytes of a segment at most.
+    /// The maximum number of bytes to read from a segment.
     max_bytes: i32,
     /// The largest batch that an index may point at.
     max_message_size: i32,
-    /// Check indexes only as a starting broker does.
+    /// Whether to run only the index sanity check of a starting broker.
     sanity_only: bool,
-    /// Check indexes without printing them.
+    /// Whether to verify indexes without printing them.
     verify_only: bool,
-    /// Print a JSON object for each line.
+    /// Whether to print each line as a JSON object.
     is_json: bool,
 }
 
-/// Dumps files one after the other, then what is wrong with them.
+/// Dumps each file in turn, then reports the problems found.
 fn dump(
     files: &[PathBuf],
     options: &Options,
@@ -185,14 +194,14 @@ fn dump(
     Ok(())
 }
 
-/// The offset that a file of a segment has in its name.
+/// Parses the base offset from a segment file's name.
 fn base_offset(path: &Path) -> Result<i64, DumpError> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let stem = name.split('.').next().unwrap_or_default();
     stem.parse().map_err(|_| DumpError::Name(path.to_owned()))
 }
 
-/// The whole path, for what is printed.
+/// Returns the absolute path, for output.
 fn absolute(path: &Path) -> String {
     kit::absolute(path).display().to_string()
 }

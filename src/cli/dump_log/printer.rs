@@ -1,20 +1,20 @@
-//! The lines of a dump: as Kafka prints them, or a JSON object each, whose `type` says what it is.
+//! Prints dump lines in Kafka's format, or as JSON objects with a `type` field.
 
 use std::io::{self, Write};
 
 use serde_json::{Map, Value};
 
-/// Where a dump goes.
+/// The output of a dump.
 pub(super) struct Printer<'a> {
     pub(super) to: &'a mut dyn Write,
     pub(super) is_json: bool,
 }
 
-/// A name and its value.
+/// A field name and its value.
 pub(super) type Field = (&'static str, Value);
 
 impl Printer<'_> {
-    /// A line of names and values.
+    /// Prints a line of fields.
     pub(super) fn entry(&mut self, kind: &str, fields: &[Field]) -> io::Result<()> {
         if self.is_json {
             let fields = fields.iter().cloned().chain([("type", kind.into())]);
@@ -31,12 +31,12 @@ impl Printer<'_> {
         writeln!(self.to)
     }
 
-    /// A line that is a sentence for people, and `fields` for programs.
+    /// Prints `text`, or `fields` in JSON mode.
     pub(super) fn sentence(&mut self, text: &str, kind: &str, fields: &[Field]) -> io::Result<()> {
         if self.is_json { self.entry(kind, fields) } else { writeln!(self.to, "{text}") }
     }
 
-    /// A number that may be missing; in a text, as Java prints it.
+    /// Converts an optional number. In text mode it is formatted as Java's `OptionalLong`.
     pub(super) fn optional(&self, number: Option<i64>) -> Value {
         match number {
             _ if self.is_json => number.into(),

@@ -1,8 +1,8 @@
 //! Kafka's record schemas as tables, and the JSON that its generated converters write for them.
 //!
-//! A field is there from one version to another, may be null from a version on, or be tagged
-//! (KIP-482). What is printed keeps the order of the table; a tagged field that is not in the
-//! bytes has its default and is not printed.
+//! A field exists in a range of versions, may be nullable from some version on, and may be tagged
+//! (KIP-482). Output follows the order of the table. A tagged field that is absent has its default
+//! value and is not printed.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ pub(super) enum Kind {
     Uuid,
     Text,
     Bytes,
-    /// Bytes that hold a version and one of these; bytes again where they do not.
+    /// Bytes that hold a version and a record of this schema. Printed as plain bytes if they do not
+    /// parse.
     Nested(&'static Schema),
     List(&'static Kind),
     Struct(&'static [Field]),
@@ -39,28 +40,28 @@ pub(super) struct Field {
     tag: Option<u32>,
 }
 
-/// A field of every version.
+/// Declares a field that exists in every version.
 pub(super) const fn field(name: &'static str, kind: Kind) -> Field {
     Field { name, kind, first: 0, last: i16::MAX, nullable_from: i16::MAX, tag: None }
 }
 
 impl Field {
-    /// Only from this version on.
+    /// Restricts the field to this version and later.
     pub(super) const fn since(self, first: i16) -> Self {
         Self { first, ..self }
     }
 
-    /// Only in this version.
+    /// Restricts the field to exactly this version.
     pub(super) const fn only(self, version: i16) -> Self {
         Self { first: version, last: version, ..self }
     }
 
-    /// Null is allowed wherever the field is there.
+    /// Makes the field nullable in all its versions.
     pub(super) const fn nullable(self) -> Self {
         Self { nullable_from: self.first, ..self }
     }
 
-    /// In the tagged section, under this number.
+    /// Makes the field a tagged field with this tag.
     pub(super) const fn tagged(self, tag: u32) -> Self {
         Self { tag: Some(tag), ..self }
     }
@@ -69,7 +70,7 @@ impl Field {
 /// The layout of a record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schema {
-    /// The newest version there is.
+    /// The latest version.
     pub(super) newest: i16,
     /// The first version with compact lengths and tagged fields.
     pub(super) flexible: i16,
@@ -77,7 +78,7 @@ pub(super) struct Schema {
     pub(super) fields: &'static [Field],
 }
 
-/// The bytes are not what the schema says.
+/// The bytes do not match the schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
@@ -87,7 +88,7 @@ impl From<FieldError> for Malformed {
     }
 }
 
-/// Reads a record of a version off the front of `bytes`, as JSON.
+/// Consumes one record of the given version from `bytes` and returns it as JSON.
 pub(super) fn to_json(
     schema: &Schema,
     version: i16,
@@ -102,7 +103,7 @@ pub(super) fn to_json(
     Ok(out)
 }
 
-/// Takes a version in front of a record.
+/// Consumes the version prefix of a record.
 pub(super) fn take_version(bytes: &mut &[u8]) -> Result<i16, Malformed> {
     let (version, rest) = bytes.split_first_chunk().ok_or(Malformed)?;
     *bytes = rest;
@@ -177,7 +178,7 @@ impl Reader<'_> {
                 None => null(nullable, out)?,
             },
             Kind::Struct(fields) => {
-                // a struct that may be null has a byte in front: -1 for null
+                // A nullable struct is preceded by a marker byte, -1 for null.
                 if nullable && self.fields.i8()? < 0 {
                     out.push_str("null");
                 } else {
@@ -194,7 +195,7 @@ impl Reader<'_> {
             if at > 0 {
                 out.push(',');
             }
-            // every element takes a byte or more, so the loop ends with the bytes
+            // Every element consumes at least one byte, so the input bounds the loop.
             self.value(element, false, out)?;
         }
         out.push(']');
@@ -209,7 +210,8 @@ fn null(allowed: bool, out: &mut String) -> Result<(), Malformed> {
 
 fn nested(schema: &Schema, bytes: &[u8], out: &mut String) {
     let mut rest = bytes;
-    // a newer version is read as the newest one known: Kafka's rule for the embedded protocol
+    // Read a newer version as the latest known one, which is Kafka's rule for the embedded
+    // protocol.
     let read = take_version(&mut rest)
         .and_then(|version| to_json(schema, version.min(schema.newest), &mut rest));
     match read {

@@ -17,7 +17,7 @@ fn a_field_is_printed_in_the_versions_that_have_it() {
     let text = to_json(&offset_value(), 1, &mut &bytes[..]);
     let wanted = r#"{"offset":7,"metadata":"m","commitTimestamp":5,"expireTimestamp":6}"#;
     assert_eq!(text.as_deref(), Ok(wanted));
-    // version 0 ends before the last field
+    // Version 0 lacks the last field.
     let mut rest = &bytes[..];
     let wanted = r#"{"offset":7,"metadata":"m","commitTimestamp":5}"#;
     assert_eq!(to_json(&offset_value(), 0, &mut rest).as_deref(), Ok(wanted));
@@ -35,7 +35,7 @@ fn a_tagged_field_is_printed_when_it_is_there() {
     bytes.push(0);
     let wanted = r#"{"offset":7,"leaderEpoch":3,"metadata":"","commitTimestamp":5}"#;
     assert_eq!(to_json(&offset_value(), 4, &mut &bytes[..]).as_deref(), Ok(wanted));
-    // an unknown tag is passed over
+    // An unknown tag is skipped.
     tagged.extend([2, 0, 16]);
     tagged.extend([0; 15]);
     tagged.push(1);
@@ -54,7 +54,7 @@ fn bytes_that_end_early_are_malformed() {
         let mut rest = &bytes[..length];
         assert_eq!(to_json(&offset_value(), 1, &mut rest), Err(Malformed));
     }
-    // a length beyond the end
+    // A length that exceeds the input.
     let mut huge = vec![0; 9];
     huge.extend([0x7f, 0xff]);
     assert_eq!(to_json(&offset_value(), 1, &mut &huge[..]), Err(Malformed));
@@ -97,10 +97,10 @@ fn the_embedded_protocol_is_read_where_it_can_be() {
     );
     let tail = r#""subscription":{"topics":["t"],"userData":null},"assignment":""}]}"#;
     assert_eq!(text, format!("{head}{tail}"));
-    // what is not that protocol stays bytes
+    // A subscription that does not parse is printed as bytes.
     let text = to_json(&CONSUMERS_VALUE, 3, &mut &group_value(&[0, 0, 9])[..]).expect("read");
     assert!(text.ends_with(r#""subscription":"AAAJ","assignment":""}]}"#), "{text}");
-    // a group of another kind keeps all of them
+    // Groups of other protocol types print all subscriptions as bytes.
     let other = OFFSETS.iter().find(|kind| kind.id == GROUP_METADATA).expect("groups").value;
     let text = to_json(&other, 3, &mut &group_value(&subscription)[..]).expect("read");
     assert!(text.contains(r#""subscription":"AAAAAAABAAF0/////w==""#), "{text}");

@@ -1,9 +1,9 @@
-//! The records of Kafka's internal topics, and what control batches hold.
+//! The schemas of Kafka's internal topics and control records.
 
 use super::schema::Kind::{Bytes, I8, I16, I32, I64, List, Nested, Struct, Text, U16, Uuid};
 use super::schema::{Field, Schema, field};
 
-/// Never flexible.
+/// The `flexible` version of a schema that has no flexible versions.
 const NEVER: i16 = i16::MAX;
 
 const fn plain(fields: &'static [Field]) -> Schema {
@@ -14,13 +14,13 @@ const fn flexible(newest: i16, flexible: i16, fields: &'static [Field]) -> Schem
     Schema { newest, flexible, fields }
 }
 
-/// A kind of record: the schemas of its key and of its value.
+/// A record type: the schemas of its key and value.
 pub(super) struct RecordKind {
-    /// The version in front of the key.
+    /// The record type id, which prefixes the key.
     pub(super) id: i16,
-    /// The key.
+    /// The key schema.
     pub(super) key: Schema,
-    /// The value.
+    /// The value schema.
     pub(super) value: Schema,
 }
 
@@ -94,7 +94,8 @@ macro_rules! group_value {
     };
 }
 
-/// A group of consumers, whose members' metadata is Kafka's own embedded protocol.
+/// The group metadata of a consumer group, whose member metadata uses Kafka's embedded consumer
+/// protocol.
 pub(super) const CONSUMERS_VALUE: Schema = group_value!(Nested(&SUBSCRIPTION), Nested(&ASSIGNMENT));
 
 const GROUP_ID: &[Field] = &[field("groupId", Text)];
@@ -129,7 +130,7 @@ const CONSUMER_MEMBER: &[Field] = &[
     .tagged(0),
 ];
 
-/// What `__consumer_offsets` holds of classic and consumer groups.
+/// The `__consumer_offsets` record types for classic and consumer groups.
 pub(super) const OFFSETS: &[RecordKind] = &[
     kind(0, OFFSET_KEY, OFFSET_VALUE),
     kind(1, OFFSET_KEY, OFFSET_VALUE),
@@ -176,10 +177,10 @@ pub(super) const OFFSETS: &[RecordKind] = &[
     ),
 ];
 
-/// The key's version of a classic group's metadata.
+/// The record type id of a classic group's metadata.
 pub(super) const GROUP_METADATA: i16 = 2;
 
-/// What `__transaction_state` holds.
+/// The record types of `__transaction_state`.
 pub(super) const TRANSACTIONS: &[RecordKind] = &[kind(
     0,
     plain(&[field("transactionalId", Text)]),
@@ -206,7 +207,7 @@ pub(super) const TRANSACTIONS: &[RecordKind] = &[kind(
     ),
 )];
 
-/// A new leader of the metadata log.
+/// The control record for a leader change in the metadata log.
 pub(super) const LEADER_CHANGE: Schema = flexible(
     1,
     0,
@@ -221,18 +222,18 @@ pub(super) const LEADER_CHANGE: Schema = flexible(
 const VOTER: super::schema::Kind =
     Struct(&[field("voterId", I32), field("voterDirectoryId", Uuid).since(1)]);
 
-/// In front of a snapshot.
+/// The control record that starts a snapshot.
 pub(super) const SNAPSHOT_HEADER: Schema =
     flexible(0, 0, &[field("version", I16), field("lastContainedLogTimestamp", I64)]);
 
-/// Behind a snapshot.
+/// The control record that ends a snapshot.
 pub(super) const SNAPSHOT_FOOTER: Schema = flexible(0, 0, &[field("version", I16)]);
 
-/// The version of KRaft in use.
+/// The control record for the KRaft version in use.
 pub(super) const KRAFT_VERSION: Schema =
     flexible(0, 0, &[field("version", I16), field("kRaftVersion", I16)]);
 
-/// Who votes.
+/// The control record for the voter set.
 pub(super) const KRAFT_VOTERS: Schema = flexible(
     0,
     0,

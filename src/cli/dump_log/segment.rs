@@ -1,4 +1,4 @@
-//! The batches of a segment file, read in large pieces.
+//! Reads the batches of a segment file, in large chunks.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -9,46 +9,46 @@ use ottla_core::record::{Batch, BatchHeader, RecordError, RecordIter};
 
 use super::error::DumpError;
 
-/// Read at least this much at a time.
+/// The minimum read size.
 const PIECE: u64 = 256 << 10;
-/// Bytes of a batch up to its format number; with fewer there is no batch.
+/// The size of a batch header up to and including the magic byte. Fewer bytes cannot be a batch.
 const UP_TO_MAGIC: u64 = 17;
-/// The shortest thing that Kafka takes for a batch, of any format.
+/// The smallest batch length that Kafka accepts, in any message format.
 const LEAST: i32 = 14;
-/// The most bytes that the records of a batch may unpack to.
+/// The maximum decompressed size of a batch's records.
 const MOST_UNPACKED: usize = 1 << 30;
 
 /// A segment file.
 pub(super) struct Segment {
     path: PathBuf,
     file: File,
-    /// Where reading ends.
+    /// The position at which reading stops.
     end: u64,
     piece: Bytes,
     piece_at: u64,
 }
 
-/// A batch and its bytes.
+/// A batch header and the batch's bytes.
 pub(super) struct Found {
     pub(super) header: BatchHeader,
     pub(super) bytes: Bytes,
 }
 
 impl Found {
-    /// The records, read one by one.
+    /// Returns an iterator over the records.
     pub(super) fn records(&self) -> Result<RecordIter, RecordError> {
         let batch = Batch { header: self.header, position: 0, bytes: &self.bytes };
         RecordIter::of_batch(&self.bytes, &batch, MOST_UNPACKED)
     }
 
-    /// Where the next batch begins.
+    /// Returns the batch size in bytes.
     pub(super) fn size(&self) -> u64 {
         self.bytes.len() as u64
     }
 }
 
 impl Segment {
-    /// Opens a file, of which only the first `most` bytes are looked at.
+    /// Opens a file, of which only the first `max_bytes` bytes are read.
     pub(super) fn open(path: &Path, most: u64) -> Result<Self, DumpError> {
         let file = File::open(path).map_err(DumpError::read(path))?;
         let length = file.metadata().map_err(DumpError::read(path))?.len();
@@ -56,12 +56,12 @@ impl Segment {
         Ok(Self { path: path.to_owned(), file, end, piece: Bytes::new(), piece_at: 0 })
     }
 
-    /// How many bytes there are to look at.
+    /// Returns the number of readable bytes.
     pub(super) fn end(&self) -> u64 {
         self.end
     }
 
-    /// The batch at `position`, none if no whole one lies before `end`.
+    /// Returns the batch at `position`, or `None` if no complete batch fits before `end`.
     pub(super) fn batch_at(&mut self, position: u64, end: u64) -> Result<Option<Found>, DumpError> {
         let end = end.min(self.end);
         let Some(head) = self.bytes(position, UP_TO_MAGIC, end)? else { return Ok(None) };
@@ -79,7 +79,7 @@ impl Segment {
         Ok(Some(Found { header, bytes }))
     }
 
-    /// An error about the batch at `position`.
+    /// Returns a function that wraps a record error for the batch at `position`.
     pub(super) fn fault(&self, position: u64) -> impl FnOnce(RecordError) -> DumpError + use<> {
         let path = self.path.clone();
         move |error| DumpError::Batch { path, position, error }

@@ -1,4 +1,4 @@
-//! Dumps the small files beside a segment: producers, and aborted transactions.
+//! Dumps producer snapshots and transaction indexes.
 
 use std::fs;
 use std::io::Write;
@@ -9,10 +9,10 @@ use ottla_core::partition::decode_snapshot;
 use super::error::DumpError;
 use super::printer::Printer;
 
-/// Bytes of an entry of the index of aborted transactions.
+/// The size of a transaction index entry, in bytes.
 const ABORTED: usize = 34;
 
-/// Dumps a snapshot of producers. A damaged one is reported and passed over, as Kafka does.
+/// Dumps a producer snapshot. A corrupt one is reported and skipped, as Kafka does.
 pub(super) fn dump_producers(
     path: &Path,
     out: &mut Printer<'_>,
@@ -21,7 +21,7 @@ pub(super) fn dump_producers(
     let bytes = fs::read(path).map_err(DumpError::read(path))?;
     let entries = match decode_snapshot(&bytes) {
         Ok(entries) => entries,
-        Err(error) => return Ok(writeln!(err, "{} is damaged: {error}", path.display())?),
+        Err(error) => return Ok(writeln!(err, "{} is corrupt: {error}", path.display())?),
     };
     for (id, state) in entries {
         let first = state.current_txn_first_offset.map(|offset| offset.0);
@@ -46,7 +46,7 @@ pub(super) fn dump_producers(
     Ok(())
 }
 
-/// Dumps an index of aborted transactions.
+/// Dumps a transaction index, which lists aborted transactions.
 pub(super) fn dump_aborted(path: &Path, out: &mut Printer<'_>) -> Result<(), DumpError> {
     let bytes = fs::read(path).map_err(DumpError::read(path))?;
     for entry in bytes.chunks_exact(ABORTED) {
@@ -54,7 +54,7 @@ pub(super) fn dump_aborted(path: &Path, out: &mut Printer<'_>) -> Result<(), Dum
         let version = i16::from_be_bytes(*version);
         if version > 0 {
             return Err(DumpError::Index(format!(
-                "{} is of version {version}, and 0 is the newest known here",
+                "{} has version {version}, but only version 0 is supported",
                 path.display()
             )));
         }

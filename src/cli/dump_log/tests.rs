@@ -1,4 +1,4 @@
-//! Tests of what is done with which file.
+//! Tests of option handling and of dispatch by file type.
 
 use std::path::PathBuf;
 

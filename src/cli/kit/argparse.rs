@@ -1,4 +1,4 @@
-//! Reads a command line as argparse4j does.
+//! Parses a command line as argparse4j does.
 
 use super::Stop;
 use super::given::Given;
@@ -6,7 +6,7 @@ use super::own::is_own;
 use super::spec::{Kind, Opt, Spec};
 use super::{contexts, usage};
 
-/// Understands `words`; `path` is the program with the subcommands so far.
+/// Parses `words`. `program` is the program name followed by the subcommands so far.
 pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Given, Stop> {
     let mut given = Given::new(program, words, spec);
     let mut rest = words.iter();
@@ -28,7 +28,7 @@ pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Given
             None => {
                 let names: Vec<&str> = given.spec.commands.iter().map(|(name, ..)| *name).collect();
                 let names = names.join(", ");
-                return Err(given.usage(&format!("there is no command {word}: use {names}")));
+                return Err(given.usage(&format!("unknown command {word}: use {names}")));
             }
         }
     }
@@ -37,8 +37,8 @@ pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Given
     Ok(given)
 }
 
-/// The words behind a command. People also give it the options that belong in front of it; scripts
-/// for Kafka rely on its refusing them.
+/// Returns the arguments of a subcommand. In native mode, the parent's options are accepted after
+/// the subcommand too; scripts for Kafka rely on their being rejected.
 fn inner_words<'a>(
     given: &mut Given,
     inner: &Spec,
@@ -68,7 +68,7 @@ fn option<'a>(
         None => (word, None),
     };
     let mut at = find(given, name)?;
-    // -b9092: a short name with its value
+    // A short option with its value attached, such as -b9092.
     if at.is_none() && !word.starts_with("--") {
         let end = word.char_indices().nth(2).map_or(word.len(), |(end, _)| end);
         let (short, attached) = word.split_at(end);
@@ -98,7 +98,7 @@ fn option<'a>(
     }
     if !option.choices.is_empty() && !option.choices.contains(&value.as_str()) {
         let (name, choices) = (option.name(), option.choices.join(", "));
-        return Err(given.usage(&format!("--{name} is one of {choices}, not '{value}'")));
+        return Err(given.usage(&format!("--{name} must be one of {choices}, not '{value}'")));
     }
     let many = option.many;
     given.push(at, &value);
@@ -109,7 +109,7 @@ fn option<'a>(
     Ok(())
 }
 
-/// The option of this name with its dashes, or of the only long name that begins so.
+/// Finds the option with this dashed name, or the only long option that starts with it.
 fn find(given: &Given, name: &str) -> Result<Option<usize>, Stop> {
     let options = given.spec.options.iter().enumerate();
     let hidden = |option: &Opt| name.strip_prefix("--").is_some_and(|n| option.hidden.contains(&n));
@@ -130,12 +130,12 @@ fn find(given: &Given, name: &str) -> Result<Option<usize>, Stop> {
             let names: Vec<String> =
                 several.iter().map(|(_, option)| format!("--{}", option.name())).collect();
             let names = names.join(" or ");
-            Err(given.usage(&format!("{name} is short for {names}: say which")))
+            Err(given.usage(&format!("{name} is ambiguous: it could be {names}")))
         }
     }
 }
 
-/// What the parser itself demands.
+/// Checks the constraints that the parser itself enforces.
 fn check(given: &Given) -> Result<(), Stop> {
     let required = given.spec.options.iter().filter(|option| option.required);
     given.require(&required.map(Opt::name).collect::<Vec<_>>())?;
@@ -149,13 +149,13 @@ fn check(given: &Given) -> Result<(), Stop> {
         Some(word) => Err(given.unknown(word)),
         None if !given.spec.commands.is_empty() && given.command.is_none() => {
             let names: Vec<&str> = given.spec.commands.iter().map(|(name, ..)| *name).collect();
-            Err(given.usage(&format!("say what to do: {}", names.join(", "))))
+            Err(given.usage(&format!("specify a command: {}", names.join(", "))))
         }
         None => Ok(()),
     }
 }
 
-/// The spec alone decides: unit tests need no program.
+/// Parses a string against a spec, for unit tests that need no tool.
 #[cfg(test)]
 pub(super) fn parse_str(words: &str, spec: Spec) -> Result<Given, Stop> {
     let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();

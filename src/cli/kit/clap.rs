@@ -1,4 +1,4 @@
-//! The same options for clap: what `ottla --help`, completions and man pages know of a command.
+//! Mirrors a command's options in clap, for `ottla --help`, completions and man pages.
 
 use clap::builder::ValueHint;
 use clap::{Arg, ArgAction, Command};
@@ -7,7 +7,7 @@ use super::spec::{Kind, Opt, Spec};
 use super::tool::Tool;
 
 impl Tool {
-    /// The command as clap describes it. It is never parsed by clap.
+    /// Returns the clap description of the command. clap never parses its arguments.
     pub(crate) fn clap(&self) -> Command {
         command(self.name, self.about, &self.whole_spec())
     }

@@ -1,7 +1,7 @@
-//! The file of contexts: names for clusters, and which of them is in use.
+//! The contexts file: named clusters, and which one is current.
 //!
-//! `$XDG_CONFIG_HOME/ottla/contexts.json`, or `~/.config/ottla/contexts.json`. A context gives what
-//! the command line leaves open: `--bootstrap-server`, and settings of clients.
+//! The file is `$XDG_CONFIG_HOME/ottla/contexts.json` or `~/.config/ottla/contexts.json`. A context
+//! supplies defaults for `--bootstrap-server` and for client settings.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,52 +14,52 @@ use super::given::Given;
 use super::own::Origin;
 use super::properties::Properties;
 
-/// Where a broker listens that has no settings.
+/// The address of a broker with default settings.
 pub(crate) const USUAL: &str = "localhost:9092";
-/// Options that name a property file, in which `bootstrap.servers` may stand.
+/// The options that name a properties file, which may set `bootstrap.servers`.
 const FILES: [&str; 5] =
     ["command-config", "config", "admin.config", "consumer.config", "producer.config"];
 
-/// A cluster.
+/// The connection details of a named cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Context {
-    /// Its addresses.
+    /// The bootstrap servers.
     pub(crate) bootstrap_server: String,
-    /// A property file for its clients.
+    /// A client properties file.
     pub(crate) command_config: Option<String>,
-    /// Whether commands that delete or overwrite something there have to ask first.
+    /// Whether commands need confirmation before they delete or overwrite anything.
     pub(crate) protected: bool,
 }
 
 impl Context {
-    /// What its property file sets; nothing if it has none.
+    /// Reads the context's properties file. Returns empty properties if it has none.
     ///
     /// # Errors
-    /// The file cannot be used.
+    /// Fails if the file cannot be read or parsed.
     pub(crate) fn properties(&self) -> Result<Properties, Stop> {
         self.command_config.as_deref().map_or_else(|| Ok(Properties::default()), Properties::file)
     }
 }
 
-/// All that the file has.
+/// The contents of the contexts file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Contexts {
-    /// The one that is used when none is named.
+    /// The context that is used when none is named.
     pub(crate) current: Option<String>,
-    /// By name.
+    /// All contexts, by name.
     pub(crate) all: BTreeMap<String, Context>,
 }
 
 impl Contexts {
-    /// Reads the file; there are none if there is no file.
+    /// Reads the file. A missing file means no contexts.
     ///
     /// # Errors
-    /// It cannot be read, or is not what this program writes.
+    /// Fails if the file cannot be read or is malformed.
     pub(crate) fn load() -> Result<Self, String> {
         let Some(path) = path() else { return Ok(Self::default()) };
         match ottla_config::read_text(&path) {
             Ok(text) => Self::parse(&text)
-                .ok_or_else(|| format!("{} is not a file of contexts", path.display())),
+                .ok_or_else(|| format!("{} is not a valid contexts file", path.display())),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(format!("cannot read {}: {error}", path.display())),
         }
@@ -97,10 +97,10 @@ impl Contexts {
         format!("{:#}\n", json!({"current": self.current, "contexts": contexts}))
     }
 
-    /// Writes the file, under another name first.
+    /// Writes the file under a temporary name and renames it.
     ///
     /// # Errors
-    /// It cannot be written, or there is no home to write it to.
+    /// Fails if the file cannot be written, or no home directory is set.
     pub(crate) fn save(&self) -> Result<(), String> {
         let path = path().ok_or("neither XDG_CONFIG_HOME nor HOME is set")?;
         let cannot = |error| format!("cannot write {}: {error}", path.display());
@@ -119,10 +119,10 @@ fn path() -> Option<PathBuf> {
     Some(config.join("ottla/contexts.json"))
 }
 
-/// The context of this name, or without one the one in use, if one is; with what it is called.
+/// Returns the named context, or else the current one if there is one, together with its name.
 ///
 /// # Errors
-/// The file cannot be read, or has no such name.
+/// Fails if the file cannot be read or has no such context.
 pub(crate) fn chosen(named: Option<&str>) -> Result<Option<(String, Context)>, String> {
     let mut contexts = Contexts::load()?;
     let Some(name) = named.or(contexts.current.as_deref()).map(str::to_owned) else {
@@ -133,8 +133,8 @@ pub(crate) fn chosen(named: Option<&str>) -> Result<Option<(String, Context)>, S
     Ok(Some((name, context)))
 }
 
-/// Fills in what the command line leaves open, from the context that it names or the one in use.
-/// Called as `ottla NAME`, a command goes to the broker of this machine if there is none.
+/// Supplies missing options from the named or current context. Without a context, `ottla NAME`
+/// falls back to the local broker.
 pub(super) fn fill(given: &mut Given) -> Result<(), Stop> {
     let Some(at) = given.spec.position("bootstrap-server") else { return Ok(()) };
     let named = given.value("context")?.map(str::to_owned);
@@ -163,8 +163,8 @@ pub(super) fn fill(given: &mut Given) -> Result<(), Stop> {
     Ok(())
 }
 
-/// The address in a property file that the command line names. One that cannot be read is the
-/// command's own business.
+/// Returns the address from a properties file named on the command line. An unreadable file is left
+/// for the command to report.
 fn address_in_file(given: &Given) -> Option<String> {
     let path = FILES.iter().find_map(|option| given.values(option).first().copied())?;
     Properties::file(path).ok()?.get("bootstrap.servers").map(str::to_owned)

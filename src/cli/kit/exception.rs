@@ -1,4 +1,5 @@
-//! Errors by the names of Kafka's exceptions, which scripts look for in the output of its tools.
+//! Labels errors with the names of Kafka's exceptions, which scripts match in the output of its
+//! tools.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,20 +8,20 @@ use ottla_actors::client::ClientError;
 use ottla_actors::client::admin::Refusal;
 use ottla_core::wire::reason;
 
-/// Whether messages end with the name.
+/// Whether messages end with the exception's class name.
 static IS_NAMED: AtomicBool = AtomicBool::new(true);
 
-/// Leaves the names out from now on, for a command that no script of Kafka's time calls.
+/// Omits the class names from now on, for invocations that no Kafka-era script makes.
 pub(crate) fn leave_names_out() {
     IS_NAMED.store(false, Ordering::Relaxed);
 }
 
-/// Whether a script of Kafka's time may be reading.
+/// Whether class names are printed, because a script written for Kafka may be reading.
 pub(crate) fn has_names() -> bool {
     IS_NAMED.load(Ordering::Relaxed)
 }
 
-/// What went wrong, and its name.
+/// Formats a client error with its exception name.
 pub(crate) fn thrown(error: &ClientError) -> String {
     let name = match error {
         ClientError::Refused(error) => *error,
@@ -31,22 +32,22 @@ pub(crate) fn thrown(error: &ClientError) -> String {
     named(name, &error.to_string())
 }
 
-/// What a broker refused, and its name.
+/// Formats a broker's rejection with its exception name.
 pub(crate) fn refused(refusal: &Refusal) -> String {
     named(refusal.error, &refusal.to_string())
 }
 
-/// What an error means, and its name.
+/// Formats an error code's description with its exception name.
 pub(crate) fn explained(error: ResponseError) -> String {
     named(error, &reason(error))
 }
 
-/// A message with the name of an error.
+/// Appends an error's exception name to a message.
 pub(crate) fn named(error: ResponseError, message: &str) -> String {
     with_class(message, &class_name(error))
 }
 
-/// A message with the name of a class.
+/// Appends a class name to a message, unless class names are hidden.
 pub(crate) fn with_class(message: &str, class: &str) -> String {
     match has_names() {
         true => format!("{message} ({class})"),
@@ -54,12 +55,12 @@ pub(crate) fn with_class(message: &str, class: &str) -> String {
     }
 }
 
-/// The full name of the class of the exception for an error.
+/// Returns the fully qualified exception class name for an error.
 pub(crate) fn class_name(error: ResponseError) -> String {
     format!("org.apache.kafka.common.errors.{}", class(error))
 }
 
-/// The class of the exception for an error (`Errors.java`).
+/// Returns the simple exception class name for an error (`Errors.java`).
 fn class(error: ResponseError) -> String {
     use ResponseError as E;
     let odd = match error {

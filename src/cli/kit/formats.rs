@@ -1,4 +1,4 @@
-//! `--output`: the same result as a table, as JSON or as YAML.
+//! `--output`: prints the same result as a table, JSON or YAML.
 
 use std::io::Write;
 
@@ -6,10 +6,10 @@ use serde_json::Value;
 
 use super::{Given, Out, Stop};
 
-/// How a result is printed.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Output {
-    /// As Kafka's tool prints it.
+    /// The text that Kafka's tool prints.
     #[default]
     Table,
     /// One JSON document.
@@ -19,7 +19,7 @@ pub(crate) enum Output {
 }
 
 impl Output {
-    /// Prints `value` as JSON or YAML; whether it did, which it does not for a table.
+    /// Prints `value` as JSON or YAML. Returns false, without printing, for the table format.
     pub(crate) fn print(self, value: &Value, out: &mut Out) -> Result<bool, Stop> {
         match self {
             Self::Table => return Ok(false),
@@ -35,15 +35,15 @@ impl Output {
 }
 
 impl Given {
-    /// Prints a result: as `value` if `--output` asks for that, else as `sentence`.
+    /// Prints `value` if `--output` selects JSON or YAML, and `sentence` otherwise.
     pub(crate) fn report(&self, value: &Value, sentence: &str, out: &mut Out) -> Result<(), Stop> {
         if self.output()?.print(value, out)? { Ok(()) } else { out.line(sentence) }
     }
 
-    /// What `--output` asks for, of the command or its subcommand.
+    /// Returns the `--output` format of the command or its subcommand.
     ///
     /// # Errors
-    /// The command has no such format.
+    /// Fails if the command does not support the format.
     pub(crate) fn output(&self) -> Result<Output, Stop> {
         if let Some((_, inner)) = self.command() {
             return inner.output();
@@ -64,7 +64,8 @@ impl Given {
     }
 }
 
-/// Writes `value` in block style; every text is quoted, so that none is taken for something else.
+/// Writes `value` as block-style YAML. Every string is quoted, so that none is parsed as another
+/// type.
 fn yaml(value: &Value, depth: usize, text: &mut String) {
     let indent = "  ".repeat(depth);
     match value {
@@ -78,7 +79,7 @@ fn yaml(value: &Value, depth: usize, text: &mut String) {
             for item in items {
                 let mut block = String::new();
                 yaml(item, depth + 1, &mut block);
-                // the first line of the item stands behind its dash
+                // The item's first line follows the dash.
                 text.push_str(&format!("{indent}- {}", block.trim_start()));
             }
         }
@@ -100,7 +101,7 @@ fn nested(value: &Value, depth: usize, text: &mut String) {
     }
 }
 
-/// A key without quotes where it cannot be mistaken.
+/// Formats a key, without quotes if that is unambiguous.
 fn plain(key: &str) -> String {
     let simple = key.starts_with(|c: char| c.is_ascii_alphabetic())
         && key.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));

@@ -1,24 +1,24 @@
-//! What a command was given: options in the order of the command line, questions about them, and
-//! the complaints that all commands have in common.
+//! A command's parsed arguments: the options in command-line order, their accessors, and the usage
+//! errors that all commands share.
 
 use super::own::Origin;
 use super::spec::{Kind, Opt, Spec, Style};
 use super::{Stop, properties::Properties, usage};
 
-/// What stands on the command line, understood as a [`Spec`] says.
+/// A command line, parsed according to a [`Spec`].
 #[derive(Debug)]
 pub(crate) struct Given {
-    /// How the command was called: `ottla topics`, or `kafka-topics.sh`.
+    /// The name the command was invoked by: `ottla topics` or `kafka-topics.sh`.
     pub(super) program: String,
     pub(super) words: Vec<String>,
     pub(super) spec: Spec,
-    /// Each option that was found: its place in the spec, and its value if it takes one.
+    /// Each option found: its index in the spec, and its value if it takes one.
     pub(super) found: Vec<(usize, String)>,
     pub(super) positional: Vec<String>,
     pub(super) command: Option<(&'static str, Box<Self>)>,
-    /// Settings of the context in use, under those of the command line.
+    /// The client settings of the current context, which the command line overrides.
     pub(super) context: Properties,
-    /// Who named the cluster.
+    /// Where the cluster address came from.
     pub(super) origin: Origin,
 }
 
@@ -36,21 +36,21 @@ impl Given {
         }
     }
 
-    /// The words after the command's name, as they were typed.
+    /// Returns the arguments after the command name, as they were typed.
     pub(crate) fn words(&self) -> &[String] {
         &self.words
     }
 
-    /// Whether the option is on the command line; a default does not count.
+    /// Whether the option is on the command line. A default does not count.
     pub(crate) fn has(&self, name: &str) -> bool {
         let at = self.spec.position(name);
         at.is_some_and(|at| self.found.iter().any(|(found, _)| *found == at))
     }
 
-    /// The option's only value, or its default.
+    /// Returns the option's single value, or its default.
     ///
     /// # Errors
-    /// It was given several times.
+    /// Fails if a joptsimple option was given more than once. With argparse4j, the last value wins.
     pub(crate) fn value(&self, name: &str) -> Result<Option<&str>, Stop> {
         let mut values = self.values(name).into_iter();
         let first = values.next();
@@ -63,7 +63,7 @@ impl Given {
         }
     }
 
-    /// Every value of the option, in order; its default if it was not given.
+    /// Returns all values of the option in order, or its default if it was not given.
     pub(crate) fn values(&self, name: &str) -> Vec<&str> {
         let Some(at) = self.spec.position(name) else { return Vec::new() };
         let given: Vec<&str> =
@@ -74,11 +74,11 @@ impl Given {
         self.spec.options.get(at).and_then(|option| option.default).into_iter().collect()
     }
 
-    /// The option's only value as a number: `i32` for [`Kind::Integer`], `i64` for
+    /// Returns the option's single value as a number: `i32` for [`Kind::Integer`], `i64` for
     /// [`Kind::Long`], `f64` for [`Kind::Double`].
     ///
     /// # Errors
-    /// It was given several times, or is no such number.
+    /// Fails if the option was given more than once or is not such a number.
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Stop> {
         let Some(text) = self.value(name)? else { return Ok(None) };
         text.parse().map(Some).map_err(|_| match self.spec.option(name) {
@@ -87,28 +87,28 @@ impl Given {
         })
     }
 
-    /// The options in the order of the command line, each with its value (empty for a flag).
+    /// Returns the options in command-line order, each with its value (empty for a flag).
     pub(crate) fn in_order(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let name = |at: usize| self.spec.options.get(at).map_or("", Opt::name);
         self.found.iter().map(move |(at, value)| (name(*at), value.as_str()))
     }
 
-    /// The words that belong to no option.
+    /// Returns the positional arguments.
     pub(crate) fn positional(&self) -> &[String] {
         &self.positional
     }
 
-    /// The subcommand and what it was given.
+    /// Returns the subcommand and its arguments.
     pub(crate) fn command(&self) -> Option<(&'static str, &Self)> {
         self.command.as_ref().map(|(name, given)| (*name, &**given))
     }
 
-    /// A complaint about the command line: the message, and where the help is; exit code 1.
+    /// Builds a usage error: the message, a pointer to the help, and exit code 1.
     pub(crate) fn usage(&self, message: &str) -> Stop {
         usage::complaint(&self.program, message)
     }
 
-    /// Complains unless all of these options are there.
+    /// Fails unless all of these options are given.
     pub(crate) fn require(&self, names: &[&str]) -> Result<(), Stop> {
         match names.iter().find(|name| !self.has(name)) {
             None => Ok(()),
@@ -116,17 +116,17 @@ impl Given {
         }
     }
 
-    /// Complains unless exactly one of these options is there.
+    /// Fails unless exactly one of these options is given.
     pub(crate) fn require_one(&self, names: &[&str]) -> Result<(), Stop> {
         let given: Vec<&str> = names.iter().copied().filter(|name| self.has(name)).collect();
         match given[..] {
             [_] => Ok(()),
             [one, other, ..] => Err(self.not_together(one, other)),
-            [] => Err(self.usage(&format!("one of these is missing: {}", dashed(names)))),
+            [] => Err(self.usage(&format!("one of these options is required: {}", dashed(names)))),
         }
     }
 
-    /// Complains if `used` is there together with one of `others`.
+    /// Fails if `used` is given together with any of `others`.
     pub(crate) fn exclude(&self, used: &str, others: &[&str]) -> Result<(), Stop> {
         match others.iter().find(|other| self.has(used) && self.has(other)) {
             None => Ok(()),
@@ -134,7 +134,7 @@ impl Given {
         }
     }
 
-    /// Refuses `--bootstrap-controller`: our controllers serve nobody but each other.
+    /// Rejects `--bootstrap-controller`: Ottla's controller listeners do not serve clients.
     pub(crate) fn refuse_controllers(&self) -> Result<(), Stop> {
         if !self.has("bootstrap-controller") {
             return Ok(());
@@ -144,8 +144,8 @@ impl Given {
         ))
     }
 
-    /// Warns of options that have another name now, given as pairs of the old and the new one;
-    /// refuses both of a pair.
+    /// Warns about deprecated option names, given as (old, new) pairs. Rejects the use of both
+    /// names of a pair.
     pub(crate) fn renamed(&self, pairs: &[(&str, &str)], out: &mut super::Out) -> Result<(), Stop> {
         for (old, new) in pairs {
             self.exclude(old, &[new])?;
@@ -156,12 +156,12 @@ impl Given {
         Ok(())
     }
 
-    /// The complaint that two options exclude each other.
+    /// Builds the error for two mutually exclusive options.
     pub(super) fn not_together(&self, one: &str, other: &str) -> Stop {
-        self.usage(&format!("--{one} and --{other} do not go together"))
+        self.usage(&format!("--{one} and --{other} cannot be used together"))
     }
 
-    /// The complaint about a word that means nothing here.
+    /// Builds the error for an unknown option or unexpected argument.
     pub(super) fn unknown(&self, word: &str) -> Stop {
         match word.starts_with('-') {
             true => {
@@ -173,24 +173,24 @@ impl Given {
                     Some(other) => format!("; did you mean `ottla {other}`?"),
                     None => like,
                 };
-                self.usage(&format!("there is no option {word}{like}"))
+                self.usage(&format!("unknown option {word}{like}"))
             }
-            false => self.usage(&format!("'{word}' belongs to no option")),
+            false => self.usage(&format!("unexpected argument '{word}'")),
         }
     }
 
-    /// The complaint about an option that is the last word.
+    /// Builds the error for an option whose value is missing.
     pub(super) fn without_value(&self, option: &Opt) -> Stop {
-        self.usage(&format!("--{} lacks its value", option.name()))
+        self.usage(&format!("--{} needs a value", option.name()))
     }
 
-    /// The complaint about a value that is not of the option's kind.
+    /// Builds the error for a value of the wrong type.
     pub(super) fn wrong_value(&self, option: &Opt, value: &str) -> Stop {
         let (name, wanted) = (option.name(), option.kind.wanted());
         self.usage(&format!("--{name} takes {wanted}, not '{value}'"))
     }
 
-    /// Adds an option that the command line leaves out.
+    /// Adds an option that was not on the command line.
     pub(super) fn add(&mut self, name: &str, value: &str) {
         if let Some(at) = self.spec.position(name) {
             self.push(at, value);
@@ -210,7 +210,7 @@ impl Given {
     }
 }
 
-/// Names of options as one types them.
+/// Formats option names with their dashes.
 pub(crate) fn dashed(names: &[&str]) -> String {
     names.iter().map(|name| format!("--{name}")).collect::<Vec<_>>().join(", ")
 }

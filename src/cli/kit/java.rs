@@ -1,4 +1,5 @@
-//! Orders that Java has by accident and users see: that of a hash map.
+//! Reproduces Java behaviour that shows in the tools' output, mainly the iteration order of hash
+//! maps.
 
 use ottla_core::base::TopicPartition;
 
@@ -14,9 +15,9 @@ pub(crate) fn partition_hash(partition: &TopicPartition) -> i32 {
     index.wrapping_mul(31).wrapping_add(string_hash(&partition.topic))
 }
 
-/// `items` in the order in which a `java.util.HashMap` made for `capacity` of them goes over them,
-/// when they were put in in this order. (Buckets with so many collisions that Java turns them into
-/// trees are not told apart.)
+/// Sorts `items` into the iteration order of a `java.util.HashMap` created for `capacity` entries
+/// and filled in the given order. Buckets with so many collisions that Java turns them into trees
+/// are not modelled.
 pub(crate) fn hash_order<T>(
     capacity: usize,
     mut items: Vec<T>,
@@ -34,7 +35,8 @@ pub(crate) fn hash_order<T>(
     items
 }
 
-/// `Double.toString`: a point always, an exponent for what is very large or very small.
+/// `Double.toString`: always has a decimal point, and an exponent for very large or very small
+/// values.
 pub(crate) fn double(value: f64) -> String {
     let size = value.abs();
     if value == 0.0 || (1e-3..1e7).contains(&size) || !value.is_finite() {
@@ -81,7 +83,7 @@ mod tests {
         assert_eq!(string_hash(""), 0);
     }
 
-    /// As `kafka-topics.sh --describe` of Kafka 4.3 printed these four.
+    /// The expected order is what `kafka-topics.sh --describe` of Kafka 4.3 printed.
     #[test]
     fn a_map_goes_by_its_buckets() {
         let names = vec!["c1", "q.a_b", "ra", "t1"];
@@ -89,7 +91,7 @@ mod tests {
         assert_eq!(order, ["q.a_b", "t1", "c1", "ra"]);
     }
 
-    /// The replicas as `kafka-log-dirs.sh --describe` of Kafka 4.3 printed them.
+    /// The expected order is what `kafka-log-dirs.sh --describe` of Kafka 4.3 printed.
     #[test]
     fn partitions_have_a_hash_too() {
         let printed = [

@@ -1,10 +1,10 @@
-//! Reads a command line as joptsimple 5 does.
+//! Parses a command line as joptsimple 5 does.
 
 use super::Stop;
 use super::given::Given;
 use super::spec::{Kind, Spec};
 
-/// Understands `words`; numbers are looked at when they are asked for, as joptsimple does.
+/// Parses `words`. As in joptsimple, numbers are validated only when they are read.
 pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Given, Stop> {
     let mut given = Given::new(program, words, spec);
     let mut rest = words.iter();
@@ -47,7 +47,7 @@ fn take<'a>(
         (_, None) if option.optional => {
             let default = option.default.unwrap_or_default();
             let number = !matches!(kind, Kind::Text | Kind::File);
-            // -1 is a number before it is an option
+            // Treat -1 as a number rather than an option.
             let fits = |next: &&String| !next.starts_with('-') || number && kind.accepts(next);
             let value = rest.clone().next().filter(fits);
             if value.is_some() {
@@ -63,7 +63,8 @@ fn take<'a>(
     Ok(())
 }
 
-/// `-abc`: options of one letter; the first that takes a value takes what follows it.
+/// Parses combined short options such as `-abc`. The first one that takes a value consumes the
+/// rest.
 fn cluster<'a>(
     given: &mut Given,
     letters: &str,

@@ -1,4 +1,5 @@
-//! The JSON files of commands: an object with a list, whose entries are known by their lines.
+//! The JSON input files of commands: an object with a list, whose entries are reported by line
+//! number.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -18,37 +19,38 @@ pub(crate) struct JsonFile {
 
 impl JsonFile {
     /// # Errors
-    /// It cannot be read, or holds something else.
+    /// Fails if the file cannot be read or does not hold a JSON object.
     pub(crate) fn read(path: &str) -> Result<Self, Stop> {
         let text = ottla_config::read_text(Path::new(path))
             .map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
         Self::parse(path, text)
     }
 
-    /// As [`read`](Self::read), with what the file holds.
+    /// Like [`read`](Self::read), given the file's contents.
     pub(crate) fn parse(path: &str, text: String) -> Result<Self, Stop> {
         let why = match text.parse() {
             Ok(object @ Value::Object(_)) => return Ok(Self { path: path.into(), text, object }),
-            Ok(other) => format!("braces {{..}} are missing around {other}"),
+            Ok(other) => format!("expected a JSON object {{..}}, not {other}"),
             Err(error) => format!("the file is not JSON: {error}"),
         };
         Err(Stop::error(format!("{path}: {why}")))
     }
 
-    /// A field of the object.
+    /// Returns a field of the object.
     pub(crate) fn get(&self, key: &str) -> Option<&Value> {
         self.object.get(key)
     }
 
-    /// A complaint about the file as a whole.
+    /// Builds an error about the file as a whole.
     pub(crate) fn error(&self, why: impl Display) -> Stop {
         Stop::error(format!("{}: {why}", self.path))
     }
 
-    /// What `read` makes of each entry of the list `key`.
+    /// Maps each entry of the list `key` through `read`.
     ///
     /// # Errors
-    /// There is no such list, or `read` says why not: with the line on which that entry begins.
+    /// Fails if the list is missing or `read` fails. The error names the line on which the entry
+    /// starts.
     pub(crate) fn entries<T>(
         &self,
         key: &str,
@@ -56,7 +58,9 @@ impl JsonFile {
     ) -> Result<Vec<T>, Stop> {
         let entries = match self.get(key) {
             Some(Value::Array(entries)) => entries,
-            Some(other) => return Err(self.error(format!("{key:?} is a list [..], not {other}"))),
+            Some(other) => {
+                return Err(self.error(format!("{key:?} must be a list [..], not {other}")));
+            }
             None => return Err(self.error(format!("{key:?} is missing"))),
         };
         let wrong = |index, why| match self.line_of(key, index) {

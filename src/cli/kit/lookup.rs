@@ -1,4 +1,4 @@
-//! Names and paths as people write them: the partitions that are meant, and where a path leads.
+//! Resolves the topics, partitions and paths that users name.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,21 +15,21 @@ use ottla_core::base::TopicPartition;
 
 use super::Stop;
 
-/// How long an answer may take that a command can do without.
+/// The timeout for a request whose result is optional.
 const GLANCE: Duration = Duration::from_secs(2);
 
-/// The topic of this name.
+/// Returns the metadata of the named topic.
 ///
 /// # Errors
-/// There is none, or nobody answered.
+/// Fails if the topic does not exist or no broker responds.
 async fn topic(admin: &Admin, name: &str) -> Result<MetadataResponseTopic, Stop> {
     let all = admin.list_topics().await?;
     let found = all.into_iter().find(|it| it.name.as_ref().is_some_and(|it| **it == *name));
     found.ok_or_else(|| Stop::error(format!("there is no topic {name}")))
 }
 
-/// Whether the brokers say that there is no such topic. Asking does not create it. Who sends to it
-/// learns soon enough if nobody answers.
+/// Whether the brokers report that the topic does not exist. The check does not auto-create it. If
+/// no broker responds, returns false and leaves the error to the producer.
 pub(crate) async fn is_missing(config: ClientConfig, name: &str) -> bool {
     let Ok(admin) = Admin::start(ClientConfig { api_timeout: GLANCE, ..config }) else {
         return false;
@@ -42,7 +42,7 @@ pub(crate) async fn is_missing(config: ClientConfig, name: &str) -> bool {
     answer.is_ok_and(|answer| answer.topics.iter().any(|topic| topic.error_code == unknown))
 }
 
-/// The partitions of the topic, or the one that is asked for.
+/// Returns the topic's partitions, or only the requested one.
 pub(crate) async fn partitions(
     admin: &Admin,
     topic: &str,
@@ -60,7 +60,7 @@ pub(crate) async fn partitions(
     }
 }
 
-/// The offset that `which` names in each partition that has one.
+/// Looks up the offset `which` in each partition, omitting those that have none.
 pub(crate) async fn offsets(
     admin: &Admin,
     partitions: &[TopicPartition],
@@ -75,13 +75,13 @@ pub(crate) async fn offsets(
     Ok(offsets)
 }
 
-/// The path from the root on, as Java's `getAbsolutePath` gives it: links stay as they are.
+/// Makes a path absolute like Java's `getAbsolutePath`, without resolving symlinks.
 pub(crate) fn absolute(path: impl AsRef<Path>) -> PathBuf {
     let path = path.as_ref();
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// Paths in a row.
+/// Formats paths as a comma-separated list.
 pub(crate) fn listed(paths: &[PathBuf]) -> String {
     paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
 }

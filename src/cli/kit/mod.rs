@@ -1,13 +1,13 @@
-//! What every command of Kafka's name shares.
+//! The framework shared by all Kafka-compatible commands.
 //!
-//! A command is a [`Tool`]: a name, a [`Spec`] that repeats Kafka's option declarations, and a
-//! function. It lives in `src/cli/NAME.rs` (or a folder) and stands as one line in
-//! `src/cli/tools.rs`; `ottla NAME …` and a link called `kafka-NAME` or `kafka-NAME.sh` run it.
-//! Commands that are only Ottla's (`doctor`, `top`, …) are plain clap commands in `src/cli/mod.rs`.
+//! A command is a [`Tool`]: a name, a [`Spec`] that mirrors Kafka's option declarations, and a
+//! function. It lives in `src/cli/NAME.rs` (or a folder) and is registered with one line in
+//! `src/cli/tools.rs`. Both `ottla NAME …` and a link called `kafka-NAME` or `kafka-NAME.sh` run
+//! it. Ottla's own commands (`doctor`, `top`, …) are plain clap commands in `src/cli/mod.rs`.
 //!
 //! ```ignore
 //! //! `kafka-log-dirs`: …
-//! use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on};
+//! use super::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 //!
 //! pub(super) const TOOL: Tool =
 //!     Tool { name: "log-dirs", about: "Show how much …", spec, run };
@@ -21,8 +21,8 @@
 //!         .value("topic-list", Kind::Text, "t1,t2", "Only these topics.")
 //! }
 //!
-//! fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
-//!     given.require(&["bootstrap-server", "describe"])?;         // what is missing, exit 1
+//! fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+//!     given.require(&["bootstrap-server", "describe"])?;         // exit 1 if one is missing
 //!     let topics = given.value("topic-list")?;                   // Option<&str>; twice: error
 //!     block_on(async {
 //!         let admin = given.admin("command-config")?;            // file, --bootstrap-server
@@ -33,38 +33,40 @@
 //! }
 //! ```
 //!
-//! - **Manners** ([`Given::is_own`]): by a name of Kafka's a command is Kafka's; called as
-//!   `ottla NAME` it serves people. What programs read is the same in both; a command adds
-//!   [`Spec::examples`], [`Spec::shown`] and [`Spec::usual`], tells what it has changed
-//!   ([`Given::place`]), asks before it deletes ([`Given::confirm`]), and says [`Out::fail`] where
-//!   Kafka's tool would end with 0 all the same.
-//! - **Words**: options, values, columns, names of errors and exit codes are Kafka's, and so are
-//!   the first words of a line that scripts look for. Sentences are our own: what it means, and
-//!   what helps.
-//! - **Options** ([`Spec`], [`Given`]): [`Spec::joptsimple`] and [`Spec::argparse4j`] accept what
-//!   the parsers of Kafka's tools accept, `--help` and `--version` included; `run` is called when
-//!   the line was understood. Order of checks is the command's own: [`Given::require`],
-//!   [`Given::require_one`], [`Given::exclude`] and [`Given::usage`]. Subcommands of argparse4j:
-//!   [`Given::command`]. Options that Kafka lacks are marked [`Spec::ours`].
-//! - **Addresses**: `--bootstrap-server a:1,b:2` (the first may be dead); `--broker-list` is
-//!   understood as its old name wherever the spec does not use that word; `--zookeeper` is answered
-//!   before `run` is called.
-//!   `--context NAME`, or the context in use, gives what is left open, before `run` is called; for
-//!   `ottla NAME` the last resort is `localhost:9092`.
-//! - **Settings** ([`Properties`]): [`Given::client`] and [`Given::admin`] read the property file
-//!   that an option names. For producers: `let mut p = given.properties("command-config")?;
-//!   p.pairs(given.values("command-property"));` then `ProducerConfig { client:
-//!   given.client_with(&p)?, .. }`, [`Properties::producer`], and [`Properties::warn_of_unused`]
-//!   when everything has been asked for.
-//! - **Running** ([`block_on`], [`interrupted`]): one actix system on this thread. Ctrl-C ends the
-//!   process unless the command waits for `interrupted()`.
-//! - **Output** ([`Out`], [`left`], [`widest`], [`Output`]): buffered and flushed at the end; flush
-//!   it yourself where somebody waits for a line. With `--output json` only [`Output::print`] and
-//!   [`Given::report`] reach it. Standard error: `eprintln!`.
-//! - **Errors** ([`Stop`]): [`Stop::error`] is one message on standard error and exit code 1, never
-//!   a stack trace. Where Kafka's tool prints its error elsewhere, take [`Stop::reason`] and return
-//!   [`Stop::Exit`]. [`exception`] has the names of Kafka's errors. [`java`] has what the order of
-//!   a Java hash map asks for, [`times`] reads dates and durations.
+//! - **Modes** ([`ParsedArgs::is_native`]): invoked by a Kafka script name, a command behaves like
+//!   Kafka's tool; invoked as `ottla NAME` (native mode), it is adapted to interactive use.
+//!   Machine-readable output is the same in both. For native mode, a command adds
+//!   [`Spec::examples`], [`Spec::short_help`] and [`Spec::implicit`], reports where it changed
+//!   something ([`ParsedArgs::cluster_label`]), asks for confirmation before deleting
+//!   ([`ParsedArgs::confirm`]), and calls [`Out::fail`] where Kafka's tool would exit with 0
+//!   despite an error.
+//! - **Wording**: options, values, columns, error names and exit codes are Kafka's, and so are the
+//!   line prefixes that scripts match on. The sentences are our own, and say what went wrong and
+//!   what to do.
+//! - **Options** ([`Spec`], [`ParsedArgs`]): [`Spec::joptsimple`] and [`Spec::argparse4j`] accept
+//!   what the parsers of Kafka's tools accept, including `--help` and `--version`. `run` is called
+//!   once the command line has been parsed. Each command chooses the order of its checks:
+//!   [`ParsedArgs::require`], [`ParsedArgs::require_one`], [`ParsedArgs::exclude`] and
+//!   [`ParsedArgs::usage`]. For argparse4j subcommands, see [`ParsedArgs::command`]. Options that
+//!   Kafka lacks are marked [`Spec::ottla_only`].
+//! - **Addresses**: `--bootstrap-server a:1,b:2` (the first may be down). `--broker-list` is
+//!   accepted as its old name unless the spec uses that name itself. `--zookeeper` is rejected with
+//!   a hint before `run` is called. `--context NAME`, or the current context, supplies missing
+//!   values before `run` is called; `ottla NAME` finally falls back to `localhost:9092`.
+//! - **Settings** ([`Properties`]): [`ParsedArgs::client`] and [`ParsedArgs::admin`] read the
+//!   properties file that an option names. For producers: `let mut p =
+//!   given.properties("command-config")?; p.pairs(given.values("command-property"));` then
+//!   `ProducerConfig { client: given.client_with(&p)?, .. }`, [`Properties::producer`], and
+//!   [`Properties::warn_of_unused`] once all settings have been read.
+//! - **Running** ([`block_on`], [`interrupted`]): one actix system on the current thread. Ctrl-C
+//!   exits the process unless the command awaits `interrupted()`.
+//! - **Output** ([`Out`], [`left`], [`widest`], [`Output`]): stdout is buffered and flushed at the
+//!   end; flush it explicitly where a reader waits for a line. With `--output json`, only
+//!   [`Output::print`] and [`ParsedArgs::report`] write to it. For stderr, use `eprintln!`.
+//! - **Errors** ([`Stop`]): [`Stop::error`] prints one message to stderr and exits with 1, never
+//!   with a stack trace. Where Kafka's tool prints its error elsewhere, print [`Stop::reason`] and
+//!   return [`Stop::Exit`]. [`exception`] has the names of Kafka's errors, [`java`] reproduces the
+//!   iteration order of Java hash maps, and [`times`] parses dates and durations.
 
 mod argparse;
 mod clap;

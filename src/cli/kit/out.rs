@@ -1,23 +1,22 @@
-//! Standard output of a command: buffered, and a closed pipe is the end of the command.
+//! A command's buffered stdout. A closed pipe ends the command.
 
 use std::io::{self, BufWriter, Stdout, Write};
 
 use super::Stop;
 
-/// Bytes gathered before they are written.
+/// The buffer size.
 const BUFFER: usize = 64 << 10;
 
-/// Standard output. An error of it turns into a [`Stop`] by `?`: a closed pipe into
-/// [`Stop::Closed`].
+/// Buffered stdout. `?` converts its errors to a [`Stop`], and a closed pipe to [`Stop::Closed`].
 #[derive(Debug)]
 pub(crate) struct Out {
-    // not locked for good: a broker in this process logs to it from its own threads
+    // Not locked permanently: an in-process broker logs to stdout from its own threads.
     to: BufWriter<Stdout>,
-    /// Whether something was printed that did not work.
+    /// Whether a failure has been reported.
     failed: bool,
-    /// Whether a program reads it, to which a sentence would be a syntax error.
+    /// Whether stdout carries JSON or YAML, in which plain text would be a syntax error.
     is_reserved: bool,
-    /// Whether [errors](Self::error) stand among the results, as with Kafka's tools.
+    /// Whether [errors](Self::error) go to stdout with the results, as in Kafka's tools.
     holds_errors: bool,
 }
 
@@ -31,23 +30,23 @@ impl Out {
         }
     }
 
-    /// From now on it holds JSON or YAML alone: [lines](Self::line) go to standard error.
+    /// Reserves stdout for JSON or YAML: from now on, [lines](Self::line) go to stderr.
     pub(super) fn reserve(&mut self) {
         self.is_reserved = true;
     }
 
-    /// Something did not work and was said among the results, as Kafka's tools do, which end with 0
-    /// all the same. Called as `ottla NAME` the command ends with 1.
+    /// Records a failure that was printed with the results. Kafka's tools still exit with 0 in that
+    /// case; `ottla NAME` exits with 1.
     pub(crate) fn fail(&mut self) {
         self.failed = true;
     }
 
-    /// From now on errors go to standard error: for a command that no script of Kafka's time calls.
+    /// Sends errors to stderr from now on, for commands that no Kafka-era script calls.
     pub(crate) fn keep_errors_out(&mut self) {
         self.holds_errors = false;
     }
 
-    /// Says what did not work, and [fails](Self::fail).
+    /// Prints an error and records the [failure](Self::fail).
     pub(crate) fn error(&mut self, text: &str) -> Result<(), Stop> {
         self.fail();
         if self.holds_errors {
@@ -57,12 +56,12 @@ impl Out {
         Ok(())
     }
 
-    /// Whether something did not work.
+    /// Whether a failure has been recorded.
     pub(super) fn has_failed(&self) -> bool {
         self.failed
     }
 
-    /// Writes a line for people.
+    /// Writes a line of human-readable text.
     pub(crate) fn line(&mut self, text: impl AsRef<str>) -> Result<(), Stop> {
         if self.is_reserved {
             aside(text.as_ref());
@@ -84,24 +83,24 @@ impl Write for Out {
     }
 }
 
-/// Writes a line to standard error. The result does not depend on whether somebody reads it.
+/// Writes a line to stderr, ignoring write errors.
 fn aside(text: &str) {
     _ = writeln!(io::stderr(), "{}", text.trim_matches('\n'));
 }
 
-/// Writes `text` to standard output, to the end.
+/// Writes all of `text` to stdout and flushes it.
 pub(crate) fn say(text: &str) -> io::Result<()> {
     let mut to = io::stdout().lock();
     to.write_all(text.as_bytes())?;
     to.flush()
 }
 
-/// `text` and blanks up to `width` characters, as `%-15s` does; longer text stays whole.
+/// Pads `text` to `width` characters, like `%-15s`. Longer text is not truncated.
 pub(crate) fn left(text: &str, width: usize) -> String {
     format!("{text:<width$}")
 }
 
-/// The width of the widest of `cells`, at least `least`.
+/// Returns the width of the widest of `cells`, but at least `min`.
 pub(crate) fn widest<'a>(cells: impl IntoIterator<Item = &'a str>, least: usize) -> usize {
     cells.into_iter().map(|cell| cell.chars().count()).max().unwrap_or(0).max(least)
 }

@@ -1,46 +1,47 @@
-//! The two manners of a command.
+//! The two modes of a command: Kafka-compatible and native.
 //!
-//! By a name of Kafka's (`kafka-topics`, `kafka-topics.sh`) it does what Kafka's tool does, for
-//! scripts that were written for that. Called as `ottla topics` it serves people: it finds the
-//! cluster by itself, prints help as what was asked for, says what it has changed and where, asks
-//! before it deletes something on a cluster that nobody named or that is protected, and its exit
-//! code tells whether all went well. What programs read of it is the same in both.
+//! Invoked by a Kafka script name (`kafka-topics`, `kafka-topics.sh`), a command behaves like
+//! Kafka's tool, for existing scripts. Invoked as `ottla topics` (native mode), it is adapted to
+//! interactive use: it finds the cluster itself, treats `--help` as success, reports what it
+//! changed and where, asks for confirmation before deleting on a cluster that is implicit or
+//! protected, and reports any failure in its exit code. Machine-readable output is the same in both
+//! modes.
 
 use super::given::Given;
 
-/// How a program is called that serves people; usages begin so.
+/// The prefix of the program name in native mode.
 const OWN: &str = "ottla ";
 
-/// Whether a command that usages call so was called as `ottla NAME`.
+/// Whether `program`, as shown in usage messages, is an `ottla NAME` invocation.
 pub(super) fn is_own(program: &str) -> bool {
     program.starts_with(OWN)
 }
 
-/// What is added to a call that leaves something open: options with their values.
+/// A function that returns the default options for an incomplete invocation.
 pub(crate) type Usual = fn(&Given) -> Added;
 
-/// Options by name, with their values; a flag has an empty one.
+/// Option names with their values. A flag has an empty value.
 pub(crate) type Added = Vec<(&'static str, String)>;
 
-/// Who named the cluster.
+/// Where the cluster address came from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Origin {
     /// The command line, or a file that it names.
     #[default]
     Line,
-    /// The context of this name.
+    /// The context with this name.
     Context(String),
-    /// Nobody.
+    /// Nowhere: the default address is used.
     Nobody,
 }
 
 impl Given {
-    /// Whether it was called as `ottla NAME`, and not by a name of Kafka's.
+    /// Whether the command was invoked as `ottla NAME` rather than by a Kafka script name.
     pub(crate) fn is_own(&self) -> bool {
         is_own(&self.program)
     }
 
-    /// The cluster, for sentences about what was changed there: `prod (a:9092)`.
+    /// Names the cluster for messages about changes: `prod (a:9092)`.
     pub(crate) fn place(&self) -> String {
         let address = self.values("bootstrap-server").first().copied().unwrap_or_default();
         match &self.origin {
@@ -49,7 +50,7 @@ impl Given {
         }
     }
 
-    /// The end of a sentence about what was changed, where a context chose the cluster.
+    /// Returns the suffix that names the cluster in a message, if a context selected it.
     pub(crate) fn on_context(&self) -> String {
         match &self.origin {
             Origin::Context(_) if self.is_own() => format!(" on {}", self.place()),
@@ -58,7 +59,7 @@ impl Given {
     }
 }
 
-/// `1 partition`, `3 partitions`.
+/// Formats a count with its noun: `1 partition`, `3 partitions`.
 pub(crate) fn counted(count: usize, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }

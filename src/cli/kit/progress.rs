@@ -1,4 +1,4 @@
-//! How far long work has come: a bar on a terminal, nothing anywhere else.
+//! A progress bar for long operations, shown only on a terminal.
 
 use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// Work that is over sooner than this shows no bar.
+/// Operations that finish sooner than this show no bar.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// A bar on standard error; it is gone when it is dropped.
+/// A progress bar on stderr, cleared on drop.
 #[derive(Debug)]
 pub(crate) struct Progress {
     bar: ProgressBar,
@@ -18,12 +18,13 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Over so many bytes; none if nobody knows how many, or nobody looks.
+    /// Returns a bar over `total` bytes, or `None` if the total is unknown or stderr is not a
+    /// terminal.
     pub(crate) fn of_bytes(total: Option<u64>) -> Option<Self> {
         Self::of(total, "{bar:40} {bytes}/{total_bytes} {bytes_per_sec} {eta}")
     }
 
-    /// Over so many records, likewise.
+    /// Likewise, over `total` records.
     pub(crate) fn of_records(total: Option<u64>) -> Option<Self> {
         Self::of(total, "{bar:40} {human_pos}/{human_len} records, {per_sec} {eta}")
     }
@@ -37,7 +38,7 @@ impl Progress {
         Some(Self { bar, since: std::time::Instant::now(), done: 0 })
     }
 
-    /// So many more are done.
+    /// Advances the bar.
     pub(crate) fn add(&mut self, more: u64) {
         self.done = self.done.saturating_add(more);
         if self.since.elapsed() >= PATIENCE {
@@ -52,7 +53,7 @@ impl Drop for Progress {
     }
 }
 
-/// How long standard input is, if it is a file.
+/// Returns the length of stdin if it is a regular file.
 pub(crate) fn length_of_input() -> Option<u64> {
     length_of(io::stdin().as_fd())
 }

@@ -1,5 +1,5 @@
-//! Settings of Kafka's clients, from property files and `key=value` words, on their way into this
-//! client's configuration.
+//! Translates Kafka client properties, from files and `key=value` arguments, into this client's
+//! configuration.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,20 +13,20 @@ use ottla_core::record::Compression;
 
 use super::Stop;
 
-/// Settings by name; it remembers which of them were asked for.
+/// Client properties by name. Tracks which of them have been read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Properties {
     values: BTreeMap<String, String>,
-    /// The file that each value is from, if it is from one.
+    /// The file that each value came from, if any.
     files: BTreeMap<String, String>,
     used: RefCell<BTreeSet<String>>,
 }
 
 impl Properties {
-    /// Reads a property file.
+    /// Reads a properties file.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// Fails if the file cannot be read.
     pub(crate) fn file(path: &str) -> Result<Self, Stop> {
         let pairs = ottla_config::read_properties(Path::new(path));
         let values: BTreeMap<_, _> = pairs.map_err(Stop::error)?.into_iter().collect();
@@ -34,7 +34,7 @@ impl Properties {
         Ok(Self { values, files, ..Self::default() })
     }
 
-    /// Adds words of the form `key=value`; a word without `=` sets its key to nothing, as
+    /// Adds `key=value` arguments. One without `=` sets its key to the empty string, as
     /// `CommandLineUtils.parseKeyValueArgs` does.
     pub(crate) fn pairs<'a>(&mut self, words: impl IntoIterator<Item = &'a str>) {
         for word in words {
@@ -43,20 +43,21 @@ impl Properties {
         }
     }
 
-    /// Sets one.
+    /// Sets a property.
     pub(crate) fn set(&mut self, key: &str, value: &str) {
         self.files.remove(key);
         self.values.insert(key.to_owned(), value.to_owned());
     }
 
-    /// Takes over what the other one has.
+    /// Merges in `other`, whose values take precedence.
     pub(crate) fn extend(&mut self, other: Self) {
         self.files.retain(|key, _| !other.values.contains_key(key));
         self.files.extend(other.files);
         self.values.extend(other.values);
     }
 
-    /// The end of a complaint about `key`: its file and line. Empty if it is not from a file.
+    /// Returns the suffix for an error about `key`: its file and line, or nothing if it is not from
+    /// a file.
     pub(crate) fn origin(&self, key: &str) -> String {
         let Some(file) = self.files.get(key) else { return String::new() };
         match ottla_config::line_of(Path::new(file), key) {
@@ -65,37 +66,37 @@ impl Properties {
         }
     }
 
-    /// The complaint about the value of a setting, and what it has to be.
+    /// Builds the error for an invalid value, saying what is expected.
     pub(crate) fn invalid(&self, key: &str, text: &str, wanted: &str) -> Stop {
         let origin = self.origin(key);
-        Stop::error(format!("{key}={text} cannot be used: it has to be {wanted}{origin}"))
+        Stop::error(format!("{key}={text} is invalid: it must be {wanted}{origin}"))
     }
 
-    /// The text of a setting, which counts as used from now on.
+    /// Returns a property's value and marks it as used.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         let value = self.values.get(key)?;
         self.used.borrow_mut().insert(key.to_owned());
         Some(value.trim())
     }
 
-    /// Every setting, by name.
+    /// Iterates over all properties, sorted by name.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// A setting as a number.
+    /// Returns a property as a number.
     ///
     /// # Errors
-    /// It is no number.
+    /// Fails if the value is not a number.
     pub(crate) fn number<T: FromStr>(&self, key: &str) -> Result<Option<T>, Stop> {
         let Some(text) = self.get(key) else { return Ok(None) };
-        text.parse().map(Some).map_err(|_| self.invalid(key, text, "a number that fits"))
+        text.parse().map(Some).map_err(|_| self.invalid(key, text, "a number in the valid range"))
     }
 
-    /// A setting that is `true` or `false`.
+    /// Returns a boolean property.
     ///
     /// # Errors
-    /// It is neither.
+    /// Fails if the value is neither `true` nor `false`.
     pub(crate) fn flag(&self, key: &str) -> Result<Option<bool>, Stop> {
         match self.get(key) {
             None => Ok(None),
@@ -105,10 +106,10 @@ impl Properties {
         }
     }
 
-    /// Changes `field` if the setting, in milliseconds, is there.
+    /// Sets `field` from a property in milliseconds, if present.
     ///
     /// # Errors
-    /// It is no number.
+    /// Fails if the value is not a number.
     pub(crate) fn millis(&self, key: &str, field: &mut Duration) -> Result<(), Stop> {
         if let Some(millis) = self.number::<u64>(key)? {
             *field = Duration::from_millis(millis);
@@ -116,10 +117,10 @@ impl Properties {
         Ok(())
     }
 
-    /// Changes `field` if the setting is there.
+    /// Sets `field` from a property, if present.
     ///
     /// # Errors
-    /// It is no number.
+    /// Fails if the value is not a number.
     pub(crate) fn into<T: FromStr>(&self, key: &str, field: &mut T) -> Result<(), Stop> {
         if let Some(value) = self.number(key)? {
             *field = value;
@@ -127,17 +128,17 @@ impl Properties {
         Ok(())
     }
 
-    /// What every client can be told; `bootstrap.servers` where the command line says nothing.
+    /// Applies the settings common to all clients. The caller handles `bootstrap.servers`.
     ///
     /// # Errors
-    /// A value cannot be used, or asks for what this client does not have.
+    /// Fails if a value is invalid or requests an unsupported feature.
     pub(crate) fn client(&self, config: &mut ClientConfig) -> Result<(), Stop> {
         match self.get("security.protocol").unwrap_or("PLAINTEXT") {
             "PLAINTEXT" => {}
             other => {
                 let origin = self.origin("security.protocol");
                 let message = format!(
-                    "security.protocol={other}: Ottla's commands use PLAINTEXT only{origin}"
+                    "security.protocol={other}: Ottla's commands support only PLAINTEXT{origin}"
                 );
                 return Err(Stop::error(message));
             }
@@ -158,10 +159,10 @@ impl Properties {
         Ok(())
     }
 
-    /// What a producer can be told, with what every client can.
+    /// Applies the producer settings, including those common to all clients.
     ///
     /// # Errors
-    /// A value cannot be used.
+    /// Fails if a value is invalid.
     pub(crate) fn producer(&self, config: &mut ProducerConfig) -> Result<(), Stop> {
         self.client(&mut config.client)?;
         config.acks = match self.get("acks") {
@@ -203,7 +204,7 @@ impl Properties {
         Ok(())
     }
 
-    /// Says on standard error which settings nobody asked for.
+    /// Warns on stderr about properties that were never read.
     pub(crate) fn warn_of_unused(&self) {
         let used = self.used.borrow();
         let unused: Vec<&str> =

@@ -1,4 +1,4 @@
-//! The question before something is deleted or overwritten, and which clusters are protected.
+//! Confirmation prompts before destructive operations, and the detection of protected clusters.
 
 use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
@@ -12,21 +12,22 @@ use super::own::Origin;
 use super::{Given, Stop};
 
 impl Given {
-    /// Asks whether something is to be deleted, where a context chose the cluster and somebody can
-    /// answer. On a protected cluster, however it was named, it has to be answered, or `--yes` be
-    /// given.
+    /// Asks for confirmation of a deletion if a context selected the cluster and the session is
+    /// interactive. A protected cluster, however it was addressed, always needs confirmation or
+    /// `--yes`.
     ///
     /// # Errors
-    /// It is not to be deleted, or nobody can say so.
+    /// Fails if the user declines, or if confirmation is required but the session is not
+    /// interactive.
     pub(crate) async fn confirm(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
         self.ask(admin, what, matches!(self.origin, Origin::Context(_)), "deleted").await
     }
 
-    /// [`confirm`](Self::confirm) for what is overwritten: that is asked on a protected cluster
-    /// alone.
+    /// Like [`confirm`](Self::confirm), but for overwrites, which need confirmation only on a
+    /// protected cluster.
     ///
     /// # Errors
-    /// As `confirm`.
+    /// Fails as `confirm` does.
     pub(crate) async fn confirm_change(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
         self.ask(admin, what, false, "changed").await
     }
@@ -44,7 +45,8 @@ impl Given {
             Some(name) if somebody => format!("{name} ({addresses}), which is protected"),
             Some(name) => {
                 return Err(Stop::error(format!(
-                    "{name} ({addresses}) is protected, and nothing was {done}: --yes does it"
+                    "{name} ({addresses}) is protected, so nothing was {done}: pass --yes to \
+                     confirm"
                 )));
             }
         };
@@ -58,11 +60,12 @@ impl Given {
     }
 }
 
-/// The name of the protected context whose cluster `admin` has reached by `addresses`. The context
-/// may name any of its brokers; no other cluster is asked.
+/// Returns the name of the protected context for the cluster that `admin` reached at `addresses`.
+/// The context may name any of its brokers. No other cluster is contacted.
 ///
 /// # Errors
-/// The file cannot be read, or the cluster does not answer: then nobody knows.
+/// Fails if the contexts file cannot be read or the cluster does not respond, because protection
+/// cannot then be ruled out.
 async fn protected(admin: &Admin, addresses: &str) -> Result<Option<String>, Stop> {
     let mut contexts = Contexts::load().map_err(Stop::error)?.all;
     contexts.retain(|_, context| context.protected);
@@ -81,7 +84,7 @@ async fn protected(admin: &Admin, addresses: &str) -> Result<Option<String>, Sto
     Ok(None)
 }
 
-/// Addresses as they are written, and what they resolve to.
+/// A set of addresses, as written and as resolved.
 #[derive(Default)]
 struct Addresses {
     written: Vec<String>,

@@ -1,5 +1,5 @@
-//! Says which address is at fault when a command waits for brokers: it need not be the one that was
-//! typed. Whoever answers there sends every client on, to the addresses of
+//! Diagnoses which address is at fault when a command is waiting for brokers. It need not be the
+//! one that was typed, because the bootstrap broker redirects clients to the
 //! `advertised.listeners`.
 
 use std::cell::RefCell;
@@ -13,22 +13,22 @@ use ottla_core::base::host_and_port;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-/// A command that is done by then has no need of an explanation.
+/// How long a command may run before the diagnosis starts.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How long a connection or an answer may take.
+/// The connect and request timeout of the diagnosis.
 const LIMIT: Duration = Duration::from_secs(3);
 
 thread_local! {
-    /// The cluster that the command talks to.
+    /// The client configuration of the cluster that the command uses.
     static CLUSTER: RefCell<Option<ClientConfig>> = const { RefCell::new(None) };
 }
 
-/// From now on the command talks to this cluster.
+/// Records which cluster the command uses.
 pub(crate) fn note(config: &ClientConfig) {
     CLUSTER.set(Some(config.clone()));
 }
 
-/// Looks for addresses at fault if the command takes long.
+/// Warns about unreachable addresses if the command is taking long.
 pub(super) async fn explain() {
     sleep(PATIENCE).await;
     let Some(mut config) = CLUSTER.take() else { return };
@@ -42,7 +42,7 @@ pub(super) async fn explain() {
         Err(ClientError::TimedOut | ClientError::Disconnected) => {
             return eprintln!("WARN {addresses} {NO_BROKER}; still trying");
         }
-        // whoever cannot be reached at all is named by the command itself
+        // The command itself reports a cluster that cannot be reached at all.
         Err(_) => return,
     };
     for broker in &cluster.brokers {
@@ -55,56 +55,56 @@ pub(super) async fn explain() {
     }
 }
 
-/// What is said of an address at which something else may listen.
-const NO_BROKER: &str = "does not answer as a broker does: it hangs, or the port is not one for \
-                         PLAINTEXT clients";
+/// The warning for an address at which some other service may be listening.
+const NO_BROKER: &str =
+    "does not respond like a broker: it hangs, or the port is not a PLAINTEXT client listener";
 
-/// What is said of a cluster that can agree on nothing.
+/// The message for a cluster whose metadata quorum has no majority.
 pub(crate) const NO_QUORUM: &str =
-    "most voters of the metadata quorum do not answer: start those that are down";
+    "controller quorum lost: a majority of the voters is unreachable; start those that are down";
 
-/// Whether that is what a question about the quorum was answered with.
+/// Whether this DescribeQuorum error means that the quorum has no majority.
 pub(crate) fn is_without_quorum(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(ResponseError::NotLeaderOrFollower))
 }
 
-/// That nobody answers where a broker is said to be.
+/// Builds the warning for a broker whose advertised address is unreachable.
 fn told(broker: &DescribeClusterBroker, why: &str) -> String {
     let (id, address) = (broker.broker_id.0, host_and_port(&broker.host, broker.port));
     format!(
-        "cannot connect to {address}: {why}. Clients are told to go there: start broker {id}, or \
-         correct advertised.listeners of broker {id}"
+        "cannot connect to {address}: {why}. This is the advertised address: start broker {id}, \
+         or correct advertised.listeners of broker {id}"
     )
 }
 
-/// Whether somebody listens at an address.
+/// Checks that an address accepts TCP connections.
 ///
 /// # Errors
-/// Why nobody can be reached there.
+/// Returns why the connection failed.
 pub(crate) async fn reach(address: &str) -> Result<(), String> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     match timeout(LIMIT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(match error.kind() {
             ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-            // the resolver has no kind of its own, and no number either
-            _ if error.raw_os_error().is_none() => format!("nobody knows the host {host}"),
+            // Resolver errors have neither their own kind nor an OS error number.
+            _ if error.raw_os_error().is_none() => format!("cannot resolve host {host}"),
             _ => error.to_string(),
         }),
         Err(_) => Err(format!("no connection within {} s", LIMIT.as_secs())),
     }
 }
 
-/// Whether a text has the form `host:port`.
+/// Checks that an address has the form `host:port`.
 ///
 /// # Errors
-/// It has not: what to write instead.
+/// Returns a message that suggests the correct form.
 pub(crate) fn check_form(address: &str) -> Result<(), String> {
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     if port.is_some() && !address.contains("://") {
         return Ok(());
     }
     let plain = address.rsplit_once("://").map(|(_, address)| address.trim_matches('/'));
-    let wanted = plain.filter(|it| it.contains(':')).unwrap_or("host:port, as localhost:9092");
+    let wanted = plain.filter(|it| it.contains(':')).unwrap_or("host:port, such as localhost:9092");
     Err(format!("'{address}' is not an address; write {wanted}"))
 }

@@ -1,4 +1,4 @@
-//! Where the asynchronous part of a command runs.
+//! The runtime for the asynchronous part of a command.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,28 +7,28 @@ use tokio::net::TcpStream;
 
 use super::reach;
 
-/// How often it is said that a command still waits for its first broker.
+/// How often to repeat the warning that no bootstrap server is reachable.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// Runs `work` on this thread, in an actix system that ends with it. If it takes long, it is said
-/// which address is in the way.
+/// Runs `work` on this thread, in an actix system that ends with it. If it takes long, unreachable
+/// addresses are reported.
 ///
-/// Ctrl-C ends the process at once unless the command waits for [`interrupted`].
+/// Ctrl-C exits the process immediately unless the command awaits [`interrupted`].
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
     actix::System::new().block_on(async {
-        // it ends with the system
+        // The task ends with the system.
         actix_rt::spawn(reach::explain());
         work.await
     })
 }
 
-/// Returns when Ctrl-C is pressed (SIGINT) or the process is asked to end (SIGTERM). From the
-/// first call on, neither ends the process by itself.
+/// Returns on Ctrl-C (SIGINT) or SIGTERM. After the first call, neither signal terminates the
+/// process by itself.
 pub(crate) async fn interrupted() {
     signalled().await;
 }
 
-/// [`interrupted`], with the exit code that a shell reports of a program that this signal ended.
+/// Like [`interrupted`], but returns the exit code that a shell reports for the signal.
 pub(crate) async fn signalled() -> u8 {
     use tokio::signal::unix::{SignalKind, signal};
     let terminated = async {
@@ -45,8 +45,8 @@ pub(crate) async fn signalled() -> u8 {
     }
 }
 
-/// Says on standard error which of the addresses to begin with nobody listens at, up to the first
-/// that somebody does. The client itself goes on trying.
+/// Warns on stderr about each unreachable bootstrap address, up to the first reachable one. The
+/// client itself keeps retrying.
 pub(crate) fn warn_of_dead(addresses: Vec<String>) {
     actix_rt::spawn(async move {
         loop {
@@ -54,7 +54,7 @@ pub(crate) fn warn_of_dead(addresses: Vec<String>) {
                 if TcpStream::connect(address).await.is_ok() {
                     return;
                 }
-                eprintln!("WARN nobody answers at {address}; still trying");
+                eprintln!("WARN cannot connect to {address}; still trying");
             }
             tokio::time::sleep(AGAIN).await;
         }

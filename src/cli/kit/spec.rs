@@ -1,44 +1,44 @@
-//! What a command accepts: its options as Kafka's tool declares them, in its order.
+//! A command's option declarations, matching those of Kafka's tool and in the same order.
 
 use std::borrow::Cow;
 
 use super::own::Usual;
 
-/// Which of the two option parsers Kafka's tool uses: they differ in what they accept and in how
-/// they complain.
+/// The option parser that Kafka's tool uses. The two differ in what they accept and how they report
+/// errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Style {
-    /// joptsimple: `--name value`, `--name=value`, `-name value`; no abbreviations, as Kafka's
-    /// tools have it; words that belong to no option are left to the tool.
+    /// joptsimple: `--name value`, `--name=value`, `-name value`. As in Kafka's tools,
+    /// abbreviations are off. Positional arguments are left to the tool.
     Joptsimple,
-    /// argparse4j: short names, unique beginnings of long names, subcommands; unknown words are
-    /// errors.
+    /// argparse4j: short names, unique prefixes of long names, and subcommands. Unknown arguments
+    /// are errors.
     Argparse4j,
 }
 
-/// What the value of an option is.
+/// The type of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The option takes no value.
     Flag,
     /// Any text.
     Text,
-    /// A whole number of 32 bits.
+    /// A 32-bit integer.
     Integer,
-    /// A whole number of 64 bits.
+    /// A 64-bit integer.
     Long,
-    /// A number.
+    /// A floating-point number.
     Double,
-    /// Text that is a path, which completions know.
+    /// A path, which shell completion treats as a file name.
     File,
 }
 
 impl Kind {
-    /// What a value has to be, for complaints.
+    /// Describes the expected value, for error messages.
     pub(super) fn wanted(self) -> &'static str {
         match self {
             Self::Flag => "nothing",
-            Self::Text => "a text",
+            Self::Text => "a string",
             Self::File => "a file",
             Self::Integer | Self::Long => "a whole number",
             Self::Double => "a number",
@@ -56,88 +56,88 @@ impl Kind {
     }
 }
 
-/// One option.
+/// The declaration of one option.
 #[derive(Clone, Debug)]
 pub(crate) struct Opt {
-    /// Its names without dashes, the one that code asks for first.
+    /// The names without dashes, starting with the canonical one.
     pub(crate) names: Vec<&'static str>,
-    /// Names that work but are not shown.
+    /// Aliases that are accepted but not shown in the help.
     pub(crate) hidden: Vec<&'static str>,
-    /// What its value is.
+    /// The type of the value.
     pub(crate) kind: Kind,
-    /// What help calls the value; its kind if this is empty.
+    /// The value's placeholder in the help. If empty, the type is shown.
     pub(crate) described: &'static str,
-    /// What it is for.
+    /// The help text.
     pub(crate) about: Cow<'static, str>,
-    /// What is too long for a first look.
+    /// Additional text, shown only in the full help.
     pub(crate) more: Cow<'static, str>,
-    /// Whether the command cannot do without it. Argparse4j looks at this itself, tools of
-    /// joptsimple ask for what they need with `require`.
+    /// Whether the option is required. The argparse4j parser enforces this; joptsimple tools call
+    /// `require` themselves.
     pub(crate) required: bool,
-    /// The value when it is not given.
+    /// The default value.
     pub(crate) default: Option<&'static str>,
-    /// At what a value is cut into several.
+    /// The character that splits a value into several.
     pub(crate) separator: Option<char>,
     /// The only values allowed (argparse4j).
     pub(crate) choices: Vec<&'static str>,
-    /// Options of the same group exclude each other, and one of them is required (argparse4j).
+    /// The mutually exclusive group, of which exactly one option is required (argparse4j).
     pub(crate) group: Option<u8>,
-    /// Whether Ottla added it: Kafka's tool has no such option.
+    /// Whether the option is an Ottla extension that Kafka's tool lacks.
     pub(crate) ours: bool,
-    /// Whether its value may be left out (joptsimple).
+    /// Whether the value may be omitted (joptsimple).
     pub(crate) optional: bool,
-    /// Whether it takes every word up to the next option (argparse4j).
+    /// Whether the option takes every argument up to the next option (argparse4j).
     pub(crate) many: bool,
 }
 
 impl Opt {
-    /// Whether it is called so.
+    /// Whether the option has this name or alias.
     fn is(&self, name: &str) -> bool {
         self.names.iter().chain(&self.hidden).any(|known| *known == name)
     }
 
-    /// The name that code asks for.
+    /// Returns the canonical name.
     pub(crate) fn name(&self) -> &'static str {
         self.names.first().copied().unwrap_or_default()
     }
 
-    /// The names with their dashes: one for a name of a single letter.
+    /// Returns the names with their dashes: one dash for a single letter, otherwise two.
     pub(crate) fn dashed(&self) -> Vec<String> {
         let dashes = |name: &&str| if name.len() == 1 { "-" } else { "--" };
         self.names.iter().map(|name| format!("{}{name}", dashes(name))).collect()
     }
 }
 
-/// All that a command accepts. The methods that change "the last option" follow the one that adds
-/// it.
+/// The declaration of everything a command accepts. Builder methods that modify "the last option"
+/// follow the call that adds it.
 #[derive(Clone, Debug)]
 pub(crate) struct Spec {
-    /// Which parser.
+    /// The parser to imitate.
     pub(crate) style: Style,
-    /// What the command is for, which its tool says: the first line of its help.
+    /// The command's description, taken from its `Tool`. It is the first line of the help.
     pub(crate) about: &'static str,
-    /// The words of a call that does something useful.
+    /// The arguments of a typical invocation.
     pub(crate) example: &'static str,
-    /// More of them, for whoever calls it as `ottla NAME`.
+    /// Further examples, shown for `ottla NAME`.
     pub(crate) examples: &'static [&'static str],
-    /// The options that `ottla NAME --help` shows, those that people want most first; all of them
-    /// if this is empty.
+    /// The options that `ottla NAME --help` shows, most used first. If empty, all are shown.
     pub(crate) shown: &'static [&'static str],
-    /// The option whose value may stand alone, and what help calls it (`ottla NAME`).
+    /// The option that can be given as a positional argument, and its placeholder (`ottla NAME`).
     pub(crate) word: Option<(&'static str, &'static str)>,
-    /// What a call leaves open that says less than Kafka's tool demands (`ottla NAME`).
+    /// Supplies defaults for options that Kafka's tool requires (`ottla NAME`).
     pub(crate) usual: Option<Usual>,
-    /// The command that somebody may mean who gives an unknown option (`ottla NAME`).
+    /// The command to suggest after an unknown option (`ottla NAME`).
     pub(crate) instead: Option<&'static str>,
     /// The options in Kafka's order.
     pub(crate) options: Vec<Opt>,
-    /// Whether it is called without a word in earnest (joptsimple).
+    /// Whether an invocation without arguments runs the command instead of printing help
+    /// (joptsimple).
     pub(crate) wordless: bool,
-    /// How many words it takes beside its options.
+    /// The maximum number of positional arguments.
     pub(crate) words: usize,
-    /// Whether an address is all that it has to be told, so that a context may tell it.
+    /// Whether the address is the only required option, so that a context can supply everything.
     pub(crate) address_is_enough: bool,
-    /// The subcommands (argparse4j): name, what it is for, what it accepts.
+    /// The subcommands (argparse4j): name, description and spec.
     pub(crate) commands: Vec<(&'static str, &'static str, Spec)>,
 }
 
@@ -160,61 +160,61 @@ impl Spec {
         }
     }
 
-    /// A tool that reads its options with joptsimple; `--help` and `--version` are there.
+    /// Creates a joptsimple spec with `--help` and `--version`.
     pub(crate) fn joptsimple() -> Self {
         Self::empty(Style::Joptsimple)
             .flag("help", "Print this help.")
-            .flag("version", "Print the release of Kafka whose tool this command stands for.")
+            .flag("version", "Print the Kafka release that this command is compatible with.")
     }
 
-    /// A tool that reads its options with argparse4j; `--help` and `-h` are there.
+    /// Creates an argparse4j spec with `--help` and `-h`.
     pub(crate) fn argparse4j() -> Self {
         Self::empty(Style::Argparse4j).flag("help", "Print this help.").short("h")
     }
 
-    /// The words of a call that does something useful, for the help.
+    /// Sets the arguments of a typical invocation, for the help.
     pub(crate) fn example(mut self, words: &'static str) -> Self {
         self.example = words;
         self
     }
 
-    /// Calls that show people what else it does, without an address.
+    /// Sets further examples, without an address.
     pub(crate) fn examples(mut self, calls: &'static [&'static str]) -> Self {
         self.examples = calls;
         self
     }
 
-    /// The options that are enough for most, in the order in which people want them.
+    /// Sets the options shown in the short help, most used first.
     pub(crate) fn shown(mut self, names: &'static [&'static str]) -> Self {
         self.shown = names;
         self
     }
 
-    /// The first word without an option in front is the value of `option`.
+    /// Makes the first positional argument the value of `option`.
     pub(crate) fn word(mut self, option: &'static str, described: &'static str) -> Self {
         self.word = Some((option, described));
         self
     }
 
-    /// What a call leaves open is filled in by `usual`.
+    /// Sets the function that supplies default options.
     pub(crate) fn usual(mut self, usual: Usual) -> Self {
         self.usual = Some(usual);
         self
     }
 
-    /// A call without a word is not a question for the usage.
+    /// Makes an invocation without arguments run the command instead of printing help.
     pub(crate) fn without_words(mut self) -> Self {
         self.wordless = true;
         self
     }
 
-    /// It takes as many words beside its options.
+    /// Sets the maximum number of positional arguments.
     pub(crate) fn words(mut self, most: usize) -> Self {
         self.words = most;
         self
     }
 
-    /// A context in use says all that the tool has to be told.
+    /// Declares that the current context can supply everything the tool needs.
     pub(crate) fn address_is_enough(mut self) -> Self {
         self.address_is_enough = true;
         self
@@ -225,7 +225,7 @@ impl Spec {
         self.value(name, Kind::Flag, "", about)
     }
 
-    /// Adds an option with a value, which help calls `described`.
+    /// Adds an option with a value, shown as `value_name` in the help.
     pub(crate) fn value(
         mut self,
         name: &'static str,
@@ -252,30 +252,30 @@ impl Spec {
         self
     }
 
-    /// Adds `--bootstrap-server`, to be followed by what changes it.
+    /// Adds `--bootstrap-server`. Modifiers for it may follow.
     pub(crate) fn bootstrap(self) -> Self {
-        let about = "Brokers to begin with, as localhost:9092; the first that answers is enough.";
+        let about = "Bootstrap servers, such as localhost:9092; one reachable broker is enough.";
         self.value("bootstrap-server", Kind::Text, "host:port,...", about)
     }
 
-    /// Adds `--bootstrap-controller`, to be answered by
-    /// [`refuse_controllers`](super::Given::refuse_controllers).
+    /// Adds `--bootstrap-controller`, which the command must pass to
+    /// [`reject_bootstrap_controller`](super::ParsedArgs::reject_bootstrap_controller).
     pub(crate) fn bootstrap_controller(self) -> Self {
-        let about =
-            "Controllers to begin with. Ottla's are reached through brokers: --bootstrap-server.";
+        let about = "Not supported: Ottla's controllers are reached through brokers. Use \
+             --bootstrap-server.";
         self.value("bootstrap-controller", Kind::Text, "host:port,...", about)
     }
 
     /// Adds `--command-config`.
     pub(crate) fn command_config(self) -> Self {
-        let about = "A property file with settings of the client, such as request.timeout.ms=5000.";
+        let about = "A properties file with client settings, such as request.timeout.ms=5000.";
         self.value("command-config", Kind::File, "file", about)
     }
 
-    /// Adds an option that was called so before it got the name `new`.
+    /// Adds the deprecated name of the option `new`.
     pub(crate) fn old_name(self, old: &'static str, kind: Kind, new: &'static str) -> Self {
         let described = self.option(new).map_or("", |option| option.described);
-        self.value(old, kind, described, format!("The old name of --{new}."))
+        self.value(old, kind, described, format!("Deprecated name of --{new}."))
     }
 
     fn last(mut self, change: impl FnOnce(&mut Opt)) -> Self {
@@ -285,32 +285,32 @@ impl Spec {
         self
     }
 
-    /// The last option has another name too; one letter is a short name.
+    /// Adds an alias to the last option. A single letter is a short name.
     pub(crate) fn short(self, name: &'static str) -> Self {
         self.last(|option| option.names.push(name))
     }
 
-    /// More about the last option, for whoever asks for all.
+    /// Adds text about the last option to the full help.
     pub(crate) fn more(self, text: impl Into<Cow<'static, str>>) -> Self {
         self.last(|option| option.more = text.into())
     }
 
-    /// A name of former releases, which works for the last option and is not shown.
+    /// Adds a hidden alias from older releases to the last option.
     pub(crate) fn formerly(self, name: &'static str) -> Self {
         self.last(|option| option.hidden.push(name))
     }
 
-    /// The command cannot do without the last option.
+    /// Makes the last option required.
     pub(crate) fn required(self) -> Self {
         self.last(|option| option.required = true)
     }
 
-    /// The value of the last option when it is not given.
+    /// Sets the default of the last option.
     pub(crate) fn default(self, value: &'static str) -> Self {
         self.last(|option| option.default = Some(value))
     }
 
-    /// The value of an option of another command when it is not given.
+    /// Sets the default of an option that was inherited from another command.
     pub(crate) fn default_of(mut self, name: &str, value: &'static str) -> Self {
         if let Some(option) = self.options.iter_mut().find(|option| option.is(name)) {
             option.default = Some(value);
@@ -318,32 +318,32 @@ impl Spec {
         self
     }
 
-    /// The value of the last option may be left out (joptsimple).
+    /// Makes the last option's value optional (joptsimple).
     pub(crate) fn optional(self) -> Self {
         self.last(|option| option.optional = true)
     }
 
-    /// The last option takes every word up to the next option (argparse4j).
+    /// Makes the last option take every argument up to the next option (argparse4j).
     pub(crate) fn many(self) -> Self {
         self.last(|option| option.many = true)
     }
 
-    /// Values of the last option are cut at this character.
+    /// Splits the last option's values at this character.
     pub(crate) fn separated_by(self, separator: char) -> Self {
         self.last(|option| option.separator = Some(separator))
     }
 
-    /// The only values that the last option may have (argparse4j).
+    /// Restricts the last option to these values (argparse4j).
     pub(crate) fn choices(self, choices: &[&'static str]) -> Self {
         self.last(|option| option.choices = choices.to_vec())
     }
 
-    /// The last option belongs to a group of which one, and only one, must be given (argparse4j).
+    /// Puts the last option in a group of which exactly one must be given (argparse4j).
     pub(crate) fn group(self, group: u8) -> Self {
         self.last(|option| option.group = Some(group))
     }
 
-    /// The last option is Ottla's own.
+    /// Marks the last option as an Ottla extension.
     pub(crate) fn ours(self) -> Self {
         self.last(|option| option.ours = true)
     }
@@ -354,9 +354,9 @@ impl Spec {
         self.value("output", Kind::Text, "table|json|yaml", about).ours()
     }
 
-    /// Adds Ottla's `--yes`, for what asks before it deletes or overwrites.
+    /// Adds Ottla's `--yes`, for commands that ask before deleting or overwriting.
     pub(crate) fn yes(self) -> Self {
-        self.flag("yes", "Do it without asking first.").ours()
+        self.flag("yes", "Do not ask for confirmation.").ours()
     }
 
     /// Adds a subcommand (argparse4j).
@@ -365,12 +365,12 @@ impl Spec {
         self
     }
 
-    /// Where an option of this name stands.
+    /// Returns the index of the option with this name.
     pub(super) fn position(&self, name: &str) -> Option<usize> {
         self.options.iter().position(|option| option.is(name))
     }
 
-    /// The option of this name.
+    /// Returns the option with this name.
     pub(crate) fn option(&self, name: &str) -> Option<&Opt> {
         self.options.iter().find(|option| option.is(name))
     }

@@ -1,4 +1,4 @@
-//! Why a command ends before its end.
+//! The reasons a command ends early.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -9,32 +9,33 @@ use ottla_actors::client::admin::Refusal;
 
 use super::say;
 
-/// The exit code of a program whose reader went away, as a shell reports SIGPIPE.
+/// The exit code after stdout was closed by its reader, as a shell reports SIGPIPE.
 const PIPE: u8 = 141;
 
-/// Why a command ends before its end, and what is said about it.
+/// The reason a command ends early, with its message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// A text for standard error (without its last line end), and the exit code.
+    /// A message for stderr (without a trailing newline), and the exit code.
     Said(String, u8),
-    /// All is said; the exit code.
+    /// An exit code. Any message has already been printed.
     Exit(u8),
-    /// Whoever read standard output has gone away: there is nobody to say anything to.
+    /// The reader closed stdout, so nothing more is printed.
     Closed,
 }
 
 impl Stop {
-    /// One message on standard error and exit code 1: what most errors of Kafka's tools come to.
+    /// Builds an error with one message on stderr and exit code 1, like most errors of Kafka's
+    /// tools.
     pub(crate) fn error(message: impl fmt::Display) -> Self {
         Self::Said(message.to_string(), 1)
     }
 
-    /// A text for standard output, and the exit code once it is there.
+    /// Prints `text` to stdout and returns a stop with this exit code.
     pub(crate) fn printed(text: &str, code: u8) -> Self {
         say(text).map_or_else(Self::from, |()| Self::Exit(code))
     }
 
-    /// The message, if there is one: for commands that print their errors in a way of their own.
+    /// Returns the message, if any, for commands that format their errors themselves.
     pub(crate) fn message(&self) -> Option<&str> {
         match self {
             Self::Said(message, _) => Some(message),
@@ -42,16 +43,16 @@ impl Stop {
         }
     }
 
-    /// What is wrong, in one line: the message without the way to the help.
+    /// Returns the first line of the message, without the pointer to the help.
     pub(crate) fn reason(&self) -> Option<&str> {
         self.message().map(|message| message.lines().next().unwrap_or_default())
     }
 
-    /// Says what there is to say; the exit code of the process.
+    /// Prints the message, if any, and returns the process exit code.
     pub(crate) fn end(&self) -> ExitCode {
         match self {
             Self::Said(message, code) => {
-                // whoever reads this may have gone away too
+                // The reader of stderr may be gone too.
                 _ = writeln!(io::stderr(), "{message}");
                 ExitCode::from(*code)
             }
@@ -73,7 +74,7 @@ impl From<Refusal> for Stop {
     }
 }
 
-/// Errors of standard output; those of other files are worded where they happen.
+/// Converts stdout errors. Errors of other files are described where they occur.
 impl From<io::Error> for Stop {
     fn from(error: io::Error) -> Self {
         match error.kind() {

@@ -1,4 +1,4 @@
-//! The two parsers: what they accept, and how they complain.
+//! Tests of the two parsers: what they accept and how they report errors.
 
 use super::argparse::{parse, parse_str};
 use super::{Given, Kind, Out, Spec, Stop, Tool};
@@ -25,7 +25,7 @@ fn given(words: &str) -> Result<Given, Stop> {
     TOOL.given("kafka-tool", &words)
 }
 
-/// The same words behind `ottla tool`.
+/// Parses the arguments as if given to `ottla tool`.
 fn own(words: &str) -> Result<Given, Stop> {
     let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
     TOOL.given("ottla tool", &words)
@@ -54,10 +54,10 @@ fn joptsimple_takes_every_spelling() {
 #[test]
 fn a_mistake_is_named_with_the_way_to_the_help() {
     let said = |words: &str| complaint(given(words)).replace("\ntry: kafka-tool --help", "!");
-    assert_eq!(said("--lisst"), "there is no option --lisst!");
-    assert_eq!(said("--lis"), "there is no option --lis!");
-    assert_eq!(said("-lq"), "there is no option -l!");
-    assert_eq!(said("--topic"), "--topic lacks its value!");
+    assert_eq!(said("--lisst"), "unknown option --lisst!");
+    assert_eq!(said("--lis"), "unknown option --lis!");
+    assert_eq!(said("-lq"), "unknown option -l!");
+    assert_eq!(said("--topic"), "--topic needs a value!");
     let first = |said: String| said.lines().next().unwrap_or_default().to_owned();
     let twice = given("--topic a --topic b").expect("understood");
     assert_eq!(first(complaint(twice.value("topic"))), "--topic takes one value: give it once");
@@ -68,9 +68,9 @@ fn a_mistake_is_named_with_the_way_to_the_help() {
     assert_eq!(first(complaint(lacking.require(&["topic"]))), "--topic is missing");
     let both = given("--list --topic a").expect("understood");
     let said = first(complaint(both.exclude("list", &["time", "topic"])));
-    assert_eq!(said, "--list and --topic do not go together");
+    assert_eq!(said, "--list and --topic cannot be used together");
     let said = first(complaint(lacking.require_one(&["topic", "time"])));
-    assert_eq!(said, "one of these is missing: --topic, --time");
+    assert_eq!(said, "one of these options is required: --topic, --time");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn help_says_first_what_the_command_is_for() {
 fn people_get_help_as_what_they_asked_for() {
     assert!(matches!(own("--help"), Err(Stop::Exit(0))));
     assert!(matches!(own("-h"), Err(Stop::Exit(0))));
-    // nothing is missing that a tool asks for by itself
+    // Parsing succeeds without arguments: the tool checks its required options itself.
     assert!(own("").is_ok_and(|given| given.is_own()));
     assert!(given("--list").is_ok_and(|given| !given.is_own()));
 }
@@ -110,7 +110,7 @@ fn people_need_no_address() {
 #[test]
 fn a_slip_is_answered_with_what_was_meant() {
     let said = complaint(own("--lisst"));
-    assert_eq!(said, "there is no option --lisst; did you mean --list?\ntry: ottla tool --help");
+    assert_eq!(said, "unknown option --lisst; did you mean --list?\ntry: ottla tool --help");
     let said = complaint(
         own("--bootstrap-server http://localhost:9092")
             .and_then(|given| given.client("none").map(drop)),
@@ -134,7 +134,7 @@ fn a_word_and_what_goes_without_saying_are_options() {
     let one = given("orders").expect("understood");
     assert_eq!((one.value("topic"), one.value("time")), (Ok(Some("orders")), Ok(Some("now"))));
     assert_eq!(given("orders --list").expect("understood").value("time"), Ok(Some("latest")));
-    assert!(complaint(given("orders more")).starts_with("'more' belongs to no option"));
+    assert!(complaint(given("orders more")).starts_with("unexpected argument 'more'"));
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn addresses_are_checked() {
     let bad = given("--bootstrap-server nowhere").expect("understood");
     assert_eq!(
         complaint(bad.client("none")),
-        "bootstrap.servers: 'nowhere' is not an address; write host:port, as localhost:9092"
+        "bootstrap.servers: 'nowhere' is not an address; write host:port, such as localhost:9092"
     );
 }
 
@@ -221,22 +221,22 @@ fn argparse4j_asks_for_what_it_needs() {
         assert!(help.starts_with("tool") && help.ends_with(" --help"), "{help}");
         message.to_owned()
     };
-    assert_eq!(said(""), "say what to do: unregister");
-    assert_eq!(said("nope"), "there is no command nope: use unregister");
+    assert_eq!(said(""), "specify a command: unregister");
+    assert_eq!(said("nope"), "unknown command nope: use unregister");
     assert_eq!(said("unregister -b h:1"), "--id is missing");
     assert_eq!(
         said("unregister --id 1"),
-        "one of these is missing: --bootstrap-server, --bootstrap-controller"
+        "one of these options is required: --bootstrap-server, --bootstrap-controller"
     );
     assert_eq!(
         said("unregister -b a -C b --id 1"),
-        "--bootstrap-controller and --bootstrap-server do not go together"
+        "--bootstrap-controller and --bootstrap-server cannot be used together"
     );
     assert_eq!(said("unregister -b a --id x"), "--id takes a whole number, not 'x'");
-    assert_eq!(said("unregister -b"), "--bootstrap-server lacks its value");
+    assert_eq!(said("unregister -b"), "--bootstrap-server needs a value");
     assert_eq!(
         said("unregister --boot a"),
-        "--boot is short for --bootstrap-server or --bootstrap-controller: say which"
+        "--boot is ambiguous: it could be --bootstrap-server or --bootstrap-controller"
     );
-    assert_eq!(said("unregister --nope"), "there is no option --nope");
+    assert_eq!(said("unregister --nope"), "unknown option --nope");
 }

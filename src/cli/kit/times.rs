@@ -1,10 +1,10 @@
-//! Dates and durations as Java's tools read and print them.
+//! Parses and formats dates and durations as the Java tools do.
 
-/// Milliseconds since the epoch of a date as `--to-datetime` has it: `yyyy-MM-ddTHH:mm:ss.SSS`,
-/// with or without a time zone (UTC without).
+/// Parses a `--to-datetime` value into epoch milliseconds: `yyyy-MM-ddTHH:mm:ss.SSS`, with an
+/// optional time zone (UTC by default).
 ///
 /// # Errors
-/// It is no such date.
+/// Fails if the text is not such a date.
 pub(crate) fn date_time(text: &str) -> Result<i64, String> {
     let read = || {
         let (date, time) = text.split_once('T')?;
@@ -14,12 +14,11 @@ pub(crate) fn date_time(text: &str) -> Result<i64, String> {
     read().ok_or_else(|| format!("'{text}' is not a date: write 2026-01-31T18:30:00.000"))
 }
 
-/// Milliseconds since the epoch of a time as people write it: how long ago (`45s`, `30m`, `2h`,
-/// `7d`, `PT2H`), or a date with as much of the clock as it needs (`2026-01-31`,
-/// `2026-01-31T18:30`), in UTC.
+/// Parses a human-friendly time into epoch milliseconds: an age (`45s`, `30m`, `2h`, `7d`, `PT2H`),
+/// or a UTC date with an optional time of day (`2026-01-31`, `2026-01-31T18:30`).
 ///
 /// # Errors
-/// It is no such time.
+/// Fails if the text is not such a time.
 pub(crate) fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
     let units = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
     let ago = units.iter().find_map(|(letter, unit)| {
@@ -29,7 +28,7 @@ pub(crate) fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
     if let Some(ago) = ago.or_else(|| read_duration(text)) {
         return Ok(now_ms.saturating_sub(ago));
     }
-    // what is left out of a date is nothing
+    // Omitted parts of the time are zero.
     let whole = ["", ".000", ":00.000", "T00:00:00.000"];
     let found = whole.iter().find_map(|rest| date_time(&format!("{text}{rest}")).ok());
     found.ok_or_else(|| format!("'{text}' is not a time: write 2h, 7d or 2026-01-31T18:30"))
@@ -57,7 +56,7 @@ fn digits(text: &str) -> Option<i64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
 
-/// `Z`, `+01:00` or `+01`, in minutes east of UTC.
+/// Parses `Z`, `+01:00` or `+01` into minutes east of UTC.
 fn zone_minutes(zone: &str) -> Option<i64> {
     if zone.starts_with('Z') {
         return Some(0);
@@ -84,7 +83,7 @@ fn days_in(year: i64, month: i64) -> i64 {
     }
 }
 
-/// Days from 1970-01-01, by counting in years that begin in March.
+/// Returns the days since 1970-01-01, computed with years that start in March.
 fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let month = (month + 9) % 12;
@@ -95,10 +94,10 @@ fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
     era * 146_097 + day_of_era - 719_468
 }
 
-/// Milliseconds of a duration as `--by-duration` has it (`PnDTnHnMn.nS`, ISO 8601).
+/// Parses a `--by-duration` value (`PnDTnHnMn.nS`, ISO 8601) into milliseconds.
 ///
 /// # Errors
-/// It is no such duration.
+/// Fails if the text is not such a duration.
 pub(crate) fn duration(text: &str) -> Result<i64, String> {
     read_duration(text).ok_or_else(|| {
         format!("'{text}' is not a duration: write PT2H for two hours, P1D for a day")
@@ -145,7 +144,7 @@ fn read_duration(text: &str) -> Option<i64> {
     if parts == 0 { None } else { total.checked_mul(sign) }
 }
 
-/// A number with a sign and perhaps a fraction, times `unit`.
+/// Parses a signed number with an optional fraction and multiplies it by `unit`.
 fn scaled(amount: &str, unit: i64) -> Option<i64> {
     let amount = amount.replace(',', ".");
     let (whole, fraction) = amount.split_once('.').unwrap_or((&amount, ""));
@@ -161,7 +160,7 @@ fn scaled(amount: &str, unit: i64) -> Option<i64> {
     Some(if negative { -total } else { total })
 }
 
-/// A time in UTC, in the letters of Java's `SimpleDateFormat` that are about dates and times.
+/// Formats a time in UTC, using the date and time letters of Java's `SimpleDateFormat`.
 pub(crate) fn date(format: &str, ms: i64) -> String {
     let (days, in_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
     let (year, month, day) = civil(days);
@@ -191,9 +190,9 @@ pub(crate) fn date(format: &str, ms: i64) -> String {
     out
 }
 
-/// Year, month and day of a day counted from 1970 (the proleptic Gregorian calendar).
+/// Converts days since 1970 to year, month and day in the proleptic Gregorian calendar.
 fn civil(days: i64) -> (i64, i64, i64) {
-    // counted from the first of March of year 0, so that a leap day is the last of its year
+    // Count from 1 March of year 0, so that a leap day is the last day of its year.
     let days = days + 719_468;
     let era = days.div_euclid(146_097);
     let of_era = days.rem_euclid(146_097);

@@ -1,4 +1,4 @@
-//! A command of Kafka's name: how it is found, read and run.
+//! Parses the arguments of a Kafka-compatible command and runs it.
 
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
@@ -13,37 +13,37 @@ use super::{
     Out, Output, Stop, argparse, contexts, exception, joptsimple, reach, usage, zookeeper,
 };
 
-/// What `--version` of Kafka's tools prints: the release whose tools these commands are.
+/// The Kafka release whose tools these commands imitate, printed by `--version`.
 const KAFKA: &str = "4.3.0";
 
-/// One command of Kafka's name.
+/// A Kafka-compatible command.
 pub(crate) struct Tool {
-    /// Its name behind `ottla`, and behind `kafka-` where it is called by a link.
+    /// The name after `ottla`, or after `kafka-` in a link.
     pub(crate) name: &'static str,
-    /// One line for `ottla --help`.
+    /// The one-line description for `ottla --help`.
     pub(crate) about: &'static str,
-    /// What it accepts.
+    /// Builds the option declarations.
     pub(crate) spec: fn() -> Spec,
-    /// What it does with it.
+    /// Runs the command with its parsed arguments.
     pub(crate) run: fn(&Given, &mut Out) -> Result<(), Stop>,
 }
 
 impl Tool {
-    /// Runs the command: reads `words`, does what they ask for, and says what went wrong.
+    /// Parses `words`, runs the command and reports any error.
     pub(crate) fn main(&self, program: &str, words: &[String]) -> ExitCode {
         let mut out = Out::new();
-        // Scripts may look for the names of Java's classes; a person at a terminal does not.
+        // Scripts may match on Java class names; a user at a terminal does not need them.
         if is_own(program) && is_watched() {
             exception::leave_names_out();
         }
         let done = self.given(program, words).and_then(|given| {
-            // An unknown format is refused before anything is changed.
+            // Reject an unknown format before anything is changed.
             if given.output()? != Output::Table {
                 out.reserve();
             }
             (self.run)(&given, &mut out)
         });
-        // what was printed before an error stands before it
+        // Flush first, so that earlier output precedes the error.
         let flushed = out.flush().map_err(Stop::from);
         match done.and(flushed) {
             Ok(()) if out.has_failed() && is_own(program) => ExitCode::FAILURE,
@@ -52,8 +52,8 @@ impl Tool {
         }
     }
 
-    /// Reads the command line, up to the point where Kafka's tool begins to think about it: help
-    /// and version are answered, a context fills in what is not given.
+    /// Parses the command line, up to where the tool's own validation starts. Handles help and
+    /// version, and fills in missing options from a context.
     pub(crate) fn given(&self, program: &str, words: &[String]) -> Result<Given, Stop> {
         let mut spec = self.whole_spec();
         if is_own(program) {
@@ -85,18 +85,18 @@ impl Tool {
         Ok(given)
     }
 
-    /// What it accepts, with what all have in common.
+    /// Returns the command's spec, including the options common to all commands.
     pub(crate) fn whole_spec(&self) -> Spec {
         with_ours(Spec { about: self.about, ..(self.spec)() })
     }
 }
 
-/// Whether a person at a terminal reads all that is printed.
+/// Whether both stdout and stderr are terminals.
 fn is_watched() -> bool {
     io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Gives a word without an option its meaning, and adds what a call of this kind usually means.
+/// Binds the positional argument to its option, and adds the command's default options.
 fn complete(given: &mut Given) -> Result<(), Stop> {
     if let Some((option, _)) = given.spec.word {
         let mut words = std::mem::take(&mut given.positional).into_iter();
@@ -109,29 +109,30 @@ fn complete(given: &mut Given) -> Result<(), Stop> {
             return Err(given.unknown(&word));
         }
     }
-    // Kafka's tools skip such words, so scripts may have them; a person has made a slip.
+    // Kafka's tools ignore stray arguments, so scripts may pass them. At a terminal they are a
+    // mistake.
     for word in given.positional.iter().filter(|_| given.spec.words == 0) {
         if is_watched() {
             return Err(given.unknown(word));
         }
-        eprintln!("WARN '{word}' belongs to no option, and is ignored");
+        eprintln!("WARN ignoring unexpected argument '{word}'");
     }
-    // a word that means nothing is no reason to do something else
+    // After a stray argument, do not fall back to a default action that the user may not have
+    // meant.
     if let Some(usual) = given.spec.usual.filter(|_| given.positional.is_empty()) {
         usual(given).into_iter().for_each(|(name, value)| given.add(name, &value));
     }
     Ok(())
 }
 
-/// What is different for whoever calls it as `ottla NAME`.
+/// Adapts a spec for invocation as `ottla NAME`.
 fn for_people(mut spec: Spec) -> Spec {
     if let Some(at) = spec.position("bootstrap-server")
         && let Some(option) = spec.options.get_mut(at)
     {
         option.required = false;
-        option.about = "Brokers to begin with. Default: those of the context in use, else \
-                        localhost:9092."
-            .into();
+        option.about =
+            "Bootstrap servers. Default: those of the current context, else localhost:9092.".into();
     }
     if let Some(help) = spec.options.iter_mut().find(|option| option.names == ["help"]) {
         help.names.push("h");
@@ -144,8 +145,8 @@ fn for_people(mut spec: Spec) -> Spec {
     spec
 }
 
-/// `--broker-list` is the old name of `--bootstrap-server`, and works wherever it is free;
-/// `--context` names a cluster instead.
+/// Adds `--context`, and `--broker-list` as the old name of `--bootstrap-server` unless the tool
+/// uses that name itself.
 fn with_ours(mut spec: Spec) -> Spec {
     if spec.position("broker-list").is_none()
         && let Some(at) = spec.position("bootstrap-server")
@@ -154,7 +155,7 @@ fn with_ours(mut spec: Spec) -> Spec {
         option.hidden.push("broker-list");
     }
     if spec.position("bootstrap-server").is_some() && spec.position("context").is_none() {
-        let about = "The cluster to talk to, as `ottla context list` names it.";
+        let about = "The cluster to connect to, as named in `ottla context list`.";
         spec = spec.value("context", Kind::Text, "name", about).ours();
     }
     spec.commands = spec
@@ -166,10 +167,11 @@ fn with_ours(mut spec: Spec) -> Spec {
 }
 
 impl Given {
-    /// The settings of `option` (`--command-config FILE`), over those of the context in use.
+    /// Reads the file named by `option` (`--command-config FILE`) on top of the current context's
+    /// settings.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// Fails if the file cannot be read.
     pub(crate) fn properties(&self, option: &str) -> Result<Properties, Stop> {
         let mut properties = self.context.clone();
         if let Some(path) = self.value(option)? {
@@ -178,11 +180,11 @@ impl Given {
         Ok(properties)
     }
 
-    /// Begins at `--bootstrap-server`, with the settings of `option` (`command-config`); warns of
-    /// those that nothing asked for.
+    /// Builds a client configuration from `--bootstrap-server` and the file named by `option`
+    /// (`command-config`). Warns about unused settings.
     ///
     /// # Errors
-    /// The file or a value in it cannot be used, or there is no address.
+    /// Fails if the file or one of its values is invalid, or there is no address.
     pub(crate) fn client(&self, option: &str) -> Result<ClientConfig, Stop> {
         let properties = self.properties(option)?;
         let config = self.client_with(&properties)?;
@@ -190,10 +192,11 @@ impl Given {
         Ok(config)
     }
 
-    /// [`client`](Self::client) with settings that were read before, and no warning.
+    /// Like [`client`](Self::client), but with properties that were already read, and without the
+    /// warning.
     ///
     /// # Errors
-    /// As `client`.
+    /// Fails as `client` does.
     pub(crate) fn client_with(&self, properties: &Properties) -> Result<ClientConfig, Stop> {
         let from_file = properties.get("bootstrap.servers");
         let bootstrap = self.value("bootstrap-server")?.or(from_file).unwrap_or_default();
@@ -207,11 +210,11 @@ impl Given {
         Ok(config)
     }
 
-    /// An admin client that begins as [`client`](Self::client) says. Must be called inside
+    /// Starts an admin client configured by [`client`](Self::client). Must be called inside
     /// [`block_on`](super::block_on).
     ///
     /// # Errors
-    /// As `client`.
+    /// Fails as `client` does.
     pub(crate) fn admin(&self, option: &str) -> Result<Admin, Stop> {
         Ok(Admin::start(self.client(option)?)?)
     }

@@ -1,4 +1,4 @@
-//! What a command answers to `--help`, and to words that it does not understand.
+//! Help pages and usage errors.
 
 use super::Stop;
 use super::out::left;
@@ -7,18 +7,18 @@ use super::spec::{Kind, Opt, Spec, Style};
 
 /// The width of a help page.
 const WIDTH: usize = 80;
-/// Where its second column begins.
+/// The column at which descriptions start.
 const TEXT: usize = 30;
-/// How examples end that name a cluster.
+/// The suffix of examples that name a cluster.
 const ADDRESS: &str = "--bootstrap-server localhost:9092";
 
-/// A mistake in the command line: what is wrong, where to look, and exit code 1.
+/// Builds a usage error: the message, a pointer to the help, and exit code 1.
 pub(super) fn complaint(program: &str, message: &str) -> Stop {
     Stop::error(format!("{message}\ntry: {program} --help"))
 }
 
-/// What `--help` answers. Called as `ottla NAME` it is what was asked for. The tools of joptsimple
-/// print it as a complaint, those of argparse4j to standard output; for both it is a failure.
+/// Handles `--help`. For `ottla NAME` it is a success. Kafka's joptsimple tools print help to
+/// stderr and its argparse4j tools to stdout, and both exit with a failure.
 pub(super) fn help(spec: &Spec, program: &str, all: bool) -> Stop {
     if is_own(program) {
         return Stop::printed(&page_for_people(spec, program, all), 0);
@@ -40,7 +40,8 @@ fn page(spec: &Spec, program: &str) -> String {
     text
 }
 
-/// First what people want most, last how it looks; what is rare only for whoever asks for `all`.
+/// Renders the help for `ottla NAME`: common options first and examples last. Rare options appear
+/// only with `all`.
 fn page_for_people(spec: &Spec, program: &str, all: bool) -> String {
     let word = spec.word.map_or(String::new(), |(_, word)| format!(" {word}"));
     let what = if spec.commands.is_empty() { "" } else { " COMMAND" };
@@ -52,7 +53,7 @@ fn page_for_people(spec: &Spec, program: &str, all: bool) -> String {
         false => in_order(spec),
     };
     text.push_str(&options(&shown, !rare));
-    // a context or this machine's broker is enough
+    // Drop the address: a context or the local broker supplies it.
     let example = spec.example.trim_end_matches(ADDRESS).trim_end();
     let examples: Vec<&str> =
         std::iter::once(example).chain(spec.examples.iter().copied()).collect();
@@ -73,7 +74,7 @@ fn commands(spec: &Spec) -> String {
     if rows.is_empty() { rows } else { format!("\nCommands:\n{rows}") }
 }
 
-/// The command's own options before those that every command has.
+/// Orders the command's own options before those common to all commands.
 fn in_order(spec: &Spec) -> Vec<&Opt> {
     let is_common = |option: &&Opt| matches!(option.name(), "help" | "help-all" | "version");
     let (common, own): (Vec<&Opt>, Vec<&Opt>) = spec.options.iter().partition(is_common);
@@ -117,7 +118,7 @@ fn described(option: &Opt, all: bool) -> String {
     text
 }
 
-/// A name, and behind it or below it what it is for.
+/// Formats a name with its description beside or below it.
 fn row(name: &str, about: &str) -> String {
     let mut text = format!("  {name}");
     if text.chars().count() + 2 > TEXT {
@@ -131,7 +132,7 @@ fn row(name: &str, about: &str) -> String {
     text
 }
 
-/// `text` in lines that fit into the second column.
+/// Wraps `text` to the width of the description column.
 fn wrapped(text: &str) -> Vec<String> {
     let mut lines = Vec::new();
     for paragraph in text.lines() {

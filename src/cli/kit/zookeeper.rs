@@ -1,12 +1,13 @@
-//! `--zookeeper`, which much of what is written about Kafka still uses, answered by the command
-//! that works.
+//! Handles `--zookeeper`, which many Kafka tutorials still use, by suggesting the equivalent
+//! command.
 
 use super::Stop;
 
-/// The port that ZooKeeper listens on, and the one that brokers do.
+/// The default ports of ZooKeeper and of brokers.
 const PORTS: (&str, &str) = (":2181", ":9092");
 
-/// If `--zookeeper` is among `words`: a line with the same command for brokers.
+/// If `--zookeeper` is among `words`, returns an error that shows the same command with
+/// `--bootstrap-server`.
 pub(super) fn answer(program: &str, words: &[String]) -> Option<Stop> {
     let is_it = |word: &String| {
         let name = word.split('=').next().unwrap_or_default();
@@ -28,14 +29,14 @@ pub(super) fn answer(program: &str, words: &[String]) -> Option<Stop> {
         brokers = value.map_or(brokers, |value| translated(&value));
         command.push(format!("--bootstrap-server {brokers}"));
     }
-    // what was a connection string is now the only address
+    // The ZooKeeper connection string has been replaced with broker addresses.
     Some(Stop::error(format!(
-        "there is no ZooKeeper here; use a broker's address: {}",
+        "Ottla does not use ZooKeeper; use a broker's address: {}",
         command.join(" ")
     )))
 }
 
-/// `zk1:2181,zk2:2181/chroot` as brokers on the same hosts.
+/// Converts `zk1:2181,zk2:2181/chroot` to broker addresses on the same hosts.
 fn translated(zookeeper: &str) -> String {
     let hosts = zookeeper.split('/').next().unwrap_or_default();
     let brokers: Vec<String> = hosts
@@ -50,7 +51,7 @@ fn translated(zookeeper: &str) -> String {
     if brokers.is_empty() { format!("localhost{}", PORTS.1) } else { brokers.join(",") }
 }
 
-/// A word as a shell reads it back.
+/// Quotes an argument for the shell, if necessary.
 fn quoted(word: &str) -> String {
     let safe = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@%^".contains(c);
     if !word.is_empty() && word.chars().all(safe) {

@@ -1,7 +1,7 @@
-//! `ottla producer-perf-test`: how fast a cluster takes records.
+//! `ottla producer-perf-test`: measures producer throughput.
 //!
-//! A thread makes the records and hands them to the producer, which lives on the main thread; what
-//! is counted comes back as results do.
+//! A worker thread generates the records and passes them to the producer on the main thread. The
+//! statistics are updated as the results arrive.
 
 mod options;
 mod payload;
@@ -21,7 +21,7 @@ use stats::Stats;
 
 /// `ottla producer-perf-test`, `kafka-producer-perf-test`.
 pub(super) const TOOL: Tool =
-    Tool { name: "producer-perf-test", about: "Measure how fast records are written", spec, run };
+    Tool { name: "producer-perf-test", about: "Measure producer throughput", spec, run };
 
 /// The exit code after Ctrl-C, as a shell reports SIGINT.
 const INTERRUPTED: u8 = 130;
@@ -45,11 +45,11 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         let (sender, counts) = (producer.clone(), Arc::clone(&counted));
         std::thread::spawn(move || {
             send_all(run, &sender, &counts);
-            // whoever waits has gone only with the process
+            // The receiver is gone only if the process is exiting.
             _ = sent.send(());
         });
         let whole = async {
-            // a thread that died has sent what it has sent
+            // If the thread died, continue with what it has sent.
             _ = all_sent.await;
             producer.flush().await;
         };
@@ -62,12 +62,12 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// Makes the records one after the other, no faster than asked for.
+/// Generates and sends the records, throttled to the requested throughput.
 fn send_all(mut run: Run, producer: &Producer, counted: &Arc<Counted>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
-        Err(error) => return eprintln!("ERROR no timer: {error}"),
+        Err(error) => return eprintln!("ERROR cannot start the timer: {error}"),
     };
     let mut throttle = Throttle::new(run.throughput, now_ms());
     runtime.block_on(async {
@@ -98,7 +98,7 @@ fn send_all(mut run: Run, producer: &Producer, counted: &Arc<Counted>) {
     });
 }
 
-/// What is counted, and the lines not yet printed.
+/// The statistics, and the report lines not yet printed.
 struct Counted {
     counts: Mutex<Counts>,
     lines: Notify,
@@ -143,7 +143,7 @@ impl Counted {
         self.counts.lock().failed += 1;
     }
 
-    /// Prints lines as they come; ends only when they cannot be printed.
+    /// Prints report lines as they appear. Returns only if printing fails.
     async fn print(&self, out: &mut Out) -> Result<(), Stop> {
         loop {
             self.lines.notified().await;
@@ -160,7 +160,7 @@ impl Counted {
         Ok(())
     }
 
-    /// Prints what there is to say at the end; `metrics_of` names the client.
+    /// Prints the final summary. `metrics_of` is the client id if metrics are requested.
     fn finish(&self, given: &Given, out: &mut Out, metrics_of: Option<&str>) -> Result<(), Stop> {
         self.print_lines(out)?;
         let now = now_ms();
@@ -178,13 +178,13 @@ impl Counted {
                 out.line(line)?;
             }
         }
-        // each failure has been reported
+        // Each failure has already been reported.
         if counts.failed == 0 { Ok(()) } else { Err(Stop::Exit(1)) }
     }
 }
 
 impl Counts {
-    /// The metrics of Kafka's producer that are counted here, as Kafka's tool lays them out.
+    /// Formats the Kafka producer metrics that are tracked here, in the layout of Kafka's tool.
     #[expect(clippy::cast_precision_loss, reason = "printed with three digits")]
     fn metrics(&self, client: &str) -> Vec<String> {
         let sent = self.all.records() + self.failed;

@@ -1,4 +1,4 @@
-//! What a run can be told.
+//! The options of `producer-perf-test`.
 
 use ottla_actors::client::ProducerConfig;
 
@@ -7,11 +7,11 @@ use super::random::SplittableRandom;
 use crate::cli::kit::{Given, Kind, Out, Properties, Spec, Stop, absolute};
 use crate::cli::producing::configure;
 
-/// Options that have another name now.
+/// Deprecated option names and their replacements.
 const RENAMED: [(&str, &str); 2] =
     [("producer-props", "command-property"), ("producer.config", "command-config")];
 
-/// How the delimiter of a payload file is written on the command line by default.
+/// The default payload delimiter, as written on the command line.
 const NEW_LINE: &str = "\\n";
 
 pub(super) fn spec() -> Spec {
@@ -21,18 +21,28 @@ pub(super) fn spec() -> Spec {
              --bootstrap-server localhost:9092",
         )
         .bootstrap()
-        .value("topic", Kind::Text, "name", "Where the records go.")
+        .value("topic", Kind::Text, "name", "The topic to produce to.")
         .required()
-        .value("num-records", Kind::Long, "count", "How many records to write.")
+        .value("num-records", Kind::Long, "count", "The number of records to produce.")
         .required()
-        .value("throughput", Kind::Double, "count", "Records a second at most; -1 for no limit.")
+        .value(
+            "throughput",
+            Kind::Double,
+            "count",
+            "The maximum records per second; -1 for no limit.",
+        )
         .required();
     payloads(spec)
-        .value("warmup-records", Kind::Long, "count", "Leave the first so many out of a last line.")
+        .value(
+            "warmup-records",
+            Kind::Long,
+            "count",
+            "Exclude this many initial records from an extra, steady-state summary line.",
+        )
         .default("0")
-        .value("reporting-interval", Kind::Long, "ms", "How often a line is printed.")
+        .value("reporting-interval", Kind::Long, "ms", "How often to print statistics.")
         .default("5000")
-        .flag("print-metrics", "Print what the producer counted, at the end.")
+        .flag("print-metrics", "Print the producer's metrics at the end.")
         .output()
         .command_config()
         .value("command-property", Kind::Text, "key=value", PROPERTY)
@@ -42,26 +52,26 @@ pub(super) fn spec() -> Spec {
         .old_name("producer.config", Kind::File, "command-config")
 }
 
-const PROPERTY: &str = "Settings of the producer: linger.ms=10 batch.size=32768.";
+const PROPERTY: &str = "Producer properties, such as linger.ms=10 batch.size=32768.";
 
-/// Where the records come from.
+/// Adds the options that select the payload.
 fn payloads(spec: Spec) -> Spec {
-    spec.value(
-        "record-size",
-        Kind::Integer,
-        "bytes",
-        "Write random letters, so many in each record.",
-    )
-    .group(1)
-    .value("payload-file", Kind::File, "file", "Or write lines of this file, picked at random.")
-    .group(1)
-    .flag("payload-monotonic", "Or write numbers: 0, 1, 2 and so on.")
-    .group(1)
-    .value("payload-delimiter", Kind::Text, "text", "What ends a record in --payload-file.")
-    .default(NEW_LINE)
+    spec.value("record-size", Kind::Integer, "bytes", "Produce values of this many random letters.")
+        .group(1)
+        .value(
+            "payload-file",
+            Kind::File,
+            "file",
+            "Or produce lines of this file, picked at random.",
+        )
+        .group(1)
+        .flag("payload-monotonic", "Or produce the numbers 0, 1, 2 and so on.")
+        .group(1)
+        .value("payload-delimiter", Kind::Text, "text", "The record delimiter in --payload-file.")
+        .default(NEW_LINE)
 }
 
-/// One run.
+/// The parameters of one run.
 pub(super) struct Run {
     pub(super) topic: String,
     pub(super) records: u64,
@@ -74,7 +84,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// What the command line asks for; says what Kafka's tool says before it begins.
+    /// Builds the run from the command line, printing the same preamble as Kafka's tool.
     pub(super) fn new(given: &Given, out: &mut Out) -> Result<Self, Stop> {
         let number = |name| Ok::<i64, Stop>(given.number(name)?.unwrap_or(0));
         let (records, warm_up) = (number("num-records")?, number("warmup-records")?);
@@ -94,7 +104,7 @@ impl Run {
     }
 }
 
-/// What Kafka's tool checks, in its order.
+/// Validates the options as Kafka's tool does, in the same order.
 fn check(given: &Given, records: i64, warm_up: i64) -> Result<(), Stop> {
     let sources = [
         "bootstrap-server",
@@ -105,15 +115,15 @@ fn check(given: &Given, records: i64, warm_up: i64) -> Result<(), Stop> {
     ];
     let small = |name| Ok::<_, Stop>(given.number::<i64>(name)?.is_some_and(|number| number <= 0));
     let wrong = if records <= 0 {
-        "--num-records is 1 at least"
+        "--num-records must be at least 1"
     } else if warm_up >= records {
-        "--warmup-records has to be less than --num-records"
+        "--warmup-records must be less than --num-records"
     } else if small("record-size")? {
-        "--record-size is 1 at least"
+        "--record-size must be at least 1"
     } else if !sources.iter().any(|name| given.has(name)) {
         "--bootstrap-server is missing"
     } else if small("reporting-interval")? {
-        "--reporting-interval is 1 at least"
+        "--reporting-interval must be at least 1"
     } else {
         return RENAMED.iter().try_for_each(|(old, new)| given.exclude(old, &[new]));
     };
@@ -147,7 +157,7 @@ fn producer(given: &Given) -> Result<ProducerConfig, Stop> {
             Some((key, value)) if !value.is_empty() && !value.contains('=') => {
                 properties.set(key, value);
             }
-            _ => return Err(given.usage(&format!("'{word}' sets nothing: write key=value"))),
+            _ => return Err(given.usage(&format!("invalid property '{word}': write key=value"))),
         }
     }
     if properties.get("client.id").is_none() {

@@ -1,4 +1,4 @@
-//! What the records of a run hold.
+//! The record payloads of a run.
 
 use std::fs;
 use std::path::Path;
@@ -8,19 +8,19 @@ use bytes::Bytes;
 use super::random::SplittableRandom;
 use crate::cli::kit::Stop;
 
-/// Makes one value after the other.
+/// A generator of record values.
 #[derive(Debug)]
 pub(super) enum Payload {
-    /// Letters, this many.
+    /// This many random letters.
     Random(usize, SplittableRandom),
-    /// One of these, at random.
+    /// One of these values, picked at random.
     Listed(Vec<Bytes>, SplittableRandom),
-    /// The record's number.
+    /// The record's sequence number.
     Monotonic,
 }
 
 impl Payload {
-    /// The value of record `number`, counted from 0.
+    /// Returns the value of record `number`, counted from 0.
     pub(super) fn value(&mut self, number: u64) -> Bytes {
         match self {
             Self::Random(size, random) => {
@@ -40,7 +40,7 @@ fn letter(number: u32) -> u8 {
     u8::try_from(number).unwrap_or(0)
 }
 
-/// The values of a file, cut at `delimiter`.
+/// Reads the values from a file, split at `delimiter`.
 pub(super) fn read(path: &str, delimiter: &str) -> Result<Vec<Bytes>, Stop> {
     let unreadable = |error| Stop::error(format!("cannot read {path}: {error}"));
     let whole = fs::read(Path::new(path)).map_err(unreadable)?;
@@ -48,7 +48,7 @@ pub(super) fn read(path: &str, delimiter: &str) -> Result<Vec<Bytes>, Stop> {
         return Err(Stop::error(format!("{path} is empty: there is nothing to send")));
     }
     let text = String::from_utf8_lossy(&whole);
-    // as a Java scanner does: one delimiter in front is passed over, and one at the end
+    // Like Java's `Scanner`, skip one leading and one trailing delimiter.
     let text = text.strip_prefix(delimiter).unwrap_or(&text);
     let text = text.strip_suffix(delimiter).unwrap_or(text);
     Ok(text.split(delimiter).map(|value| Bytes::copy_from_slice(value.as_bytes())).collect())

@@ -1,14 +1,14 @@
-//! Java's `SplittableRandom`: payloads are the same bytes as those of Kafka's tool.
+//! Java's `SplittableRandom`, so that payloads are byte-identical to those of Kafka's tool.
 
 /// The golden ratio, as an odd number.
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// A generator of numbers.
+/// The RNG state.
 #[derive(Debug)]
 pub(super) struct SplittableRandom(u64);
 
 impl SplittableRandom {
-    /// One that begins at `seed`.
+    /// Creates an RNG from `seed`.
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -21,7 +21,7 @@ impl SplittableRandom {
         u32::try_from(z >> 32).unwrap_or(0)
     }
 
-    /// A number below `bound`, which must not be 0.
+    /// Returns a random number below `bound`, which must not be 0.
     pub(super) fn below(&mut self, bound: u32) -> u32 {
         let mut bits = self.next();
         if bound.is_power_of_two() {
@@ -30,7 +30,8 @@ impl SplittableRandom {
         loop {
             bits >>= 1;
             let number = bits % bound;
-            // the last stretch of 31 bits is not whole: numbers from it would be too frequent
+            // Reject samples from the incomplete last interval of the 31-bit range, which would
+            // bias the result.
             if bits - number <= i32::MAX.unsigned_abs() - (bound - 1) {
                 return number;
             }
@@ -43,7 +44,7 @@ impl SplittableRandom {
 mod tests {
     use super::SplittableRandom;
 
-    /// As `new SplittableRandom(0)` of OpenJDK 17 gives them.
+    /// The expected values come from `new SplittableRandom(0)` in OpenJDK 17.
     #[test]
     fn numbers_are_javas() {
         let mut random = SplittableRandom::new(0);

@@ -1,14 +1,14 @@
-//! What is counted during a run, and the lines that are printed about it.
+//! The statistics of a run, and their report lines.
 
 use serde_json::{Value, json};
 
 use crate::cli::producing::number;
 
-/// Latencies that are kept for the percentiles.
+/// The target number of latency samples kept for the percentiles.
 const KEPT: u64 = 500_000;
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// Counts of a run, and of the time since the last line.
+/// The totals of a run and of the current reporting window.
 #[derive(Debug)]
 pub(super) struct Stats {
     started_ms: i64,
@@ -38,7 +38,7 @@ impl Counts {
         self.max_latency = self.max_latency.max(latency);
     }
 
-    /// Records and MiB a second, and the average latency.
+    /// Returns records per second, MiB per second and the average latency.
     #[expect(clippy::cast_precision_loss, reason = "counts of one run, printed with few digits")]
     fn rates(self, elapsed_ms: i64) -> [f64; 3] {
         let elapsed = elapsed_ms as f64;
@@ -49,7 +49,7 @@ impl Counts {
 }
 
 impl Stats {
-    /// Counts that begin now, for this many records; `steady` for those behind the warm-up.
+    /// Starts counting now, for this many records. `steady` marks the statistics after the warm-up.
     pub(super) fn new(records: u64, interval_ms: i64, steady: bool, now_ms: i64) -> Self {
         Self {
             started_ms: now_ms,
@@ -64,12 +64,12 @@ impl Stats {
         }
     }
 
-    /// Nothing is printed any more but the total.
+    /// Suppresses all further output except the total.
     pub(super) fn silence(&mut self) {
         self.silent = true;
     }
 
-    /// Counts a record; gives the lines to print.
+    /// Counts a record and returns any lines to print.
     pub(super) fn record(&mut self, latency: i32, bytes: usize, now_ms: i64) -> Vec<String> {
         if self.all.records.is_multiple_of(self.sampling) {
             self.latencies.push(latency);
@@ -102,12 +102,12 @@ impl Stats {
         )
     }
 
-    /// How many records were counted.
+    /// Returns the number of records counted.
     pub(super) fn records(&self) -> u64 {
         self.all.records
     }
 
-    /// The line at the end.
+    /// Formats the final summary line.
     pub(super) fn total(&mut self, now_ms: i64) -> String {
         let [records, mib, latency] = self.all.rates(now_ms - self.started_ms);
         let [p50, p95, p99, p999] = self.percentiles();
@@ -123,7 +123,7 @@ impl Stats {
         )
     }
 
-    /// The figures of [`total`](Self::total), for programs.
+    /// Returns the figures of [`total`](Self::total) as JSON.
     pub(super) fn figures(&mut self, now_ms: i64) -> Value {
         let [records, mib, mean] = self.all.rates(now_ms - self.started_ms);
         let [p50, p95, p99, p999] = self.percentiles();
@@ -147,7 +147,7 @@ impl Stats {
         clippy::cast_precision_loss,
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "a place in a list of at most a million"
+        reason = "an index into a list of at most a million"
     )]
     fn percentile(&self, part: f64) -> i32 {
         let at = (part * self.latencies.len() as f64) as usize;

@@ -1,4 +1,4 @@
-//! A record that was not written, with the name that Kafka's producer has for the error.
+//! A failed delivery, with the exception name that Kafka's producer uses for the error.
 
 use std::fmt;
 
@@ -6,17 +6,17 @@ use ottla_actors::client::ProduceError;
 
 use crate::cli::kit::exception;
 
-/// Why a record was not written.
+/// The reason a record was not written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failed {
-    /// The name of the error: the class of Kafka's exception.
+    /// The class name of Kafka's exception.
     pub(crate) class: String,
-    /// What happened.
+    /// The error message.
     pub(crate) message: String,
 }
 
 impl Failed {
-    /// Names an error.
+    /// Maps a produce error to Kafka's exception class.
     pub(crate) fn new(error: &ProduceError) -> Self {
         let named = |name| format!("org.apache.kafka.common.errors.{name}Exception");
         let class = match error {

@@ -1,5 +1,5 @@
-//! What the commands that produce share: a producer from properties, why a record was not written,
-//! and how fast records go.
+//! Shared by all commands that produce: a producer built from properties, delivery errors and
+//! throttling.
 
 mod failed;
 mod throttle;
@@ -13,7 +13,7 @@ use super::kit::{Properties, Stop, warn_of_dead};
 pub(super) use failed::Failed;
 pub(super) use throttle::Throttle;
 
-/// Settings of Kafka's producer that change nothing here, or that a program cannot do otherwise.
+/// Kafka producer properties that are accepted but have no effect here, or that cannot be changed.
 const UNDERSTOOD: [&str; 5] = [
     "bootstrap.servers",
     "key.serializer",
@@ -22,7 +22,7 @@ const UNDERSTOOD: [&str; 5] = [
     "receive.buffer.bytes",
 ];
 
-/// The producer that these properties ask for; warns of those that nothing asked for.
+/// Builds the producer configuration from these properties, and warns about unused ones.
 pub(super) fn configure(
     client: ClientConfig,
     properties: &Properties,
@@ -38,7 +38,8 @@ pub(super) fn configure(
     );
     if properties.get("delivery.timeout.ms").is_some() && batching.delivery_timeout_ms < least {
         return Err(Stop::error(format!(
-            "delivery.timeout.ms has to be {least} at least: linger.ms and request.timeout.ms"
+            "delivery.timeout.ms must be at least {least}, the sum of linger.ms and \
+             request.timeout.ms"
         )));
     }
     config.batching.delivery_timeout_ms = batching.delivery_timeout_ms.max(least);
@@ -46,15 +47,15 @@ pub(super) fn configure(
     Ok(config)
 }
 
-/// Starts a producer; says on standard error, while it goes on trying, which of the addresses to
-/// begin with nobody listens at.
+/// Starts a producer. Unreachable bootstrap addresses are reported on stderr while it keeps
+/// retrying.
 pub(super) fn start(config: &ProducerConfig) -> Result<Producer, Stop> {
     let producer = Producer::start(config.clone())?;
     warn_of_dead(config.client.bootstrap.clone());
     Ok(producer)
 }
 
-/// A number with so many digits, as Java's `%.nf` prints it.
+/// Formats a number with this many decimals, like Java's `%.nf`.
 pub(super) fn number(value: f64, digits: usize) -> String {
     match value {
         value if value.is_nan() => "NaN".to_owned(),
@@ -63,7 +64,7 @@ pub(super) fn number(value: f64, digits: usize) -> String {
     }
 }
 
-/// Milliseconds since 1970.
+/// Returns the Unix time in milliseconds.
 pub(super) fn now_ms() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(now.as_millis()).unwrap_or(i64::MAX)

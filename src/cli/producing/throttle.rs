@@ -1,11 +1,11 @@
-//! How fast records go: Kafka's `ThroughputThrottler`.
+//! Limits the produce rate, like Kafka's `ThroughputThrottler`.
 
 use std::time::Duration;
 
-/// Waits shorter than this are added up.
+/// Shorter sleeps are accumulated until they reach this.
 const MIN_SLEEP_NS: i128 = 2_000_000;
 
-/// Keeps to a rate by saying how long to rest.
+/// Enforces a rate by telling the caller how long to sleep.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     target: f64,
@@ -15,24 +15,26 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    /// `target` records a second, counted from `started_ms`; a negative one is no limit.
+    /// Creates a throttle of `target` records per second, counted from `started_ms`. A negative
+    /// target means no limit.
     pub(crate) fn new(target: f64, started_ms: i64) -> Self {
-        #[expect(clippy::cast_possible_truncation, reason = "a rest of nanoseconds")]
+        #[expect(clippy::cast_possible_truncation, reason = "a sleep time in nanoseconds")]
         let sleep_time_ns =
             if target > 0.0 { (1e9 / target) as i128 } else { i128::from(i64::MAX) };
         Self { target, sleep_time_ns, deficit_ns: 0, started_ms }
     }
 
-    /// How long to rest before the next record, when `so_far` were sent by `now_ms`.
+    /// Returns how long to sleep before the next record, given that `so_far` were sent by `now_ms`.
     pub(crate) fn rest(&mut self, so_far: u64, now_ms: i64) -> Option<Duration> {
         if self.target < 0.0 {
             return None;
         }
         #[expect(clippy::cast_precision_loss, reason = "seconds and records of one run")]
         let (elapsed, so_far) = ((now_ms - self.started_ms).max(1) as f64 / 1000.0, so_far as f64);
-        // in the first millisecond too: Java's producer is slower, its first record awaits metadata
+        // Throttle in the first millisecond too. Java's producer does not need to: its first record
+        // waits for metadata.
         let ahead = so_far / elapsed > self.target;
-        // with a target of nothing the first record is the last
+        // With a target of zero, only the first record is sent.
         if self.target == 0.0 {
             return Some(Duration::MAX);
         }
@@ -64,7 +66,7 @@ mod tests {
         assert_eq!(throttle.rest(12, 10), Some(Duration::from_millis(2)));
         let mut slow = Throttle::new(10.0, 0);
         assert_eq!(slow.rest(2, 100), Some(Duration::from_millis(100)));
-        // nor does a burst go out before the clock has moved
+        // No burst is sent before the clock has advanced either.
         let mut begins = Throttle::new(10.0, 0);
         assert_eq!(begins.rest(0, 0), None);
         assert_eq!(begins.rest(1, 0), Some(Duration::from_millis(100)));

@@ -1,4 +1,4 @@
-//! The screen.
+//! Renders the `top` screen.
 
 use ottla_actors::client::ClientError;
 use ratatui::Frame;
@@ -9,12 +9,12 @@ use ratatui::widgets::{Block, Paragraph, Row, Table};
 
 use super::rates::{View, shown};
 
-/// How wide a number is: `12.3M`, or an offset of ten digits.
+/// The width of a number column: `12.3M`, or an offset of ten digits.
 const NUMBER: u16 = 10;
-/// How wide the longest state of a group is: `CompletingRebalance`.
+/// The width of the longest group state, `CompletingRebalance`.
 const STATE: u16 = 19;
 
-/// What stands above the tables.
+/// The header above the tables.
 pub(super) struct Title<'a> {
     pub(super) bootstrap: &'a str,
     pub(super) interval: f64,
@@ -32,7 +32,7 @@ impl Title<'_> {
         );
         let second = match (self.trouble, self.paused) {
             (Some(error), _) => format!("{error}; trying again"),
-            (None, true) => "paused · space goes on · q quits".to_owned(),
+            (None, true) => "paused · space resumes · q quits".to_owned(),
             (None, false) => format!("every {} s · space pauses · q quits", self.interval),
         };
         [first, view.health.words().unwrap_or_else(|| "all replicas in sync".to_owned()), second]
@@ -62,13 +62,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
         cells(&row.name, &numbers)
     });
     let titles = ["group", "state", "lag", "out/s", "done in"];
-    table(
-        frame,
-        groups,
-        "groups · who reads: ottla groups GROUP --members",
-        &titles,
-        rows.collect(),
-    );
+    table(frame, groups, "groups · members: ottla groups GROUP --members", &titles, rows.collect());
     let rows = view
         .partitions
         .iter()
@@ -88,7 +82,7 @@ fn table(
     titles: &[&str],
     rows: Vec<Vec<String>>,
 ) {
-    // names get what numbers leave
+    // The name column gets the width that the numbers leave.
     let widths = titles.iter().enumerate().map(|(place, title)| match (place, *title) {
         (0, _) => Constraint::Fill(1),
         (_, "state") => Constraint::Length(STATE),
@@ -103,7 +97,7 @@ fn table(
     };
     let header = row(titles.iter().map(|title| (*title).to_owned()).collect());
     let header = header.style(Style::new().add_modifier(Modifier::REVERSED));
-    // what does not fit on the screen is less busy than what does
+    // Rows are sorted busiest first, so those that do not fit matter least.
     let room = usize::from(area.height);
     let rows = rows.into_iter().take(room).map(row).collect::<Vec<_>>();
     let table = Table::new(rows, widths).header(header).block(Block::bordered().title(title));
@@ -151,7 +145,7 @@ mod tests {
         for part in ["1.5k records/s in", "orders", "billing", "42", "orders-2", "q quits"] {
             assert!(drawn.contains(part), "{part} is not on the screen\n{drawn}");
         }
-        // as wide as terminals are at first
+        // The default terminal size.
         let narrow = screen(80, 24, &title);
         for part in
             ["a-group-with-a-name-of-25", "CompletingRebalance", " 42 ", "never", "orders-2"]
@@ -161,7 +155,7 @@ mod tests {
         let trouble = ClientError::TimedOut;
         let title = Title { trouble: Some(&trouble), ..title };
         assert!(screen(120, 30, &title).contains("trying again"));
-        // too small for anything: no panic
+        // A screen too small for any content must not cause a panic.
         screen(3, 2, &title);
         screen(1, 1, &title);
     }

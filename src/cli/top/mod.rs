@@ -1,8 +1,7 @@
-//! `ottla top`: what goes through a cluster now: records in and out of topics, lag of groups, the
-//! busiest partitions.
+//! `ottla top`: shows a cluster's current topic throughput, consumer lag and busiest partitions.
 //!
-//! Rates are differences of offsets between two looks. On a terminal it goes on until `q` or
-//! Ctrl-C; with `--once` or `--output json` it prints text for scripts.
+//! Rates are the offset differences between two samples. On a terminal it runs until `q` or Ctrl-C;
+//! with `--once` or `--output json` it prints text for scripts.
 
 mod draw;
 mod rates;
@@ -23,38 +22,37 @@ use super::Failure;
 use super::config::print;
 use super::kit::{block_on, contexts, interrupted, note};
 
-/// How often the keyboard is looked at.
+/// How often to poll the keyboard.
 const KEYS: Duration = Duration::from_millis(50);
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Arguments {
-    /// Where to begin: one or more addresses of brokers; else those of the context in use, or
-    /// localhost:9092
+    /// Bootstrap servers [default: those of the current context, else localhost:9092]
     #[arg(long, value_name = "HOST:PORT", alias = "broker-list")]
     bootstrap_server: Option<String>,
-    /// The cluster to look at, as `ottla context list` names it
+    /// The cluster to connect to, as named in `ottla context list`
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
-    /// Seconds between two looks
+    /// Seconds between samples
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0, value_parser = seconds)]
     interval: f64,
-    /// Print one result and end
+    /// Print one result and exit
     #[arg(long)]
     once: bool,
-    /// Rows of each table
+    /// The number of rows per table
     #[arg(long, value_name = "N", default_value_t = 10)]
     rows: usize,
-    /// How the result is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Output {
-    /// For people
+    /// Human-readable tables
     Table,
-    /// A JSON object on a line of its own for each look
+    /// One JSON object per sample, each on its own line
     Json,
 }
 
@@ -67,7 +65,7 @@ fn seconds(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Looks and shows until it is told to end.
+/// Samples the cluster and shows the results until stopped.
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let live = !arguments.once && arguments.output == Output::Table;
     if live && !std::io::stdout().is_terminal() {
@@ -76,7 +74,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let mut config = client(arguments)?;
     let bootstrap = config.bootstrap.join(",");
     if !live {
-        // on the screen there is a line for it
+        // The live screen has its own line for errors, so the stderr diagnosis is only for text
+        // output.
         note(&config);
     }
     block_on(async {
@@ -93,7 +92,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     })
 }
 
-/// What the command line says, or else the context that it names or the one in use.
+/// Builds the client configuration from the command line, or else from the named or current
+/// context.
 fn client(arguments: &Arguments) -> Result<ClientConfig, Failure> {
     let given = arguments.bootstrap_server.as_deref();
     let context = match (given, &arguments.context) {
@@ -105,7 +105,9 @@ fn client(arguments: &Arguments) -> Result<ClientConfig, Failure> {
     if let Some((_, context)) = context {
         let properties = context.properties().and_then(|all| all.client(&mut config));
         properties.map_err(|stop| {
-            Failure::Context(stop.message().unwrap_or("its file cannot be used").to_owned())
+            Failure::Context(
+                stop.message().unwrap_or("the context's properties file is invalid").to_owned(),
+            )
         })?;
     }
     Ok(config)
@@ -137,7 +139,7 @@ async fn write(arguments: &Arguments, admin: &Admin, mut before: Sample) -> Resu
     }
 }
 
-/// Draws each result until a key or a signal ends it. The terminal is given back in every case.
+/// Draws each result until a key or a signal stops it. The terminal is always restored.
 async fn show(
     arguments: &Arguments,
     bootstrap: &str,
@@ -146,7 +148,8 @@ async fn show(
 ) -> Result<(), Failure> {
     let stopped = interrupted();
     tokio::pin!(stopped);
-    // listens from here on: a signal that comes later finds the screen given back
+    // Poll once to install the signal handlers, so that any later signal leaves the terminal
+    // restored.
     if poll_fn(|context| Poll::Ready(stopped.as_mut().poll(context).is_ready())).await {
         return Ok(());
     }
@@ -194,7 +197,7 @@ async fn show(
                 before = now;
                 trouble = None;
             }
-            // brokers come back: what was seen last stays on the screen
+            // Brokers may come back, so keep the last view on the screen.
             Err(error) => trouble = Some(error),
         }
     }

@@ -1,4 +1,4 @@
-//! What two looks at a cluster say of the time between them.
+//! Computes rates from two samples of a cluster.
 
 use std::collections::BTreeMap;
 
@@ -7,46 +7,46 @@ use serde_json::{Value, json};
 
 use super::sample::{Health, Sample};
 
-/// What a topic does.
+/// The rates of a topic.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct TopicRow {
     pub(super) name: String,
     pub(super) partitions: usize,
-    /// Records appended a second.
+    /// Records produced per second.
     pub(super) produced: f64,
-    /// Records that groups have gone past a second, over all groups.
+    /// Records consumed (committed) per second, summed over all groups.
     pub(super) consumed: f64,
 }
 
-/// What a group does.
+/// The lag and rate of a group.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct GroupRow {
     pub(super) name: String,
     pub(super) state: String,
-    /// Records that are still to be read.
+    /// The consumer lag, in records.
     pub(super) lag: i64,
-    /// It has committed nothing, so nobody knows how far it has read.
+    /// Whether the group has no committed offsets, so that its lag is unknown.
     pub(super) is_unknown: bool,
-    /// Records gone past a second.
+    /// Records consumed (committed) per second.
     pub(super) consumed: f64,
-    /// Seconds until nothing is left at this rate; none if it does not get less.
+    /// Seconds until the lag reaches zero at this rate; `None` if it is not shrinking.
     pub(super) until_done: Option<f64>,
 }
 
-/// What a partition does.
+/// The rate of a partition.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct PartitionRow {
-    /// Its topic and number in one word.
+    /// The partition as `topic-number`.
     pub(super) name: String,
     pub(super) topic: String,
     pub(super) number: i32,
-    /// Records appended a second.
+    /// Records produced per second.
     pub(super) produced: f64,
-    /// Where it ends.
+    /// The latest offset.
     pub(super) end: i64,
 }
 
-/// What is shown: the busiest first.
+/// The data to display, with the busiest rows first.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct View {
     pub(super) seconds: f64,
@@ -59,7 +59,7 @@ pub(super) struct View {
 }
 
 impl View {
-    /// What happened between two looks.
+    /// Computes the rates between two samples.
     pub(super) fn between(before: &Sample, now: &Sample) -> Self {
         let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
         let rate = |records: i64| if seconds > 0.0 { float(records.max(0)) / seconds } else { 0.0 };
@@ -114,7 +114,7 @@ impl View {
         partitions.sort_by(|a, b| b.produced.total_cmp(&a.produced).then(b.end.cmp(&a.end)));
         Self {
             seconds,
-            // from 0.0 on: the sum of nothing would be -0.0
+            // Fold from 0.0, because the sum of an empty iterator is -0.0.
             produced: topics.iter().fold(0.0, |sum, topic| sum + topic.produced),
             consumed: groups.iter().fold(0.0, |sum, group| sum + group.consumed),
             health: now.health.clone(),
@@ -124,7 +124,7 @@ impl View {
         }
     }
 
-    /// The first rows of each table as text.
+    /// Formats the first `rows` rows of each table as text.
     pub(super) fn text(&self, rows: usize) -> String {
         let mut text = format!(
             "{} records/s in, {} records/s out over {:.1} s, {} offline partitions\n{}\n",
@@ -162,7 +162,7 @@ impl View {
         text
     }
 
-    /// The first rows of each table for programs.
+    /// Formats the first `rows` rows of each table as JSON.
     pub(super) fn json(&self, rows: usize) -> Value {
         let topics = self.topics.iter().take(rows).map(|row| {
             json!({
@@ -207,12 +207,12 @@ impl View {
 }
 
 impl GroupRow {
-    /// How far it is behind, if that is known.
+    /// Formats the lag, or `unknown`.
     pub(super) fn lag_shown(&self) -> String {
         if self.is_unknown { "unknown".to_owned() } else { self.lag.to_string() }
     }
 
-    /// How long it takes, in words.
+    /// Formats the time until the group catches up.
     pub(super) fn until_shown(&self) -> String {
         match self.until_done {
             _ if self.lag == 0 => "-".to_owned(),
@@ -224,7 +224,7 @@ impl GroupRow {
     }
 }
 
-/// A rate in few characters.
+/// Formats a rate compactly.
 pub(super) fn shown(rate: f64) -> String {
     match rate {
         rate if rate < 1_000.0 => format!("{rate:.1}"),
@@ -233,7 +233,7 @@ pub(super) fn shown(rate: f64) -> String {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "what is shown has four digits")]
+#[expect(clippy::cast_precision_loss, reason = "only four digits are shown")]
 fn float(records: i64) -> f64 {
     records as f64
 }
@@ -254,7 +254,7 @@ mod tests {
         assert_eq!((view.produced, view.consumed), (105.0, 110.0));
         assert_eq!(view.topics[0].partitions, 2);
         assert_eq!(view.groups[0].lag, 60);
-        // it gains ten records a second on what comes in
+        // The group consumes ten records per second more than are produced.
         assert_eq!(view.groups[0].until_done, Some(6.0));
         assert_eq!(
             view.partitions[0],

@@ -1,4 +1,4 @@
-//! One look at the offsets of a cluster.
+//! Samples the offsets of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -10,33 +10,33 @@ use ottla_core::base::{Offset, TopicPartition, host_and_port};
 
 use crate::cli::kit::{counted, is_without_quorum, reach};
 
-/// Groups that are asked about; more would take longer than the interval.
+/// The maximum number of groups queried. More would take longer than the interval.
 const MAX_GROUPS: usize = 500;
 
-/// Where everything was at a moment.
+/// A snapshot of a cluster's offsets and health.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
     pub(crate) at: Instant,
-    /// The end of each partition that has a leader.
+    /// The latest offset of each partition that has a leader.
     pub(crate) ends: BTreeMap<TopicPartition, i64>,
     pub(crate) health: Health,
     pub(crate) groups: BTreeMap<String, GroupSample>,
 }
 
-/// What a cluster lacks.
+/// The availability problems of a cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Health {
-    /// Partitions without a leader that can be reached.
+    /// The partitions without a reachable leader.
     pub(crate) offline: Vec<TopicPartition>,
-    /// How many partitions have replicas that are not in sync.
+    /// The number of partitions with replicas outside the ISR.
     pub(crate) under_replicated: usize,
-    /// Brokers that have replicas and cannot be reached.
+    /// The brokers that host replicas and are unreachable.
     pub(crate) down: BTreeSet<i32>,
     pub(crate) quorum_lost: bool,
 }
 
 impl Health {
-    /// All of it in a line; none if nothing is wrong.
+    /// Summarises the problems in one line, or returns `None` if there are none.
     pub(super) fn words(&self) -> Option<String> {
         let down: Vec<_> = self.down.iter().map(ToString::to_string).collect();
         let parts = [
@@ -51,15 +51,16 @@ impl Health {
     }
 }
 
-/// Where a group was.
+/// A snapshot of one group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupSample {
     pub(crate) state: String,
-    /// In a topic that it reads, a partition without a commit counts from its first record.
+    /// The committed offsets. In a topic that the group consumes, a partition without a commit
+    /// counts from its log start offset.
     pub(crate) committed: BTreeMap<TopicPartition, Offset>,
 }
 
-/// Asks for the ends of all partitions and for what all groups have committed.
+/// Fetches the latest offsets of all partitions and the committed offsets of all groups.
 pub(crate) async fn take(admin: &Admin) -> Result<Sample, ClientError> {
     let mut wanted = BTreeMap::new();
     let mut health = Health::default();
@@ -84,17 +85,17 @@ pub(crate) async fn take(admin: &Admin) -> Result<Sample, ClientError> {
     let ends = ends.collect();
     health.quorum_lost =
         !all_reached && admin.describe_quorum().await.is_err_and(|it| is_without_quorum(&it));
-    // Every broker is asked for its groups, and would be waited for.
+    // Listing groups queries every broker, and would wait for an unreachable one.
     let groups = if all_reached { groups(admin, &ends).await? } else { BTreeMap::new() };
     Ok(Sample { at, ends, health, groups })
 }
 
-/// The brokers that take connections, and whether those are all that the cluster counts on.
+/// Returns the brokers that accept connections, and whether those are all that the cluster lists.
 async fn reached(admin: &Admin) -> Result<(BTreeSet<i32>, bool), ClientError> {
     let brokers = admin.describe_cluster().await?.brokers;
     let tried = brokers.iter().map(async |it| reach(&host_and_port(&it.host, it.port)).await);
     let tried = join_all(tried).await;
-    // If none does, their addresses are wrong, and the error of the next question says so.
+    // If none does, the advertised addresses are wrong, and the next request's error says so.
     let is_wrong = tried.iter().all(Result::is_err);
     let reached = brokers.iter().zip(tried).filter(|(_, tried)| is_wrong || tried.is_ok());
     let reached: BTreeSet<_> = reached.map(|(broker, _)| broker.broker_id.0).collect();
@@ -132,7 +133,7 @@ async fn groups(
     Ok(groups)
 }
 
-/// A look at the topic `t` and the group `g`, with offsets by partition.
+/// Builds a sample of topic `t` and group `g`, with offsets by partition.
 #[cfg(test)]
 pub(crate) fn example(at: Instant, ends: &[(i32, i64)], committed: &[(i32, i64)]) -> Sample {
     let at_offset = |(index, offset): &(i32, i64)| (TopicPartition::new("t", *index), *offset);

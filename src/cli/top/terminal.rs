@@ -1,4 +1,4 @@
-//! The terminal: taken over, asked for keys, and given back in every case.
+//! Takes over the terminal, reads keys, and always restores it.
 
 use std::io::{self, Stdout, stdout};
 use std::sync::Once;
@@ -15,16 +15,16 @@ use ratatui::{Frame, Terminal};
 use rustix::process::{Signal, kill_current_process_group};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The exit code that a shell reports of a program whose terminal went away.
+/// The exit code that a shell reports for SIGHUP.
 const HANGUP: i32 = 129;
 
-/// The whole screen, until it is dropped.
+/// The full-screen terminal, restored on drop.
 pub(super) struct Screen {
     terminal: Terminal<CrosstermBackend<Stdout>>,
 }
 
 impl Screen {
-    /// Takes the screen over. A panic gives it back before it says what happened.
+    /// Enters full-screen mode. A panic restores the terminal before printing its message.
     pub(super) fn enter() -> io::Result<Self> {
         static HOOK: Once = Once::new();
         HOOK.call_once(|| {
@@ -35,7 +35,7 @@ impl Screen {
             }));
         });
         end_with_the_terminal()?;
-        // from here on a failure gives back what has been taken
+        // From here on, a failure restores the terminal.
         let taken = Guard;
         take()?;
         let terminal = Terminal::new(CrosstermBackend::new(stdout()))?;
@@ -43,18 +43,18 @@ impl Screen {
         Ok(Self { terminal })
     }
 
-    /// Draws one picture.
+    /// Draws one frame.
     pub(super) fn draw(&mut self, picture: impl FnOnce(&mut Frame<'_>)) -> io::Result<()> {
         self.terminal.draw(picture).map(|_| ())
     }
 
-    /// Gives the screen back and stops, as Ctrl-Z stops other programs; takes the screen again when
-    /// the shell lets it go on.
+    /// Restores the terminal and suspends the process, as Ctrl-Z does. Re-enters full-screen mode
+    /// when the shell resumes it.
     pub(super) fn stop(&mut self) -> io::Result<()> {
         give_back();
         kill_current_process_group(Signal::TSTP)?;
         take()?;
-        // one that knows nothing of what was drawn before
+        // A new terminal has no cached frame, so everything is redrawn.
         self.terminal = Terminal::new(CrosstermBackend::new(stdout()))?;
         Ok(())
     }
@@ -66,7 +66,7 @@ impl Drop for Screen {
     }
 }
 
-/// Gives the terminal back when it is dropped.
+/// Restores the terminal on drop.
 struct Guard;
 
 impl Drop for Guard {
@@ -75,8 +75,8 @@ impl Drop for Guard {
     }
 }
 
-/// Ends the process when its terminal goes away (SIGHUP), from a thread of its own: whoever waits
-/// for keys of a terminal that is gone does not come back.
+/// Exits the process on SIGHUP, from a dedicated thread: a thread that polls a closed terminal for
+/// keys never returns.
 fn end_with_the_terminal() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let mut hangup = {
@@ -85,7 +85,7 @@ fn end_with_the_terminal() -> io::Result<()> {
     };
     let wait = move || {
         if runtime.block_on(hangup.recv()).is_some() {
-            // nothing is drawn from here on
+            // Hold the lock so that nothing more is drawn.
             let _out = stdout().lock();
             give_back();
             std::process::exit(HANGUP);
@@ -99,26 +99,26 @@ fn take() -> io::Result<()> {
     execute!(stdout(), EnterAlternateScreen)
 }
 
-/// What cannot be undone now cannot be undone at all, so errors are not looked at.
+/// Restores the terminal. Errors are ignored, because nothing could be done about them.
 fn give_back() {
     let _ = execute!(stdout(), LeaveAlternateScreen, Show);
     let _ = disable_raw_mode();
 }
 
-/// What somebody wants.
+/// A user input event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Key {
-    /// To end.
+    /// Exit.
     Quit,
-    /// To keep what is on the screen.
+    /// Freeze or resume the display.
     Pause,
-    /// To stop until the shell lets it go on.
+    /// Suspend until the shell resumes the process.
     Stop,
-    /// The picture in another size.
+    /// The terminal was resized.
     Resized,
 }
 
-/// What has been typed, if anything has; never waits.
+/// Returns the pending key, if any, without blocking.
 pub(super) fn pressed() -> io::Result<Option<Key>> {
     if !event::poll(Duration::ZERO)? {
         return Ok(None);
@@ -131,7 +131,7 @@ fn meaning(event: &Event) -> Option<Key> {
         Event::Resize(..) => Some(Key::Resized),
         Event::Key(key) if key.kind != KeyEventKind::Release => match key.code {
             KeyCode::Char('q' | 'Q') | KeyCode::Esc => Some(Key::Quit),
-            // in raw mode Ctrl-C is a key like others
+            // In raw mode, Ctrl-C is an ordinary key.
             KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => Some(Key::Quit),
             KeyCode::Char('z') if key.modifiers.contains(KeyModifiers::CONTROL) => Some(Key::Stop),
             KeyCode::Char(' ' | 'p') => Some(Key::Pause),
@@ -161,7 +161,7 @@ mod tests {
         assert_eq!(meaning(&Event::Resize(80, 24)), Some(Key::Resized));
     }
 
-    /// Says to the process that it is the one on the terminal.
+    /// The variable that tells the child process that it is the one on the terminal.
     const INSIDE: &str = "OTTLA_TEST_SCREEN";
 
     #[test]
@@ -183,7 +183,7 @@ mod tests {
             Err(error) => panic!("script does not run: {error}"),
         };
         let at = |text: &str| seen.find(text).unwrap_or_else(|| panic!("no {text:?}: {seen:?}"));
-        // said on the other screen it would be gone with it
+        // A message printed on the alternate screen would vanish with it.
         assert!(at("\x1b[?1049h") < at("\x1b[?1049l"), "{seen:?}");
         assert!(at("\x1b[?1049l") < at("the pen broke"), "{seen:?}");
         assert!(at("\x1b[?25h") < at("the pen broke"), "{seen:?}");

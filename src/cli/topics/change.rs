@@ -11,7 +11,7 @@ use serde_json::json;
 use super::super::kit::{Given, Out, Stop, counted};
 use super::{Found, existing, existing_with_size};
 
-/// The brokers of each partition, the preferred leader first.
+/// The replicas of each partition, preferred leader first.
 type Assignment = Vec<Vec<i32>>;
 
 pub(super) async fn create(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
@@ -23,10 +23,10 @@ pub(super) async fn create(admin: &Admin, given: &Given, out: &mut Out) -> Resul
     }
     let factor = given.number::<i32>("replication-factor")?;
     if factor.is_some_and(|factor| !(1..=i32::from(i16::MAX)).contains(&factor)) {
-        return Err(Stop::error(format!("--replication-factor is from 1 to {}", i16::MAX)));
+        return Err(Stop::error(format!("--replication-factor must be from 1 to {}", i16::MAX)));
     }
     if given.number::<i32>("partitions")?.is_some_and(|partitions| partitions < 1) {
-        return Err(Stop::error("a topic has 1 partition at least, not 0"));
+        return Err(Stop::error("a topic needs at least 1 partition"));
     }
     let name = topic.name.clone();
     let results = admin.create_topics(&[topic], false).await?;
@@ -44,12 +44,12 @@ pub(super) async fn create(admin: &Admin, given: &Given, out: &mut Out) -> Resul
     }
 }
 
-/// What the options say about the topic, in the order in which Kafka's tool looks at them.
+/// Builds the topic from the options, validating them in the same order as Kafka's tool.
 fn new_topic(given: &Given) -> Result<NewTopic, Stop> {
     let name = given.value("topic")?.unwrap_or_default();
     let mut topic = NewTopic::new(name, given.number::<i32>("partitions")?.unwrap_or(-1));
     if let Some(factor) = given.number::<i32>("replication-factor")? {
-        // one that does not fit is refused later
+        // An out-of-range value is rejected later.
         topic.replication_factor = i16::try_from(factor).unwrap_or(-1);
     }
     topic.assignments = assignment(given)?;
@@ -57,11 +57,11 @@ fn new_topic(given: &Given) -> Result<NewTopic, Stop> {
     Ok(topic)
 }
 
-/// The settings of `--config name=value`.
+/// Parses the `--config name=value` settings.
 fn configs(words: &[&str]) -> Result<BTreeMap<String, String>, Stop> {
     let mut configs = BTreeMap::new();
     for word in words {
-        // Java's split drops empty parts at the end
+        // Java's `split` drops trailing empty strings.
         let parts: Vec<&str> = word.trim_end_matches('=').split('=').collect();
         let [key, value] = parts.as_slice() else { return Err(bad_config()) };
         configs.insert(key.trim().to_owned(), value.trim().to_owned());
@@ -72,10 +72,10 @@ fn configs(words: &[&str]) -> Result<BTreeMap<String, String>, Stop> {
 }
 
 fn bad_config() -> Stop {
-    Stop::error("--config takes name=value, as retention.ms=86400000")
+    Stop::error("--config must be name=value, such as retention.ms=86400000")
 }
 
-/// `1:2,2:3`: the brokers of each partition.
+/// Parses a replica assignment such as `1:2,2:3`.
 fn assignment(given: &Given) -> Result<Assignment, Stop> {
     let Some(text) = given.value("replica-assignment")?.filter(|text| !text.is_empty()) else {
         return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! `--describe`: topics, their partitions, and what is wrong with them.
+//! `--describe`: shows topics, their partitions and their replication problems.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use uuid::Uuid;
 use super::super::kit::{Given, Out, Stop, java};
 use super::existing;
 
-/// Partitions of one answer when nothing else is asked for.
+/// The default maximum number of partitions per response.
 const PARTITION_LIMIT: i32 = 2_000;
 
-/// What the options ask to see.
+/// The report filters that the options select.
 #[derive(Debug)]
 struct Wanted {
     under_replicated: bool,
@@ -37,13 +37,13 @@ impl Wanted {
         }
     }
 
-    /// Whether everything is asked for, not only what is wrong.
+    /// Whether all partitions are shown, not only those with problems.
     fn everything(&self) -> bool {
         !(self.under_replicated || self.unavailable || self.under_min_isr || self.at_min_isr)
     }
 }
 
-/// A topic with what else is known about it.
+/// A topic's description, settings and reassignments in progress.
 struct Topic {
     description: TopicDescription,
     configs: Vec<ConfigEntry>,
@@ -66,7 +66,7 @@ pub(super) async fn describe(admin: &Admin, given: &Given, out: &mut Out) -> Res
     for (description, configs) in topics.into_iter().zip(configs) {
         let own = moving.iter().filter(|one| *one.partition.topic == *description.name);
         let moving = own.map(|one| (one.partition.partition, one.clone())).collect();
-        // Java keeps them in a hash map too
+        // Kafka's tool keeps the settings in a hash map too.
         let configs = java::hash_order(16, configs?, |entry| java::string_hash(&entry.name));
         all.push(Topic { description, configs, moving });
     }
@@ -77,7 +77,7 @@ pub(super) async fn describe(admin: &Admin, given: &Given, out: &mut Out) -> Res
     all.iter().try_for_each(|topic| topic.print(&wanted, &live, out))
 }
 
-/// The topics that the options name, in the order of the hash map in which Java collects them.
+/// Describes the selected topics, in the order of the hash map in which Kafka's tool collects them.
 async fn described(admin: &Admin, given: &Given) -> Result<Vec<TopicDescription>, Stop> {
     let id = given.value("topic-id")?.map(parse_id).transpose()?.filter(|id| !id.is_nil());
     let results = match id {
@@ -111,13 +111,13 @@ async fn described(admin: &Admin, given: &Given) -> Result<Vec<TopicDescription>
     Ok(java::hash_order(topics.len(), topics, hash))
 }
 
-/// A topic's id as Kafka writes it.
+/// Parses a topic id in Kafka's base64 form.
 fn parse_id(text: &str) -> Result<Uuid, Stop> {
     parse_base64_uuid(text.trim_end_matches('='))
         .ok_or_else(|| Stop::error(format!("'{text}' is not a topic id: --describe prints them")))
 }
 
-/// Broker ids, separated by commas.
+/// Formats broker ids as a comma-separated list.
 fn joined(ids: &[i32]) -> String {
     ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
@@ -133,7 +133,7 @@ impl Topic {
         value.unwrap_or(1)
     }
 
-    /// How many replicas a partition has when nothing is on the move.
+    /// Returns a partition's replication factor, excluding replicas that a reassignment is adding.
     fn replication_factor(&self, partition: &PartitionDescription) -> usize {
         let moving = self.moving.get(&partition.partition).filter(|moving| {
             let mut changing = moving.removing.iter().chain(&moving.adding);
@@ -145,7 +145,7 @@ impl Topic {
         }
     }
 
-    /// Whether the partition is among what is asked for.
+    /// Whether the partition matches the report filters.
     fn shows(&self, partition: &PartitionDescription, wanted: &Wanted, live: &[i32]) -> bool {
         let (isr, least) = (partition.isr.len(), self.min_isr());
         let led = partition.leader.is_some();
@@ -156,7 +156,7 @@ impl Topic {
             || wanted.at_min_isr && isr == least
     }
 
-    /// Whether the topic itself is shown, and whether its partitions are looked at.
+    /// Returns whether to show the topic's header line, and whether to consider its partitions.
     fn parts(&self, wanted: &Wanted) -> (bool, bool) {
         let overridden = self.overrides().next().is_some();
         let head = wanted.everything() && (!wanted.overridden || overridden);

@@ -1,44 +1,44 @@
-//! Which topics are meant: Kafka's `IncludeList` of a regular expression, in which a name means the
-//! topic that has it.
+//! Selects topics like Kafka's `IncludeList` regular expression, except that an exact topic name
+//! matches only that topic.
 //!
-//! Most names are expressions too, and `pay.v1` as one also stands for `pay-v1` and `payXv1`. So a
-//! word of which a name may consist is looked up first, and counts as an expression only where
-//! nothing is changed and no topic is called so.
+//! Most names are also valid expressions: as one, `pay.v1` matches `pay-v1` and `payXv1` too. So an
+//! alternative that is a valid topic name is looked up first. It is treated as an expression only
+//! if the command changes nothing and no topic has that name.
 
 use ottla_core::controller::{is_internal_topic, validate_topic_name};
 use regex::Regex;
 
 use super::super::kit::Stop;
 
-/// The topics that a command is about.
+/// A filter that selects the topics a command applies to.
 #[derive(Debug)]
 pub(crate) struct Filter {
-    /// None for every topic.
+    /// The alternatives of the pattern, or `None` to match every topic.
     words: Option<Vec<Word>>,
     exclude_internal: bool,
 }
 
-/// One alternative of what was given.
+/// One alternative of the pattern.
 #[derive(Debug)]
 struct Word {
-    /// The topic, if that is how one may be called.
+    /// The alternative's text, if it is a valid topic name.
     name: Option<String>,
-    /// None where only the topic of that name is meant.
+    /// The regular expression, or `None` if only the exact name matches.
     pattern: Option<Regex>,
 }
 
 impl Filter {
-    /// A pattern as `--topic` takes it: a comma means "or", blanks do not count, quotes around it
-    /// are dropped; without one every topic is meant.
+    /// Parses a `--topic` pattern: a comma means "or", spaces are ignored, and surrounding quotes
+    /// are dropped. Without a pattern, every topic matches.
     ///
     /// # Errors
-    /// It is no regular expression.
+    /// Fails if the pattern is not a valid regular expression.
     pub(crate) fn new(pattern: Option<&str>, exclude_internal: bool) -> Result<Self, Stop> {
         let Some(pattern) = pattern else { return Ok(Self { words: None, exclude_internal }) };
         let pattern = pattern.trim().replace(',', "|").replace(' ', "");
         let pattern = pattern.trim_matches(['"', '\'']);
         let invalid = |_| Stop::error(format!("{pattern} is not a regular expression"));
-        // as a whole: a part may be right where the whole is not
+        // Validate the whole pattern: its parts may be valid even if it is not.
         whole(pattern).map_err(invalid)?;
         let word = |word: &str| {
             let name = validate_topic_name(word).is_ok().then(|| word.to_owned());
@@ -48,7 +48,7 @@ impl Filter {
         Ok(Self { words: Some(words), exclude_internal })
     }
 
-    /// From here on a word that is the name of one of these topics means that one alone.
+    /// Makes every alternative that is the name of one of these topics match only that topic.
     pub(crate) fn prefer_names<'a>(&mut self, topics: impl IntoIterator<Item = &'a str>) {
         let topics: std::collections::BTreeSet<&str> = topics.into_iter().collect();
         for word in self.words.iter_mut().flatten() {
@@ -58,15 +58,15 @@ impl Filter {
         }
     }
 
-    /// From here on a word that may be a name is nothing else, whether there is such a topic or
-    /// not: who deletes a topic for the second time does not mean its neighbours.
+    /// Makes every alternative that is a valid topic name match only that name, whether or not the
+    /// topic exists. Otherwise, deleting a topic a second time would delete similarly named ones.
     pub(crate) fn only_names(&mut self) {
         for word in self.words.iter_mut().flatten().filter(|word| word.name.is_some()) {
             word.pattern = None;
         }
     }
 
-    /// Whether the topic is meant.
+    /// Whether the topic matches.
     pub(crate) fn allows(&self, name: &str) -> bool {
         let internal = is_internal_topic(name);
         let means = |word: &Word| match &word.pattern {
@@ -82,7 +82,7 @@ fn whole(pattern: &str) -> Result<Regex, regex::Error> {
     Regex::new(&format!("^(?:{pattern})$"))
 }
 
-/// The parts of a regular expression between the `|` that stand in no group, class or escape.
+/// Splits a regular expression at each `|` that is outside groups, classes and escapes.
 fn alternatives(pattern: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let (mut from, mut depth, mut class, mut escaped) = (0, 0usize, false, false);

@@ -1,4 +1,4 @@
-//! `kafka-topics`: creates, deletes, describes, changes and lists topics.
+//! `kafka-topics`: creates, deletes, describes, alters and lists topics.
 
 mod change;
 mod describe;
@@ -13,7 +13,7 @@ use filter::Filter;
 
 pub(super) const TOOL: Tool = Tool {
     name: "topics",
-    about: "Create, delete, describe, change and list topics",
+    about: "Create, delete, describe, alter and list topics",
     spec: options::spec,
     run,
 };
@@ -35,7 +35,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             describe::describe(&admin, given, out).await
         }
     });
-    // Kafka's tool prints what went wrong from here on to standard output
+    // From this point on, Kafka's tool prints errors to stdout.
     match done.as_ref().map_err(Stop::reason) {
         Err(Some(message)) => {
             out.line(format!("Error while executing topic command : {message}"))?;
@@ -54,10 +54,10 @@ async fn list(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
     out.line(names.join("\n"))
 }
 
-/// A topic's name, and how many partitions it has.
+/// A topic's name and partition count.
 type Found = (String, usize);
 
-/// The topics that `--topic` and `--exclude-internal` leave, sorted.
+/// Returns the topics that match `--topic` and `--exclude-internal`, sorted.
 async fn matching(admin: &Admin, given: &Given) -> Result<Vec<Found>, Stop> {
     let pattern = given.value("topic")?;
     let topics = admin.list_topics().await?;
@@ -76,13 +76,13 @@ async fn matching(admin: &Admin, given: &Given) -> Result<Vec<Found>, Stop> {
     Ok(found)
 }
 
-/// [`matching`] topics of a command that `--topic` names, of which there must be one unless
-/// `--if-exists` says otherwise.
+/// Returns the [`matching`] topics. If `--topic` is given, at least one must match unless
+/// `--if-exists` is set.
 async fn existing(admin: &Admin, given: &Given) -> Result<Vec<String>, Stop> {
     Ok(existing_with_size(admin, given).await?.into_iter().map(|(name, _)| name).collect())
 }
 
-/// [`existing`], with the numbers of partitions.
+/// Like [`existing`], with the partition counts.
 async fn existing_with_size(admin: &Admin, given: &Given) -> Result<Vec<Found>, Stop> {
     let found = matching(admin, given).await?;
     match given.value("topic")? {

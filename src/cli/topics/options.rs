@@ -1,4 +1,4 @@
-//! What `kafka-topics` accepts, and which options go together.
+//! The options of `kafka-topics`, and their valid combinations.
 
 use ottla_config::topic_definitions;
 
@@ -12,7 +12,7 @@ const REPORTS: [&str; 4] = [
     "unavailable-partitions",
 ];
 
-/// What one needs for the topics of one broker.
+/// The options shown in the short help: those needed with a single broker.
 const SHOWN: [&str; 14] = [
     "list",
     "describe",
@@ -34,9 +34,9 @@ pub(super) fn spec() -> Spec {
     let mut names: Vec<&str> =
         topic_definitions().iter().filter(|key| !key.internal).map(|key| key.name).collect();
     names.sort_unstable();
-    let config = "With --create: a setting of the topic, as retention.ms=86400000; once for each.";
+    let config = "With --create: a topic setting, such as retention.ms=86400000; repeatable.";
     let more = format!(
-        "Settings of a topic that exists are changed with `configs`. Names: {}.",
+        "Use `configs` to change the settings of an existing topic. Names: {}.",
         names.join(", ")
     );
     let spec = Spec::joptsimple()
@@ -56,21 +56,21 @@ pub(super) fn spec() -> Spec {
         .bootstrap()
         .required()
         .command_config()
-        .flag("list", "Print the names of the topics.")
+        .flag("list", "List the topic names.")
         .flag("create", "Create --topic.")
         .flag("delete", "Delete topics with all their records.")
-        .flag("alter", "Add partitions to topics, up to --partitions.")
+        .flag("alter", "Increase the partition count of topics to --partitions.")
         .flag("describe", "Print topics with their partitions, replicas and settings.")
         .value(
             "topic",
             Kind::Text,
             "name",
-            "The topic. Except for --create it may be a regular expression (orders.*) or a list.",
+            "The topic. Except with --create, it may be a regular expression (orders.*) or a list.",
         )
-        .value("topic-id", Kind::Text, "id", "With --describe: the topic by its id.")
+        .value("topic-id", Kind::Text, "id", "With --describe: select the topic by its id.")
         .value("config", Kind::Text, "name=value", config)
         .more(more)
-        .value("delete-config", Kind::Text, "name", "Does nothing; use `configs` instead.");
+        .value("delete-config", Kind::Text, "name", "Has no effect; use `configs` instead.");
     reports(numbers(spec)).output().yes()
 }
 
@@ -79,58 +79,58 @@ fn numbers(spec: Spec) -> Spec {
         "partitions",
         Kind::Integer,
         "count",
-        "How many partitions the topic is to have (new ones: num.partitions of the broker). With \
-         more of them, records of one key may go to another partition than before.",
+        "The partition count (default for new topics: the broker's num.partitions). After an \
+         increase, records with the same key may go to a different partition.",
     )
     .value(
         "replication-factor",
         Kind::Integer,
         "count",
-        "With --create: on how many brokers each partition lies. Without it the cluster decides.",
+        "With --create: the number of replicas per partition. Default: the cluster's setting.",
     )
     .value(
         "replica-assignment",
         Kind::Text,
         "1:2,2:3",
-        "Which brokers hold which partition: 1:2,2:3 puts the first on brokers 1 and 2, the second \
+        "The replicas of each partition: 1:2,2:3 puts the first on brokers 1 and 2, the second \
          on 2 and 3.",
     )
     .value(
         "partition-size-limit-per-response",
         Kind::Integer,
         "count",
-        "With --describe: ask for this many partitions at a time.",
+        "With --describe: fetch at most this many partitions per request.",
     )
 }
 
 fn reports(spec: Spec) -> Spec {
     spec.flag(
         "under-replicated-partitions",
-        "With --describe: only partitions of which a replica lags behind.",
+        "With --describe: only partitions with a replica outside the ISR.",
     )
     .flag("unavailable-partitions", "With --describe: only partitions without a live leader.")
     .flag(
         "under-min-isr-partitions",
-        "With --describe: only partitions that refuse acks=all, as fewer replicas are in sync than \
-         min.insync.replicas.",
+        "With --describe: only partitions whose ISR is smaller than min.insync.replicas; they \
+         reject acks=all.",
     )
     .flag(
         "at-min-isr-partitions",
-        "With --describe: only partitions that would do so if one more replica were lost.",
+        "With --describe: only partitions whose ISR size equals min.insync.replicas.",
     )
-    .flag("topics-with-overrides", "With --describe: only topics with settings of their own.")
-    .flag("if-exists", "Without a matching topic do nothing, and call it success.")
-    .flag("if-not-exists", "With --create: call it success if the topic is there already.")
-    .flag("exclude-internal", "Leave out the topics that brokers keep for themselves.")
+    .flag("topics-with-overrides", "With --describe: only topics with overridden settings.")
+    .flag("if-exists", "Succeed without doing anything if no topic matches.")
+    .flag("if-not-exists", "With --create: succeed if the topic already exists.")
+    .flag("exclude-internal", "Skip internal topics.")
 }
 
-/// Checks what goes with what, in the order of Kafka's tool.
+/// Validates the combination of options, in the same order as Kafka's tool.
 pub(super) fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
     if ACTIONS.iter().filter(|action| given.has(action)).count() != 1 {
-        return Err(given.usage(&format!("say one thing to do: {}", dashed(&ACTIONS))));
+        return Err(given.usage(&format!("specify exactly one action: {}", dashed(&ACTIONS))));
     }
     if given.has("delete-config") {
-        eprintln!("Warning: --delete-config does nothing; take settings away with `configs`");
+        eprintln!("Warning: --delete-config has no effect; remove settings with `configs`");
     }
     required(given, out)?;
     excluded(given)

@@ -1,4 +1,4 @@
-//! The lines of JSON, as Kafka's tool writes them.
+//! The JSON event lines, in the format of Kafka's tool.
 
 use std::sync::Arc;
 
@@ -8,23 +8,23 @@ use serde_json::Value;
 use crate::cli::kit::{Out, Stop};
 use crate::cli::producing::{Failed, now_ms};
 
-/// What a line is about.
+/// An event of the run.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// The run begins.
+    /// The run has started.
     Startup,
-    /// The run is over.
+    /// The run has finished.
     Shutdown,
-    /// A record was written.
+    /// A record was acknowledged.
     Sent { key: Option<String>, value: String, metadata: RecordMetadata },
-    /// A record was not written.
+    /// A record failed.
     Failed { key: Option<String>, value: String, topic: Arc<str>, failed: Failed },
-    /// What the run came to.
+    /// The final statistics.
     Totals { sent: u64, acked: u64, target: i32, average: f64 },
 }
 
 impl Event {
-    /// Writes the line, and waits for nothing.
+    /// Prints the event's line and flushes it immediately.
     pub(super) fn print(&self, out: &mut Out) -> Result<(), Stop> {
         out.line(self.line(now_ms()))?;
         std::io::Write::flush(out)?;

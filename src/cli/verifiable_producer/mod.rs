@@ -1,4 +1,4 @@
-//! `ottla verifiable-producer`: increasing numbers, and a line of JSON about each of them.
+//! `ottla verifiable-producer`: produces increasing numbers and prints a JSON line for each.
 
 mod events;
 
@@ -17,14 +17,14 @@ use events::Event;
 /// `ottla verifiable-producer`, `kafka-verifiable-producer`.
 pub(super) const TOOL: Tool = Tool {
     name: "verifiable-producer",
-    about: "Write increasing numbers, and print as JSON what became of each",
+    about: "Produce increasing numbers and print each result as JSON",
     spec,
     run,
 };
 
-/// The exit codes after SIGINT, as a shell reports it.
+/// The exit code after SIGINT, as a shell reports it.
 const INTERRUPTED: u8 = 130;
-/// Results on their way to be printed.
+/// The capacity of the queue of results waiting to be printed.
 const AHEAD: usize = 1024;
 
 fn spec() -> Spec {
@@ -32,29 +32,49 @@ fn spec() -> Spec {
         .example("--topic orders --max-messages 100 --bootstrap-server localhost:9092")
         .bootstrap()
         .required()
-        .value("topic", Kind::Text, "name", "Where the records go.")
+        .value("topic", Kind::Text, "name", "The topic to produce to.")
         .required()
-        .value("max-messages", Kind::Integer, "count", "End after so many records; -1 for never.")
+        .value(
+            "max-messages",
+            Kind::Integer,
+            "count",
+            "Exit after this many records; -1 for no limit.",
+        )
         .default("-1")
-        .value("throughput", Kind::Integer, "count", "Records a second at most; -1 for no limit.")
+        .value(
+            "throughput",
+            Kind::Integer,
+            "count",
+            "The maximum records per second; -1 for no limit.",
+        )
         .default("-1")
-        .value("acks", Kind::Integer, "", "Whose copy is waited for: -1 for all replicas.")
+        .value("acks", Kind::Integer, "", "The producer's acks; -1 means all in-sync replicas.")
         .default("-1")
         .choices(&["0", "1", "-1"])
-        .value("message-create-time", Kind::Long, "ms", "The time of the first record, since 1970.")
+        .value(
+            "message-create-time",
+            Kind::Long,
+            "ms",
+            "The first record's timestamp, as Unix time.",
+        )
         .default("-1")
         .value(
             "value-prefix",
             Kind::Integer,
             "number",
-            "Write 7.0, 7.1 and so on for the prefix 7.",
+            "Prefix the values: 7 gives 7.0, 7.1 and so on.",
         )
-        .value("repeating-keys", Kind::Integer, "count", "Give records keys from 0 to below this.")
+        .value(
+            "repeating-keys",
+            Kind::Integer,
+            "count",
+            "Cycle through this many keys, starting at 0.",
+        )
         .command_config()
         .old_name("producer.config", Kind::File, "command-config")
 }
 
-/// One run.
+/// The parameters of one run.
 struct Run {
     topic: Arc<str>,
     most: u64,
@@ -81,7 +101,7 @@ impl Run {
         })
     }
 
-    /// Key and value of a record, counted from 0.
+    /// Returns the key and value of record `number`, counted from 0.
     fn record(&self, number: u64) -> (Option<String>, String) {
         let keys = self.keys.and_then(|keys| u64::try_from(keys).ok()).filter(|keys| *keys > 0);
         let key = keys.map(|keys| (number % keys).to_string());
@@ -96,7 +116,7 @@ impl Run {
 fn producer(given: &Given) -> Result<ProducerConfig, Stop> {
     let mut properties = Properties::default();
     properties.set("acks", given.value("acks")?.unwrap_or("-1"));
-    // a number that is lost must not come later
+    // No retries: a number reported as failed must not arrive later.
     properties.set("retries", "0");
     properties.extend(given.properties("command-config")?);
     if let Some(path) = given.value("producer.config")? {
@@ -120,7 +140,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             tokio::select! {
                 event = to_print.recv() => match event {
                     Some(event) => totals.take(event, out)?,
-                    // the records are handed over, and each has its result
+                    // All records have been sent and each has its result.
                     None => break,
                 },
                 () = interrupted(), if !interrupted_once => {
@@ -136,11 +156,11 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// Hands numbers over until there are enough, or until the run is stopped.
+/// Sends numbers until the limit is reached or the run is stopped.
 fn send_all(run: &Run, producer: &Producer, events: &mpsc::Sender<Event>, stopped: &AtomicBool) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_time().build() {
         Ok(runtime) => runtime,
-        Err(error) => return eprintln!("ERROR no timer: {error}"),
+        Err(error) => return eprintln!("ERROR cannot start the timer: {error}"),
     };
     let started = now_ms();
     let mut throttle = Throttle::new(f64::from(run.throughput), started);
@@ -160,7 +180,7 @@ fn send_all(run: &Run, producer: &Producer, events: &mpsc::Sender<Event>, stoppe
                 ..NewRecord::default()
             };
             create_time = create_time.map(|time| time + (now_ms() - started));
-            // a place for the result, before there is one
+            // Reserve a queue slot for the result before sending.
             let Ok(place) = events.clone().reserve_owned().await else { return };
             let topic = Arc::clone(&run.topic);
             let event = move |result: Result<RecordMetadata, ProduceError>| match result {
@@ -178,7 +198,7 @@ fn send_all(run: &Run, producer: &Producer, events: &mpsc::Sender<Event>, stoppe
             }
             let mut rest = throttle.rest(number, begun);
             while let Some(left) = rest.take() {
-                // a long rest must not outlast the order to stop
+                // Sleep in steps, so that a stop request is noticed promptly.
                 let step = left.min(Duration::from_millis(100));
                 tokio::time::sleep(step).await;
                 rest = left
@@ -190,7 +210,7 @@ fn send_all(run: &Run, producer: &Producer, events: &mpsc::Sender<Event>, stoppe
     });
 }
 
-/// What is counted of a run.
+/// The totals of a run.
 struct Totals {
     started_ms: i64,
     target: i32,
