@@ -5,31 +5,31 @@ use std::process::ExitCode;
 
 use ottla_benches::BenchError;
 
-/// Why a command did not do what it was asked.
+/// The reason a command failed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// A setting cannot be used.
+    /// A setting is invalid.
     Settings(ottla_config::LoadError),
-    /// What RUST_LOG or `ottla.log.level` says is not a filter.
+    /// RUST_LOG or `ottla.log.level` is not a valid log filter.
     LogLevel { place: &'static str, value: String, reason: String },
-    /// The broker did not start. What else is known of it: where directories lie that were named
-    /// from the current one, and who set the key that is at fault.
+    /// The broker failed to start. `hints` adds context: where relative directories resolve to, and
+    /// which source set the offending key.
     Start { error: ottla::StartError, beside: Vec<String> },
-    /// Settings that clients changed could not be reset.
+    /// Dynamic settings could not be reset.
     Reset(String),
-    /// A measurement has no result.
+    /// A benchmark produced no result.
     Bench(BenchError),
-    /// The broker of this machine cannot be found, ended or read.
+    /// The local broker cannot be found or stopped, or its files cannot be read.
     Here(String),
-    /// The file of contexts cannot be used, or has no such context.
+    /// The contexts file is unusable or lacks the requested context.
     Context(String),
-    /// The broker could not go on, and something should start it again.
+    /// The broker hit a fatal error and should be restarted by its process manager.
     Lost { why: String },
-    /// No broker answers.
+    /// No broker responds.
     Client(ottla_client::ClientError),
-    /// A screen is asked for where there is none.
+    /// An interactive display was requested, but stdout is not a terminal.
     NoTerminal,
-    /// The terminal does not do what it is told.
+    /// A terminal operation failed.
     Terminal(std::io::Error),
     /// A file or the terminal could not be written.
     Write { what: String, source: std::io::Error },
@@ -70,12 +70,13 @@ impl fmt::Display for Failure {
             Self::Bench(error) => error.fmt(f),
             Self::Context(reason) | Self::Here(reason) => f.write_str(reason),
             Self::Lost { why } => write!(f, "{why}; see the errors above"),
-            Self::Reset(reason) => write!(f, "the settings could not be reset: {reason}"),
+            Self::Reset(reason) => write!(f, "cannot reset the settings: {reason}"),
             Self::Client(error) => error.fmt(f),
             Self::NoTerminal => f.write_str(
-                "standard output is not a terminal: use --once or --output json, or run it in one",
+                "standard output is not a terminal: use --once or --output json, or run in a \
+                 terminal",
             ),
-            Self::Terminal(source) => write!(f, "the terminal cannot be used: {source}"),
+            Self::Terminal(source) => write!(f, "cannot use the terminal: {source}"),
             Self::Write { what, source } => write!(f, "cannot write {what}: {source}"),
         }
     }

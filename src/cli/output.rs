@@ -1,4 +1,4 @@
-//! `--output` of commands that have a text and a document.
+//! The `--output` option of commands that print either text or JSON.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::cli::failure::Failure;
 
-/// Writes to standard output; a reader that has gone away is no error.
+/// Writes to stdout. A broken pipe is not an error.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
     match say(text) {
         Err(source) if source.kind() != io::ErrorKind::BrokenPipe => {
@@ -17,17 +17,17 @@ pub(crate) fn print(text: &str) -> Result<(), Failure> {
     }
 }
 
-/// How a result is printed.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Output {
-    /// For people
+    /// Human-readable text
     Table,
-    /// For programs
+    /// Machine-readable JSON
     Json,
 }
 
 impl Output {
-    /// Prints a result in the form that was asked for.
+    /// Prints a result in this format.
     pub(crate) fn print(self, text: &str, document: &Value) -> Result<(), Failure> {
         match self {
             Self::Table => print(text),

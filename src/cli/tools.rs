@@ -1,4 +1,4 @@
-//! The commands of Kafka's names, in alphabetical order, and the short ones that only Ottla has.
+//! The Kafka-compatible commands, in alphabetical order, and Ottla's own shorthand commands.
 
 use ottla_tools::cluster;
 use ottla_tools::kafka::{
@@ -13,7 +13,7 @@ use ottla_tools::short::{consume, groups, produce, trim};
 use super::called::Call;
 use crate::cli::server::{server_start, server_stop};
 
-/// Every command that `ottla NAME`, `kafka-NAME` and `kafka-NAME.sh` run.
+/// The commands that can be run as `ottla NAME`, `kafka-NAME` and `kafka-NAME.sh`.
 pub(crate) const TOOLS: &[Tool] = &[
     broker_api_versions::TOOL,
     cluster::TOOL,
@@ -39,11 +39,10 @@ pub(crate) const TOOLS: &[Tool] = &[
     verifiable_producer::TOOL,
 ];
 
-/// What people do every day, in few words: layers over the others, which no name of Kafka's leads
-/// to.
+/// Shorthands for everyday tasks. They wrap the other commands and have no `kafka-` name.
 pub(crate) const SHORT: &[Tool] = &[consume::TOOL, groups::TOOL, produce::TOOL, trim::TOOL];
 
-/// The command that is called so.
+/// Returns the command that this invocation names.
 pub(crate) fn find(call: &Call) -> Option<&'static Tool> {
     let short = if call.is_own { SHORT } else { &[] };
     TOOLS.iter().chain(short).find(|tool| tool.name == call.name)
@@ -59,7 +58,7 @@ mod tests {
         for tool in TOOLS.iter().chain(SHORT) {
             let spec = tool.whole_spec();
             let unknown = spec.shown.iter().find(|name| spec.option(name).is_none());
-            assert_eq!(unknown, None, "{} shows an option that it has not", tool.name);
+            assert_eq!(unknown, None, "{} shows an option that it does not declare", tool.name);
             let mut names: Vec<_> = spec.options.iter().flat_map(|o| o.names.clone()).collect();
             let all = names.len();
             names.sort_unstable();

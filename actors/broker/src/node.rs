@@ -21,25 +21,25 @@ use crate::replica::relocate::RelocationHandles;
 use crate::replica::{FetcherHandles, Fetchers, LostDirs, ReplicaHandles};
 use crate::storage::Storage;
 
-/// One broker, as its requests and actors see it.
+/// One broker, as seen by its request handlers and actors.
 pub struct Node {
-    /// Its id in the cluster.
+    /// The broker id.
     pub broker_id: BrokerId,
-    /// The cluster's id, from `meta.properties`.
+    /// The cluster id, from `meta.properties`.
     pub cluster_id: Arc<str>,
-    /// The settings it was started with.
+    /// The static settings the broker was started with.
     pub settings: Arc<Settings>,
-    /// The settings in force: those it was started with, and what was changed since.
+    /// The effective settings: the static ones plus all dynamic changes.
     pub dynamic: Arc<ArcSwap<Settings>>,
-    /// The cluster's metadata: immutable, swapped whole.
+    /// The cluster metadata: immutable, replaced atomically.
     pub image: Arc<ArcSwap<MetadataImage>>,
     /// The arbiters.
     pub cores: Arc<Cores>,
-    /// Starts and restarts actors.
+    /// The supervisor, which starts and restarts actors.
     pub guardian: Guardian,
     /// The file system.
     pub disk: Arc<dyn Disk>,
-    /// The directory in which the metadata log lies.
+    /// The directory that holds the metadata log.
     pub metadata_dir: PathBuf,
     /// The log directories that were found lost at the start.
     pub lost_dirs: Arc<LostDirs>,
@@ -51,15 +51,15 @@ pub struct Node {
     pub fetch_sessions: FetchSessionCache,
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
-    /// The coordinators of groups.
+    /// The group coordinators.
     pub groups: GroupsHandle,
-    /// The way to the controller.
+    /// The handle to the controller.
     pub controller: ControllerHandle,
-    /// The memory requests may hold.
+    /// The memory budget for requests and responses.
     pub credits: Arc<Credits>,
-    /// What became of requests, if somebody is to see it.
+    /// Request metrics; `None` unless metrics are enabled.
     pub requests: Option<Arc<RequestCounts>>,
-    /// The bound listeners, once they are.
+    /// The listeners, set once they are bound.
     pub listeners: OnceLock<Vec<Arc<Listener>>>,
 }
 

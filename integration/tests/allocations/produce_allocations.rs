@@ -1,5 +1,4 @@
-//! A produce request for one partition is read, checked, written and answered with one
-//! allocation of its own: the answer.
+//! Tests that serving a single-partition produce request allocates only once, for the response.
 
 use std::sync::Arc;
 
@@ -31,8 +30,8 @@ fn request() -> Bytes {
         .with_partition_data(vec![partition]);
     let request = ProduceRequest::default().with_acks(1).with_topic_data(vec![topic]);
     let mut body = BytesMut::new();
-    request.encode(&mut body, VERSION).expect("it is written");
-    // a buffer that is shared already, as those are that frames are cut from
+    request.encode(&mut body, VERSION).expect("the request encodes");
+    // Use an already shared buffer, like those that real frames are sliced from.
     Bytes::from_owner(body.freeze())
 }
 
@@ -73,6 +72,6 @@ fn a_warm_produce_path_allocates_its_answer_only() {
         serve(&mut log, &body);
     }
     let calls = CALLS.get() - before;
-    // one each, and a few when index entries are written, which is seldom
+    // One allocation per request, plus a few for the occasional index entry.
     assert!(calls <= 1_000 + 150, "{calls} allocations for 1,000 requests");
 }

@@ -1,4 +1,5 @@
-//! `ottla consume TOPIC`: `ottla console-consumer` for every day. It begins with the first record.
+//! `ottla consume TOPIC`: an everyday shorthand for `ottla console-consumer` that starts at the
+//! earliest offset.
 
 use ottla_client::admin::OffsetSpec;
 
@@ -7,14 +8,10 @@ use crate::kit::{self, Added, Given, Out, Spec, Stop, Tool, block_on};
 
 /// The command.
 /// The command.
-pub const TOOL: Tool = Tool {
-    name: "consume",
-    about: "Print the records of a topic, from the first one on",
-    spec,
-    run,
-};
+pub const TOOL: Tool =
+    Tool { name: "consume", about: "Print the records of a topic from the beginning", spec, run };
 
-/// What one needs to look at records.
+/// The options shown in the help: those needed to inspect records.
 const SHOWN: [&str; 12] = [
     "new",
     "max-messages",
@@ -42,9 +39,9 @@ fn spec() -> Spec {
         ],
         ..(console_consumer::TOOL.spec)()
     };
-    spec.flag("new", "Print only what comes from now on.")
+    spec.flag("new", "Print only records produced from now on.")
         .ours()
-        .flag("key", "Print the key in front of the value.")
+        .flag("key", "Print the key before the value.")
         .ours()
         .default_of("offset", "earliest")
         .word("topic", "TOPIC")
@@ -60,8 +57,8 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     console_consumer::run(given, out)
 }
 
-/// Whoever mistypes a topic, partition or offset would wait for ever, and the broker might make
-/// the topic.
+/// Validates the topic, partition and offset. After a typo the consumer would wait forever, and the
+/// broker might auto-create the topic.
 async fn check_start(given: &Given, topic: &str) -> Result<(), Stop> {
     let admin = given.admin("command-config")?;
     let only = given.number("partition")?;
@@ -75,7 +72,9 @@ async fn check_start(given: &Given, topic: &str) -> Result<(), Stop> {
     if (start..=end).contains(&wanted) {
         return Ok(());
     }
-    Err(Stop::error(format!("{at} has no offset {wanted}: it begins at {start} and ends at {end}")))
+    Err(Stop::error(format!(
+        "{at} has no offset {wanted}: its log starts at {start} and ends at {end}"
+    )))
 }
 
 fn usual(given: &Given) -> Added {

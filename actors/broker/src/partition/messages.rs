@@ -1,4 +1,5 @@
-//! What a partition actor is told and asked. Every message that wants an answer carries its port.
+//! The messages that a partition actor handles. Every message that expects a reply carries its
+//! reply port.
 
 use std::sync::Arc;
 
@@ -15,131 +16,133 @@ pub(crate) use crate::storage::replies::{
     ReadReply,
 };
 
-/// Request handler, coordinator → partition, offer; answered when as many replicas as `acks` asks
-/// for have the records. The append happens whether or not the asker still lives.
+/// Request handler, coordinator → partition, offer: append records. Replies when as many replicas
+/// as `acks` requires have them. The append happens even if the sender has gone away.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Append {
-    /// A record batch as it came off the wire, or as this process has made it.
+    /// A record batch, from the wire or built in this process.
     pub records: Records,
-    /// 0, 1 or -1 for all in-sync replicas.
+    /// The required acks: 0, 1, or -1 for the whole ISR.
     pub acks: i16,
-    /// How long acks=all may wait.
+    /// The timeout for acks=all.
     pub timeout_ms: u32,
-    /// Who appends.
+    /// The source of the append.
     pub origin: AppendOrigin,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<AppendReply>,
 }
 
-/// Request handler → partition, offer; answered at once, with or without records.
+/// Request handler → partition, offer: read records. Replies immediately, with or without any.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Read {
-    /// From where, and what the client believes.
+    /// The fetch offset, isolation level and the client's leader epochs.
     pub request: ReadRequest,
-    /// The most to read; the first batch comes whole even if it is larger.
+    /// The maximum bytes to read; the first batch is returned whole even if it is larger.
     pub max_bytes: u32,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<ReadReply>,
 }
 
-/// Request handler → partition, offer: as [`Read`], also where this broker follows another one.
+/// Request handler → partition, offer: like [`Read`], but also served by a follower.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ReadCopy(pub(crate) Read);
 
-/// Request handler → partition, offer; no answer: the watcher is woken when there is more to read
-/// than up to `seen`, and dropped when its deadline has passed.
+/// Request handler → partition, offer, no reply: wake the watcher when there are records beyond
+/// `seen`, and drop it at its deadline.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Watch {
-    /// What has been seen of the partition.
+    /// The offset up to which the request has read the partition.
     pub seen: Offset,
-    /// Whom to wake.
+    /// The watcher to wake.
     pub watcher: FetchWatcher,
 }
 
-/// Request handler → partition, offer; no answer: the request waits no more, and its watcher goes.
+/// Request handler → partition, offer, no reply: the request has stopped waiting, so remove its
+/// watcher.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Unwatch(pub Arc<FetchWait>);
 
-/// Request handler → partition, offer; answered at once (ListOffsets).
+/// Request handler → partition, offer: ListOffsets. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ListOffset {
-    /// A timestamp, or one of Kafka's negative codes.
+    /// A timestamp, or one of Kafka's special negative values.
     pub timestamp: i64,
-    /// Which end of the log counts as the latest.
+    /// The isolation level, which determines the latest offset.
     pub isolation: Isolation,
-    /// The leader epoch the client believes in.
+    /// The client's current leader epoch.
     pub current_leader_epoch: LeaderEpoch,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<ListOffsetReply>,
 }
 
-/// Request handler → partition, offer; answered when the log's start has moved.
+/// Request handler → partition, offer: DeleteRecords. Replies once the log start offset has
+/// advanced.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct DeleteRecords {
-    /// Records before this go; -1 for all that are committed.
+    /// Delete the records before this offset; -1 means the high watermark.
     pub before: Offset,
-    /// Where the answer goes: the log's new start.
+    /// The reply port; receives the new log start offset.
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// Coordinator → partition, offer; answered when everything in the log is on disk and its start has
-/// moved. For Kafka's own topics, which refuse [`DeleteRecords`].
+/// Coordinator → partition, offer: fsync the whole log, advance its start offset, then reply. For
+/// internal topics, which reject [`DeleteRecords`].
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct TrimLog {
-    /// Records before this go.
+    /// Delete the records before this offset.
     pub before: Offset,
-    /// Where the answer goes: the log's new start.
+    /// The reply port; receives the new log start offset.
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// Request handler → partition, offer; answered at once (OffsetForLeaderEpoch).
+/// Request handler → partition, offer: OffsetForLeaderEpoch. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct EpochEnd {
-    /// The epoch asked about.
+    /// The requested leader epoch.
     pub epoch: LeaderEpoch,
-    /// The leader epoch the client believes in.
+    /// The client's current leader epoch.
     pub current_leader_epoch: LeaderEpoch,
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<EpochEndReply>,
 }
 
-/// Request handler → partition, offer; answered at once (DescribeProducers).
+/// Request handler → partition, offer: DescribeProducers. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct DescribeProducers {
-    /// Where the answer goes.
+    /// The reply port.
     pub reply: ReplyPort<DescribeProducersReply>,
 }
 
-/// Partitions → partition, tell: its specification has changed (leader, settings).
+/// Partitions → partition, tell: the partition's spec (leader, settings) has changed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SpecChanged;
 
-/// Partitions → partition, tell; answered when the log is open, or cannot be opened.
+/// Partitions → partition, tell: reply when the log is open or has failed to open.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct WhenOpen(pub ReplyPort<OpenReply>);
 
-/// The answer to [`WhenOpen`].
+/// The reply to [`WhenOpen`].
 pub type OpenReply = Result<LogBounds, Refusal>;
 
-/// Partitions → partition, tell: give the log back and stop; answered when the log is closed or,
-/// with `delete`, out of the way.
+/// Partitions → partition, tell: release the log and stop. Replies when the log is closed or, with
+/// `delete`, renamed for deletion.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Stop {
-    /// Delete the log too.
+    /// Whether to delete the log too.
     pub delete: bool,
-    /// Where the answer goes; none if the partition died of it.
+    /// The reply port; receives `None` if the partition's actor died first.
     pub reply: ReplyPort<Option<()>>,
 }

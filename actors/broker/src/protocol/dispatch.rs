@@ -39,23 +39,23 @@ pub struct Routed {
 /// When the next request of the same connection may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// When this one is answered. Kafka does so for every request.
+    /// Once this request has its response. Kafka does this for every request.
     One,
-    /// As soon as the handler has returned: it has fixed its place in every queue it goes to, and
-    /// only the answer is outstanding.
+    /// As soon as the handler returns: the request is then in every queue that it needs, and only
+    /// the response is outstanding.
     Two,
 }
 
-/// Why a request gets no answer but a closed connection, as Kafka does.
+/// Why a request closes the connection instead of getting a response, as in Kafka.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestError {
-    /// Its header does not parse, or names no API of Kafka's.
+    /// The header cannot be parsed or has an unknown API key.
     Header(WireError),
-    /// The API is Kafka's but not served here.
+    /// The API exists in Kafka but is not supported here.
     NotServed(ApiKey),
-    /// A version that is not served.
+    /// The API version is not supported.
     UnsupportedVersion(ApiKey, i16),
-    /// The body does not parse.
+    /// Fails if the body cannot be parsed.
     Body(ApiKey, WireError),
 }
 
@@ -63,9 +63,9 @@ impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Header(error) => error.fmt(f),
-            Self::NotServed(key) => write!(f, "api {key:?} is not served"),
+            Self::NotServed(key) => write!(f, "api {key:?} is not supported"),
             Self::UnsupportedVersion(key, version) => {
-                write!(f, "version {version} of api {key:?} is not served")
+                write!(f, "version {version} of api {key:?} is not supported")
             }
             Self::Body(key, error) => write!(f, "{key:?}: {error}"),
         }

@@ -1,4 +1,4 @@
-//! The table of handlers and the one dispatcher.
+//! The handler table and the request dispatcher.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::protocol::{
 /// One row: an API key, when the next request may start, and its handler.
 pub(crate) struct Entry(ApiKey, Stage, Handler);
 
-/// What is served, by API key. A key without a row is not advertised.
+/// The supported APIs, sorted by key. A key without a row is not advertised.
 static TABLE: &[Entry] = &[
     Entry(ApiKey::Produce, Stage::Two, k00_produce::handle),
     Entry(ApiKey::Fetch, Stage::One, k01_fetch::handle),
@@ -70,13 +70,13 @@ static TABLE: &[Entry] = &[
     Entry(ApiKey::RemoveRaftVoter, Stage::One, k81_remove_raft_voter::handle),
 ];
 
-/// What controllers serve each other, at a listener of their own.
+/// The APIs served on the controller listener.
 static CONTROLLERS: &[Entry] = &[
     Entry(ApiKey::ApiVersions, Stage::One, k18_api_versions::handle),
     Entry(ApiKey::Envelope, Stage::Two, k58_envelope::handle),
 ];
 
-/// What is served at a listener.
+/// Returns the APIs served on a listener.
 pub(crate) fn served_at(node: &Node, listener: &Listener) -> &'static [Entry] {
     match node.controller.cluster() {
         Some(cluster) if cluster.speaks_at(&listener.name) => CONTROLLERS,
@@ -84,7 +84,7 @@ pub(crate) fn served_at(node: &Node, listener: &Listener) -> &'static [Entry] {
     }
 }
 
-/// Every API among these that a client is offered, with its versions.
+/// The APIs in `served` that are advertised to this client, with their versions.
 pub(crate) fn advertised(
     served: &'static [Entry],
     client: &ConnectionInfo,
@@ -93,7 +93,7 @@ pub(crate) fn advertised(
     served.iter().filter_map(move |row| find(row.0))
 }
 
-/// The versions in which a request is answered, be it with a refusal.
+/// The versions of an API that get a response, even if it is always an error.
 fn answered(key: ApiKey) -> Option<&'static Api> {
     let refused = &k68_consumer_group_heartbeat::API;
     if key == refused.key { Some(refused) } else { Api::find(key) }

@@ -42,18 +42,18 @@ where
     }
 }
 
-/// Storage → partition, tell: the answer to `Attach`.
+/// Storage → partition, tell: the reply to `Attach`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Attached {
-    /// The log's number and bounds, or nothing if it cannot be opened, now or later.
+    /// The log id and its offsets; `None` if the log permanently cannot be opened.
     pub(crate) log: Option<(LogId, LogBounds)>,
     /// Who owns it.
     pub(crate) storage: Arc<Addr<StorageActor>>,
 }
 
-/// Storage → partition, tell: the log cannot be opened just now; [`LogLost::Rebuilt`] follows when
-/// it is time to attach again.
+/// Storage → partition, tell: opening the log failed transiently. [`LogLost::Reattach`] follows
+/// when it is time to retry.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct NotOpenYet {
@@ -61,33 +61,32 @@ pub(crate) struct NotOpenYet {
     pub(crate) storage: Arc<Addr<StorageActor>>,
 }
 
-/// Storage → partition, tell: the answer to `AppendLog`, in the order of the appends.
+/// Storage → partition, tell: the reply to `AppendLog`, in append order.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LogAppended {
-    /// What was done.
+    /// The result of the append.
     pub(crate) result: AppendReply,
-    /// Who waits for it.
+    /// The producer's pending acknowledgment.
     pub(crate) ack: AckPort,
 }
 
-/// Storage → partition, tell: the log's start has moved.
+/// Storage → partition, tell: the log start offset has advanced.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LogStartMoved(pub(crate) Offset);
 
-/// Storage → partition, tell: the log is not to be had any more.
+/// Storage → partition, tell: the log is no longer available.
 #[derive(Clone, Copy, Debug, Message, PartialEq, Eq)]
 #[rtype(result = "()")]
 pub(crate) enum LogLost {
-    /// Its storage actor is being rebuilt, or it could not be opened for a reason that may have
-    /// passed: attach again.
+    /// Attach again: the storage actor has restarted, or a transient failure to open may be over.
     Rebuilt,
-    /// Its directory is offline.
+    /// The log directory is offline.
     Failed,
 }
 
-/// Storage → partition, tell: the answer to `FollowLog`.
+/// Storage → partition, tell: the reply to `FollowLog`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LogFollowed {
@@ -98,14 +97,14 @@ pub(crate) struct LogFollowed {
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
-/// Storage → partition, tell: the answer to `LeaveLog`.
+/// Storage → partition, tell: the reply to `SwapLog`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum LogLeft {
-    /// The log lies in the other directory.
+    /// The log is in the new directory.
     Gone,
-    /// The copy is to come again.
+    /// The log is busy: retry later.
     NotNow(Box<Leaving>),
-    /// The log is where it was.
+    /// The swap failed and the log has not moved.
     Failed,
 }

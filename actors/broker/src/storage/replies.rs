@@ -9,18 +9,18 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId,
 /// The answer to `Append`.
 pub type AppendReply = Result<AppendInfo, AppendRefused>;
 
-/// Why an append is refused, ready for the wire.
+/// Why an append was rejected, ready for the produce response.
 #[derive(Clone, Debug)]
 pub struct AppendRefused {
-    /// Kafka's code.
+    /// Returns the Kafka error code.
     pub code: ResponseError,
-    /// What is wrong, for the kinds of refusal that Kafka explains.
+    /// The error message, for errors that have one in Kafka.
     pub message: Option<String>,
-    /// Records at fault: index within the batch, and why.
+    /// The invalid records: index within the batch, and the reason.
     pub record_errors: Vec<(i32, Option<String>)>,
-    /// The leader to go to instead (KIP-951).
+    /// The current leader and its epoch (KIP-951).
     pub leader: Option<(BrokerId, LeaderEpoch)>,
-    /// First offset of the log; -1 if not known.
+    /// The log start offset; -1 if unknown.
     pub log_start: Offset,
 }
 
@@ -45,27 +45,28 @@ impl Retriable for AppendRefused {
 /// The answer to `Read`.
 pub type ReadReply = Result<ReadOutcome, Refusal>;
 
-/// What was read.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub struct ReadOutcome {
-    /// What is committed.
+    /// The high watermark.
     pub high_watermark: Offset,
-    /// Up to here no transaction is undecided.
+    /// The last stable offset: no transaction before it is open.
     pub last_stable_offset: Offset,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The limit of what could be read: long polls watch from here.
+    /// The offset up to which the read was allowed; long polls watch from here.
     pub limit: Offset,
     /// The records, if any.
     pub records: Option<LogSlice>,
-    /// There may be more behind them at once: a fetch does not wait for new ones.
+    /// Whether more records may be available right away, so that a fetch should not wait for new
+    /// ones.
     pub more: bool,
-    /// Where the reader's history parted from this log's, if it did: epoch and end offset.
+    /// The diverging epoch and its end offset, if the reader's log diverges from this one.
     pub diverging: Option<(LeaderEpoch, Offset)>,
 }
 
 impl ReadOutcome {
-    /// Nothing to read.
+    /// Returns a result without records.
     pub(crate) fn of(plan: &ReadPlan) -> Self {
         Self {
             high_watermark: plan.high_watermark,
@@ -89,20 +90,20 @@ pub type DeleteRecordsReply = Result<Offset, Refusal>;
 /// none if that is not known.
 pub type EpochEndReply = Result<Option<(LeaderEpoch, Offset)>, Refusal>;
 
-/// One producer a partition knows.
+/// The state of one producer in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerInfo {
     /// Its id.
     pub producer_id: ProducerId,
     /// Its epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The sequence of its last record; -1 if none.
+    /// The sequence number of the producer's last record; -1 if none.
     pub last_sequence: i32,
-    /// When it last wrote.
+    /// The timestamp of the producer's last write.
     pub last_timestamp: i64,
-    /// The coordinator's epoch in its last marker; -1 if none.
+    /// The coordinator epoch in the last transaction marker; -1 if none.
     pub coordinator_epoch: i32,
-    /// Where its open transaction began; -1 if none is open.
+    /// The first offset of the open transaction; -1 if none is open.
     pub current_txn_start: Offset,
 }
 
@@ -112,7 +113,7 @@ pub type DescribeProducersReply = Result<Vec<ProducerInfo>, Refusal>;
 /// The answer to `Replicate`.
 pub(crate) type ReplicateReply = Result<Standing, Refusal>;
 
-/// Where a follower's log ends, and the epoch of its last record; -1 if it has none.
+/// A follower's log end offset and the leader epoch of its last record (-1 if there is none).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Standing {
     pub(crate) end: Offset,
