@@ -13,7 +13,7 @@ const RESTED: usize = 1_000;
 const REST: Duration = Duration::from_millis(1);
 const BATCHES: usize = 20_000;
 const RECORDS: usize = 150;
-const UNDER_WAY: usize = 64;
+const IN_FLIGHT: usize = 64;
 
 fn batch(records: usize) -> Batch {
     std::iter::repeat_n([b'x'; 100], records).collect()
@@ -38,16 +38,16 @@ async fn singles(log: &Partition, rest: Option<Duration>) -> Result<Vec<Duration
 /// Measures the total time for many batches, including building them.
 async fn batches(log: &Partition) -> Result<Duration, Box<dyn std::error::Error>> {
     let begun = Instant::now();
-    let mut under_way = VecDeque::with_capacity(UNDER_WAY);
+    let mut in_flight = VecDeque::with_capacity(IN_FLIGHT);
     for _ in 0..BATCHES {
-        if under_way.len() == UNDER_WAY
-            && let Some(oldest) = under_way.pop_front()
+        if in_flight.len() == IN_FLIGHT
+            && let Some(oldest) = in_flight.pop_front()
         {
             oldest.await??;
         }
-        under_way.push_back(actix::spawn(log.append(batch(RECORDS))));
+        in_flight.push_back(actix::spawn(log.append(batch(RECORDS))));
     }
-    for last in under_way {
+    for last in in_flight {
         last.await??;
     }
     Ok(begun.elapsed())

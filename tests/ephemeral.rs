@@ -9,19 +9,19 @@ const ENGINES: usize = 1_000;
 
 /// The resources that this process holds.
 #[derive(Debug, PartialEq, Eq)]
-struct Holdings {
+struct Resources {
     threads: usize,
     files: usize,
     directories: usize,
 }
 
-fn holdings() -> Holdings {
+fn resources() -> Resources {
     let count = |dir: &str| std::fs::read_dir(dir).expect("procfs").count();
     let temporary = std::fs::read_dir(std::env::temp_dir()).expect("a temporary directory");
     let prefix = format!("ottla-{}-", std::process::id());
     let ours = temporary.flatten().map(|entry| entry.file_name());
     let ours = ours.filter(|name| name.to_string_lossy().starts_with(&prefix));
-    Holdings {
+    Resources {
         threads: count("/proc/self/task"),
         files: count("/proc/self/fd"),
         directories: ours.count(),
@@ -55,10 +55,10 @@ async fn use_it(builder: EngineBuilder) {
 }
 
 /// Waits until the process holds the same resources as `before`, or a timeout.
-async fn settled(before: &Holdings) -> Holdings {
+async fn settled(before: &Resources) -> Resources {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let now = holdings();
+        let now = resources();
         if now == *before || Instant::now() > deadline {
             return now;
         }
@@ -75,7 +75,7 @@ fn a_thousand_engines_leave_nothing_behind() {
         builder.build().expect("a runtime")
     };
     actix::System::with_tokio_rt(runtime).block_on(async {
-        let before = holdings();
+        let before = resources();
         use_one().await;
         assert_eq!(settled(&before).await, before);
         for _ in 0..ENGINES / 4 {
@@ -100,9 +100,9 @@ fn a_thousand_engines_leave_nothing_behind() {
         }
         assert_eq!(settled(&before).await, before);
         let engine = here().start().await.expect("started");
-        assert!(holdings().files > before.files && !has_cores());
+        assert!(resources().files > before.files && !has_cores());
         engine.stop().await;
-        assert_eq!(holdings().files, before.files, "no file outlives the stop");
+        assert_eq!(resources().files, before.files, "no file outlives the stop");
         assert_eq!(settled(&before).await, before);
         let apart = Engine::ephemeral().start().await.expect("started");
         assert!(has_cores());

@@ -36,7 +36,7 @@ const SEGMENT_BATCHES: u64 = 66_000;
 /// The number of reads, and of appends, per measurement.
 const SAMPLES: u64 = 4_096;
 /// Measurements per log. The logs alternate, and the median is reported.
-const TURNS: usize = 9;
+const ROUNDS: usize = 9;
 
 fn main() -> Outcome {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -57,14 +57,14 @@ fn batch() -> Vec<u8> {
     builder.build(Offset(0), LeaderEpoch(0), Compression::None).to_vec()
 }
 
-fn stamped(batch: &[u8], offset: i64) -> Vec<u8> {
+fn with_base_offset(batch: &[u8], offset: i64) -> Vec<u8> {
     let rest = batch.iter().skip(8);
     offset.to_be_bytes().iter().chain(rest).copied().collect()
 }
 
 /// Returns the segment and batch that sample number `sample` reads, in a log of `segments` full
 /// segments.
-fn place(sample: u64, segments: u64) -> (u64, u64) {
+fn sample_position(sample: u64, segments: u64) -> (u64, u64) {
     // scattered, and the same in every run
     let scattered = sample.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20;
     (sample % segments, scattered % SEGMENT_BATCHES)
@@ -75,7 +75,7 @@ fn first_offset(segment: u64, batch: u64) -> i64 {
 }
 
 /// Creates the files of a log with `segments` full segments and one empty segment.
-fn make(dir: &Path, segments: u64, batch: &[u8]) -> Outcome {
+fn create_log(dir: &Path, segments: u64, batch: &[u8]) -> Outcome {
     fs::create_dir_all(dir)?;
     let size = batch.len() as u64;
     let mut index = Vec::new();
@@ -98,12 +98,12 @@ fn make(dir: &Path, segments: u64, batch: &[u8]) -> Outcome {
         File::create(name("log"))?.set_len(SEGMENT_BATCHES * size)?;
     }
     for sample in 0..SAMPLES {
-        let (segment, at) = place(sample, segments);
+        let (segment, at) = sample_position(sample, segments);
         let name = format!("{:020}.log", first_offset(segment, 0));
         let file = File::options().write(true).open(dir.join(name))?;
         // a lookup starts at the last index entry before the offset, which is the previous batch
         for at in at.saturating_sub(1)..=at {
-            file.write_all_at(&stamped(batch, first_offset(segment, at)), at * size)?;
+            file.write_all_at(&with_base_offset(batch, first_offset(segment, at)), at * size)?;
         }
     }
     File::create(dir.join(format!("{:020}.log", first_offset(segments, 0))))?;
@@ -129,7 +129,7 @@ fn read(log: &mut Log, segments: u64, size: u32) -> Outcome<f64> {
     let end = log.log_end_offset();
     let begun = Instant::now();
     for sample in 0..SAMPLES {
-        let (segment, at) = place(sample, segments);
+        let (segment, at) = sample_position(sample, segments);
         let offset = Offset(first_offset(segment, at) + 5);
         let slice = log.read(offset, size - 1, end, true)?;
         let bytes = slice.read_to_vec()?;
@@ -137,7 +137,7 @@ fn read(log: &mut Log, segments: u64, size: u32) -> Outcome<f64> {
             return Err(format!("offset {offset}: {} bytes", bytes.len()).into());
         }
     }
-    Ok(each(begun))
+    Ok(nanos_per_sample(begun))
 }
 
 /// Returns the nanoseconds per append.
@@ -156,10 +156,10 @@ fn append(log: &mut Log, batch: &[u8]) -> Outcome<f64> {
         };
         log.append(Tick::at(1), &batch, &[meta])?;
     }
-    Ok(each(begun))
+    Ok(nanos_per_sample(begun))
 }
 
-fn each(begun: Instant) -> f64 {
+fn nanos_per_sample(begun: Instant) -> f64 {
     begun.elapsed().as_secs_f64() * 1e9 / SAMPLES as f64
 }
 
@@ -170,7 +170,7 @@ fn logs(dir: &Path) -> Outcome {
     let mut logs = Vec::new();
     for (name, segments) in [("1 GB", 1), ("1 TB, sparse", 1_000)] {
         let home = dir.join(format!("growth-{segments}"));
-        make(&home, segments, &batch)?;
+        create_log(&home, segments, &batch)?;
         let begun = Instant::now();
         let mut log = open(&home)?;
         let opened = begun.elapsed();
@@ -178,7 +178,7 @@ fn logs(dir: &Path) -> Outcome {
         read(&mut log, segments, size)?;
         logs.push((name, segments, home, log, opened, Vec::new(), Vec::new()));
     }
-    for _ in 0..TURNS {
+    for _ in 0..ROUNDS {
         for (_, segments, _, log, _, appends, reads) in &mut logs {
             appends.push(append(log, &batch)?);
             reads.push(read(log, *segments, size)?);

@@ -40,7 +40,7 @@ use rustix::event::epoll;
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The size of a response in bytes.
-const REPLY: usize = 60;
+const RESPONSE_SIZE: usize = 60;
 /// The size of the receive buffer in bytes.
 const BUFFER: usize = 64 * 1024;
 /// Writes wrap around at this file size, so that the file stays in the page cache.
@@ -48,7 +48,7 @@ const FILE: u64 = 64 << 20;
 /// The duration of one measurement.
 const TIME: Duration = Duration::from_secs(2);
 /// Measurements per mode. The modes alternate, and the minimum is reported.
-const TURNS: usize = 5;
+const ROUNDS: usize = 5;
 
 #[derive(Clone, Copy)]
 struct Load {
@@ -66,34 +66,34 @@ const LOADS: [Load; 4] = [
 ];
 
 #[derive(Clone, Copy, PartialEq)]
-enum Way {
+enum Mode {
     Epoll,
     Ring,
     RingAll,
 }
 
-const WAYS: [(&str, Way); 3] =
-    [("epoll", Way::Epoll), ("ring", Way::Ring), ("ring-all", Way::RingAll)];
+const MODES: [(&str, Mode); 3] =
+    [("epoll", Mode::Epoll), ("ring", Mode::Ring), ("ring-all", Mode::RingAll)];
 
 fn main() -> Outcome {
     let dir = std::env::args().nth(1).ok_or("usage: rings DIR")?;
     let dir = Path::new(&dir);
     println!("| load | epoll | ring | ring-all |\n|---|---|---|---|");
     for load in LOADS {
-        let mut least = [f64::MAX; WAYS.len()];
-        for _ in 0..TURNS {
-            for (least, (_, way)) in least.iter_mut().zip(WAYS) {
-                *least = least.min(measure(dir, load, way)?);
+        let mut min = [f64::MAX; MODES.len()];
+        for _ in 0..ROUNDS {
+            for (min, (_, mode)) in min.iter_mut().zip(MODES) {
+                *min = min.min(measure(dir, load, mode)?);
             }
         }
-        let cells: Vec<String> = least.iter().map(|cost| format!("{cost:.2}")).collect();
+        let cells: Vec<String> = min.iter().map(|cost| format!("{cost:.2}")).collect();
         println!("| {}, µs a request | {} |", load.name, cells.join(" | "));
     }
     Ok(())
 }
 
 /// Returns the serving thread's CPU time per request, in µs.
-fn measure(dir: &Path, load: Load, way: Way) -> Outcome<f64> {
+fn measure(dir: &Path, load: Load, mode: Mode) -> Outcome<f64> {
     let path = dir.join("rings.log");
     let file = OpenOptions::new().write(true).create(true).truncate(true).open(&path)?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -107,14 +107,14 @@ fn measure(dir: &Path, load: Load, way: Way) -> Outcome<f64> {
     for _ in 0..load.connections {
         let (peer, _) = listener.accept()?;
         peer.set_nodelay(true)?;
-        peers.push(Peer { socket: peer, buffer: vec![0; BUFFER], filled: 0, owed: Vec::new() });
+        peers.push(Peer { socket: peer, buffer: vec![0; BUFFER], filled: 0, unsent: Vec::new() });
     }
     let server = Server { peers, file, at: 0, size: load.size, served: 0 };
     let before = thread_cpu();
-    let served = match way {
-        Way::Epoll => server.by_epoll()?,
-        Way::Ring => server.by_ring(false)?,
-        Way::RingAll => server.by_ring(true)?,
+    let served = match mode {
+        Mode::Epoll => server.by_epoll()?,
+        Mode::Ring => server.by_ring(false)?,
+        Mode::RingAll => server.by_ring(true)?,
     };
     let cpu = thread_cpu() - before;
     over.store(true, Ordering::Relaxed);
@@ -150,16 +150,16 @@ fn drive(address: std::net::SocketAddr, load: Load, over: &AtomicBool) -> Outcom
     let many: Vec<u8> = request.repeat(load.in_flight);
     while begun.elapsed() < TIME && !over.load(Ordering::Relaxed) {
         events.clear();
-        let patience = rustix::event::Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
+        let timeout = rustix::event::Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
         let spare = rustix::buffer::spare_capacity(&mut events);
-        epoll::wait(&poll, spare, Some(&patience))?;
+        epoll::wait(&poll, spare, Some(&timeout))?;
         for event in &events {
             let at = event.data.u64() as usize;
             let Some((socket, half)) = sockets.get_mut(at) else { continue };
             *half += socket.read(&mut buffer)?;
-            let answers = *half / REPLY;
-            *half %= REPLY;
-            socket.write_all(many.get(..answers * load.size).unwrap_or(&many))?;
+            let responses = *half / RESPONSE_SIZE;
+            *half %= RESPONSE_SIZE;
+            socket.write_all(many.get(..responses * load.size).unwrap_or(&many))?;
         }
     }
     Ok(())
@@ -170,7 +170,7 @@ struct Peer {
     buffer: Vec<u8>,
     filled: usize,
     /// The responses being sent through the ring.
-    owed: Vec<u8>,
+    unsent: Vec<u8>,
 }
 
 struct Server {
@@ -183,7 +183,7 @@ struct Server {
 
 impl Server {
     /// Returns the file position for the next request.
-    fn place(&mut self) -> u64 {
+    fn next_position(&mut self) -> u64 {
         let at = self.at;
         self.at = (self.at + self.size as u64) % FILE;
         at
@@ -203,7 +203,7 @@ impl Server {
             events.clear();
             epoll::wait(&poll, rustix::buffer::spare_capacity(&mut events), None)?;
             for event in &events {
-                if !self.turn(event.data.u64() as usize)? {
+                if !self.serve(event.data.u64() as usize)? {
                     left -= 1;
                 }
             }
@@ -212,7 +212,7 @@ impl Server {
     }
 
     /// Receives, appends and responds. Returns false when the connection is closed.
-    fn turn(&mut self, at: usize) -> Outcome<bool> {
+    fn serve(&mut self, at: usize) -> Outcome<bool> {
         loop {
             let peer = self.peers.get_mut(at).ok_or("no such peer")?;
             let room = peer.buffer.get_mut(peer.filled..).unwrap_or_default();
@@ -227,7 +227,7 @@ impl Server {
             peer.filled += received;
             let whole = self.append(at)?;
             let peer = self.peers.get_mut(at).ok_or("no such peer")?;
-            if whole > 0 && peer.socket.write_all(&vec![1; whole * REPLY]).is_err() {
+            if whole > 0 && peer.socket.write_all(&vec![1; whole * RESPONSE_SIZE]).is_err() {
                 return Ok(false);
             }
             if received < wanted {
@@ -241,10 +241,10 @@ impl Server {
         let size = self.size;
         let whole = self.peers.get(at).ok_or("no such peer")?.filled / size;
         for request in 0..whole {
-            let place = self.place();
+            let position = self.next_position();
             let peer = self.peers.get(at).ok_or("no such peer")?;
             let bytes = peer.buffer.get(request * size..(request + 1) * size);
-            self.file.write_all_at(bytes.unwrap_or_default(), place)?;
+            self.file.write_all_at(bytes.unwrap_or_default(), position)?;
         }
         let peer = self.peers.get_mut(at).ok_or("no such peer")?;
         peer.buffer.copy_within(whole * size..peer.filled, 0);
@@ -275,7 +275,7 @@ impl Server {
                     RECEIVED => {
                         let peer = self.peers.get_mut(at).ok_or("no such peer")?;
                         peer.filled += result as usize;
-                        self.answer(&mut ring, at, append_too)?;
+                        self.respond(&mut ring, at, append_too)?;
                     }
                     SENT if result < 0 => left -= 1,
                     SENT => {
@@ -294,15 +294,15 @@ impl Server {
     }
 
     /// Appends the received requests, by system call or through the ring, then sends the responses.
-    fn answer(&mut self, ring: &mut IoUring, at: usize, by_ring: bool) -> Outcome {
+    fn respond(&mut self, ring: &mut IoUring, at: usize, by_ring: bool) -> Outcome {
         let whole = if by_ring { self.submit_appends(ring, at)? } else { self.append(at)? };
         let entry = if whole == 0 {
             self.receive(at)?
         } else {
             let peer = self.peers.get_mut(at).ok_or("no such peer")?;
-            peer.owed.resize(whole * REPLY, 1);
+            peer.unsent.resize(whole * RESPONSE_SIZE, 1);
             let fd = types::Fd(peer.socket.as_raw_fd());
-            let send = opcode::Send::new(fd, peer.owed.as_ptr(), (whole * REPLY) as u32);
+            let send = opcode::Send::new(fd, peer.unsent.as_ptr(), (whole * RESPONSE_SIZE) as u32);
             send.build().user_data(SENT << 32 | at as u64)
         };
         push(ring, &entry)
@@ -314,10 +314,10 @@ impl Server {
         let size = self.size;
         let whole = self.peers.get(at).ok_or("no such peer")?.filled / size;
         for request in 0..whole {
-            let place = self.place();
+            let position = self.next_position();
             let peer = self.peers.get(at).ok_or("no such peer")?;
             let bytes = peer.buffer.get(request * size..).unwrap_or_default();
-            let write = opcode::Write::new(file, bytes.as_ptr(), size as u32).offset(place);
+            let write = opcode::Write::new(file, bytes.as_ptr(), size as u32).offset(position);
             let entry = write.build().flags(squeue::Flags::IO_LINK);
             push(ring, &entry.user_data(APPENDED << 32 | at as u64))?;
         }

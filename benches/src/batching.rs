@@ -118,13 +118,13 @@ async fn gather(client: &mut Client, order: &Gather) -> Result<Gathered, BenchEr
     let mut latencies = Latencies::new();
     let mut requests = 0;
     let begun = now();
-    while now() < order.window.to() {
+    while now() < order.window.end() {
         let first = now();
         if order.linger > 0 {
             pacer.until(first + order.linger).await.map_err(timer())?;
         }
-        let reply = client.exchange(Api::PRODUCE.name, &order.frame).await?;
-        let (_, code) = wire::produce_reply(version, &reply)
+        let response = client.exchange(Api::PRODUCE.name, &order.frame).await?;
+        let (_, code) = wire::parse_produce_response(version, &response)
             .map_err(|_| BenchError::Malformed { api: Api::PRODUCE.name })?;
         BenchError::check(|| "Produce".into(), code)?;
         if order.network > 0 {
@@ -170,7 +170,7 @@ async fn measured(
     let gatherer = Gatherer { client: Some(own) }.start();
     let mut sent = 0;
     let mut measure = async |records: usize, linger: f64, network: f64| {
-        if stop.asked() {
+        if stop.is_requested() {
             return Err(BenchError::Interrupted);
         }
         let records_of = RecordOptions {
@@ -181,7 +181,7 @@ async fn measured(
         records_of.check()?;
         let batch = batch::encode(&records_of, batch::wall_ms());
         let frames = wire::frames(version, name, &[0], 1, options.acks, &batch);
-        let frame = frames.first().map(|frame| frame.pieces.concat()).unwrap_or_default();
+        let frame = frames.first().map(|frame| frame.chunks.concat()).unwrap_or_default();
         let window = Arc::new(Window::new(0.0, options.seconds));
         window.open();
         let order = Gather {

@@ -43,9 +43,9 @@ pub(crate) struct Window {
     warmup: u64,
     length: u64,
     /// The time at which the first request is due.
-    begin: AtomicU64,
+    start: AtomicU64,
     /// The time at which sending stops.
-    to: AtomicU64,
+    end: AtomicU64,
 }
 
 impl Window {
@@ -53,44 +53,44 @@ impl Window {
     /// opened.
     pub(crate) fn new(warmup: f64, seconds: f64) -> Self {
         let (warmup, length) = (nanoseconds(warmup), nanoseconds(seconds));
-        Self { warmup, length, begin: AtomicU64::new(u64::MAX), to: AtomicU64::new(u64::MAX) }
+        Self { warmup, length, start: AtomicU64::new(u64::MAX), end: AtomicU64::new(u64::MAX) }
     }
 
     /// Schedules the window to start shortly.
     pub(crate) fn open(&self) {
-        self.begin.store(now() + 50_000_000, Ordering::Relaxed);
-        self.to.store(self.from().saturating_add(self.length), Ordering::Relaxed);
+        self.start.store(now() + 50_000_000, Ordering::Relaxed);
+        self.end.store(self.warmup_end().saturating_add(self.length), Ordering::Relaxed);
     }
 
     /// Returns the time at which the first request is due, or `u64::MAX` before the window is
     /// opened.
-    pub(crate) fn begin(&self) -> u64 {
-        self.begin.load(Ordering::Relaxed)
+    pub(crate) fn start(&self) -> u64 {
+        self.start.load(Ordering::Relaxed)
     }
 
     /// Returns the time at which the warm-up ends.
-    pub(crate) fn from(&self) -> u64 {
-        self.begin().saturating_add(self.warmup)
+    pub(crate) fn warmup_end(&self) -> u64 {
+        self.start().saturating_add(self.warmup)
     }
 
     /// Returns the time at which the window ends.
-    pub(crate) fn to(&self) -> u64 {
-        self.to.load(Ordering::Relaxed)
+    pub(crate) fn end(&self) -> u64 {
+        self.end.load(Ordering::Relaxed)
     }
 
     /// Ends the window now, unless it has already ended.
     pub(crate) fn end_now(&self) {
-        self.to.fetch_min(now(), Ordering::Relaxed);
+        self.end.fetch_min(now(), Ordering::Relaxed);
     }
 
     /// Whether `at` is in the measured part of the window.
-    pub(crate) fn counts(&self, at: u64) -> bool {
-        at >= self.from() && at < self.to()
+    pub(crate) fn contains(&self, at: u64) -> bool {
+        at >= self.warmup_end() && at < self.end()
     }
 
     /// Returns the length of the measured part in seconds.
     pub(crate) fn seconds(&self) -> f64 {
-        seconds(self.to().saturating_sub(self.from()))
+        seconds(self.end().saturating_sub(self.warmup_end()))
     }
 }
 
@@ -154,16 +154,16 @@ mod tests {
     #[test]
     fn a_window_counts_between_its_ends_only() {
         let window = Window::new(1.0, 2.0);
-        assert!(!window.counts(now() + 2 * SECOND), "the window is not open");
+        assert!(!window.contains(now() + 2 * SECOND), "the window is not open");
         window.open();
-        let from = window.from();
-        assert_eq!(from - window.begin(), SECOND);
-        assert!(!window.counts(from - 1));
-        assert!(window.counts(from));
-        assert!(!window.counts(from + 2 * SECOND));
+        let from = window.warmup_end();
+        assert_eq!(from - window.start(), SECOND);
+        assert!(!window.contains(from - 1));
+        assert!(window.contains(from));
+        assert!(!window.contains(from + 2 * SECOND));
         assert!((window.seconds() - 2.0).abs() < 1e-9);
         window.end_now();
-        assert!(!window.counts(from), "the window ended during its warm-up");
+        assert!(!window.contains(from), "the window ended during its warm-up");
         assert!(window.seconds() < 1e-9);
     }
 

@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::clock::{now, seconds};
 use crate::error::BenchError;
-use crate::greet::{Greeter, Protocol};
+use crate::handshake::{AnyClient, Protocol};
 use crate::histogram::as_f64;
 use crate::options::Common;
 use crate::report::Report;
@@ -39,7 +39,7 @@ pub struct ConnsOptions {
 struct Idler {
     protocol: Protocol,
     address: String,
-    client: Option<Greeter>,
+    client: Option<AnyClient>,
 }
 
 impl Actor for Idler {
@@ -50,18 +50,18 @@ impl Actor for Idler {
 /// broker has.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), BenchError>")]
-struct Greet;
+struct Ping;
 
-impl Handler<Greet> for Idler {
+impl Handler<Ping> for Idler {
     type Result = ResponseActFuture<Self, Result<(), BenchError>>;
 
-    fn handle(&mut self, _: Greet, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: Ping, _: &mut Self::Context) -> Self::Result {
         let (protocol, address) = (self.protocol, self.address.clone());
         let client = self.client.take();
         let greeted = async move {
             match client {
-                None => Greeter::connect(protocol, &address).await,
-                Some(mut client) => client.greet().await.map(|()| client),
+                None => AnyClient::connect(protocol, &address).await,
+                Some(mut client) => client.ping().await.map(|()| client),
             }
         };
         Box::pin(greeted.into_actor(self).map(|client, actor, _| {
@@ -82,7 +82,7 @@ pub(crate) async fn run(
     }
     let pid = options.common.pid;
     // check that the broker is reachable before measuring
-    drop(Greeter::connect(protocol, &options.common.bootstrap_server).await?);
+    drop(AnyClient::connect(protocol, &options.common.bootstrap_server).await?);
     let memory = pid.and_then(Memory::of);
     let cpu = pid.and_then(Cpu::of);
     let idlers: Vec<Addr<Idler>> = (0..options.connections)
@@ -93,7 +93,7 @@ pub(crate) async fn run(
         .collect();
 
     let begun = now();
-    greet(&idlers, options.concurrency, stop).await?;
+    ping_all(&idlers, options.concurrency, stop).await?;
     let connected = seconds(now() - begun);
     let hold = Duration::try_from_secs_f64(options.hold)
         .map_err(|_| BenchError::options("--hold must not be negative"))?;
@@ -103,7 +103,7 @@ pub(crate) async fn run(
     }
     let during = pid.and_then(Memory::of);
     let begun = now();
-    greet(&idlers, options.concurrency, stop).await?;
+    ping_all(&idlers, options.concurrency, stop).await?;
 
     let mut report = Report::new("conns");
     let count = as_f64(u64::try_from(options.connections).unwrap_or(u64::MAX));
@@ -121,28 +121,32 @@ pub(crate) async fn run(
     if let Some(memory) = pid.and_then(Memory::of) {
         report.set("broker", memory.to_json());
     }
-    if stop.asked() {
+    if stop.is_requested() {
         report.set("interrupted", true);
     }
     Ok(report)
 }
 
-async fn greet(idlers: &[Addr<Idler>], concurrency: usize, stop: &Stop) -> Result<(), BenchError> {
+async fn ping_all(
+    idlers: &[Addr<Idler>],
+    concurrency: usize,
+    stop: &Stop,
+) -> Result<(), BenchError> {
     let mut rest = idlers.iter();
-    let mut under_way = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     loop {
-        while under_way.len() < concurrency {
+        while in_flight.len() < concurrency {
             let Some(idler) = rest.next() else { break };
-            under_way.push(idler.send(Greet));
+            in_flight.push(idler.send(Ping));
         }
         let next = tokio::select! {
-            next = under_way.next() => next,
+            next = in_flight.next() => next,
             () = stop.wait() => return Err(BenchError::Interrupted),
         };
         match next {
             None => return Ok(()),
-            Some(answer) => {
-                answer.unwrap_or(Err(BenchError::Closed { what: "idle connection" }))?;
+            Some(response) => {
+                response.unwrap_or(Err(BenchError::Closed { what: "idle connection" }))?;
             }
         }
     }

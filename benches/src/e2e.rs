@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 use crate::batch;
 use crate::clock::{SECOND, Window, now};
 use crate::error::BenchError;
-use crate::fleet::{Begin, Connect, SharedRecorder};
+use crate::fleet::{Connect, SharedRecorder, StartLoad};
 use crate::options::{Common, RecordOptions, TimeOptions, TopicOptions};
 use crate::pairs::{self, Pairs};
 use crate::produce::{self, Plan, Producer, Requests, RunTopic, Share};
@@ -82,10 +82,10 @@ impl Handler<Connect> for Tailer {
     }
 }
 
-impl Handler<Begin> for Tailer {
+impl Handler<StartLoad> for Tailer {
     type Result = ResponseFuture<Result<(), BenchError>>;
 
-    fn handle(&mut self, _: Begin, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
         let tail = Tail {
             version: self.version,
             topic: self.topic.clone(),
@@ -118,7 +118,7 @@ impl Tail {
     fn expects_more(&self) -> bool {
         let window = &self.plan.window;
         let had = u64::try_from(self.next - self.base).unwrap_or(0);
-        had < self.share.sent.load(Ordering::Acquire) && now() < window.to() + 5 * SECOND
+        had < self.share.sent.load(Ordering::Acquire) && now() < window.end() + 5 * SECOND
     }
 
     async fn read(mut self, mut stream: FetchStream) -> Result<(), BenchError> {
@@ -131,25 +131,25 @@ impl Tail {
         let partition = i32::try_from(self.share.index).unwrap_or(0);
         let mut request = Vec::new();
         while self.expects_more() {
-            let asked = std::iter::once((partition, self.next));
-            wire::fetch_request(&mut request, self.version, &self.topic, asked, &limits);
+            let positions = std::iter::once((partition, self.next));
+            wire::fetch_request(&mut request, self.version, &self.topic, positions, &limits);
             let written = stream.write.write_all(&request).await;
-            written.map_err(|source| BenchError::Lost { what: "Fetch", source })?;
+            written.map_err(|source| BenchError::ConnectionLost { what: "Fetch", source })?;
             let before = self.next;
-            stream.reply(self.version, &mut |fetched| self.took(fetched)).await?;
-            self.arrived(before, now());
+            stream.read_response(self.version, &mut |fetched| self.on_fetched(fetched)).await?;
+            self.record_latencies(before, now());
         }
         Ok(())
     }
 
-    fn took(&mut self, fetched: Fetched) -> Result<(), BenchError> {
+    fn on_fetched(&mut self, fetched: Fetched) -> Result<(), BenchError> {
         match fetched {
-            Fetched::Refused { partition, code } => {
-                Err(BenchError::Refused { what: format!("Fetch of partition {partition}"), code })
+            Fetched::Rejected { partition, code } => {
+                Err(BenchError::Rejected { what: format!("Fetch of partition {partition}"), code })
             }
             Fetched::Batch { first, last, .. } if first > self.next || last < self.next => {
                 let what = format!("received offset {first}, expected {}", self.next);
-                Err(BenchError::Stored { what })
+                Err(BenchError::DataMismatch { what })
             }
             Fetched::Batch { last, .. } => {
                 self.next = last + 1;
@@ -160,15 +160,15 @@ impl Tail {
 
     /// Records the latency of the offsets from `before` on, received at `at`. Each scheduled send
     /// time is derived from the offset.
-    fn arrived(&self, before: i64, at: u64) {
+    fn record_latencies(&self, before: i64, at: u64) {
         let mut recorder = self.recorder.lock();
-        recorder.counts.answered += 1;
+        recorder.counts.completed += 1;
         for offset in before..self.next {
             let k = u64::try_from(offset - self.base).unwrap_or(0);
             let due = self.plan.due(self.share.index, k);
             recorder.counts.messages += 1;
             recorder.recent.record(due, at);
-            if self.plan.window.counts(due) {
+            if self.plan.window.contains(due) {
                 recorder.latencies.record(due, at);
             }
         }

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 /// A boxed future that need not be `Send`.
-pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
+pub type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// The threads on which an embedded broker runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum BrokerThreads {
     /// This many dedicated threads; 0 means one per CPU core.
     Threads(usize),
     /// The arbiter from which the broker is started.
@@ -24,42 +24,51 @@ pub enum Place {
 pub trait Embedder: Sync {
     /// Starts a broker with its data under `dir`, or under the system's temporary directory if
     /// `None`. Errors are returned as text.
-    fn start(&self, place: Place, dir: Option<PathBuf>)
-    -> Later<Result<Box<dyn Embedded>, String>>;
+    fn start(
+        &self,
+        place: BrokerThreads,
+        dir: Option<PathBuf>,
+    ) -> LocalFuture<Result<Box<dyn Embedded>, String>>;
 
     /// Starts an ephemeral broker as tests do, with or without a listener.
-    fn ephemeral(&self, listens: bool) -> Later<Result<Box<dyn Ephemeral>, String>>;
+    fn ephemeral(&self, listens: bool) -> LocalFuture<Result<Box<dyn Ephemeral>, String>>;
 }
 
 /// A short-lived embedded broker.
 pub trait Ephemeral {
     /// Appends a record to a topic that does not exist yet, and returns Kafka's error code, 0 if
     /// there is none.
-    fn first_append(&self) -> Later<i16>;
+    fn first_append(&self) -> LocalFuture<i16>;
 
     /// Stops the broker and removes its data.
-    fn stop(self: Box<Self>) -> Later<()>;
+    fn stop(self: Box<Self>) -> LocalFuture<()>;
 }
 
 /// A running embedded broker.
 pub trait Embedded {
     /// Creates a topic.
-    fn create(&self, topic: &str, partitions: u16) -> Later<Result<(), String>>;
+    fn create(&self, topic: &str, partitions: u16) -> LocalFuture<Result<(), String>>;
 
     /// Returns an appender with which a bench actor repeatedly appends the same payload to a
     /// partition.
-    fn appender(&self, topic: &str, partition: i32, acks: i16, load: &Load) -> Box<dyn Appender>;
+    fn appender(
+        &self,
+        topic: &str,
+        partition: i32,
+        acks: i16,
+        load: &AppendPayload,
+    ) -> Box<dyn Appender>;
 
     /// Returns the number of records in a partition.
-    fn stored(&self, topic: &str, partition: i32) -> Later<Result<i64, String>>;
+    fn record_count(&self, topic: &str, partition: i32) -> LocalFuture<Result<i64, String>>;
 
     /// Stops the broker and removes its data.
-    fn stop(self: Box<Self>) -> Later<()>;
+    fn stop(self: Box<Self>) -> LocalFuture<()>;
 }
 
 /// The payload of one append.
 #[derive(Clone, Debug)]
-pub enum Load {
+pub enum AppendPayload {
     /// A batch that was already encoded outside the broker.
     Encoded(Bytes),
     /// Record values that are encoded into a batch once.
@@ -71,5 +80,5 @@ pub enum Load {
 /// Appends to one partition.
 pub trait Appender: Send {
     /// Appends the payload, and returns Kafka's error code, or 0 on success.
-    fn append(&self) -> Later<i16>;
+    fn append(&self) -> LocalFuture<i16>;
 }

@@ -30,7 +30,7 @@ pub struct EnginesOptions {
 }
 
 /// Seconds to wait after the last stop for threads and file descriptors to be released.
-const SETTLE_S: f64 = 15.0;
+const RELEASE_TIMEOUT_S: f64 = 15.0;
 
 /// Starts, uses and stops engines. Must be called inside a running actix system.
 ///
@@ -43,22 +43,22 @@ pub async fn engines(
     let stop = Stop::listen();
     let mut spans = Spans::default();
     // warm up: the first engine's blocking threads and memory are reused by the others
-    one(options, embedder, &mut Spans::default()).await?;
+    run_one(options, embedder, &mut Spans::default()).await?;
     let own = std::process::id();
-    let (begun, cpu, held) = (now(), Cpu::of(own).unwrap_or_default(), Held::now());
+    let (begun, cpu, held) = (now(), Cpu::of(own).unwrap_or_default(), Resources::now());
     for _ in 0..options.count {
-        if stop.asked() {
+        if stop.is_requested() {
             return Err(BenchError::Interrupted);
         }
-        one(options, embedder, &mut spans).await?;
+        run_one(options, embedder, &mut spans).await?;
     }
     let took = seconds(now() - begun);
     let used = Cpu::of(own).unwrap_or_default().since(cpu);
-    let mut left = Held::now();
+    let mut left = Resources::now();
     let settling = now();
-    while left.exceeds(&held) && seconds(now() - settling) < SETTLE_S {
+    while left.exceeds(&held) && seconds(now() - settling) < RELEASE_TIMEOUT_S {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        left = Held::now();
+        left = Resources::now();
     }
     let each = 1e6 / f64::from(options.count.max(1));
     let mut report = Report::new("engines");
@@ -88,7 +88,7 @@ struct Spans {
     stop: Latencies,
 }
 
-async fn one(
+async fn run_one(
     options: &EnginesOptions,
     embedder: &dyn Embedder,
     spans: &mut Spans,
@@ -101,7 +101,7 @@ async fn one(
     if !options.unused {
         let code = engine.first_append().await;
         if code != 0 {
-            return Err(BenchError::Refused { what: "append".into(), code });
+            return Err(BenchError::Rejected { what: "append".into(), code });
         }
         spans.append.record(started, now());
     }
@@ -113,13 +113,13 @@ async fn one(
 
 /// The resources that this process holds.
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct Resources {
     threads: f64,
     files: f64,
     resident: f64,
 }
 
-impl Held {
+impl Resources {
     fn now() -> Self {
         let count = |dir: &str| {
             let entries = std::fs::read_dir(dir).map_or(0, Iterator::count);

@@ -15,7 +15,7 @@ pub enum BenchError {
         source: io::Error,
     },
     /// A connection failed during the benchmark.
-    Lost {
+    ConnectionLost {
         /// The purpose of the connection.
         what: &'static str,
         /// The OS error.
@@ -41,26 +41,26 @@ pub enum BenchError {
         theirs: Option<(i16, i16)>,
     },
     /// The broker rejected a request.
-    Refused {
+    Rejected {
         /// The rejected request.
         what: String,
         /// Kafka's error code.
         code: i16,
     },
     /// A server that does not use Kafka's error codes rejected a request.
-    Declined {
+    ServerError {
         /// The rejected request.
         what: String,
         /// The server's error message.
         reason: String,
     },
     /// An operation timed out.
-    Late {
+    TimedOut {
         /// The awaited response or event.
         what: String,
     },
     /// Records are missing, duplicated, corrupt or out of order.
-    Stored {
+    DataMismatch {
         /// The description of the mismatch.
         what: String,
     },
@@ -94,7 +94,7 @@ impl BenchError {
 
     /// Turns a nonzero Kafka error code into an error.
     pub(crate) fn check(what: impl FnOnce() -> String, code: i16) -> Result<(), Self> {
-        if code == 0 { Ok(()) } else { Err(Self::Refused { what: what(), code }) }
+        if code == 0 { Ok(()) } else { Err(Self::Rejected { what: what(), code }) }
     }
 }
 
@@ -112,7 +112,7 @@ impl fmt::Display for BenchError {
             Self::Unreachable { address, source } => {
                 write!(f, "cannot connect to {address}: {source}; is a broker listening there?")
             }
-            Self::Lost { what, source } => write!(f, "{what}: connection lost: {source}"),
+            Self::ConnectionLost { what, source } => write!(f, "{what}: connection lost: {source}"),
             Self::Closed { what } => write!(f, "{what}: the broker closed the connection"),
             Self::Malformed { api } => {
                 write!(f, "malformed or unexpected {api} response from the broker")
@@ -125,10 +125,10 @@ impl fmt::Display for BenchError {
                 "{api}: no common version: broker supports {} to {}, benchmark {} to {}",
                 theirs.0, theirs.1, ours.0, ours.1
             ),
-            Self::Refused { what, code } => write!(f, "{what}: {}", code_name(*code)),
-            Self::Declined { what, reason } => write!(f, "{what}: {reason}"),
-            Self::Late { what } => write!(f, "timed out waiting for {what}"),
-            Self::Stored { what } | Self::Options { what } => f.write_str(what),
+            Self::Rejected { what, code } => write!(f, "{what}: {}", code_name(*code)),
+            Self::ServerError { what, reason } => write!(f, "{what}: {reason}"),
+            Self::TimedOut { what } => write!(f, "timed out waiting for {what}"),
+            Self::DataMismatch { what } | Self::Options { what } => f.write_str(what),
             Self::System { what, source } => write!(f, "{what}: {source}"),
             Self::Interrupted => f.write_str("interrupted before a result was available"),
         }

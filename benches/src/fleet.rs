@@ -21,15 +21,15 @@ pub(crate) struct Connect;
 /// response has arrived.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), BenchError>")]
-pub(crate) struct Begin;
+pub(crate) struct StartLoad;
 
 /// An actor that generates load.
-pub(crate) trait Bearer:
-    Actor<Context = Context<Self>> + Handler<Connect> + Handler<Begin>
+pub(crate) trait LoadActor:
+    Actor<Context = Context<Self>> + Handler<Connect> + Handler<StartLoad>
 {
 }
 
-impl<A> Bearer for A where A: Actor<Context = Context<A>> + Handler<Connect> + Handler<Begin> {}
+impl<A> LoadActor for A where A: Actor<Context = Context<A>> + Handler<Connect> + Handler<StartLoad> {}
 
 /// The counters of all actors on one thread, read by the driver. They are shared because a
 /// histogram for each of thousands of connections would use more memory than the broker.
@@ -38,7 +38,7 @@ pub(crate) struct Counts {
     /// Requests written to the socket.
     pub(crate) sent: u64,
     /// Requests that have completed, successfully or not.
-    pub(crate) answered: u64,
+    pub(crate) completed: u64,
     /// Requests that completed successfully inside the window.
     pub(crate) counted: u64,
     /// Responses with an error code.
@@ -63,7 +63,7 @@ impl Counts {
             self.first_error = other.first_error;
         }
         self.sent += other.sent;
-        self.answered += other.answered;
+        self.completed += other.completed;
         self.counted += other.counted;
         self.errors += other.errors;
         self.behind += other.behind;
@@ -77,7 +77,7 @@ impl Counts {
     pub(crate) fn since(&self, earlier: &Self) -> Self {
         Self {
             sent: self.sent - earlier.sent,
-            answered: self.answered - earlier.answered,
+            completed: self.completed - earlier.completed,
             counted: self.counted - earlier.counted,
             errors: self.errors - earlier.errors,
             first_error: self.first_error,
@@ -90,7 +90,7 @@ impl Counts {
     }
 
     /// Counts one response with an error code.
-    pub(crate) fn refused(&mut self, code: i16) {
+    pub(crate) fn record_error(&mut self, code: i16) {
         if self.errors == 0 {
             self.first_error = code;
         }
@@ -189,48 +189,48 @@ impl Fleet {
 /// The number of connections opened concurrently. It is below a broker's listen backlog
 /// (`socket.listen.backlog.size`, 50), because a connection that overflows the backlog waits one
 /// second to retry.
-const AT_A_TIME: usize = 32;
+const MAX_CONCURRENT_CONNECTS: usize = 32;
 
 /// Connects all actors, a limited number at a time.
-pub(crate) async fn connect_all<A: Bearer>(actors: &[Addr<A>]) -> Result<(), BenchError> {
-    for some in actors.chunks(AT_A_TIME) {
-        for answer in join_all(some.iter().map(|actor| actor.send(Connect))).await {
-            answer.unwrap_or_else(|_| Err(gone()))?;
+pub(crate) async fn connect_all<A: LoadActor>(actors: &[Addr<A>]) -> Result<(), BenchError> {
+    for some in actors.chunks(MAX_CONCURRENT_CONNECTS) {
+        for response in join_all(some.iter().map(|actor| actor.send(Connect))).await {
+            response.unwrap_or_else(|_| Err(actor_stopped()))?;
         }
     }
     Ok(())
 }
 
 /// How long to wait for outstanding responses after the window ends.
-const LAST_REPLIES: Duration = Duration::from_secs(20);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Starts the load on all actors. Returns the first failure once all have finished, or times out if
 /// they are still running long after the window has ended.
-pub(crate) async fn begin_all<A: Bearer>(
+pub(crate) async fn start_all<A: LoadActor>(
     actors: Vec<Addr<A>>,
     window: Arc<Window>,
 ) -> Result<(), BenchError> {
-    let all = join_all(actors.iter().map(|actor| actor.send(Begin)));
+    let all = join_all(actors.iter().map(|actor| actor.send(StartLoad)));
     let limit = async {
         loop {
-            crate::clock::sleep_until(window.to()).await;
-            let over = crate::clock::now() >= window.to();
+            crate::clock::sleep_until(window.end()).await;
+            let over = crate::clock::now() >= window.end();
             if over {
-                tokio::time::sleep(LAST_REPLIES).await;
+                tokio::time::sleep(DRAIN_TIMEOUT).await;
                 return;
             }
         }
     };
     tokio::select! {
-        answers = all => {
-            answers.into_iter().try_for_each(|one| one.unwrap_or_else(|_| Err(gone())))
+        responses = all => {
+            responses.into_iter().try_for_each(|one| one.unwrap_or_else(|_| Err(actor_stopped())))
         }
-        () = limit => Err(BenchError::Late { what: "the last responses".into() }),
+        () = limit => Err(BenchError::TimedOut { what: "the last responses".into() }),
     }
 }
 
 /// Returns the error for an actor that panicked or whose thread has stopped.
-fn gone() -> BenchError {
+fn actor_stopped() -> BenchError {
     BenchError::Closed { what: "bench actor" }
 }
 
@@ -242,8 +242,8 @@ mod tests {
     fn the_first_error_survives_addition() {
         let mut all = Counts::default();
         let mut one = Counts { counted: 3, ..Counts::default() };
-        one.refused(6);
-        one.refused(7);
+        one.record_error(6);
+        one.record_error(7);
         all.add(&Counts { counted: 2, ..Counts::default() });
         all.add(&one);
         assert_eq!((all.counted, all.errors, all.first_error), (5, 2, 6));

@@ -33,7 +33,7 @@ pub struct GrowthOptions {
 /// Runs the benchmark for each size in turn.
 pub(crate) async fn run(options: &GrowthOptions, stop: &Stop) -> Result<Report, BenchError> {
     let mut report = Report::new("growth");
-    let mut sound = true;
+    let mut valid = true;
     for (name, steps) in [
         ("partitions", options.partitions.iter().map(|n| over_partitions(options, *n)).collect()),
         ("connections", over_connections(options)),
@@ -42,9 +42,9 @@ pub(crate) async fn run(options: &GrowthOptions, stop: &Stop) -> Result<Report, 
         let mut points = Vec::new();
         for (size, step) in steps {
             let result = produce::run(&step, stop, None).await?.json();
-            sound &= crate::report::sound(&result);
+            valid &= crate::report::is_valid(&result);
             points.push(point(size, &result));
-            if stop.asked() {
+            if stop.is_requested() {
                 report.set("interrupted", true);
                 break;
             }
@@ -54,7 +54,7 @@ pub(crate) async fn run(options: &GrowthOptions, stop: &Stop) -> Result<Report, 
         }
         report.set(name, points);
     }
-    report.set("stored_ok", sound);
+    report.set("stored_ok", valid);
     Ok(report)
 }
 

@@ -49,7 +49,7 @@ pub(crate) async fn run(options: &IdleOptions, stop: &Stop) -> Result<Report, Be
     let mut report = Report::new("rss");
     report.set("broker", memory.to_json());
     report.number("idle_cpu_pct", percent);
-    if stop.asked() {
+    if stop.is_requested() {
         report.set("interrupted", true);
     }
     Ok(report)

@@ -25,8 +25,8 @@ mod engines;
 mod error;
 mod fleet;
 mod floors;
-mod greet;
 mod growth;
+mod handshake;
 mod histogram;
 mod idle;
 mod live;
@@ -54,12 +54,14 @@ pub use compare::{CompareOptions, Comparison, compare};
 pub use conns::ConnsOptions;
 pub use consume::ConsumeOptions;
 pub use e2e::E2eOptions;
-pub use embed::{Appender, Embedded, Embedder, Ephemeral, Later, Load, Place};
+pub use embed::{
+    AppendPayload, Appender, BrokerThreads, Embedded, Embedder, Ephemeral, LocalFuture,
+};
 pub use engines::{EnginesOptions, engines, text as engines_text};
 pub use error::BenchError;
 pub use floors::{FloorsOptions, floors};
-use greet::Protocol;
 pub use growth::GrowthOptions;
+use handshake::Protocol;
 pub use idle::IdleOptions;
 pub use nats::{NatsBench, NatsE2eOptions, PublishOptions, PullOptions, StreamOptions};
 pub use options::{Common, RecordOptions, TimeOptions, TopicOptions};

@@ -9,7 +9,7 @@ use std::fs;
 use memmap2::MmapMut;
 
 /// The size of each mapping.
-const PIECE: usize = 64 << 20;
+const CHUNK: usize = 64 << 20;
 /// The distance between touched bytes: no more than one page.
 const STRIDE: usize = 4096;
 
@@ -20,15 +20,15 @@ const STRIDE: usize = 4096;
 /// make it unavailable during the benchmark.
 pub(crate) fn touch(megabytes: u64) {
     let wanted = megabytes.min(available_mb() / 3) << 20;
-    let pieces = usize::try_from(wanted).unwrap_or(0) / PIECE;
-    let mut held = Vec::with_capacity(pieces);
-    for _ in 0..pieces {
+    let chunks = usize::try_from(wanted).unwrap_or(0) / CHUNK;
+    let mut held = Vec::with_capacity(chunks);
+    for _ in 0..chunks {
         // best effort: the benchmark pays for any remaining page faults
-        let Ok(mut piece) = MmapMut::map_anon(PIECE) else { break };
-        for byte in piece.iter_mut().step_by(STRIDE) {
+        let Ok(mut chunk) = MmapMut::map_anon(CHUNK) else { break };
+        for byte in chunk.iter_mut().step_by(STRIDE) {
             *byte = 1;
         }
-        held.push(piece);
+        held.push(chunk);
     }
 }
 

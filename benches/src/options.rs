@@ -80,7 +80,7 @@ fn codec(text: &str) -> Result<Compression, &'static str> {
 }
 
 /// The maximum request size: Kafka's `socket.request.max.bytes`.
-const LARGEST: usize = 100 * 1024 * 1024;
+const MAX_REQUEST_BYTES: usize = 100 * 1024 * 1024;
 
 impl RecordOptions {
     /// Rejects batch sizes that no broker accepts.
@@ -88,7 +88,9 @@ impl RecordOptions {
         if self.batch_records == 0 {
             return Err(BenchError::options("--batch-records must be at least 1"));
         }
-        if self.batch_records.saturating_mul(self.record_size.saturating_add(16)) > LARGEST {
+        if self.batch_records.saturating_mul(self.record_size.saturating_add(16))
+            > MAX_REQUEST_BYTES
+        {
             return Err(BenchError::options("batch too large: brokers accept at most 100 MB"));
         }
         Ok(())

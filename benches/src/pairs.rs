@@ -6,7 +6,7 @@ use actix::{Actor, Addr};
 
 use crate::clock::Window;
 use crate::error::BenchError;
-use crate::fleet::{Bearer, Fleet, SharedRecorder, begin_all, connect_all};
+use crate::fleet::{Fleet, LoadActor, SharedRecorder, connect_all, start_all};
 use crate::histogram::as_f64;
 use crate::live::Unit;
 use crate::options::Common;
@@ -24,7 +24,7 @@ pub(crate) struct Pairs<S: Actor, R: Actor> {
     reading: Vec<Addr<R>>,
 }
 
-impl<S: Bearer, R: Bearer> Pairs<S, R> {
+impl<S: LoadActor, R: LoadActor> Pairs<S, R> {
     /// Starts `threads` threads for each side, with no pairs yet.
     pub(crate) fn start(threads: usize) -> Self {
         Self {
@@ -74,8 +74,8 @@ impl<S: Bearer, R: Bearer> Pairs<S, R> {
         let sending = std::mem::take(&mut self.sending);
         let reading = std::mem::take(&mut self.reading);
         let work = async {
-            let sending = begin_all(sending, Arc::clone(window));
-            let (sent, read) = tokio::join!(sending, begin_all(reading, Arc::clone(window)));
+            let sending = start_all(sending, Arc::clone(window));
+            let (sent, read) = tokio::join!(sending, start_all(reading, Arc::clone(window)));
             sent.and(read)
         };
         let unit = Unit::Counted;
@@ -103,11 +103,11 @@ impl<S: Bearer, R: Bearer> Pairs<S, R> {
             report.set("first_error", sent.first_error);
         }
         report.set("sent", sent.sent);
-        report.set("delivered", observed.all.messages);
-        report.set("delivered_ok", observed.all.messages == sent.sent);
+        report.set("delivered", observed.total.messages);
+        report.set("delivered_ok", observed.total.messages == sent.sent);
         report.set("behind_reqs", sent.behind);
-        report.set("fetches", observed.all.answered);
-        let messages = as_f64(observed.inside.messages);
+        report.set("fetches", observed.total.completed);
+        let messages = as_f64(observed.in_window.messages);
         let megabytes = messages * record_size as f64 / 1e6;
         used.write(report.fields(), Work { messages, megabytes, requests: messages });
         Some(report)

@@ -73,8 +73,8 @@ impl Report {
 
     /// Whether the result is valid: nothing failed and no records are missing.
     #[must_use]
-    pub fn is_sound(&self) -> bool {
-        sound(&self.json())
+    pub fn is_valid(&self) -> bool {
+        is_valid(&self.json())
     }
 
     /// Whether Ctrl-C interrupted the benchmark.
@@ -85,7 +85,7 @@ impl Report {
 }
 
 /// Whether a JSON result reports no failures and no missing records.
-pub(crate) fn sound(result: &Value) -> bool {
+pub(crate) fn is_valid(result: &Value) -> bool {
     let no = |name: &str| result.get(name).is_none_or(|value| value == &json!(0));
     let yes = |name: &str| result.get(name).is_none_or(|value| value == &json!(true));
     no("errors") && yes("stored_ok") && yes("delivered_ok") && result.get("failed").is_none()
@@ -156,15 +156,15 @@ mod tests {
     #[test]
     fn a_result_that_lost_records_is_not_sound() {
         let mut report = Report::new("produce");
-        assert!(report.is_sound());
+        assert!(report.is_valid());
         report.set("errors", 0);
         report.set("stored_ok", true);
-        assert!(report.is_sound());
+        assert!(report.is_valid());
         report.set("stored_ok", false);
-        assert!(!report.is_sound());
+        assert!(!report.is_valid());
         let mut refused = Report::new("produce");
         refused.set("errors", 1);
-        assert!(!refused.is_sound());
+        assert!(!refused.is_valid());
         let line = report.json().to_string();
         assert!(!line.contains('\n'), "one line");
         assert_eq!(serde_json::from_str::<Value>(&line).unwrap()["mode"], "produce");

@@ -8,12 +8,12 @@ use tokio::sync::Notify;
 
 use crate::clock::Window;
 use crate::error::BenchError;
-use crate::fleet::{Bearer, Counts, Fleet, begin_all, connect_all};
+use crate::fleet::{Counts, Fleet, LoadActor, connect_all, start_all};
 use crate::histogram::Latencies;
 use crate::live::{self, Unit};
 use crate::report::Report;
 use crate::stop::Stop;
-use crate::usage::{Meter, Used};
+use crate::usage::{Meter, Usage};
 
 /// The outcome of a run.
 pub(crate) struct Run {
@@ -25,11 +25,11 @@ pub(crate) struct Run {
 /// The measurements common to every kind of load.
 pub(crate) struct Observed {
     /// The resource usage inside the window; `None` if the run ended during the warm-up.
-    pub(crate) used: Option<Used>,
+    pub(crate) used: Option<Usage>,
     /// The counts inside the window.
-    pub(crate) inside: Counts,
+    pub(crate) in_window: Counts,
     /// The counts of the whole run.
-    pub(crate) all: Counts,
+    pub(crate) total: Counts,
     /// The error that ended the run, if any.
     pub(crate) failed: Option<BenchError>,
 }
@@ -37,21 +37,21 @@ pub(crate) struct Observed {
 impl Observed {
     /// Adds the errors, and whether the run was interrupted, to the report.
     pub(crate) fn write(&self, report: &mut Report, stop: &Stop) {
-        report.set("errors", self.all.errors);
-        if self.all.errors > 0 {
-            report.set("first_error", self.all.first_error);
+        report.set("errors", self.total.errors);
+        if self.total.errors > 0 {
+            report.set("first_error", self.total.first_error);
         }
         if let Some(failed) = &self.failed {
             report.set("failed", failed.to_string());
         }
-        if stop.asked() {
+        if stop.is_requested() {
             report.set("interrupted", true);
         }
     }
 }
 
 /// Connects and starts the load actors, and measures until they finish.
-pub(crate) async fn run_fleet<A: Bearer>(
+pub(crate) async fn run_fleet<A: LoadActor>(
     fleet: Fleet,
     actors: Vec<Addr<A>>,
     window: &Arc<Window>,
@@ -62,7 +62,7 @@ pub(crate) async fn run_fleet<A: Bearer>(
     let outcome = match connect_all(&actors).await {
         Ok(()) => {
             window.open();
-            let work = begin_all(actors, Arc::clone(window));
+            let work = start_all(actors, Arc::clone(window));
             Ok(observe(&fleet, window, pid, stop, unit, work).await)
         }
         Err(error) => Err(error),
@@ -92,10 +92,10 @@ pub(crate) async fn observe(
         }
     };
     let metered = async {
-        let warm = until(window.from()).await;
+        let warm = until(window.warmup_end()).await;
         let begun = warm.then(|| (Meter::start(pid), fleet.counts()));
         if warm {
-            until(window.to()).await;
+            until(window.end()).await;
         }
         window.end_now();
         begun.map(|(meter, counts)| (meter.stop(), fleet.counts().since(&counts)))
@@ -109,7 +109,7 @@ pub(crate) async fn observe(
         (used, failed) = async { tokio::join!(metered, work) } => {
             live::clear();
             let (used, inside) = used.unzip();
-            Observed { used, inside: inside.unwrap_or_default(), all: fleet.counts(), failed }
+            Observed { used, in_window: inside.unwrap_or_default(), total: fleet.counts(), failed }
         }
         never = live::watch(fleet, window, unit) => match never {},
     }

@@ -22,11 +22,11 @@ use crate::report::Report;
 
 /// The sleep interval in nanoseconds. Waking an idle core costs a virtual machine about 20 µs, and
 /// the stalls of interest are long enough to be detected at this interval.
-const NAP: u64 = 2_000_000;
+const SLEEP_NS: u64 = 2_000_000;
 /// A wake-up that is late by more than this many nanoseconds counts as a gap.
 const GAP: u64 = 4_000_000;
 /// The maximum number of gaps recorded per core.
-const MOST: usize = 10_000;
+const MAX_GAPS: usize = 10_000;
 
 /// The running stall detection threads.
 pub(crate) struct StallMeter {
@@ -74,14 +74,14 @@ fn watch(core: usize, ended: &AtomicBool) -> Core {
     _ = sched_setaffinity(None, &only);
     let mut seen = Core { real_time: real_time(), ..Core::default() };
     let (begun, cpu) = (now(), thread_cpu());
-    let nap = Timespec { tv_sec: 0, tv_nsec: NAP.cast_signed() };
+    let nap = Timespec { tv_sec: 0, tv_nsec: SLEEP_NS.cast_signed() };
     loop {
-        let due = now() + NAP;
+        let due = now() + SLEEP_NS;
         // a signal can wake the thread early, which does not count as late
         _ = clock_nanosleep_relative(ClockId::Monotonic, &nap);
         let woke = now();
         seen.late.record(due, woke);
-        if woke > due + GAP && seen.gaps.len() < MOST {
+        if woke > due + GAP && seen.gaps.len() < MAX_GAPS {
             seen.gaps.push((due, woke));
         }
         if ended.load(Ordering::Relaxed) {
@@ -146,12 +146,12 @@ mod tests {
             std::thread::yield_now();
         }
         let stalls = meter.stop();
-        let most = (now() - begun) / NAP + 1;
+        let most = (now() - begun) / SLEEP_NS + 1;
         assert_eq!(stalls.0.len(), sched_getaffinity(None).unwrap().count() as usize);
         for core in &stalls.0 {
             let naps = core.late.count();
             assert!((1..=most).contains(&naps), "sleeps must not end early: {naps}");
-            assert!(core.gaps.len() <= MOST && core.cpu < 1.0);
+            assert!(core.gaps.len() <= MAX_GAPS && core.cpu < 1.0);
         }
         let mut report = Report::new("x");
         stalls.write(&mut report);

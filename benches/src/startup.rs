@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::clock::{SECOND, now, seconds};
 use crate::error::BenchError;
-use crate::greet::{Greeter, Protocol};
+use crate::handshake::{AnyClient, Protocol};
 use crate::options::Common;
 use crate::report::Report;
 use crate::stop::Stop;
@@ -34,16 +34,16 @@ pub struct StartupOptions {
 }
 
 /// A running broker process, killed on drop.
-pub(crate) struct Started {
+pub(crate) struct BrokerProcess {
     child: Option<Child>,
     /// The startup measurements.
     pub(crate) report: Report,
 }
 
 /// How long a broker may take to exit after SIGTERM.
-const END: u64 = 30 * SECOND;
+const SHUTDOWN_TIMEOUT: u64 = 30 * SECOND;
 
-impl Started {
+impl BrokerProcess {
     /// Starts a broker and waits until it responds at `address`.
     pub(crate) async fn start(
         command: Command,
@@ -76,22 +76,22 @@ impl Started {
     ) -> Result<(), BenchError> {
         let mut answered = false;
         loop {
-            if let Some(status) = self.ended() {
+            if let Some(status) = self.exit_status() {
                 let what = format!("the broker exited before it was ready: {status}");
                 return Err(BenchError::Options { what });
             }
             if seconds(now() - begun) > timeout {
-                return Err(BenchError::Late { what: "the broker to start".into() });
+                return Err(BenchError::TimedOut { what: "the broker to start".into() });
             }
-            if stop.asked() {
+            if stop.is_requested() {
                 return Err(BenchError::Interrupted);
             }
-            if let Ok(mut client) = Greeter::connect(protocol, address).await {
+            if let Ok(mut client) = AnyClient::connect(protocol, address).await {
                 if !answered {
                     self.report.number("api_versions_s", seconds(now() - begun));
                     answered = true;
                 }
-                if client.serves().await {
+                if client.is_ready().await {
                     self.report.number("metadata_s", seconds(now() - begun));
                     break;
                 }
@@ -115,12 +115,12 @@ impl Started {
         self.child.as_ref().map(Child::id)
     }
 
-    fn ended(&mut self) -> Option<std::process::ExitStatus> {
+    fn exit_status(&mut self) -> Option<std::process::ExitStatus> {
         self.child.as_mut()?.try_wait().ok().flatten()
     }
 
     /// Detaches the process, so that it keeps running.
-    fn leave(&mut self) {
+    fn detach(&mut self) {
         self.child = None;
     }
 
@@ -130,12 +130,15 @@ impl Started {
         let begun = now();
         let id = self.pid().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
         if let Some(id) = id
-            && self.ended().is_none()
+            && self.exit_status().is_none()
         {
             // the process may have just exited
             _ = kill_process(id, Signal::TERM);
         }
-        while self.child.is_some() && self.ended().is_none() && now() - begun < END {
+        while self.child.is_some()
+            && self.exit_status().is_none()
+            && now() - begun < SHUTDOWN_TIMEOUT
+        {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         self.kill();
@@ -151,7 +154,7 @@ impl Started {
     }
 }
 
-impl Drop for Started {
+impl Drop for BrokerProcess {
     fn drop(&mut self) {
         self.kill();
     }
@@ -173,9 +176,9 @@ pub(crate) async fn run(
         command.stdout(Stdio::null());
     }
     let at = (protocol, options.common.bootstrap_server.as_str());
-    let mut started = Started::start(command, at, options.timeout, stop).await?;
+    let mut started = BrokerProcess::start(command, at, options.timeout, stop).await?;
     if options.keep_running {
-        started.leave();
+        started.detach();
     } else {
         let seconds = started.stop().await;
         started.report.number("stop_s", seconds);

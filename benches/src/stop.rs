@@ -37,7 +37,7 @@ impl Stop {
     }
 
     /// Creates a child signal, triggered either by this signal or by the returned sender.
-    pub(crate) fn part(&self) -> (Arc<watch::Sender<bool>>, Self) {
+    pub(crate) fn child(&self) -> (Arc<watch::Sender<bool>>, Self) {
         let (asked, part) = watch::channel(false);
         let asked = Arc::new(asked);
         let (whole, ends) = (self.clone(), Arc::clone(&asked));
@@ -51,7 +51,7 @@ impl Stop {
     }
 
     /// Whether a stop has been requested.
-    pub(crate) fn asked(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         *self.0.borrow()
     }
 
@@ -74,14 +74,14 @@ mod tests {
         actix_rt::Runtime::new().unwrap().block_on(async {
             let (asked, whole) = watch::channel(false);
             let whole = Stop(whole);
-            let (end, first) = whole.part();
-            let (_kept, second) = whole.part();
+            let (end, first) = whole.child();
+            let (_kept, second) = whole.child();
             end.send_replace(true);
             first.wait().await;
-            assert!(first.asked() && !whole.asked() && !second.asked());
+            assert!(first.is_requested() && !whole.is_requested() && !second.is_requested());
             asked.send_replace(true);
             second.wait().await;
-            assert!(second.asked());
+            assert!(second.is_requested());
         });
     }
 }

@@ -54,7 +54,7 @@ pub(crate) fn cell(result: &Value) -> String {
     if disturbance(result) > 1.0 {
         cell.push('*');
     }
-    let wrong = trouble(result).into_iter().filter(|part| !part.starts_with("stored ok"));
+    let wrong = problems(result).into_iter().filter(|part| !part.starts_with("stored ok"));
     for part in wrong {
         cell.push_str("; ");
         cell.push_str(&part);
@@ -93,7 +93,7 @@ fn parts(result: &Value) -> Vec<String> {
     }
     parts.extend(broker(result));
     parts.extend(client(result));
-    parts.extend(trouble(result));
+    parts.extend(problems(result));
     parts
 }
 
@@ -215,7 +215,7 @@ fn client(result: &Value) -> Option<String> {
 }
 
 /// Formats errors, failures and the stored-record check, which the user must not miss.
-fn trouble(result: &Value) -> Vec<String> {
+fn problems(result: &Value) -> Vec<String> {
     let mut parts = Vec::new();
     let get = |name: &str| result.get(name).and_then(Value::as_i64).unwrap_or(0);
     if get("errors") > 0 {

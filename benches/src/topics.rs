@@ -39,7 +39,7 @@ pub(crate) async fn run(options: &TopicsOptions, stop: &Stop) -> Result<Report, 
         Ok(report)
     };
     let mut report = RunTopic::during(&mut client, &options.topic, work).await?;
-    if stop.asked() {
+    if stop.is_requested() {
         report.set("interrupted", true);
     }
     Ok(report)

@@ -177,10 +177,10 @@ impl Meter {
     }
 
     /// Ends the measurement.
-    pub(crate) fn stop(self) -> Used {
+    pub(crate) fn stop(self) -> Usage {
         let end = Self::start(None);
         let pid_now = self.pid.and_then(Cpu::of);
-        Used {
+        Usage {
             seconds: seconds(end.at - self.at),
             broker: self.broker.zip(pid_now).map(|(before, after)| after.since(before)),
             memory: self.pid.and_then(Memory::of),
@@ -193,7 +193,7 @@ impl Meter {
 
 /// The resource usage over an interval.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Used {
+pub(crate) struct Usage {
     /// The length of the interval.
     pub(crate) seconds: f64,
     /// The broker's CPU time.
@@ -204,7 +204,7 @@ pub(crate) struct Used {
     stolen: f64,
 }
 
-impl Used {
+impl Usage {
     /// Percent of a core that the broker used.
     pub(crate) fn broker_percent(&self) -> Option<f64> {
         self.broker.map(|cpu| cpu.total() / self.seconds.max(1e-9) * 100.0)

@@ -82,8 +82,8 @@ impl Cluster {
     }
 
     /// Applies a leader hint from a response. Returns whether the metadata changed.
-    pub(crate) fn hint(&self, hint: &LeaderHint) -> bool {
-        self.metadata.borrow_mut().hint(hint)
+    pub(crate) fn apply_leader_hint(&self, hint: &LeaderHint) -> bool {
+        self.metadata.borrow_mut().apply_hint(hint)
     }
 
     /// Sends a request in the highest version up to `max` that both sides support. `build` creates
@@ -150,15 +150,15 @@ impl Cluster {
 
     /// Connects to any reachable broker: known brokers first, then the bootstrap servers.
     async fn any(&self) -> Result<Rc<Connection>, ClientError> {
-        let mut places: Vec<Endpoint> =
+        let mut endpoints: Vec<Endpoint> =
             self.metadata().brokers().map(|(_, endpoint)| endpoint.clone()).collect();
         for endpoint in self.config.endpoints() {
-            if !places.contains(&endpoint) {
-                places.push(endpoint);
+            if !endpoints.contains(&endpoint) {
+                endpoints.push(endpoint);
             }
         }
         let mut last = ClientError::NoAddress;
-        for endpoint in &places {
+        for endpoint in &endpoints {
             match self.connect(Lane::Main, endpoint).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => last = error,
@@ -172,8 +172,8 @@ impl Cluster {
         lane: Lane,
         endpoint: &Endpoint,
     ) -> Result<Rc<Connection>, ClientError> {
-        let place = (endpoint.host.clone(), endpoint.port, lane);
-        let slot = Rc::clone(self.slots.borrow_mut().entry(place).or_default());
+        let address = (endpoint.host.clone(), endpoint.port, lane);
+        let slot = Rc::clone(self.slots.borrow_mut().entry(address).or_default());
         // Concurrent callers wait for the first caller's connection attempt.
         let mut slot = slot.lock().await;
         if let Some(connection) = slot.connection.as_ref().filter(|c| !c.is_closed()) {
@@ -183,7 +183,8 @@ impl Cluster {
         if let Some(at) = slot.retry_at.take() {
             tokio::time::sleep_until(at).await;
         }
-        let made = tokio::time::timeout(self.config.connect_timeout, self.make(endpoint)).await;
+        let made =
+            tokio::time::timeout(self.config.connect_timeout, self.open_connection(endpoint)).await;
         match made.unwrap_or(Err(ClientError::TimedOut)) {
             Ok(connection) => {
                 let connection = Rc::new(connection);
@@ -201,10 +202,10 @@ impl Cluster {
         }
     }
 
-    async fn make(&self, endpoint: &Endpoint) -> Result<Connection, ClientError> {
+    async fn open_connection(&self, endpoint: &Endpoint) -> Result<Connection, ClientError> {
         let ClientConfig { transport, client_id, request_timeout, .. } = &self.config;
-        let place = (endpoint.host.as_str(), endpoint.port);
-        Connection::make(&**transport, place, client_id, *request_timeout).await
+        let address = (endpoint.host.as_str(), endpoint.port);
+        Connection::connect(&**transport, address, client_id, *request_timeout).await
     }
 
     /// Refreshes the metadata of the given topics, or of all topics. Returns the topics that the
@@ -229,8 +230,8 @@ impl Cluster {
             // Earlier versions lack this field.
             if version >= 4 { request.with_allow_auto_topic_creation(create) } else { request }
         };
-        let answer = self.call_any(12, build).await?;
-        Ok(self.metadata.borrow_mut().update(&answer, topics.is_none()))
+        let response = self.call_any(12, build).await?;
+        Ok(self.metadata.borrow_mut().update(&response, topics.is_none()))
     }
 
     async fn controller(&self) -> Result<BrokerId, ClientError> {
@@ -262,10 +263,10 @@ impl Cluster {
             0..4 => FindCoordinatorRequest::default().with_key(key.clone()),
             _ => FindCoordinatorRequest::default().with_coordinator_keys(vec![key.clone()]),
         };
-        let answer = self.call_any(i16::MAX, build).await?;
-        let (code, broker) = match answer.coordinators.first() {
+        let response = self.call_any(i16::MAX, build).await?;
+        let (code, broker) = match response.coordinators.first() {
             Some(found) => (found.error_code, found.node_id),
-            None => (answer.error_code, answer.node_id),
+            None => (response.error_code, response.node_id),
         };
         ClientError::check(code)?;
         let broker = BrokerId(broker.0);
@@ -275,14 +276,14 @@ impl Cluster {
 
     /// Whether a failed call is worth retrying. A connect error is not retried if no broker is
     /// known yet: the bootstrap addresses may be wrong, and the caller should be told.
-    pub(crate) fn may_pass(&self, error: &ClientError) -> bool {
-        let met_nobody = || self.metadata().brokers().next().is_none();
-        let is_refused = matches!(error, ClientError::Connect { .. });
-        error.is_retriable() && !(is_refused && met_nobody())
+    pub(crate) fn should_retry(&self, error: &ClientError) -> bool {
+        let no_broker_known = || self.metadata().brokers().next().is_none();
+        let is_connect_error = matches!(error, ClientError::Connect { .. });
+        error.is_retriable() && !(is_connect_error && no_broker_known())
     }
 
     /// Invalidates the cached leader or coordinator of a route that led to the wrong broker.
-    pub(crate) fn forget(&self, route: &Route) {
+    pub(crate) fn invalidate(&self, route: &Route) {
         match route {
             Route::Leader(partition) => self.metadata.borrow_mut().forget(&partition.topic),
             Route::Coordinator(group) => drop(self.coordinators.borrow_mut().remove(group)),

@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request, StrBytes};
-use ottla_runtime::heard_within;
+use ottla_runtime::timeout_with_grace;
 use ottla_wire::base::host_and_port;
 use ottla_wire::codec::{WireError, decode_response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
@@ -26,7 +26,7 @@ use super::transport::{ByteStream, Transport};
 /// The capacity of the write queue, in frames. Callers wait while it is full.
 const WRITE_QUEUE: usize = 64;
 /// The maximum response size. Kafka's own clients request at most 50 MiB.
-const LARGEST_ANSWER: u64 = 256 << 20;
+const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 
 /// The in-flight requests: each correlation id with the channel for its response.
 #[derive(Default)]
@@ -71,7 +71,7 @@ fn close(pending: &RefCell<Pending>) {
 
 impl Connection {
     /// Connects to a listener and negotiates API versions with the broker.
-    pub async fn make(
+    pub async fn connect(
         transport: &dyn Transport,
         (host, port): (&str, u16),
         client_id: &str,
@@ -104,25 +104,25 @@ impl Connection {
             correlation: Cell::new(0),
             tasks: [read, write],
         };
-        connection.versions = connection.agree(timeout).await?;
+        connection.versions = connection.negotiate_versions(timeout).await?;
         Ok(connection)
     }
 
-    async fn agree(&self, timeout: Duration) -> Result<Versions, ClientError> {
+    async fn negotiate_versions(&self, timeout: Duration) -> Result<Versions, ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ottla"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        let mut body = self.ask(3, &request, timeout).await?;
+        let mut body = self.round_trip(3, &request, timeout).await?;
         // A broker that does not support the request version responds in version 0.
-        let refused = body.clone().try_get_i16().ok();
-        let answer = if refused == Some(ResponseError::UnsupportedVersion.code()) {
-            let mut body = self.ask(0, &ApiVersionsRequest::default(), timeout).await?;
+        let error_code = body.clone().try_get_i16().ok();
+        let response = if error_code == Some(ResponseError::UnsupportedVersion.code()) {
+            let mut body = self.round_trip(0, &ApiVersionsRequest::default(), timeout).await?;
             decode_response::<ApiVersionsRequest>(&mut body, 0)?
         } else {
             decode_response::<ApiVersionsRequest>(&mut body, 3)?
         };
-        ClientError::check(answer.error_code)?;
-        let keys = answer.api_keys.iter();
+        ClientError::check(response.error_code)?;
+        let keys = response.api_keys.iter();
         Ok(keys.map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
     }
 
@@ -163,8 +163,8 @@ impl Connection {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, ClientError> {
-        let mut body = self.ask(version, request, timeout).await?;
-        Ok(decode_response::<R>(&mut body, form::<R>(version))?)
+        let mut body = self.round_trip(version, request, timeout).await?;
+        Ok(decode_response::<R>(&mut body, schema_version::<R>(version))?)
     }
 
     /// Sends a request that gets no response (acks=0). Returns once it is written to the socket.
@@ -181,7 +181,7 @@ impl Connection {
     }
 
     /// Sends a request and returns the undecoded response body.
-    async fn ask<R: Request>(
+    async fn round_trip<R: Request>(
         &self,
         version: i16,
         request: &R,
@@ -190,9 +190,9 @@ impl Connection {
         let asked = async {
             // Reserve queue capacity first, so that frames and waiters are enqueued in the same
             // order.
-            let room = self.frames.reserve().await.map_err(|_| ClientError::Disconnected)?;
+            let permit = self.frames.reserve().await.map_err(|_| ClientError::Disconnected)?;
             let frame = self.frame(version, request)?;
-            let (sender, answer) = oneshot::channel();
+            let (sender, response) = oneshot::channel();
             {
                 let mut pending = self.pending.borrow_mut();
                 if pending.closed {
@@ -200,15 +200,15 @@ impl Connection {
                 }
                 pending.waiting.push_back((self.correlation.get(), sender));
             }
-            room.send(Outgoing { frame, written: None });
-            answer.await.map_err(|_| ClientError::Disconnected)
+            permit.send(Outgoing { frame, written: None });
+            response.await.map_err(|_| ClientError::Disconnected)
         };
-        let Some(answer) = heard_within(timeout, asked).await else {
+        let Some(response) = timeout_with_grace(timeout, asked).await else {
             close(&self.pending);
             return Err(ClientError::TimedOut);
         };
-        let mut body = answer?;
-        skip_header(&mut body, R::Response::header_version(form::<R>(version)))?;
+        let mut body = response?;
+        skip_header(&mut body, R::Response::header_version(schema_version::<R>(version)))?;
         Ok(body)
     }
 
@@ -221,22 +221,22 @@ impl Connection {
             .with_request_api_version(version)
             .with_correlation_id(self.correlation.get())
             .with_client_id(Some(self.client_id.clone()));
-        let form = form::<R>(version);
-        let size = request.compute_size(form).unwrap_or(0);
+        let schema = schema_version::<R>(version);
+        let size = request.compute_size(schema).unwrap_or(0);
         let mut frame = BytesMut::with_capacity(size + 64);
         frame.extend_from_slice(&[0; 4]);
-        header.encode(&mut frame, R::header_version(form)).map_err(|_| failed.clone())?;
-        request.encode(&mut frame, form).map_err(|_| failed.clone())?;
+        header.encode(&mut frame, R::header_version(schema)).map_err(|_| failed.clone())?;
+        request.encode(&mut frame, schema).map_err(|_| failed.clone())?;
         let length = u32::try_from(frame.len() - 4).map_err(|_| failed)?;
-        if let Some(place) = frame.first_chunk_mut::<4>() {
-            *place = length.to_be_bytes();
+        if let Some(prefix) = frame.first_chunk_mut::<4>() {
+            *prefix = length.to_be_bytes();
         }
         Ok(frame.freeze())
     }
 }
 
 /// The schema version used to encode and decode the given API version.
-fn form<R: Request>(version: i16) -> i16 {
+fn schema_version<R: Request>(version: i16) -> i16 {
     version.min(R::VERSIONS.max)
 }
 
@@ -260,7 +260,7 @@ async fn read(mut reader: ReadHalf<Box<dyn ByteStream>>, pending: Rc<RefCell<Pen
 
 async fn read_frame(reader: &mut ReadHalf<Box<dyn ByteStream>>) -> Option<(i32, Bytes)> {
     let length = u64::from(reader.read_u32().await.ok()?);
-    if !(4..=LARGEST_ANSWER).contains(&length) {
+    if !(4..=MAX_RESPONSE_BYTES).contains(&length) {
         return None;
     }
     // The buffer grows as data arrives, so a large length prefix alone allocates little.

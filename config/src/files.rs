@@ -21,7 +21,7 @@ const DIRECTORIES: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
 /// The file cannot be read, or has another encoding.
 pub fn read_text(path: &Path) -> io::Result<String> {
     let wrong = "the file is not valid UTF-8: save it as UTF-8";
-    String::from_utf8(Saved::read(path)?.bytes)
+    String::from_utf8(FileContents::read(path)?.bytes)
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, wrong))
 }
 
@@ -31,7 +31,7 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 /// # Errors
 /// The file cannot be read, or has a syntax error.
 pub fn read_properties(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
-    let saved = Saved::read(path).map_err(unreadable(path))?;
+    let saved = FileContents::read(path).map_err(unreadable(path))?;
     properties(path, &saved.text())
 }
 
@@ -39,7 +39,7 @@ pub fn read_properties(path: &Path) -> Result<Vec<(String, String)>, SettingErro
 /// whatever the file's encoding, so that existing data is found. If a directory exists under
 /// another decoding of its name, that one is used.
 pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
-    let saved = Saved::read(path).map_err(unreadable(path))?;
+    let saved = FileContents::read(path).map_err(unreadable(path))?;
     let mut pairs = properties(path, &saved.text())?;
     if saved.bytes.is_ascii() {
         return Ok(pairs);
@@ -55,7 +55,9 @@ pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
     for (at, (key, text)) in pairs.iter_mut().enumerate() {
         if DIRECTORIES.contains(&key.as_str()) {
             let mut names = readings.iter().filter_map(|pairs| pairs.get(at)).map(|(_, it)| it);
-            if let Some(name) = names.clone().find(|name| is_there(name)).or(names.next()) {
+            if let Some(name) =
+                names.clone().find(|name| any_non_ascii_dir_exists(name)).or(names.next())
+            {
                 text.clone_from(name);
             }
         }
@@ -67,7 +69,7 @@ pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
 #[must_use]
 pub fn line_of(path: &Path, key: &str) -> Option<usize> {
     // A pipe cannot be read a second time.
-    let saved = path.is_file().then(|| Saved::read(path))?.ok()?;
+    let saved = path.is_file().then(|| FileContents::read(path))?.ok()?;
     let text = saved.text();
     let lines = PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8).map_while(Result::ok);
     let own =
@@ -76,7 +78,7 @@ pub fn line_of(path: &Path, key: &str) -> Option<usize> {
 }
 
 /// Whether the list names an existing directory whose name has non-ASCII characters.
-fn is_there(list: &str) -> bool {
+fn any_non_ascii_dir_exists(list: &str) -> bool {
     list.split(',').any(|dir| !dir.is_ascii() && Path::new(dir.trim()).exists())
 }
 
@@ -85,20 +87,20 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> SettingError {
 }
 
 /// The contents of a file, without the byte-order mark.
-struct Saved {
+struct FileContents {
     /// The contents, converted to UTF-8 if there was a byte-order mark.
     bytes: Vec<u8>,
-    marked: bool,
+    has_bom: bool,
 }
 
-impl Saved {
+impl FileContents {
     fn read(path: &Path) -> io::Result<Self> {
         if path.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
         }
         let bytes = std::fs::read(path)?;
         let Some((encoding, mark)) = Encoding::for_bom(&bytes) else {
-            return Ok(Self { bytes, marked: false });
+            return Ok(Self { bytes, has_bom: false });
         };
         let text = bytes.get(mark..).unwrap_or_default();
         let text = encoding.decode_without_bom_handling_and_without_replacement(text);
@@ -109,12 +111,12 @@ impl Saved {
             );
             io::Error::new(io::ErrorKind::InvalidData, why)
         };
-        Ok(Self { bytes: text.ok_or_else(broken)?.into_owned().into_bytes(), marked: true })
+        Ok(Self { bytes: text.ok_or_else(broken)?.into_owned().into_bytes(), has_bom: true })
     }
 
     /// Decodes the contents as a property file: Latin-1, unless there was a byte-order mark.
     fn text(&self) -> std::borrow::Cow<'_, str> {
-        if self.marked { String::from_utf8_lossy(&self.bytes) } else { decode_latin1(&self.bytes) }
+        if self.has_bom { String::from_utf8_lossy(&self.bytes) } else { decode_latin1(&self.bytes) }
     }
 }
 

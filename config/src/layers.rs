@@ -69,7 +69,7 @@ impl Source {
     }
 
     /// Merges sources. The last source that has a key wins.
-    pub(crate) fn lay(sources: impl IntoIterator<Item = Self>) -> Self {
+    pub(crate) fn merge(sources: impl IntoIterator<Item = Self>) -> Self {
         let filled = sources.into_iter().filter(|source| !source.0.is_empty());
         let builder = filled.fold(Config::builder(), |all, source| all.add_source(source));
         // In-memory sources cannot fail. Without any source, the table is absent.
@@ -89,7 +89,7 @@ impl Source {
     }
 
     /// A human-readable description of where `key` was set.
-    pub(crate) fn place(&self, key: &str) -> Option<String> {
+    pub(crate) fn describe_origin(&self, key: &str) -> Option<String> {
         let origin = self.0.get(key)?.origin()?;
         Some(match Layer::of_origin(origin) {
             Layer::File => format!("in {}", origin.split_once(' ').map_or(origin, |it| it.1)),
@@ -100,7 +100,7 @@ impl Source {
     }
 
     /// Sets a key that is derived from `cause`, with the same origin.
-    pub(crate) fn follow(&mut self, key: &str, text: &str, cause: &str) {
+    pub(crate) fn set_derived(&mut self, key: &str, text: &str, cause: &str) {
         let origin = self.0.get(cause).and_then(Value::origin).map(str::to_owned);
         let value = Value::new(origin.as_ref(), text);
         Arc::make_mut(&mut self.0).insert(key.to_owned(), value);
@@ -136,13 +136,13 @@ mod tests {
         let pairs = [("broker.id", "1"), ("broker.id.generation.enable", "true"), ("ü[0]", "x")];
         let low = Source::new(Layer::File, Some(file), pairs);
         let high = Source::new(Layer::Environment, None, [("broker.id", "2")]);
-        let laid = Source::lay([Source::defaults(), low, high]);
+        let laid = Source::merge([Source::defaults(), low, high]);
         assert_eq!(laid.get("broker.id"), Some(("2", Layer::Environment)));
         assert_eq!(laid.get("broker.id.generation.enable"), Some(("true", Layer::File)));
         assert_eq!(laid.get("ü[0]"), Some(("x", Layer::File)));
         assert_eq!(laid.get("num.partitions"), Some(("1", Layer::Default)));
-        assert_eq!(laid.place("ü[0]").as_deref(), Some("in /a b/c.properties"));
-        assert_eq!(laid.place("broker.id").as_deref(), Some("in the environment"));
+        assert_eq!(laid.describe_origin("ü[0]").as_deref(), Some("in /a b/c.properties"));
+        assert_eq!(laid.describe_origin("broker.id").as_deref(), Some("in the environment"));
     }
 
     #[test]
@@ -151,6 +151,6 @@ mod tests {
             let source = Source::new(layer, None, [("a", "1")]);
             assert_eq!(source.get("a"), Some(("1", layer)));
         }
-        assert!(Source::lay([]).iter().next().is_none());
+        assert!(Source::merge([]).iter().next().is_none());
     }
 }

@@ -74,7 +74,7 @@ pub struct Values {
     cluster: BTreeMap<String, String>,
     broker: BTreeMap<String, String>,
     /// The effective values: all layers merged over the defaults.
-    in_force: Source,
+    effective: Source,
 }
 
 impl Default for Values {
@@ -86,7 +86,7 @@ impl Default for Values {
 impl Values {
     /// Merges the static layers. `pinned` is the topmost, and also beats dynamic settings.
     pub(crate) fn of(layers: impl IntoIterator<Item = Source>, pinned: Source) -> Self {
-        let start = Source::lay(layers.into_iter().chain([pinned.clone()]));
+        let start = Source::merge(layers.into_iter().chain([pinned.clone()]));
         let mut values = Self {
             start,
             fixed: BTreeMap::new(),
@@ -94,17 +94,17 @@ impl Values {
             causes: BTreeMap::new(),
             cluster: BTreeMap::new(),
             broker: BTreeMap::new(),
-            in_force: Source::default(),
+            effective: Source::default(),
         };
-        values.lay();
+        values.merge_layers();
         values
     }
 
     /// Merges all layers again after one has changed.
-    fn lay(&mut self) {
+    fn merge_layers(&mut self) {
         let given = |(text, layer): (&str, Layer)| Given { text: text.to_owned(), layer };
         self.fixed = self.start.iter().map(|(key, it)| (key.to_owned(), given(it))).collect();
-        self.in_force = Source::lay([
+        self.effective = Source::merge([
             Source::defaults(),
             self.start.clone(),
             Source::new(Layer::DynamicDefaultBroker, None, &self.cluster),
@@ -123,17 +123,17 @@ impl Values {
         self.start.retain(|key| !is_meant(key) && !follows(key));
         self.pinned.retain(|key| !is_meant(key));
         self.causes = causes;
-        self.lay();
+        self.merge_layers();
         self
     }
 
     /// Sets an unconfigured key to a value derived from the keys in `causes`.
-    pub(crate) fn follow(&mut self, key: &str, text: &str, causes: &[&str]) {
+    pub(crate) fn set_derived(&mut self, key: &str, text: &str, causes: &[&str]) {
         let latest = causes.iter().max_by_key(|cause| self.fixed.get(**cause).map(|it| it.layer));
         let Some(latest) = latest else { return };
-        self.start.follow(key, text, latest);
+        self.start.set_derived(key, text, latest);
         self.causes.insert(key.to_owned(), causes.iter().map(|&cause| cause.to_owned()).collect());
-        self.lay();
+        self.merge_layers();
     }
 
     /// The keys that `key` is derived from, if it was not set explicitly. For example, `listeners`
@@ -144,7 +144,7 @@ impl Values {
     }
 
     /// Rewrites an error about a derived key so that it names the key that the user set.
-    pub(crate) fn blame(&self, error: SettingError) -> SettingError {
+    pub(crate) fn attribute_error(&self, error: SettingError) -> SettingError {
         let (key, why) = match &error {
             SettingError::Invalid { key, allowed, .. } => (key, format!("expected {allowed}")),
             SettingError::Conflict { key, reason, .. } => (key, reason.clone()),
@@ -153,7 +153,7 @@ impl Values {
         let Some(cause) = self.causes(key).first() else { return error };
         let text = |key: &str| self.text(key).unwrap_or_default();
         let reason = format!("it implies {key}={}: {why}", text(key));
-        self.blame(SettingError::conflict(cause, text(cause), reason))
+        self.attribute_error(SettingError::conflict(cause, text(cause), reason))
     }
 
     /// Whether the broker's command line sets this key, so that dynamic settings are ignored.
@@ -165,7 +165,7 @@ impl Values {
     /// Unpins the command line overrides, so that dynamic settings take precedence.
     pub(crate) fn unpinned(mut self) -> Self {
         self.pinned = Source::default();
-        self.lay();
+        self.merge_layers();
         self
     }
 
@@ -176,21 +176,21 @@ impl Values {
         broker: &BTreeMap<String, String>,
     ) -> Self {
         let mut values = Self { cluster: cluster.clone(), broker: broker.clone(), ..self.clone() };
-        values.lay();
+        values.merge_layers();
         values
     }
 
     /// The explicitly configured value of `key` and its layer, if any.
     #[must_use]
     pub fn given(&self, key: &str) -> Option<(&str, Layer)> {
-        self.in_force.get(key).filter(|(_, layer)| *layer != Layer::Default)
+        self.effective.get(key).filter(|(_, layer)| *layer != Layer::Default)
     }
 
     /// Describes where the effective value of `key` was set: `in server.properties`, `by
     /// --override`. `None` if the key is not set.
     #[must_use]
     pub fn place(&self, key: &str) -> Option<String> {
-        self.given(key).and_then(|_| self.in_force.place(key))
+        self.given(key).and_then(|_| self.effective.describe_origin(key))
     }
 
     /// All configured values of `key`, the effective one first.
@@ -207,7 +207,7 @@ impl Values {
     /// The effective raw value of `key`: the configured value or the default.
     #[must_use]
     pub fn text(&self, key: &str) -> Option<&str> {
-        self.in_force.get(key).map(|(text, _)| text)
+        self.effective.get(key).map(|(text, _)| text)
     }
 
     /// The statically configured keys, sorted by name.

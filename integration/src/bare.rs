@@ -9,7 +9,7 @@ use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
 /// The socket read and write timeout.
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A single-threaded connection that waits for each response.
 #[derive(Debug)]
@@ -26,8 +26,8 @@ impl BareClient {
     pub fn connect(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(LIMIT))?;
-        stream.set_write_timeout(Some(LIMIT))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         Ok(Self { stream, next_correlation_id: 0 })
     }
 
@@ -35,7 +35,7 @@ impl BareClient {
     ///
     /// # Errors
     /// The connection closed, or the response timed out or does not parse.
-    pub fn ask<R>(&mut self, version: i16, request: &R) -> io::Result<R::Response>
+    pub fn call<R>(&mut self, version: i16, request: &R) -> io::Result<R::Response>
     where
         R: Request + Encodable + HeaderVersion,
         R::Response: Decodable + HeaderVersion,

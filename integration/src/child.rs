@@ -39,7 +39,7 @@ impl ChildProcess {
     }
 
     /// The exit status if the process has ended.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         if self.over.is_none() {
             self.over = self.child.try_wait().ok().flatten();
         }
@@ -48,7 +48,7 @@ impl ChildProcess {
 
     /// Sends `signal` unless the process has ended.
     pub fn signal(&mut self, signal: Signal) {
-        if self.ended().is_none()
+        if self.exit_status().is_none()
             && let Ok(raw) = i32::try_from(self.child.id())
             && let Some(pid) = Pid::from_raw(raw)
         {
@@ -68,8 +68,8 @@ impl ChildProcess {
 
     /// Waits for the process to exit.
     #[track_caller]
-    pub fn wait_end(&mut self, limit: Duration) -> ExitStatus {
-        match poll_until(limit, || self.ended()) {
+    pub fn wait_for_exit(&mut self, limit: Duration) -> ExitStatus {
+        match poll_until(limit, || self.exit_status()) {
             Some(status) => status,
             None => panic!("{} did not end within {limit:?}:\n{}", self.name, self.tail()),
         }
@@ -79,7 +79,7 @@ impl ChildProcess {
     #[track_caller]
     pub fn stop(&mut self, limit: Duration) -> ExitStatus {
         self.signal(Signal::TERM);
-        self.wait_end(limit)
+        self.wait_for_exit(limit)
     }
 
     /// Resident memory in bytes, from `/proc`.
@@ -91,7 +91,7 @@ impl ChildProcess {
     }
 
     /// The CPU time used by all threads of the process, from `/proc`.
-    pub fn processor_time(&self) -> Duration {
+    pub fn cpu_time(&self) -> Duration {
         let threads = fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten();
         let used = |thread: fs::DirEntry| {
             let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;

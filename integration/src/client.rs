@@ -50,7 +50,7 @@ impl ClientProgram {
 
     /// Sends one command without waiting for its events.
     #[track_caller]
-    pub fn tell(&mut self, command: &Value) {
+    pub fn send(&mut self, command: &Value) {
         let stdin = self.stdin.as_mut().expect("its input is a pipe");
         let sent = writeln!(stdin, "{command}").and_then(|()| stdin.flush());
         if let Err(error) = sent {
@@ -68,8 +68,8 @@ impl ClientProgram {
     /// # Panics
     /// When the program reports an error, ends, or takes longer than `limit`.
     #[track_caller]
-    pub fn ask_within(&mut self, command: &Value, limit: Duration) -> Vec<Value> {
-        self.tell(command);
+    pub fn call_within(&mut self, command: &Value, limit: Duration) -> Vec<Value> {
+        self.send(command);
         let started = Instant::now();
         let mut events = Vec::new();
         while let Some(left) = limit.checked_sub(started.elapsed()) {
@@ -93,8 +93,8 @@ impl ClientProgram {
 
     /// Calls [`call_within`](Self::call_within) with a timeout of two minutes.
     #[track_caller]
-    pub fn ask(&mut self, command: &Value) -> Vec<Value> {
-        self.ask_within(command, Duration::from_secs(120))
+    pub fn call(&mut self, command: &Value) -> Vec<Value> {
+        self.call_within(command, Duration::from_secs(120))
     }
 
     /// Sends SIGKILL and waits for the process to exit.

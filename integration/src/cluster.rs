@@ -12,14 +12,14 @@ use crate::wait::poll_until;
 use crate::{OttlaOptions, OttlaProcess, tools};
 
 /// How long to wait for the ISR to reach the expected size.
-const IN_SYNC: Duration = Duration::from_secs(30);
+const ISR_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Running brokers with the ids 1, 2, 3 and so on.
 #[derive(Debug)]
 pub struct OttlaCluster {
     nodes: Vec<OttlaProcess>,
     /// The controller port of the first broker, which other nodes use to join.
-    first: u16,
+    first_controller_port: u16,
 }
 
 /// Returns ports that are free now and that no other test in this process gets. Voter addresses
@@ -75,14 +75,17 @@ impl OttlaCluster {
             })
             .collect();
         let nodes = started.into_iter().map(|node| node.join().expect("the broker starts"));
-        Self { nodes: nodes.collect(), first: controllers.first().copied().unwrap_or(0) }
+        Self {
+            nodes: nodes.collect(),
+            first_controller_port: controllers.first().copied().unwrap_or(0),
+        }
     }
 
     /// Starts a single broker that others can join.
     #[track_caller]
-    pub fn alone(options: &OttlaOptions) -> Self {
-        let first = free_ports(1).first().copied().expect("a free port");
-        let mut cluster = Self { nodes: Vec::new(), first };
+    pub fn start_single(options: &OttlaOptions) -> Self {
+        let first_controller_port = free_ports(1).first().copied().expect("a free port");
+        let mut cluster = Self { nodes: Vec::new(), first_controller_port };
         cluster.join(options, true);
         cluster
     }
@@ -93,7 +96,7 @@ impl OttlaCluster {
         // Use fixed ports, so the broker listens on the same ones after a restart.
         let free = free_ports(2);
         let [client, other] = free.as_slice() else { panic!("there are no free ports") };
-        let port = if self.nodes.is_empty() { &self.first } else { other };
+        let port = if self.nodes.is_empty() { &self.first_controller_port } else { other };
         let mut listeners = format!("PLAINTEXT://127.0.0.1:{client}");
         if votes {
             listeners.push_str(&format!(",CONTROLLER://127.0.0.1:{port}"));
@@ -102,7 +105,10 @@ impl OttlaCluster {
             .clone()
             .set("node.id", self.nodes.len() + 1)
             .set("process.roles", if votes { "broker,controller" } else { "broker" })
-            .set("controller.quorum.bootstrap.servers", format!("127.0.0.1:{}", self.first))
+            .set(
+                "controller.quorum.bootstrap.servers",
+                format!("127.0.0.1:{}", self.first_controller_port),
+            )
             .set("controller.listener.names", "CONTROLLER")
             .set("listeners", listeners);
         self.nodes.push(options.start());
@@ -170,8 +176,8 @@ impl OttlaCluster {
     /// # Panics
     /// If that takes longer than half a minute.
     #[track_caller]
-    pub fn wait_in_sync(&self, topic: &str, replicas: usize) {
-        let all = poll_until(IN_SYNC, || {
+    pub fn wait_for_isr(&self, topic: &str, replicas: usize) {
+        let all = poll_until(ISR_TIMEOUT, || {
             let partitions = self.partitions(topic);
             let is_there = |(_, in_sync): &(u64, BTreeSet<u64>)| in_sync.len() == replicas;
             (!partitions.is_empty() && partitions.iter().all(is_there)).then_some(())

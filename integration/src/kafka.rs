@@ -12,7 +12,7 @@ use crate::tools::Java;
 use crate::wait::poll_until;
 
 /// The startup timeout, long enough for a JVM on a busy two-core machine.
-const START_LIMIT: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running Apache Kafka; dropping it kills the process and removes its directory.
 #[derive(Debug)]
@@ -78,13 +78,13 @@ fn launch(java: &Java, dir: &Path, port: u16) -> ChildProcess {
     let mut child =
         ChildProcess::start("kafka", &mut command, &dir.join("kafka.log")).expect("java runs");
     // The listener opens only once the broker is ready to serve.
-    let up = poll_until(START_LIMIT, || {
-        if let Some(status) = child.ended() {
+    let up = poll_until(START_TIMEOUT, || {
+        if let Some(status) = child.exit_status() {
             panic!("kafka ended at start with {status}:\n{}", child.tail());
         }
         TcpStream::connect(("127.0.0.1", port)).ok()
     });
-    assert!(up.is_some(), "kafka did not serve in {START_LIMIT:?}:\n{}", child.tail());
+    assert!(up.is_some(), "kafka did not serve in {START_TIMEOUT:?}:\n{}", child.tail());
     child
 }
 

@@ -13,9 +13,9 @@ use crate::wait::poll_until;
 use crate::{binary, broker};
 
 /// How long a test waits for the broker to start.
-const START_LIMIT: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a test waits for the broker to stop.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The file that the broker writes once it is ready to serve.
 const PORT_FILE: &str = "port";
 
@@ -127,8 +127,8 @@ impl OttlaProcess {
     }
 
     /// The CPU time used by all threads of the process.
-    pub fn processor_time(&self) -> Duration {
-        self.child.processor_time()
+    pub fn cpu_time(&self) -> Duration {
+        self.child.cpu_time()
     }
 
     /// The broker's `log.dirs`.
@@ -143,7 +143,7 @@ impl OttlaProcess {
 
     /// Whether the process still runs.
     pub fn is_alive(&mut self) -> bool {
-        self.child.ended().is_none()
+        self.child.exit_status().is_none()
     }
 
     /// Sends a signal to the process.
@@ -159,7 +159,7 @@ impl OttlaProcess {
     /// Sends SIGTERM and asserts that the broker exits with code 0.
     #[track_caller]
     pub fn stop(&mut self) {
-        let status = self.child.stop(STOP_LIMIT);
+        let status = self.child.stop(STOP_TIMEOUT);
         assert!(status.success(), "the broker ended with {status}:\n{}", self.child.tail());
     }
 
@@ -222,15 +222,15 @@ fn launch(options: &OttlaOptions, dir: &Path, port: u16) -> (ChildProcess, u16, 
     binary::ottla();
     let (started, port_file) = (Instant::now(), dir.join(PORT_FILE));
     let mut child = spawn(options, dir, port);
-    let found = poll_until(START_LIMIT, || {
-        if let Some(status) = child.ended() {
+    let found = poll_until(START_TIMEOUT, || {
+        if let Some(status) = child.exit_status() {
             panic!("the broker ended at start with {status}:\n{}", child.tail());
         }
         port_from(&fs::read_to_string(&port_file).ok()?)
     });
     match found {
         Some(port) => (child, port, started.elapsed()),
-        None => panic!("the broker wrote no port file in {START_LIMIT:?}:\n{}", child.tail()),
+        None => panic!("the broker wrote no port file in {START_TIMEOUT:?}:\n{}", child.tail()),
     }
 }
 

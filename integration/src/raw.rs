@@ -26,7 +26,7 @@ use kafka_protocol::records::{
 };
 
 /// The socket timeout. A broker that takes longer to respond is considered hung.
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A single connection to a broker.
 #[derive(Debug)]
@@ -60,8 +60,8 @@ impl RawClient {
     pub fn connect(port: u16) -> io::Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(LIMIT))?;
-        stream.set_write_timeout(Some(LIMIT))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         Ok(Self { stream, correlation: 0 })
     }
 
@@ -114,7 +114,7 @@ impl RawClient {
     }
 
     /// Sends a request and waits for its response.
-    pub fn ask<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
+    pub fn call<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
         self.send(version, request)?;
         let (correlation, response) = self.receive::<R>(version)?;
         if correlation != self.correlation {
@@ -131,7 +131,7 @@ impl RawClient {
             .with_replication_factor(1);
         let request =
             CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
-        let response = self.ask(7, &request)?;
+        let response = self.call(7, &request)?;
         response.topics.first().map(|t| t.error_code).ok_or_else(|| invalid("no topic"))
     }
 
@@ -140,7 +140,7 @@ impl RawClient {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(60_000);
-        let response = self.ask(4, &request)?;
+        let response = self.call(4, &request)?;
         if response.error_code != 0 {
             return Err(invalid(format!("no producer id: error {}", response.error_code)));
         }
@@ -148,15 +148,15 @@ impl RawClient {
     }
 
     /// Changes a topic setting and returns the error code.
-    pub fn set_for_topic(&mut self, topic: &str, key: &str, value: &str) -> io::Result<i16> {
+    pub fn set_topic_config(&mut self, topic: &str, key: &str, value: &str) -> io::Result<i16> {
         let setting =
             AlterableConfig::default().with_name(name(key).0).with_value(Some(name(value).0));
         let resource = AlterConfigsResource::default()
             .with_resource_type(2)
             .with_resource_name(name(topic).0)
             .with_configs(vec![setting]);
-        let answer =
-            self.ask(1, &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]))?;
+        let answer = self
+            .call(1, &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]))?;
         answer.responses.first().map(|it| it.error_code).ok_or_else(|| invalid("no topic"))
     }
 
@@ -199,7 +199,7 @@ impl RawClient {
             .with_min_bytes(0)
             .with_max_bytes(8 << 20)
             .with_topics(vec![topic]);
-        let response = self.ask(12, &request)?;
+        let response = self.call(12, &request)?;
         let data = response.responses.into_iter().next();
         let data = data.and_then(|topic| topic.partitions.into_iter().next());
         let data = data.ok_or_else(|| invalid("no partition"))?;

@@ -32,7 +32,7 @@ pub fn create_topic(client: &mut BareClient, topic: &str, partitions: i32) {
             .with_num_partitions(partitions)
             .with_replication_factor(1),
     ]);
-    let response = client.ask(7, &request).expect("create topics is answered");
+    let response = client.call(7, &request).expect("create topics is answered");
     let codes: Vec<i16> = response.topics.iter().map(|topic| topic.error_code).collect();
     assert_eq!(codes, [0], "{response:?}");
 }
@@ -45,7 +45,7 @@ pub fn create_topic(client: &mut BareClient, topic: &str, partitions: i32) {
 pub fn delete_topic(client: &mut BareClient, topic: &str) {
     let request =
         DeleteTopicsRequest::default().with_timeout_ms(10_000).with_topic_names(vec![name(topic)]);
-    let response = client.ask(5, &request).expect("delete topics is answered");
+    let response = client.call(5, &request).expect("delete topics is answered");
     let codes: Vec<i16> = response.responses.iter().map(|topic| topic.error_code).collect();
     assert_eq!(codes, [0], "{response:?}");
 }
@@ -72,7 +72,7 @@ pub fn produce(
         .with_acks(acks)
         .with_timeout_ms(5_000)
         .with_topic_data(vec![data]);
-    let response = client.ask(9, &request)?;
+    let response = client.call(9, &request)?;
     let answer = response.responses.first().and_then(|topic| topic.partition_responses.first());
     let answer = answer.ok_or_else(|| io::Error::other("no partition in the answer"))?;
     Ok(if answer.error_code == 0 { Ok(answer.base_offset) } else { Err(answer.error_code) })
@@ -124,7 +124,7 @@ fn fetch(client: &mut BareClient, topic: &str, partition: i32, from: i64) -> Byt
         .with_topics(vec![
             FetchTopic::default().with_topic(name(topic)).with_partitions(vec![partition]),
         ]);
-    let response = client.ask(11, &request).expect("fetch is answered");
+    let response = client.call(11, &request).expect("fetch is answered");
     let answer = response.responses.first().and_then(|topic| topic.partitions.first());
     let answer = answer.expect("the partition is in the answer");
     assert_eq!((response.error_code, answer.error_code), (0, 0), "{topic} from {from}");

@@ -31,11 +31,11 @@ pub(crate) struct Clients {
     pub(crate) bootstrap: String,
     pub(crate) history: Rc<RefCell<History>>,
     /// Set when the clients should finish.
-    pub(crate) over: Rc<Cell<bool>>,
+    pub(crate) done: Rc<Cell<bool>>,
     /// The maximum pause between a producer's sends.
     pub(crate) pace_ms: u64,
     /// Whether the run has no faults, in which case nothing may be rejected.
-    pub(crate) is_calm: bool,
+    pub(crate) is_fault_free: bool,
 }
 
 fn text(error: impl std::fmt::Display) -> String {
@@ -74,7 +74,7 @@ impl Clients {
         let client = Producer::start(config).map_err(text)?;
         let mut number = 0;
         let mut waiting = Vec::new();
-        while !self.over.get() {
+        while !self.done.get() {
             for _ in 0..=random() % 4 {
                 number += 1;
                 let id = RecordId { producer, number };
@@ -102,11 +102,11 @@ impl Clients {
         Ok(())
     }
 
-    fn see(&self, records: &[ConsumerRecord]) {
+    fn observe(&self, records: &[ConsumerRecord]) {
         let mut history = self.history.borrow_mut();
         for record in records {
             let value = record.value.clone().unwrap_or_default();
-            history.see(record.partition, record.offset.0, value);
+            history.observe(record.partition, record.offset.0, value);
         }
     }
 
@@ -115,12 +115,12 @@ impl Clients {
     /// # Errors
     /// The consumer cannot be started.
     pub(crate) async fn read(self) -> Result<(), String> {
-        while !self.over.get() {
+        while !self.done.get() {
             let consumer = self.reader("reader")?;
             let until = Instant::now() + Duration::from_millis(random() % 4_000);
-            while !self.over.get() && Instant::now() < until {
+            while !self.done.get() && Instant::now() < until {
                 if let Ok(records) = consumer.poll(Duration::from_millis(500)).await {
-                    self.see(&records);
+                    self.observe(&records);
                 }
             }
             consumer.close().await;
@@ -141,7 +141,7 @@ impl Clients {
     ///
     /// # Errors
     /// The consumer cannot be started.
-    pub(crate) async fn take_part(self, member: u32) -> Result<(), String> {
+    pub(crate) async fn consume_in_group(self, member: u32) -> Result<(), String> {
         let mut config = ConsumerConfig::new(&self.bootstrap);
         config.client = self.config(&format!("member-{member}"));
         config.fetching.reset = ResetPolicy::Earliest;
@@ -150,7 +150,7 @@ impl Clients {
         let consumer = Consumer::start(config).map_err(text)?;
         consumer.subscribe(&[TOPIC]).map_err(text)?;
         let begun = Instant::now();
-        while !self.over.get() {
+        while !self.done.get() {
             let Ok(records) = consumer.poll(Duration::from_millis(500)).await else {
                 // seek, so that records that failed to be read are fetched again
                 for partition in consumer.assignment() {
@@ -160,7 +160,7 @@ impl Clients {
                 }
                 continue;
             };
-            self.see(&records);
+            self.observe(&records);
             let mut offsets = Offsets::new();
             for record in &records {
                 let partition = TopicPartition::new(record.topic.clone(), record.partition);
@@ -179,9 +179,10 @@ impl Clients {
                     }
                 }
                 // rebalances can fail commits in the first seconds, while members join
-                Err(error) if self.is_calm && begun.elapsed() > Duration::from_secs(10) => {
-                    history
-                        .violate(format!("offset commit failed in a run without faults: {error}"));
+                Err(error) if self.is_fault_free && begun.elapsed() > Duration::from_secs(10) => {
+                    history.add_violation(format!(
+                        "offset commit failed in a run without faults: {error}"
+                    ));
                 }
                 Err(_) => {}
             }
@@ -191,10 +192,18 @@ impl Clients {
     }
 
     /// Checks the group's fetched offsets against the commits acknowledged before the fetch.
-    fn resume(&self, now: &BTreeMap<TopicPartition, Offset>, before: &BTreeMap<Partition, i64>) {
+    fn check_committed(
+        &self,
+        now: &BTreeMap<TopicPartition, Offset>,
+        before: &BTreeMap<Partition, i64>,
+    ) {
         for (partition, stored) in before {
             let known = now.get(&TopicPartition::new(TOPIC, *partition));
-            self.history.borrow_mut().resume(*partition, known.map_or(0, |at| at.0), *stored);
+            self.history.borrow_mut().check_committed(
+                *partition,
+                known.map_or(0, |at| at.0),
+                *stored,
+            );
         }
     }
 
@@ -203,13 +212,13 @@ impl Clients {
     ///
     /// # Errors
     /// The client cannot be started.
-    pub(crate) async fn tend(self) -> Result<(), String> {
+    pub(crate) async fn run_admin(self) -> Result<(), String> {
         let admin = Admin::start(self.config("deleter")).map_err(text)?;
-        while !self.over.get() {
+        while !self.done.get() {
             tokio::time::sleep(Duration::from_millis(random() % 5_000)).await;
             let before = self.history.borrow().committed();
             if let Ok(now) = admin.group_offsets(GROUP).await {
-                self.resume(&now, &before);
+                self.check_committed(&now, &before);
             }
             if !random().is_multiple_of(4) {
                 continue;
@@ -229,7 +238,7 @@ impl Clients {
                 let what = format!(
                     "{partition}: log start offset is {start} after deleting up to {before}"
                 );
-                self.history.borrow_mut().violate(what);
+                self.history.borrow_mut().add_violation(what);
             }
         }
         admin.close().await;
@@ -244,7 +253,7 @@ impl Clients {
         let admin = Admin::start(self.config("admin")).map_err(text)?;
         let committed = admin.group_offsets(GROUP).await.map_err(text)?;
         let before = self.history.borrow().committed();
-        self.resume(&committed, &before);
+        self.check_committed(&committed, &before);
         let mut ends = BTreeMap::new();
         let mut logs = Logs::new();
         for partition in partitions() {

@@ -28,7 +28,7 @@ pub(crate) const ROOT: &str = "/data";
 #[derive(Clone)]
 pub(crate) struct SimDisk {
     disk: CrashDisk,
-    full: Arc<Mutex<Option<Rest>>>,
+    full: Arc<Mutex<Option<RemainingSpace>>>,
     /// The failed directory, if any. All I/O below it fails.
     broken: Arc<Mutex<Option<PathBuf>>>,
     trace: Trace,
@@ -36,10 +36,10 @@ pub(crate) struct SimDisk {
 
 /// The remaining space on a full disk.
 #[derive(Clone, Copy, Debug)]
-struct Rest {
+struct RemainingSpace {
     free: u64,
     /// Whether the process that filled the disk also consumes any space that is freed.
-    is_taken: bool,
+    consumes_freed: bool,
 }
 
 impl SimDisk {
@@ -54,7 +54,7 @@ impl SimDisk {
 
     /// Makes the disk full, or restores its free space.
     pub(crate) fn set_full(&self, is_full: bool) {
-        let rest = || Rest { free: 0, is_taken: random().is_multiple_of(2) };
+        let rest = || RemainingSpace { free: 0, consumes_freed: random().is_multiple_of(2) };
         *self.full.lock() = is_full.then(rest);
     }
 
@@ -100,7 +100,7 @@ impl SimDisk {
 
     /// Returns a bit position near `bit` that is outside any batch's base offset, which no checksum
     /// covers.
-    pub(crate) fn summed_bit(&self, path: &Path, bit: u64) -> io::Result<u64> {
+    pub(crate) fn detectable_bit(&self, path: &Path, bit: u64) -> io::Result<u64> {
         let content = self.content(path)?;
         let (mut start, wanted) = (0, usize::try_from(bit).unwrap_or(0) / 8 % content.len().max(1));
         while let Some(length) = content.get(start + 8..).and_then(<[u8]>::first_chunk) {
@@ -139,7 +139,7 @@ impl SimDisk {
     }
 
     /// Restores a removed file.
-    pub(crate) fn put_back(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+    pub(crate) fn restore(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let file = self.disk.open(path, OpenMode::Create)?;
         file.write_at(&[IoSlice::new(content)], 0)?;
         file.sync_data()?;
@@ -147,7 +147,7 @@ impl SimDisk {
     }
 
     /// Allocates space for `bytes`, or fails if the disk is full.
-    fn take_room(&self, bytes: u64) -> io::Result<()> {
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
         let mut full = self.full.lock();
         let Some(rest) = &mut *full else { return Ok(()) };
         let left = rest.free.checked_sub(bytes.max(1));
@@ -155,7 +155,7 @@ impl SimDisk {
         Ok(())
     }
 
-    fn works(&self, path: &Path) -> io::Result<()> {
+    fn check_failed(&self, path: &Path) -> io::Result<()> {
         let is_broken = self.broken.lock().as_ref().is_some_and(|dir| path.starts_with(dir));
         if is_broken { Err(io::Error::from_raw_os_error(EIO)) } else { Ok(()) }
     }
@@ -172,21 +172,21 @@ impl fmt::Debug for SimDisk {
 }
 
 impl DiskLayer for SimDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &self.disk
     }
 
     fn before(&self, call: DiskCall<'_>) -> io::Result<()> {
-        self.works(call.path())?;
+        self.check_failed(call.path())?;
         match call {
             DiskCall::CreateDir(dir) => {
                 self.note("mkdir", dir);
-                self.take_room(0)?;
+                self.allocate(0)?;
             }
             DiskCall::Open(path, OpenMode::Create | OpenMode::Truncate) => {
                 self.note("create", path);
                 if self.disk.stat(path)?.is_none() {
-                    self.take_room(0)?;
+                    self.allocate(0)?;
                 }
             }
             DiskCall::Rename(_, to) => self.note("rename", to),
@@ -198,18 +198,18 @@ impl DiskLayer for SimDisk {
     }
 
     fn before_file(&self, path: &Path, file: &dyn DiskFile, call: FileCall<'_>) -> io::Result<()> {
-        self.works(path)?;
+        self.check_failed(path)?;
         match call {
             FileCall::Write(bufs, position) => {
                 for buf in bufs {
                     self.trace.note("write", position, buf);
                 }
-                self.take_room(bufs.iter().map(|buf| buf.len() as u64).sum())?;
+                self.allocate(bufs.iter().map(|buf| buf.len() as u64).sum())?;
             }
             FileCall::SetLen(len) => {
                 self.trace.note("cut", len, &[]);
                 let freed = file.len()?.saturating_sub(len);
-                if let Some(rest) = self.full.lock().as_mut().filter(|rest| !rest.is_taken) {
+                if let Some(rest) = self.full.lock().as_mut().filter(|rest| !rest.consumes_freed) {
                     rest.free += freed;
                 }
             }

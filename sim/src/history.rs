@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use ottla_wire::record::{BatchIter, RecordIter};
 
-use crate::trace::moment;
+use crate::trace::elapsed_text;
 
 /// A partition of the topic under test.
 pub(crate) type Partition = i32;
@@ -56,7 +56,7 @@ pub(crate) struct History {
 }
 
 /// The maximum on-disk overhead of a record beyond its value, even when alone in its batch.
-const AROUND: usize = 75;
+const MAX_RECORD_OVERHEAD: usize = 75;
 
 impl History {
     pub(crate) fn new(retention: Option<u64>) -> Self {
@@ -66,7 +66,7 @@ impl History {
     /// Records that a producer received an acknowledgement.
     pub(crate) fn acknowledge(&mut self, id: RecordId, partition: Partition, offset: Option<i64>) {
         if let Some(before) = self.acknowledged.insert(id, (partition, offset)) {
-            self.violate(format!("{id:?} was acknowledged twice: {before:?} and {offset:?}"));
+            self.add_violation(format!("{id:?} was acknowledged twice: {before:?} and {offset:?}"));
         }
     }
 
@@ -83,7 +83,7 @@ impl History {
     }
 
     /// Records that a consumer received a record, and checks it against earlier reads.
-    pub(crate) fn see(&mut self, partition: Partition, offset: i64, value: Bytes) {
+    pub(crate) fn observe(&mut self, partition: Partition, offset: i64, value: Bytes) {
         let wrong = match self.seen.entry((partition, offset)) {
             Entry::Occupied(before) if *before.get() == value => return,
             Entry::Occupied(before) => {
@@ -101,7 +101,7 @@ impl History {
                 return;
             }
         };
-        self.violate(format!("{partition}@{offset} {wrong}"));
+        self.add_violation(format!("{partition}@{offset} {wrong}"));
     }
 
     /// Records an acknowledged offset commit.
@@ -116,9 +116,9 @@ impl History {
     }
 
     /// Checks that a fetched group offset is not below `stored`, which was committed earlier.
-    pub(crate) fn resume(&mut self, partition: Partition, offset: i64, stored: i64) {
+    pub(crate) fn check_committed(&mut self, partition: Partition, offset: i64, stored: i64) {
         if offset < stored {
-            self.violate(format!(
+            self.add_violation(format!(
                 "{partition}: committed offset regressed from {stored} to {offset}"
             ));
         }
@@ -131,8 +131,8 @@ impl History {
     }
 
     /// Records an invariant violation, with the simulated time.
-    pub(crate) fn violate(&mut self, what: String) {
-        self.violations.push(format!("{}: {what}", moment()));
+    pub(crate) fn add_violation(&mut self, what: String) {
+        self.violations.push(format!("{}: {what}", elapsed_text()));
     }
 
     /// How many records were acknowledged.
@@ -148,9 +148,11 @@ impl History {
             let common = before.iter().rev().zip(after.iter().rev());
             let (last, found) = (before.last(), after.last());
             if let Some((was, is)) = common.into_iter().find(|(was, is)| was != is) {
-                self.violate(format!("{partition}: a restart changed record {was:?} to {is:?}"));
+                self.add_violation(format!(
+                    "{partition}: a restart changed record {was:?} to {is:?}"
+                ));
             } else if last != found && !(before.is_empty() || after.is_empty()) {
-                self.violate(format!(
+                self.add_violation(format!(
                     "{partition}: a restart changed the last record from {last:?} to {found:?}"
                 ));
             }
@@ -161,10 +163,10 @@ impl History {
     pub(crate) fn check(mut self, logs: &Logs) -> Vec<String> {
         for (&partition, log) in logs {
             for (offset, value) in log {
-                self.see(partition, *offset, value.clone());
+                self.observe(partition, *offset, value.clone());
             }
             if let Some(gap) = log.windows(2).find(|pair| pair[1].0 != pair[0].0 + 1) {
-                self.violate(format!(
+                self.add_violation(format!(
                     "{partition}: offset gap: {} is followed by {}",
                     gap[0].0, gap[1].0
                 ));
@@ -188,7 +190,7 @@ impl History {
                     "{partition}@{offset}: {id:?} is duplicated or out of order, \
                      after number {before}"
                 );
-                self.violate(what);
+                self.add_violation(what);
             }
         }
     }
@@ -201,9 +203,9 @@ impl History {
         if *start <= deleted {
             return;
         }
-        let left: usize = log.iter().map(|(_, value)| value.len() + AROUND).sum();
+        let left: usize = log.iter().map(|(_, value)| value.len() + MAX_RECORD_OVERHEAD).sum();
         if (left as u64) < bytes {
-            self.violate(format!(
+            self.add_violation(format!(
                 "{partition}: retention kept at most {left} bytes, expected {bytes}"
             ));
         }
@@ -251,9 +253,9 @@ mod tests {
         let mut history = History::default();
         history.acknowledge(id(1, 1), 0, Some(0));
         history.acknowledge(id(1, 2), 0, None);
-        history.see(0, 1, id(2, 1).value());
+        history.observe(0, 1, id(2, 1).value());
         history.commit(0, 2);
-        history.resume(0, 2, 2);
+        history.check_committed(0, 2, 2);
         assert!(check(history, &[(0, id(1, 1)), (1, id(2, 1)), (2, id(1, 2))]).is_empty());
     }
 
@@ -269,11 +271,11 @@ mod tests {
         one(|_| {}, &[(0, id(1, 1)), (1, id(1, 1))], "duplicated or out of order");
         one(|_| {}, &[(0, id(1, 2)), (1, id(1, 1))], "duplicated or out of order");
         one(|_| {}, &[(0, id(1, 1)), (2, id(1, 2))], "0 is followed by 2");
-        one(|history| history.see(0, 0, id(2, 1).value()), &[(0, id(1, 1))], "changed from");
-        one(|history| history.see(0, 7, Bytes::from_static(b"x")), &[], "never produced");
+        one(|history| history.observe(0, 0, id(2, 1).value()), &[(0, id(1, 1))], "changed from");
+        one(|history| history.observe(0, 7, Bytes::from_static(b"x")), &[], "never produced");
         let back = |history: &mut History| {
             history.commit(0, 5);
-            history.resume(0, 4, history.committed()[&0]);
+            history.check_committed(0, 4, history.committed()[&0]);
         };
         one(back, &[], "committed offset regressed");
     }

@@ -19,14 +19,14 @@
 //! | `minimize` | reduces a failing fault schedule |
 
 mod clients;
+mod connection;
 mod disk;
 mod history;
-mod line;
 mod machine;
+mod minimize;
 mod net;
 mod plan;
-mod shape;
-mod shorten;
+mod run_config;
 mod trace;
 mod wire;
 
@@ -35,24 +35,24 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clients::Clients;
+use connection::Delay;
 use futures_util::future::try_join_all;
 use history::{History, Logs};
-use line::Delay;
-use machine::{Machine, Surroundings};
+use machine::{Environment, Machine};
+pub use minimize::minimize;
 use net::{CLIENTS, Network, host};
 use ottla_runtime::{SimulatedWorld, random};
 use ottla_wire::base::Tick;
 pub use plan::{Event, FAULTS, Fault};
-use shape::Shape;
-pub use shorten::shorten;
+use run_config::RunConfig;
 use tokio::time::{Instant, sleep_until, timeout};
 use trace::Trace;
 
 /// The start time of every run: 1 January 2026.
-pub const BEGINNING: Tick = Tick { monotonic_ms: 1_000_000, wall_ms: 1_767_225_600_000 };
+pub const START_TIME: Tick = Tick { monotonic_ms: 1_000_000, wall_ms: 1_767_225_600_000 };
 
 /// The timeout for clients to finish once the faults have stopped.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The parameters of a simulation.
 #[derive(Clone, Debug)]
@@ -115,7 +115,7 @@ fn run_plan(
                 .build();
             runtime.expect("a runtime without I/O needs no OS resources")
         });
-        system.block_on(live(seed, &options, &plan))
+        system.block_on(simulate(seed, &options, &plan))
     });
     let lost = |why: &str| Outcome {
         seed,
@@ -132,30 +132,31 @@ fn run_plan(
     }
 }
 
-async fn live(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
+async fn simulate(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
     let trace = Trace::default();
-    let world = Rc::new(SimulatedWorld::enter(seed, BEGINNING));
-    let net = Network::new(Delay { least: 50, most: 2_000 }, trace.clone());
-    let shape = Shape::draw(seed, plan, options.machines);
-    let history = Rc::new(RefCell::new(History::new(shape.retention)));
-    let places = 1..=options.machines;
-    let brokers = places.clone().map(|place| format!("{}:{}", host(place), shape::CLIENTS));
+    let world = Rc::new(SimulatedWorld::enter(seed, START_TIME));
+    let net = Network::new(Delay { min: 50, max: 2_000 }, trace.clone());
+    let config = RunConfig::draw(seed, plan, options.machines);
+    let history = Rc::new(RefCell::new(History::new(config.retention)));
+    let host_ids = 1..=options.machines;
+    let brokers =
+        host_ids.clone().map(|host_id| format!("{}:{}", host(host_id), run_config::CLIENTS));
     let clients = Clients {
         net: net.at(CLIENTS),
         bootstrap: brokers.collect::<Vec<_>>().join(","),
         history: Rc::clone(&history),
-        over: Rc::default(),
-        pace_ms: shape.pace_ms,
-        is_calm: plan.is_empty(),
+        done: Rc::default(),
+        pace_ms: config.pace_ms,
+        is_fault_free: plan.is_empty(),
     };
     let (known, trace_of) = (Rc::clone(&history), trace.clone());
-    let around = Surroundings { world, net: net.clone(), trace: trace_of, history: known, shape };
-    let machines = places.map(|place| Machine::new((place, options.machines), &around));
+    let env = Environment { world, net: net.clone(), trace: trace_of, history: known, config };
+    let machines = host_ids.map(|host_id| Machine::new((host_id, options.machines), &env));
     let mut machines: Vec<_> = machines.collect();
-    let logs = match play(&mut machines, &clients, options.length, plan).await {
+    let logs = match run_workload(&mut machines, &clients, options.length, plan).await {
         Ok(logs) => logs,
         Err(error) => {
-            history.borrow_mut().violate(error);
+            history.borrow_mut().add_violation(error);
             Default::default()
         }
     };
@@ -164,20 +165,20 @@ async fn live(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
     }
     let history = history.take();
     let records = history.acknowledged();
-    let mut violations = net.complaints();
+    let mut violations = net.violations();
     violations.extend(history.check(&logs));
     let (trace, steps) = trace.sum();
     Outcome { seed, trace, steps, records, plan: plan.to_vec(), violations }
 }
 
-async fn play(
+async fn run_workload(
     machines: &mut [Machine],
     clients: &Clients,
     length: Duration,
     plan: &[Event],
 ) -> Result<Logs, String> {
     let begun = Instant::now();
-    let started = timeout(PATIENCE, try_join_all(machines.iter_mut().map(Machine::start))).await;
+    let started = timeout(TIMEOUT, try_join_all(machines.iter_mut().map(Machine::start))).await;
     started.map_err(|_| "timed out waiting for the cluster to form")??;
     clients.create_topic().await?;
     let mut tasks = Vec::new();
@@ -185,57 +186,57 @@ async fn play(
         tasks.push(actix_rt::spawn(clients.clone().produce(producer)));
     }
     for member in 1..=2 {
-        tasks.push(actix_rt::spawn(clients.clone().take_part(member)));
+        tasks.push(actix_rt::spawn(clients.clone().consume_in_group(member)));
     }
     tasks.push(actix_rt::spawn(clients.clone().read()));
-    tasks.push(actix_rt::spawn(clients.clone().tend()));
-    let lives = machines.iter_mut().zip(1..).map(async |(machine, place)| {
-        for event in plan.iter().filter(|event| event.machine == place) {
-            live_until(machine, begun + event.at).await?;
-            machine.suffer(event.fault).await?;
+    tasks.push(actix_rt::spawn(clients.clone().run_admin()));
+    let lives = machines.iter_mut().zip(1..).map(async |(machine, host_id)| {
+        for event in plan.iter().filter(|event| event.machine == host_id) {
+            run_until(machine, begun + event.at).await?;
+            machine.inject(event.fault).await?;
         }
-        live_until(machine, begun + length).await
+        run_until(machine, begun + length).await
     });
-    let lived = timeout(length + PATIENCE, try_join_all(lives)).await;
+    let lived = timeout(length + TIMEOUT, try_join_all(lives)).await;
     lived.map_err(|_| "timed out waiting for a broker to restart")??;
 
-    clients.over.set(true);
+    clients.done.set(true);
     for task in tasks {
-        let ended = timeout(PATIENCE, task).await;
+        let ended = timeout(TIMEOUT, task).await;
         ended
             .map_err(|_| "timed out waiting for a client to finish")?
             .map_err(|_| "a client panicked")??;
     }
-    let logs = timeout(PATIENCE, clients.read_all()).await;
+    let logs = timeout(TIMEOUT, clients.read_all()).await;
     let logs = logs.map_err(|_| "timed out reading the logs")??;
     // let closed connections finish their cleanup
     tokio::time::sleep(Duration::from_secs(1)).await;
     if let [machine] = machines
-        && machine.held() != (0, 0)
+        && machine.memory_in_use() != (0, 0)
     {
         return Err(format!(
             "memory budget leaked without clients: (bytes, waiters) = {:?}",
-            machine.held()
+            machine.memory_in_use()
         ));
     }
     // written records must survive both a clean restart and a kill
     let again = machines.iter_mut().map(|machine| {
-        let in_order = random().is_multiple_of(2);
-        machine.suffer(if in_order { Fault::Restart } else { Fault::Kill })
+        let graceful = random().is_multiple_of(2);
+        machine.inject(if graceful { Fault::Restart } else { Fault::Kill })
     });
     try_join_all(again).await?;
-    let again = timeout(PATIENCE, clients.read_all()).await;
+    let again = timeout(TIMEOUT, clients.read_all()).await;
     let again = again.map_err(|_| "timed out reading the logs after the final restart")??;
     clients.history.borrow_mut().compare(&logs, &again);
     Ok(logs)
 }
 
 /// Advances to `until`, restarting the broker whenever it reports a fatal error.
-async fn live_until(machine: &mut Machine, until: Instant) -> Result<(), String> {
+async fn run_until(machine: &mut Machine, until: Instant) -> Result<(), String> {
     loop {
         tokio::select! {
             biased;
-            () = machine.lost() => {}
+            () = machine.wait_for_fatal_error() => {}
             () = sleep_until(until) => return Ok(()),
         }
         machine.kill().await;

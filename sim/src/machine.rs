@@ -16,19 +16,19 @@ use ottla_runtime::{Clock, SimulatedWorld, random};
 use crate::clients::TOPIC;
 use crate::disk::{ROOT, SimDisk};
 use crate::history::History;
-use crate::net::{Network, Place, Socket};
+use crate::net::{HostId, Network, Socket};
 use crate::plan::Fault;
-use crate::shape::Shape;
+use crate::run_config::RunConfig;
 use crate::trace::Trace;
 
 /// The base duration of a temporary fault, such as a slow or full disk.
-const SPELL: Duration = Duration::from_secs(3);
+const FAULT_DURATION: Duration = Duration::from_secs(3);
 /// The slowdown factor of a slow disk.
-const SLOW: u32 = 100;
+const SLOWDOWN: u32 = 100;
 /// The maximum clock skew. A broker that is an hour behind rejects records, as Kafka does.
 const SKEW_MS: i64 = 30 * 60 * 1_000;
 /// The number of failed start attempts after which the run fails.
-const STARTS: u32 = 60;
+const MAX_START_ATTEMPTS: u32 = 60;
 
 /// Picks a random item, if there is any.
 fn pick<T>(from: impl Iterator<Item = T>) -> Option<T> {
@@ -38,17 +38,17 @@ fn pick<T>(from: impl Iterator<Item = T>) -> Option<T> {
 }
 
 /// The state shared by all machines of a run.
-pub(crate) struct Surroundings {
+pub(crate) struct Environment {
     pub(crate) world: Rc<SimulatedWorld>,
     pub(crate) net: Network,
     pub(crate) trace: Trace,
     pub(crate) history: Rc<RefCell<History>>,
-    pub(crate) shape: Shape,
+    pub(crate) config: RunConfig,
 }
 
 /// A simulated machine and its broker.
 pub(crate) struct Machine {
-    place: Place,
+    host_id: HostId,
     /// The number of machines in the run.
     machines: u8,
     world: Rc<SimulatedWorld>,
@@ -64,18 +64,18 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn new((place, machines): (Place, u8), around: &Surroundings) -> Self {
-        let Surroundings { world, net, trace, history, shape } = around;
+    pub(crate) fn new((host_id, machines): (HostId, u8), env: &Environment) -> Self {
+        let Environment { world, net, trace, history, config } = env;
         Self {
-            place,
+            host_id,
             machines,
             world: Rc::clone(world),
-            clock: world.clock_of(place),
+            clock: world.clock_of(host_id),
             disk: SimDisk::new(trace.clone()),
-            net: net.at(place),
+            net: net.at(host_id),
             trace: trace.clone(),
             history: Rc::clone(history),
-            settings: shape.settings(place, machines),
+            settings: config.settings(host_id, machines),
             dirs: vec!["a", "b"],
             broker: None,
         }
@@ -87,7 +87,7 @@ impl Machine {
     /// Every attempt fails; the last error is returned.
     pub(crate) async fn start(&mut self) -> Result<(), String> {
         let mut error = String::new();
-        for _ in 0..STARTS {
+        for _ in 0..MAX_START_ATTEMPTS {
             let dirs: Vec<_> = self.dirs.iter().map(|name| format!("{ROOT}/{name}")).collect();
             let dirs = dirs.join(",");
             let pairs = self.settings.iter().map(|(key, value)| (*key, value.as_str()));
@@ -97,7 +97,7 @@ impl Machine {
             let (clock, wires) = (self.clock.clone(), Arc::new(self.net.clone()));
             match Broker::start_without_sockets(Arc::new(settings), disk, clock, wires).await {
                 Ok(broker) => {
-                    self.trace.note("started", self.place.into(), &[]);
+                    self.trace.note("started", self.host_id.into(), &[]);
                     self.broker = Some(broker);
                     return Ok(());
                 }
@@ -113,9 +113,9 @@ impl Machine {
     }
 
     /// Waits until the broker reports a fatal error.
-    pub(crate) async fn lost(&self) {
+    pub(crate) async fn wait_for_fatal_error(&self) {
         match &self.broker {
-            Some(broker) => drop(broker.lost().await),
+            Some(broker) => drop(broker.fatal_error().await),
             None => std::future::pending().await,
         }
     }
@@ -130,7 +130,7 @@ impl Machine {
 
     /// Shuts the broker down gracefully.
     pub(crate) async fn stop(&mut self) {
-        self.net.excuse();
+        self.net.mark_down();
         if let Some(broker) = self.broker.take() {
             broker.stop().await;
         }
@@ -141,20 +141,20 @@ impl Machine {
     ///
     /// # Errors
     /// The broker does not start again.
-    pub(crate) async fn suffer(&mut self, fault: Fault) -> Result<(), String> {
-        self.trace.note("fault", fault as u64, &[self.place]);
-        tracing::info!(%fault, machine = self.place, "injecting fault");
+    pub(crate) async fn inject(&mut self, fault: Fault) -> Result<(), String> {
+        self.trace.note("fault", fault as u64, &[self.host_id]);
+        tracing::info!(%fault, machine = self.host_id, "injecting fault");
         match fault {
-            Fault::Kill => self.come_back(Survival::Written).await,
+            Fault::Kill => self.crash_and_restart(Survival::Written).await,
             Fault::Power => {
-                self.net.darken();
-                self.come_back(Survival::Random(random())).await
+                self.net.power_off();
+                self.crash_and_restart(Survival::Random(random())).await
             }
             Fault::NewDisks => {
-                self.net.darken();
+                self.net.power_off();
                 self.kill().await;
                 self.disk = SimDisk::new(self.trace.clone());
-                self.return_soon().await
+                self.restart_after_delay().await
             }
             Fault::Restart => {
                 self.stop().await;
@@ -169,30 +169,30 @@ impl Machine {
                 Ok(())
             }
             Fault::SlowDisk => {
-                self.world.slow_work(&self.clock, SLOW);
+                self.world.slow_work(&self.clock, SLOWDOWN);
                 let (world, clock) = (Rc::clone(&self.world), self.clock.clone());
-                let spell = SPELL * u32::try_from(random() % 10 + 1).unwrap_or(1);
+                let duration = FAULT_DURATION * u32::try_from(random() % 10 + 1).unwrap_or(1);
                 // recover in the background, so that other faults can overlap
                 actix_rt::spawn(async move {
-                    tokio::time::sleep(spell).await;
+                    tokio::time::sleep(duration).await;
                     world.slow_work(&clock, 1);
                 });
                 Ok(())
             }
             Fault::FullDisk => {
                 self.disk.set_full(true);
-                tokio::time::sleep(SPELL).await;
+                tokio::time::sleep(FAULT_DURATION).await;
                 self.disk.set_full(false);
                 Ok(())
             }
             Fault::BrokenDisk => {
                 self.disk.set_broken(pick(self.dirs.iter().copied()));
-                tokio::time::sleep(SPELL).await;
-                self.end().await;
+                tokio::time::sleep(FAULT_DURATION).await;
+                self.stop_or_crash().await;
                 self.disk.set_broken(None);
                 self.start().await
             }
-            Fault::Rot => self.rot().await.map_err(|error| error.to_string())?,
+            Fault::Rot => self.corrupt_segment().await.map_err(|error| error.to_string())?,
             Fault::Gap => self.lose_segment().await.map_err(|error| error.to_string())?,
             Fault::Dirs => {
                 self.stop().await;
@@ -206,9 +206,9 @@ impl Machine {
                 Ok(())
             }
             Fault::Pause => {
-                let spell = SPELL * u32::try_from(random() % 4 + 1).unwrap_or(1) / 2;
-                self.world.pause(&self.clock, spell);
-                tokio::time::sleep(spell).await;
+                let duration = FAULT_DURATION * u32::try_from(random() % 4 + 1).unwrap_or(1) / 2;
+                self.world.pause(&self.clock, duration);
+                tokio::time::sleep(duration).await;
                 Ok(())
             }
             Fault::Clock => {
@@ -216,10 +216,10 @@ impl Machine {
                 Ok(())
             }
             Fault::Cut => {
-                let others = (1..=self.machines).filter(|other| *other != self.place);
+                let others = (1..=self.machines).filter(|other| *other != self.host_id);
                 let Some(other) = pick(others) else { return Ok(()) };
-                let spell = SPELL * u32::try_from(random() % 4 + 1).unwrap_or(1);
-                self.net.cut(other, spell);
+                let duration = FAULT_DURATION * u32::try_from(random() % 4 + 1).unwrap_or(1);
+                self.net.cut(other, duration);
                 Ok(())
             }
         }
@@ -234,19 +234,21 @@ impl Machine {
         for partition in partitions {
             let to = pick(self.dirs.iter()).filter(|_| random().is_multiple_of(2));
             // an offline replica cannot be moved
-            to.map(|name| broker.send_replica(&partition, &format!("{ROOT}/{name}")).is_ok());
+            to.map(|name| {
+                broker.alter_replica_log_dir(&partition, &format!("{ROOT}/{name}")).is_ok()
+            });
         }
     }
 
     /// Flips a bit in a closed segment, and restores it after stopping the broker. Nothing that the
     /// broker did in between may lose a record.
-    async fn rot(&mut self) -> io::Result<Result<(), String>> {
+    async fn corrupt_segment(&mut self) -> io::Result<Result<(), String>> {
         let logs = self.disk.segments(TOPIC);
         let closed = logs.iter().flat_map(|log| log.split_last().map_or(&[][..], |(_, rest)| rest));
         let Some(file) = pick(closed) else { return Ok(Ok(())) };
-        let bit = self.disk.summed_bit(file, random())?;
+        let bit = self.disk.detectable_bit(file, random())?;
         self.disk.flip(file, bit)?;
-        tokio::time::sleep(SPELL).await;
+        tokio::time::sleep(FAULT_DURATION).await;
         self.stop().await;
         // the segment may be pending deletion, which a power loss could undo
         let removed = PathBuf::from(format!("{}.deleted", file.display()));
@@ -260,13 +262,13 @@ impl Machine {
     /// log that is moving to another directory is skipped, because its copy would lack the segment.
     async fn lose_segment(&mut self) -> io::Result<Result<(), String>> {
         // wait for recovery, or the missing segment would be attributed to the power loss
-        for _ in 0..STARTS {
+        for _ in 0..MAX_START_ATTEMPTS {
             if self.disk.is_recovered() {
                 break;
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        self.end().await;
+        self.stop_or_crash().await;
         let logs = self.disk.segments(TOPIC);
         let between =
             logs.iter().flat_map(|log| log.get(1..log.len().saturating_sub(1)).unwrap_or_default());
@@ -280,31 +282,31 @@ impl Machine {
         if let Err(error) = self.start().await {
             return Ok(Err(error));
         }
-        tokio::time::sleep(SPELL).await;
-        self.end().await;
+        tokio::time::sleep(FAULT_DURATION).await;
+        self.stop_or_crash().await;
         // restore it, unless DeleteRecords has since removed all earlier segments and would have
         // removed this one too
         let logs = self.disk.segments(TOPIC);
         let is_before = |other: &PathBuf| other.parent() == file.parent() && other < file;
         if logs.iter().flatten().any(is_before) {
-            self.disk.put_back(file, &content)?;
+            self.disk.restore(file, &content)?;
         }
         Ok(self.start().await)
     }
 
     /// Crashes the process or the machine, and restarts it after a delay.
-    async fn come_back(&mut self, survival: Survival) -> Result<(), String> {
-        self.die(survival).await;
-        self.return_soon().await
+    async fn crash_and_restart(&mut self, survival: Survival) -> Result<(), String> {
+        self.crash(survival).await;
+        self.restart_after_delay().await
     }
 
-    async fn return_soon(&mut self) -> Result<(), String> {
+    async fn restart_after_delay(&mut self) -> Result<(), String> {
         tokio::time::sleep(Duration::from_millis(random() % 2_000)).await;
-        self.net.lighten();
+        self.net.power_on();
         self.start().await
     }
 
-    async fn die(&mut self, survival: Survival) {
+    async fn crash(&mut self, survival: Survival) {
         // cut off the disk first, so that in-flight I/O does not complete
         let disk = self.disk.restart(survival);
         self.kill().await;
@@ -312,16 +314,16 @@ impl Machine {
     }
 
     /// Ends the broker process, at random gracefully or by a crash.
-    async fn end(&mut self) {
+    async fn stop_or_crash(&mut self) {
         match random() % 2 {
             0 => self.stop().await,
-            _ => self.die(Survival::Written).await,
+            _ => self.crash(Survival::Written).await,
         }
     }
 
     /// Returns the bytes in use in the broker's memory budget, and the number of waiters.
-    pub(crate) fn held(&self) -> (u64, usize) {
-        let credits = self.broker.as_ref().map(|broker| &broker.node().credits);
-        credits.map_or((0, 0), |credits| (credits.used(), credits.waiting()))
+    pub(crate) fn memory_in_use(&self) -> (u64, usize) {
+        let budget = self.broker.as_ref().map(|broker| &broker.node().budget);
+        budget.map_or((0, 0), |budget| (budget.used(), budget.waiting()))
     }
 }

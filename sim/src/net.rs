@@ -8,42 +8,42 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use ottla_broker::broker::Wires;
+use ottla_broker::broker::VirtualNetwork;
 use ottla_broker::protocol::{Listener, Server};
 use ottla_client::{ByteStream, Transport};
 use ottla_runtime::random;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::line::{Delay, End, Handle, Parts, Watch, connection};
+use crate::connection::{Delay, End, Handle, Monitor, Parts, connection};
 use crate::trace::Trace;
 
 /// A network host: a machine numbered from 1, or the clients.
-pub(crate) type Place = u8;
+pub(crate) type HostId = u8;
 
 /// The host of all clients.
-pub(crate) const CLIENTS: Place = 0;
+pub(crate) const CLIENTS: HostId = 0;
 
 /// How often a pending connect checks whether a powered-off machine is back.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POWER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the IP address of a host.
-pub(crate) fn host(place: Place) -> String {
-    format!("10.0.0.{place}")
+pub(crate) fn host(host_id: HostId) -> String {
+    format!("10.0.0.{host_id}")
 }
 
-fn place(host: &str) -> Place {
+fn host_id(host: &str) -> HostId {
     host.rsplit('.').next().and_then(|number| number.parse().ok()).unwrap_or(CLIENTS)
 }
 
 /// The network partitions: for each sender and receiver, the time until which traffic is blocked.
 /// Blocked data arrives afterwards, as TCP retransmits it.
 #[derive(Debug, Default)]
-pub(crate) struct Cuts(Mutex<BTreeMap<(Place, Place), Instant>>);
+pub(crate) struct BlockedLinks(Mutex<BTreeMap<(HostId, HostId), Instant>>);
 
-impl Cuts {
+impl BlockedLinks {
     /// Returns the earliest time at which data sent now can get through.
-    pub(crate) fn until(&self, from: Place, to: Place) -> Instant {
+    pub(crate) fn until(&self, from: HostId, to: HostId) -> Instant {
         self.0.lock().get(&(from, to)).copied().unwrap_or_else(Instant::now)
     }
 }
@@ -53,7 +53,7 @@ impl Cuts {
 pub(crate) struct Network {
     state: Arc<Mutex<State>>,
     delay: Delay,
-    cuts: Arc<Cuts>,
+    cuts: Arc<BlockedLinks>,
     trace: Trace,
 }
 
@@ -63,8 +63,8 @@ struct State {
     servers: BTreeMap<(String, u16), (Arc<Server>, Arc<Listener>)>,
     open: Vec<Handle>,
     /// The machines that are powered off.
-    dark: BTreeSet<Place>,
-    watches: BTreeMap<Place, Arc<Watch>>,
+    powered_off: BTreeSet<HostId>,
+    monitors: BTreeMap<HostId, Arc<Monitor>>,
     /// The number of connections made so far.
     count: u16,
 }
@@ -75,42 +75,42 @@ impl Network {
     }
 
     /// Returns one host's view of the network.
-    pub(crate) fn at(&self, place: Place) -> Socket {
-        Socket { net: self.clone(), place }
+    pub(crate) fn at(&self, host_id: HostId) -> Socket {
+        Socket { net: self.clone(), host_id }
     }
 
     /// Takes the violations found in the brokers' handling of connections.
-    pub(crate) fn complaints(&self) -> Vec<String> {
+    pub(crate) fn violations(&self) -> Vec<String> {
         let state = self.state.lock();
         state
-            .watches
+            .monitors
             .values()
-            .flat_map(|watch| std::mem::take(&mut *watch.complaints.lock()))
+            .flat_map(|monitor| std::mem::take(&mut *monitor.violations.lock()))
             .collect()
     }
 
-    async fn connect(&self, from: Place, host: &str, port: u16) -> io::Result<End> {
-        let to = place(host);
+    async fn connect(&self, from: HostId, host: &str, port: u16) -> io::Result<End> {
+        let to = host_id(host);
         sleep(self.delay.draw()).await;
         // the handshake needs both directions to be open
         sleep_until(self.cuts.until(from, to).max(self.cuts.until(to, from))).await;
-        while self.state.lock().dark.contains(&to) {
-            sleep(LOOK_AGAIN).await;
+        while self.state.lock().powered_off.contains(&to) {
+            sleep(POWER_POLL_INTERVAL).await;
         }
         let (client, end, server, peer) = {
             let mut state = self.state.lock();
             let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
             let server =
                 state.servers.get(&(host.to_owned(), port)).cloned().ok_or_else(refused)?;
-            let watch = Arc::clone(state.watches.entry(to).or_default());
+            let monitor = Arc::clone(state.monitors.entry(to).or_default());
             let (client, end, handle) = connection(Parts {
-                places: [from, to],
+                hosts: [from, to],
                 delay: self.delay,
                 cuts: Arc::clone(&self.cuts),
-                watch,
+                monitor,
                 trace: self.trace.clone(),
             });
-            state.open.retain(|line| !line.is_over());
+            state.open.retain(|conn| !conn.is_closed());
             state.open.push(handle);
             state.count = state.count.wrapping_add(1);
             (client, end, server, SocketAddr::from(([10, 0, 1, from], state.count)))
@@ -125,38 +125,38 @@ impl Network {
 #[derive(Clone)]
 pub(crate) struct Socket {
     net: Network,
-    place: Place,
+    host_id: HostId,
 }
 
 impl Socket {
-    fn watch(&self) -> Arc<Watch> {
-        Arc::clone(self.net.state.lock().watches.entry(self.place).or_default())
+    fn monitor(&self) -> Arc<Monitor> {
+        Arc::clone(self.net.state.lock().monitors.entry(self.host_id).or_default())
     }
 
     /// Marks this host's broker as going down, so that it may leave requests without a response.
-    pub(crate) fn excuse(&self) {
-        self.watch().is_down.store(true, Ordering::Relaxed);
+    pub(crate) fn mark_down(&self) {
+        self.monitor().is_down.store(true, Ordering::Relaxed);
     }
 
     /// Stops listening on this host and resets its connections.
     pub(crate) fn close(&self) {
-        self.excuse();
-        let host = host(self.place);
+        self.mark_down();
+        let host = host(self.host_id);
         self.net.state.lock().servers.retain(|(at, _), _| *at != host);
         self.reset();
     }
 
     /// Powers this host off. Its peers are not notified.
-    pub(crate) fn darken(&self) {
-        self.excuse();
+    pub(crate) fn power_off(&self) {
+        self.mark_down();
         let mut state = self.net.state.lock();
-        state.dark.insert(self.place);
-        state.open.iter().filter(|line| line.touches(self.place)).for_each(Handle::forsake);
+        state.powered_off.insert(self.host_id);
+        state.open.iter().filter(|conn| conn.involves(self.host_id)).for_each(Handle::blackhole);
     }
 
     /// Powers this host on again, and resets its earlier connections.
-    pub(crate) fn lighten(&self) {
-        self.net.state.lock().dark.remove(&self.place);
+    pub(crate) fn power_on(&self) {
+        self.net.state.lock().powered_off.remove(&self.host_id);
         self.reset();
     }
 
@@ -164,31 +164,32 @@ impl Socket {
     pub(crate) fn reset(&self) {
         let open = {
             let mut state = self.net.state.lock();
-            state.open.extract_if(.., |line| line.touches(self.place)).collect::<Vec<_>>()
+            state.open.extract_if(.., |conn| conn.involves(self.host_id)).collect::<Vec<_>>()
         };
         open.iter().for_each(Handle::reset);
     }
 
     /// Blocks traffic between this host and `other` for the given time, at random in one direction
     /// or both.
-    pub(crate) fn cut(&self, other: Place, spell: Duration) {
-        let (until, ways) = (Instant::now() + spell, random() % 3);
+    pub(crate) fn cut(&self, other: HostId, duration: Duration) {
+        let (until, directions) = (Instant::now() + duration, random() % 3);
         let mut cuts = self.net.cuts.0.lock();
-        if ways != 0 {
-            cuts.insert((self.place, other), until);
+        if directions != 0 {
+            cuts.insert((self.host_id, other), until);
         }
-        if ways != 1 {
-            cuts.insert((other, self.place), until);
+        if directions != 1 {
+            cuts.insert((other, self.host_id), until);
         }
     }
 
     /// Makes one random connection of this host silently drop data.
     pub(crate) fn silence_one(&self) {
         let mut state = self.net.state.lock();
-        state.open.retain(|line| !line.is_over());
-        let mut lines: Vec<_> = state.open.iter().filter(|line| line.touches(self.place)).collect();
-        if let Some(at) = random().checked_rem(lines.len() as u64) {
-            lines.swap_remove(usize::try_from(at).unwrap_or(0)).silence();
+        state.open.retain(|conn| !conn.is_closed());
+        let mut conns: Vec<_> =
+            state.open.iter().filter(|conn| conn.involves(self.host_id)).collect();
+        if let Some(at) = random().checked_rem(conns.len() as u64) {
+            conns.swap_remove(usize::try_from(at).unwrap_or(0)).silence();
         }
     }
 }
@@ -200,16 +201,16 @@ impl Transport for Socket {
         port: u16,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
-            let end = self.net.connect(self.place, host, port).await?;
+            let end = self.net.connect(self.host_id, host, port).await?;
             Ok(Box::new(end) as Box<dyn ByteStream>)
         })
     }
 }
 
-impl Wires for Socket {
+impl VirtualNetwork for Socket {
     fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>) {
-        let at = (host(self.place), listener.bound.port());
-        self.watch().is_down.store(false, Ordering::Relaxed);
+        let at = (host(self.host_id), listener.bound.port());
+        self.monitor().is_down.store(false, Ordering::Relaxed);
         self.net.state.lock().servers.insert(at, (Arc::clone(server), Arc::clone(listener)));
     }
 }

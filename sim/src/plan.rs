@@ -45,12 +45,12 @@ pub enum Fault {
 
 impl Fault {
     /// Whether the fault can lose the machine's unsynced records, or all of them.
-    pub(crate) fn loses(self) -> bool {
+    pub(crate) fn loses_data(self) -> bool {
         matches!(self, Self::Power | Self::NewDisks)
     }
 
     /// Whether the fault is meaningful for a single broker.
-    fn concerns_one(self) -> bool {
+    fn applies_to_single_broker(self) -> bool {
         !matches!(self, Self::Pause | Self::Cut | Self::NewDisks)
     }
 }
@@ -115,32 +115,32 @@ pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
     // no missing segments in a cluster: a leader would pass the gap on to followers that have not
     // fetched that range yet
     let fits = |fault: &&Fault| match machines {
-        1 => fault.concerns_one(),
+        1 => fault.applies_to_single_broker(),
         _ => **fault != Fault::Gap,
     };
     let faults: Vec<_> = options.faults.iter().filter(fits).copied().collect();
-    let mut dice = fastrand::Rng::with_seed(seed ^ 0x706c_616e);
+    let mut rng = fastrand::Rng::with_seed(seed ^ 0x706c_616e);
     let mut plan = Vec::new();
     if faults.is_empty() {
         return plan;
     }
     // limit data loss: a second power loss may take what the first left unsynced, and new disks may
     // take what other brokers have not replicated yet
-    let (one_loss, mut lost, mut emptied) = (machines > 1 && dice.bool(), false, false);
+    let (one_loss, mut lost, mut emptied) = (machines > 1 && rng.bool(), false, false);
     let mut at = 0;
     let end = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
     loop {
-        at += if dice.u8(..) < 64 { dice.u64(1..200) } else { dice.u64(200..20_000) };
+        at += if rng.u8(..) < 64 { rng.u64(1..200) } else { rng.u64(200..20_000) };
         if at >= end {
             return plan;
         }
-        let fault = faults[dice.usize(..faults.len())];
+        let fault = faults[rng.usize(..faults.len())];
         if fault == Fault::NewDisks && std::mem::replace(&mut emptied, true)
-            || fault.loses() && std::mem::replace(&mut lost, true) && one_loss
+            || fault.loses_data() && std::mem::replace(&mut lost, true) && one_loss
         {
             continue;
         }
-        let machine = if machines > 1 { dice.u8(1..=machines) } else { 1 };
+        let machine = if machines > 1 { rng.u8(1..=machines) } else { 1 };
         plan.push(Event { at: Duration::from_millis(at), fault, machine });
     }
 }

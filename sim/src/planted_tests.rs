@@ -12,9 +12,9 @@ use super::*;
 const SEEDS: u64 = 2_000;
 
 fn search(bug: Bug, (machines, faults): (u8, &[Fault])) -> Option<(u64, String)> {
-    // `EarlyEnd` shows only if a leader was elected just before the run ends, which is more likely
+    // `StaleLatestOffset` shows only if a leader was elected just before the run ends, which is more likely
     // with short runs
-    let length = Duration::from_secs(if bug == Bug::EarlyEnd { 10 } else { 60 });
+    let length = Duration::from_secs(if bug == Bug::StaleLatestOffset { 10 } else { 60 });
     let options = Options { length, faults: faults.to_vec(), machines };
     (0..SEEDS).find_map(|seed| {
         let outcome = run_after(move || plant(Some(bug)), seed, &options);
@@ -28,19 +28,20 @@ fn planted_bugs_are_found() {
     let under_all = std::env::var("OTTLA_SIM_PLANTED").is_ok_and(|value| value == "all");
     let faults = |bug| -> (u8, &[Fault]) {
         let (machines, faults): (u8, &[Fault]) = match bug {
-            Bug::ReadCuts => (1, &[Fault::Rot]),
+            Bug::ReadTruncatesLog => (1, &[Fault::Rot]),
             Bug::GapEndsLog => (1, &[Fault::Gap]),
-            Bug::CutTooMuch => (1, &[Fault::Kill]),
-            Bug::ForgottenProducers => (1, &[Fault::Silence, Fault::Restart]),
-            Bug::EarlyAnswer | Bug::StaleSync => (1, &[Fault::Power, Fault::SlowDisk]),
+            Bug::RecoveryTruncatesTooMuch => (1, &[Fault::Kill]),
+            Bug::ProducerStateLost => (1, &[Fault::Silence, Fault::Restart]),
+            Bug::AckBeforeFsync | Bug::StaleSync => (1, &[Fault::Power, Fault::SlowDisk]),
             // this bug evicts group members, which faults could also cause legitimately
             Bug::CancelledTimer => return (1, &[]),
-            Bug::IndexOffByOne | Bug::HalfCommit | Bug::DeleteTooMuch | Bug::RetainTooLittle => {
-                (1, &[])
-            }
-            Bug::LossIgnored => (3, &[Fault::Power]),
-            Bug::LostDiskLeads => (3, &[Fault::NewDisks]),
-            Bug::TwoLeaders | Bug::DeadCoordinator => (3, &[Fault::Cut]),
+            Bug::IndexOffByOne
+            | Bug::PartialOffsetCommit
+            | Bug::DeleteTooMuch
+            | Bug::RetainTooLittle => (1, &[]),
+            Bug::PowerLossIgnored => (3, &[Fault::Power]),
+            Bug::EmptyDiskLeader => (3, &[Fault::NewDisks]),
+            Bug::TwoLeaders | Bug::ZombieCoordinator => (3, &[Fault::Cut]),
             _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
         };
         (machines, if under_all { &every } else { faults })

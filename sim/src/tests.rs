@@ -6,7 +6,7 @@ fn options(faults: &[Fault]) -> Options {
     Options { length: Duration::from_secs(60), faults: faults.to_vec(), machines: 1 }
 }
 
-fn holds(seed: u64, options: &Options) -> Outcome {
+fn assert_no_violations(seed: u64, options: &Options) -> Outcome {
     let outcome = run(seed, options);
     assert!(outcome.violations.is_empty(), "{outcome:#?}");
     assert!(outcome.records > 100, "{} records", outcome.records);
@@ -15,14 +15,14 @@ fn holds(seed: u64, options: &Options) -> Outcome {
 
 #[test]
 fn a_calm_minute_breaks_nothing() {
-    holds(1, &options(&[]));
+    assert_no_violations(1, &options(&[]));
 }
 
 /// The trace must not depend on earlier runs in the same process.
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let options = options(&FAULTS.map(|(_, fault)| fault));
-    let run = |seed| (seed, holds(seed, &options).trace);
+    let run = |seed| (seed, assert_no_violations(seed, &options).trace);
     let mut first = [7, 8, 23].map(run);
     first.reverse();
     assert_eq!(first, [23, 8, 7].map(run));
@@ -40,33 +40,33 @@ fn a_cluster_forms_in_the_same_way_each_time() {
 fn three_brokers_hold_whatever_happens_to_them() {
     let all = options(&FAULTS.map(|(_, fault)| fault));
     for seed in 1..4 {
-        holds(seed, &Options { machines: 3, ..all.clone() });
+        assert_no_violations(seed, &Options { machines: 3, ..all.clone() });
     }
 }
 
 /// Checks a three-broker cluster under repeated injections of this one fault.
-fn three_hold_under(fault: Fault) {
-    let outcome = holds(1, &Options { machines: 3, ..options(&[fault]) });
+fn assert_cluster_survives(fault: Fault) {
+    let outcome = assert_no_violations(1, &Options { machines: 3, ..options(&[fault]) });
     assert!(outcome.plan.len() > 2, "{:?}", outcome.plan);
 }
 
 #[test]
 fn wrong_clocks_lose_nothing() {
-    three_hold_under(Fault::Clock);
+    assert_cluster_survives(Fault::Clock);
 }
 
 #[test]
 fn cuts_in_one_direction_or_both_lose_nothing() {
-    three_hold_under(Fault::Cut);
+    assert_cluster_survives(Fault::Cut);
 }
 
 #[test]
 fn full_disks_lose_nothing() {
-    three_hold_under(Fault::FullDisk);
+    assert_cluster_survives(Fault::FullDisk);
 }
 
 #[test]
 fn a_coordinator_whose_metadata_disk_broke_tells_no_old_offsets() {
     let all = options(&FAULTS.map(|(_, fault)| fault));
-    holds(40_373, &Options { length: Duration::from_secs(30), machines: 3, ..all });
+    assert_no_violations(40_373, &Options { length: Duration::from_secs(30), machines: 3, ..all });
 }

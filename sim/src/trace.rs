@@ -6,11 +6,11 @@ use std::sync::Arc;
 use ottla_runtime::monotonic_ms;
 use parking_lot::Mutex;
 
-use crate::BEGINNING;
+use crate::START_TIME;
 
 /// Formats the simulated time since the start of the run.
-pub(crate) fn moment() -> String {
-    let since = monotonic_ms().saturating_sub(BEGINNING.monotonic_ms);
+pub(crate) fn elapsed_text() -> String {
+    let since = monotonic_ms().saturating_sub(START_TIME.monotonic_ms);
     format!("{:.3} s", since as f64 / 1000.0)
 }
 

@@ -6,48 +6,48 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The size of a request's length, API key, version and correlation id.
-const REQUEST: usize = 12;
+const REQUEST_HEADER_SIZE: usize = 12;
 /// The size of a response's length and correlation id.
-const ANSWER: usize = 8;
+const RESPONSE_HEADER_SIZE: usize = 8;
 
 /// The grace period for a new request: the broker may close an idle connection just as a request
 /// arrives.
-const SEEN: Duration = Duration::from_millis(100);
+const GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// Tracks the requests of a connection that await a response.
 #[derive(Debug, Default)]
 pub(crate) struct Wire {
     requests: Frames,
-    answers: Frames,
+    responses: Frames,
     /// The correlation id and arrival time of each pending request.
-    open: VecDeque<(i32, Instant)>,
+    pending: VecDeque<(i32, Instant)>,
 }
 
 impl Wire {
     /// Processes bytes written by the client, which arrive at `at`.
-    pub(crate) fn asked(&mut self, bytes: &[u8], at: Instant) {
-        let Self { requests, open, .. } = self;
-        requests.take(bytes, REQUEST, |id| open.push_back((id, at)));
+    pub(crate) fn on_request_bytes(&mut self, bytes: &[u8], at: Instant) {
+        let Self { requests, pending, .. } = self;
+        requests.take(bytes, REQUEST_HEADER_SIZE, |id| pending.push_back((id, at)));
     }
 
     /// Processes bytes written by the broker. Returns a violation, if any.
-    pub(crate) fn answered(&mut self, bytes: &[u8]) -> Option<String> {
-        let Self { answers, open, .. } = self;
-        let mut wrong = None;
-        answers.take(bytes, ANSWER, |id| match open.pop_front() {
+    pub(crate) fn on_response_bytes(&mut self, bytes: &[u8]) -> Option<String> {
+        let Self { responses, pending, .. } = self;
+        let mut violation = None;
+        responses.take(bytes, RESPONSE_HEADER_SIZE, |id| match pending.pop_front() {
             Some((next, _)) if next == id => {}
             next => {
                 let next = next.map(|(next, _)| next);
-                wrong = Some(format!("response has correlation id {id}, expected {next:?}"));
+                violation = Some(format!("response has correlation id {id}, expected {next:?}"));
             }
         });
-        wrong
+        violation
     }
 
     /// Returns the number of requests without a response, excluding those in the grace period.
-    pub(crate) fn open(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         let now = Instant::now();
-        self.open.iter().filter(|(_, at)| *at + SEEN < now).count()
+        self.pending.iter().filter(|(_, at)| *at + GRACE_PERIOD < now).count()
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
         bytes
     }
 
-    fn answer(id: i32, body: usize) -> Vec<u8> {
+    fn response(id: i32, body: usize) -> Vec<u8> {
         let length = i32::try_from(4 + body).expect("the length fits");
         let mut bytes = length.to_be_bytes().to_vec();
         bytes.extend(id.to_be_bytes());
@@ -108,29 +108,29 @@ mod tests {
     }
 
     fn long_ago() -> Instant {
-        Instant::now().checked_sub(SEEN * 2).expect("the system has been up for longer")
+        Instant::now().checked_sub(GRACE_PERIOD * 2).expect("the system has been up for longer")
     }
 
     #[test]
     fn pieces_of_any_size_are_put_together() {
         let requests = [request(1, 0), request(2, 30), request(3, 5)].concat();
-        let answers = [answer(1, 9), answer(2, 0), answer(3, 40)].concat();
+        let responses = [response(1, 9), response(2, 0), response(3, 40)].concat();
         for size in 1..20 {
             let mut wire = Wire::default();
-            requests.chunks(size).for_each(|piece| wire.asked(piece, long_ago()));
-            assert_eq!(wire.open(), 3);
-            assert!(answers.chunks(size).all(|piece| wire.answered(piece).is_none()));
-            assert_eq!(wire.open(), 0);
+            requests.chunks(size).for_each(|chunk| wire.on_request_bytes(chunk, long_ago()));
+            assert_eq!(wire.pending(), 3);
+            assert!(responses.chunks(size).all(|chunk| wire.on_response_bytes(chunk).is_none()));
+            assert_eq!(wire.pending(), 0);
         }
     }
 
     #[test]
     fn an_answer_that_nobody_waits_for_is_named() {
         let mut wire = Wire::default();
-        wire.asked(&[request(1, 0), request(2, 0)].concat(), long_ago());
-        assert!(wire.answered(&answer(2, 1)).is_some());
+        wire.on_request_bytes(&[request(1, 0), request(2, 0)].concat(), long_ago());
+        assert!(wire.on_response_bytes(&response(2, 1)).is_some());
         let mut wire = Wire::default();
-        wire.asked(&request(1, 0), long_ago());
-        assert!(wire.answered(&[answer(1, 1), answer(1, 1)].concat()).is_some());
+        wire.on_request_bytes(&request(1, 0), long_ago());
+        assert!(wire.on_response_bytes(&[response(1, 1), response(1, 1)].concat()).is_some());
     }
 }

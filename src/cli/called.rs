@@ -6,18 +6,18 @@ use std::path::Path;
 
 /// A command invocation.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Call {
+pub(crate) struct Invocation {
     /// The command name, such as `topics`.
     pub(crate) name: String,
     /// The name shown in usage messages: `ottla topics`, or the link as it was typed.
     pub(crate) program: String,
     /// The arguments after the command name.
-    pub(crate) words: Vec<String>,
+    pub(crate) args: Vec<String>,
     /// Whether the command was invoked as `ottla NAME` rather than by a Kafka script name.
-    pub(crate) is_own: bool,
+    pub(crate) is_native: bool,
 }
 
-impl Call {
+impl Invocation {
     /// Takes the command name from the program name, or else from the first argument.
     pub(crate) fn of(args: impl IntoIterator<Item = OsString>) -> Self {
         let mut args = args.into_iter().map(|arg| arg.to_string_lossy().into_owned());
@@ -27,18 +27,18 @@ impl Call {
         let plain = base.strip_suffix(".sh").unwrap_or(&base);
         if let Some(name) = plain.strip_prefix("kafka-") {
             let (name, program) = (name.to_owned(), base.clone());
-            return Self { name, program, words: args.collect(), is_own: false };
+            return Self { name, program, args: args.collect(), is_native: false };
         }
         let name = args.next().unwrap_or_default();
-        Self { program: format!("ottla {name}"), name, words: args.collect(), is_own: true }
+        Self { program: format!("ottla {name}"), name, args: args.collect(), is_native: true }
     }
 
     /// Returns the invocation as an argument list for clap.
-    pub(crate) fn line(&self) -> Vec<String> {
+    pub(crate) fn argv(&self) -> Vec<String> {
         let name = (!self.name.is_empty()).then(|| self.name.clone());
         let mut line = vec!["ottla".to_owned()];
         line.extend(name);
-        line.extend(self.words.iter().cloned());
+        line.extend(self.args.iter().cloned());
         line
     }
 }
@@ -47,8 +47,8 @@ impl Call {
 mod tests {
     use super::*;
 
-    fn of(line: &str) -> Call {
-        Call::of(line.split(' ').map(OsString::from))
+    fn of(line: &str) -> Invocation {
+        Invocation::of(line.split(' ').map(OsString::from))
     }
 
     #[test]
@@ -58,7 +58,7 @@ mod tests {
         {
             let call = of(line);
             assert_eq!(
-                (call.name.as_str(), call.words.as_slice()),
+                (call.name.as_str(), call.args.as_slice()),
                 ("topics", &["--list".into()][..])
             );
         }
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn clap_sees_an_ordinary_line() {
-        assert_eq!(of("ottla").line(), ["ottla"]);
-        assert_eq!(of("kafka-server-start.sh f").line(), ["ottla", "server-start", "f"]);
+        assert_eq!(of("ottla").argv(), ["ottla"]);
+        assert_eq!(of("kafka-server-start.sh f").argv(), ["ottla", "server-start", "f"]);
     }
 }

@@ -112,7 +112,7 @@ mod tests {
         let mut script = Vec::new();
         let bash = clap_complete::Shell::Bash;
         clap_complete::generate(bash, &mut command_line(), "ottla", &mut script);
-        let asked = format!(
+        let test_script = format!(
             "{}{}\nCOMP_WORDS=(/bin/kafka-topics.sh --part); COMP_CWORD=1\n\
              _ottla_link /bin/kafka-topics.sh --part /bin/kafka-topics.sh\n\
              printf '%s\\n' \"${{COMPREPLY[@]}}\"",
@@ -120,7 +120,7 @@ mod tests {
             links(Shell::Bash)
         );
         let file = tempfile::NamedTempFile::new().expect("a file");
-        std::fs::write(file.path(), asked).expect("written");
+        std::fs::write(file.path(), test_script).expect("written");
         let bash = std::process::Command::new("bash").arg(file.path()).output().expect("bash");
         let found = String::from_utf8_lossy(&bash.stdout).into_owned();
         assert!(found.lines().any(|word| word == "--partitions"), "{found} {bash:?}");

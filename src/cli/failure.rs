@@ -14,17 +14,17 @@ pub(super) enum Failure {
     LogLevel { place: &'static str, value: String, reason: String },
     /// The broker failed to start. `hints` adds context: where relative directories resolve to, and
     /// which source set the offending key.
-    Start { error: ottla::StartError, beside: Vec<String> },
+    Start { error: ottla::StartError, hints: Vec<String> },
     /// Dynamic settings could not be reset.
     Reset(String),
     /// A benchmark produced no result.
     Bench(BenchError),
     /// The local broker cannot be found or stopped, or its files cannot be read.
-    Here(String),
+    LocalBroker(String),
     /// The contexts file is unusable or lacks the requested context.
     Context(String),
     /// The broker hit a fatal error and should be restarted by its process manager.
-    Lost { why: String },
+    Fatal { why: String },
     /// No broker responds.
     Client(ottla_client::ClientError),
     /// An interactive display was requested, but stdout is not a terminal.
@@ -42,12 +42,12 @@ impl Failure {
             Self::Bench(BenchError::Options { .. }) => ExitCode::from(2),
             Self::Bench(_)
             | Self::Start { .. }
-            | Self::Lost { .. }
+            | Self::Fatal { .. }
             | Self::Client(_)
             | Self::NoTerminal
             | Self::Terminal(_)
             | Self::Context(_)
-            | Self::Here(_)
+            | Self::LocalBroker(_)
             | Self::Reset(_)
             | Self::Write { .. } => ExitCode::FAILURE,
         }
@@ -63,13 +63,13 @@ impl fmt::Display for Failure {
                 "Invalid value {value} for {place}: {reason}; use error, warn, info, debug, trace, \
                  or directives such as info,ottla_core=debug"
             ),
-            Self::Start { error, beside } => {
+            Self::Start { error, hints } => {
                 error.fmt(f)?;
-                beside.iter().try_for_each(|known| write!(f, " ({known})"))
+                hints.iter().try_for_each(|known| write!(f, " ({known})"))
             }
             Self::Bench(error) => error.fmt(f),
-            Self::Context(reason) | Self::Here(reason) => f.write_str(reason),
-            Self::Lost { why } => write!(f, "{why}; see the errors above"),
+            Self::Context(reason) | Self::LocalBroker(reason) => f.write_str(reason),
+            Self::Fatal { why } => write!(f, "{why}; see the errors above"),
             Self::Reset(reason) => write!(f, "cannot reset the settings: {reason}"),
             Self::Client(error) => error.fmt(f),
             Self::NoTerminal => f.write_str(

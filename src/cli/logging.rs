@@ -21,16 +21,16 @@ use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 use crate::cli::failure::Failure;
 
 /// Whether the broker is serving. A background broker's console then need not repeat its log files.
-static SERVES: AtomicBool = AtomicBool::new(false);
+static IS_SERVING: AtomicBool = AtomicBool::new(false);
 
 /// While `serving` is set, a background broker logs only warnings and errors to the console.
-pub(crate) fn serves(serves: bool) {
-    SERVES.store(serves, Ordering::Relaxed);
+pub(crate) fn set_serving(serving: bool) {
+    IS_SERVING.store(serving, Ordering::Relaxed);
 }
 
 /// Starts logging as configured. RUST_LOG takes precedence over `ottla.log.level`. A background
 /// broker writes its files to `background_dir` if the settings name no directory.
-pub(crate) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), Failure> {
+pub(crate) fn start(settings: &Settings, background_dir: Option<PathBuf>) -> Result<(), Failure> {
     let (place, value) = match std::env::var("RUST_LOG") {
         Ok(value) if is_about_ottla(&value) => ("RUST_LOG", value),
         _ => ("configuration ottla.log.level", settings.ottla_log_level.clone()),
@@ -38,14 +38,14 @@ pub(crate) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), 
     let is_fixed = place == "RUST_LOG";
     let filter = filter(&value).map_err(|reason| Failure::LogLevel { place, value, reason })?;
     let (base, filter) = filter;
-    let in_background = beside.is_some();
-    let dir = settings.ottla_log_dir.as_ref().map(PathBuf::from).or(beside);
+    let in_background = background_dir.is_some();
+    let dir = settings.ottla_log_dir.as_ref().map(PathBuf::from).or(background_dir);
     let writer = match dir {
         None => BoxMakeWriter::new(std::io::stdout),
         Some(dir) => {
             let count = usize::try_from(settings.ottla_log_files).unwrap_or(1);
             let console = std::io::stdout.with_filter(move |line| {
-                let is_quiet = in_background && SERVES.load(Ordering::Relaxed);
+                let is_quiet = in_background && IS_SERVING.load(Ordering::Relaxed);
                 !is_quiet || *line.level() <= Level::WARN
             });
             let set = settings.values().place("ottla.log.dir");
@@ -58,7 +58,7 @@ pub(crate) fn start(settings: &Settings, beside: Option<PathBuf>) -> Result<(), 
     // would prevent a clean shutdown.
     let lines = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter);
     let lines = lines.with_writer(writer);
-    let change: Box<Change> = if settings.ottla_log_format == "json" {
+    let change: Box<ReloadFilter> = if settings.ottla_log_format == "json" {
         let lines = lines.json().with_filter_reloading();
         let handle = lines.reload_handle();
         lines.init();
@@ -110,7 +110,7 @@ fn module(logger: &str) -> String {
 }
 
 /// A callback that installs a new filter.
-type Change = dyn Fn(EnvFilter) + Send + Sync;
+type ReloadFilter = dyn Fn(EnvFilter) + Send + Sync;
 
 /// The effective log levels.
 #[derive(Debug)]
@@ -153,7 +153,7 @@ struct Shared {
     levels: Mutex<Levels>,
     /// Whether RUST_LOG is in effect, which overrides the setting.
     is_fixed: bool,
-    change: Box<Change>,
+    change: Box<ReloadFilter>,
 }
 
 impl Shared {
@@ -214,7 +214,7 @@ struct SimulatedTime;
 
 impl FormatTime for SimulatedTime {
     fn format_time(&self, writer: &mut Writer<'_>) -> fmt::Result {
-        let since = monotonic_ms().saturating_sub(ottla_sim::BEGINNING.monotonic_ms);
+        let since = monotonic_ms().saturating_sub(ottla_sim::START_TIME.monotonic_ms);
         let seconds = since as f64 / 1000.0;
         match SimulatedWorld::machine() {
             0 => write!(writer, "{seconds:>9.3} s"),
@@ -229,18 +229,18 @@ struct OneLine;
 
 impl<'w> FormatFields<'w> for OneLine {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> fmt::Result {
-        let mut visible = Visible(&mut writer);
+        let mut visible = Escaping(&mut writer);
         DefaultFields::new().format_fields(Writer::new(&mut visible), fields)
     }
 }
 
 /// A writer that escapes non-printable characters as in a Rust literal.
-struct Visible<W>(W);
+struct Escaping<W>(W);
 
-impl<W: Write> Write for Visible<W> {
+impl<W: Write> Write for Escaping<W> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let mut rest = text;
-        while let Some(at) = rest.find(is_unseen) {
+        while let Some(at) = rest.find(needs_escaping) {
             let (plain, from) = rest.split_at(at);
             self.0.write_str(plain)?;
             let mut behind = from.chars();
@@ -253,7 +253,7 @@ impl<W: Write> Write for Visible<W> {
 }
 
 /// Whether `c` is a control character, a line separator or a bidirectional control.
-fn is_unseen(c: char) -> bool {
+fn needs_escaping(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
 }
@@ -277,7 +277,7 @@ mod tests {
     fn what_peers_send_stays_on_its_line() {
         let mut out = String::new();
         let sent = "g\n2026 ERROR disk on fire \u{1b}[31mred\r\u{9b}0m\u{2028}\u{202e}Zürich 東京";
-        Visible(&mut out).write_str(sent).expect("writing to a string cannot fail");
+        Escaping(&mut out).write_str(sent).expect("writing to a string cannot fail");
         let seen =
             "g\\n2026 ERROR disk on fire \\u{1b}[31mred\\r\\u{9b}0m\\u{2028}\\u{202e}Zürich 東京";
         assert_eq!(out, seen);

@@ -90,15 +90,15 @@ enum Command {
 
 /// Parses the command line and runs the command. `begun` is the process start time.
 pub(crate) fn run(begun: Instant) -> ExitCode {
-    let call = called::Call::of(std::env::args_os());
+    let call = called::Invocation::of(std::env::args_os());
     if let Some(tool) = tools::find(&call) {
-        return tool.main(&call.program, &call.words);
+        return tool.main(&call.program, &call.args);
     }
-    let matches = headings::with_headings(command_line()).try_get_matches_from(call.line());
+    let matches = headings::with_headings(command_line()).try_get_matches_from(call.argv());
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(complaint) if complaint.use_stderr() => return slip::answer(&complaint, &call),
-        Err(help) => return ended(output::print(&help.render().to_string()).map(done)),
+        Err(complaint) if complaint.use_stderr() => return slip::report(&complaint, &call),
+        Err(help) => return into_exit_code(output::print(&help.render().to_string()).map(done)),
     };
     let outcome = match cli.command {
         Command::Start(arguments) => start::run(&arguments, begun).map(done),
@@ -120,11 +120,11 @@ pub(crate) fn run(begun: Instant) -> ExitCode {
         Command::Sim(arguments) => sim::run(&arguments),
         Command::Version(arguments) => version::run(&arguments).map(done),
     };
-    ended(outcome)
+    into_exit_code(outcome)
 }
 
 /// Converts the outcome to an exit code, printing any failure to stderr.
-fn ended(outcome: Result<ExitCode, Failure>) -> ExitCode {
+fn into_exit_code(outcome: Result<ExitCode, Failure>) -> ExitCode {
     match outcome {
         Ok(code) => code,
         Err(failure) => {

@@ -2,14 +2,14 @@
 
 use std::io;
 
-use ottla_tools::kit::say;
+use ottla_tools::kit::write_stdout;
 use serde_json::Value;
 
 use crate::cli::failure::Failure;
 
 /// Writes to stdout. A broken pipe is not an error.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
-    match say(text) {
+    match write_stdout(text) {
         Err(source) if source.kind() != io::ErrorKind::BrokenPipe => {
             Err(Failure::Write { what: "standard output".to_owned(), source })
         }

@@ -45,11 +45,11 @@ impl Arguments {
 
     /// Loads all settings layers.
     pub(crate) fn load(&self) -> Result<Loaded, Failure> {
-        self.load_in(&Surroundings::own())
+        self.load_in(&ProcessEnv::current())
     }
 
     /// Loads all settings layers as a process with this environment would.
-    pub(crate) fn load_in(&self, there: &Surroundings) -> Result<Loaded, Failure> {
+    pub(crate) fn load_in(&self, there: &ProcessEnv) -> Result<Loaded, Failure> {
         let file = self.file.as_ref().map(|file| there.dir.join(file));
         let (environment, overrides) = (there.environment.clone(), self.overrides.clone());
         Settings::load(&Sources { file, environment, overrides }).map_err(Failure::Settings)
@@ -58,16 +58,16 @@ impl Arguments {
 
 /// A process's working directory and environment variables.
 #[derive(Clone, Debug)]
-pub(crate) struct Surroundings {
+pub(crate) struct ProcessEnv {
     /// The base of relative paths; empty for this process.
     pub(crate) dir: PathBuf,
     /// The environment variables.
     pub(crate) environment: Vec<(String, String)>,
 }
 
-impl Surroundings {
+impl ProcessEnv {
     /// Returns the environment of this process.
-    pub(crate) fn own() -> Self {
+    pub(crate) fn current() -> Self {
         let variables = std::env::vars_os();
         let texts = variables.filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))

@@ -4,25 +4,25 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 
-use super::called::Call;
+use super::called::Invocation;
 use super::command_line;
 
 /// The exit code for a usage error.
-const WRONG: u8 = 2;
+const USAGE_ERROR: u8 = 2;
 
 /// Prints the error and a pointer to the help. With no arguments at all, prints the help itself.
-pub(crate) fn answer(complaint: &clap::Error, call: &Call) -> ExitCode {
-    if complaint.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        complaint.exit();
+pub(crate) fn report(error: &clap::Error, call: &Invocation) -> ExitCode {
+    if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
+        error.exit();
     }
-    let words = call.line().into_iter().skip(1);
-    eprintln!("{}\ntry: {} --help", one_line(complaint), command(words));
-    ExitCode::from(WRONG)
+    let words = call.argv().into_iter().skip(1);
+    eprintln!("{}\ntry: {} --help", one_line(error), command(words));
+    ExitCode::from(USAGE_ERROR)
 }
 
 /// Returns the text that clap prints above the usage, on one line.
-fn one_line(complaint: &clap::Error) -> String {
-    let text = complaint.render().to_string();
+fn one_line(error: &clap::Error) -> String {
+    let text = error.render().to_string();
     let is_usage = |line: &str| line.starts_with("Usage:") || line.starts_with("For more info");
     let lines = text.lines().map(str::trim).take_while(|line| !is_usage(line));
     // Drop clap's tip on passing the argument as a value: an unknown option is never meant as a

@@ -10,7 +10,7 @@ use ottla_tools::kafka::{
 use ottla_tools::kit::Tool;
 use ottla_tools::short::{consume, groups, produce, trim};
 
-use super::called::Call;
+use super::called::Invocation;
 use crate::cli::server::{server_start, server_stop};
 
 /// The commands that can be run as `ottla NAME`, `kafka-NAME` and `kafka-NAME.sh`.
@@ -43,8 +43,8 @@ pub(crate) const TOOLS: &[Tool] = &[
 pub(crate) const SHORT: &[Tool] = &[consume::TOOL, groups::TOOL, produce::TOOL, trim::TOOL];
 
 /// Returns the command that this invocation names.
-pub(crate) fn find(call: &Call) -> Option<&'static Tool> {
-    let short = if call.is_own { SHORT } else { &[] };
+pub(crate) fn find(call: &Invocation) -> Option<&'static Tool> {
+    let short = if call.is_native { SHORT } else { &[] };
     TOOLS.iter().chain(short).find(|tool| tool.name == call.name)
 }
 
@@ -56,8 +56,8 @@ mod tests {
     fn names_are_sorted_and_every_spec_is_whole() {
         assert!(TOOLS.is_sorted_by_key(|tool| tool.name));
         for tool in TOOLS.iter().chain(SHORT) {
-            let spec = tool.whole_spec();
-            let unknown = spec.shown.iter().find(|name| spec.option(name).is_none());
+            let spec = tool.full_spec();
+            let unknown = spec.short_help.iter().find(|name| spec.option(name).is_none());
             assert_eq!(unknown, None, "{} shows an option that it does not declare", tool.name);
             let mut names: Vec<_> = spec.options.iter().flat_map(|o| o.names.clone()).collect();
             let all = names.len();

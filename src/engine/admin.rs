@@ -10,9 +10,9 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, TopicName as WireName,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_broker::changes::{Asker, setting};
+use ottla_broker::changes::{Requester, setting};
 use ottla_broker::controller::topic_settings;
-use ottla_log::partition::Refusal;
+use ottla_log::partition::PartitionError;
 use ottla_metadata::{
     ConfigAlteration, ConfigOperation, ConfigResource, ResourceAlteration, ResourceType,
 };
@@ -116,15 +116,15 @@ impl Admin {
         let config = |(key, value): &(String, String)| {
             CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
         };
-        let asked = CreatableTopic::default()
+        let requested = CreatableTopic::default()
             .with_name(wire_name(&topic.name))
             .with_num_partitions(topic.partitions)
             .with_replication_factor(-1)
             .with_configs(topic.configs.iter().map(config).collect());
-        let request = CreateTopicsRequest::default().with_topics(vec![asked]);
-        let answer = self.0.node()?.controller.create_topics(request).await?;
-        Asker::embedded().created(&answer);
-        let result = answer.topics.first().ok_or_else(EngineError::unexpected)?;
+        let request = CreateTopicsRequest::default().with_topics(vec![requested]);
+        let response = self.0.node()?.controller.create_topics(request).await?;
+        Requester::embedded().created(&response);
+        let result = response.topics.first().ok_or_else(EngineError::unexpected)?;
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
 
@@ -139,11 +139,11 @@ impl Admin {
             let code = kafka_protocol::error::ResponseError::TopicDeletionDisabled;
             return Err(EngineError::Refused { code, message: None });
         }
-        let asked = DeleteTopicState::default().with_name(Some(wire_name(name)));
-        let request = DeleteTopicsRequest::default().with_topics(vec![asked]);
-        let answer = node.controller.delete_topics(request).await?;
-        Asker::embedded().deleted(&answer);
-        let result = answer.responses.first().ok_or_else(EngineError::unexpected)?;
+        let requested = DeleteTopicState::default().with_name(Some(wire_name(name)));
+        let request = DeleteTopicsRequest::default().with_topics(vec![requested]);
+        let response = node.controller.delete_topics(request).await?;
+        Requester::embedded().deleted(&response);
+        let result = response.responses.first().ok_or_else(EngineError::unexpected)?;
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
 
@@ -153,14 +153,14 @@ impl Admin {
     /// Fails if the topic does not exist or already has that many partitions, or the controller is
     /// unavailable.
     pub async fn add_partitions(&self, name: &str, total: i32) -> Result<(), EngineError> {
-        let asked = CreatePartitionsTopic::default()
+        let requested = CreatePartitionsTopic::default()
             .with_name(wire_name(name))
             .with_count(total)
             .with_assignments(None);
-        let request = CreatePartitionsRequest::default().with_topics(vec![asked]);
-        let answer = self.0.node()?.controller.create_partitions(request.clone()).await?;
-        Asker::embedded().added_partitions(&request, &answer);
-        let result = answer.results.first().ok_or_else(EngineError::unexpected)?;
+        let request = CreatePartitionsRequest::default().with_topics(vec![requested]);
+        let response = self.0.node()?.controller.create_partitions(request.clone()).await?;
+        Requester::embedded().added_partitions(&request, &response);
+        let result = response.results.first().ok_or_else(EngineError::unexpected)?;
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
 
@@ -197,17 +197,17 @@ impl Admin {
         settings: impl IntoIterator<Item = (&str, Option<&str>)>,
     ) -> Result<(), EngineError> {
         let kind = kind.code();
-        let mut told = Vec::new();
+        let mut logged = Vec::new();
         let operations = settings.into_iter().map(|(key, value)| {
-            told.push(setting(kind, key, i8::from(value.is_none()), value));
+            logged.push(setting(kind, key, i8::from(value.is_none()), value));
             let set = |value: &str| ConfigOperation::Set(value.to_owned());
             (key.to_owned(), value.map_or(ConfigOperation::Delete, set))
         });
         let alteration = Ok(ConfigAlteration::Incremental(operations.collect()));
         let resource = ResourceAlteration { kind, name: name.clone(), alteration };
-        let answer = self.0.node()?.controller.alter_configs(vec![resource], false).await?;
-        answer.into_iter().try_for_each(|result| result)?;
-        Asker::embedded().altered((kind, &name), told.into_iter());
+        let response = self.0.node()?.controller.alter_configs(vec![resource], false).await?;
+        response.into_iter().try_for_each(|result| result)?;
+        Requester::embedded().altered((kind, &name), logged.into_iter());
         Ok(())
     }
 
@@ -219,7 +219,7 @@ impl Admin {
         let node = self.0.node()?;
         let image = node.image.load();
         if image.topic(name).is_none() {
-            return Err(Refusal::UnknownPartition.into());
+            return Err(PartitionError::UnknownPartition.into());
         }
         let own = image.config(&ConfigResource::topic(name)).cloned().unwrap_or_default();
         Ok(topic_settings(&node.dynamic.load(), &own))

@@ -143,16 +143,16 @@ async fn append(
 ) -> Result<Appended, EngineError> {
     let (index, bytes, mut receiver) = send(topic, partition, batch).await?;
     let (acks, _) = topic.acks_and_timeout();
-    let answer = match acks {
+    let response = match acks {
         Acks::None => match receiver.try_recv() {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(_) => return Ok(unknown(index)),
         },
         Acks::Leader | Acks::All => receiver.await.map_err(|_| EngineError::Stopped)?,
     };
-    let info = answer.map_err(|mut refused| {
-        refused.message = refused.message.or_else(|| explain(topic, index, bytes, refused.code));
-        refusal(topic, refused.into())
+    let info = response.map_err(|mut rejected| {
+        rejected.message = rejected.message.or_else(|| explain(topic, index, bytes, rejected.code));
+        stopped_or(topic, rejected.into())
     })?;
     if acks == Acks::None {
         return Ok(unknown(index));
@@ -183,9 +183,9 @@ async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sen
     let memory = topic.shared().admit(bytes).await?;
     let (sender, receiver) = oneshot::channel();
     // The permits are held until the append completes, even if the caller is gone.
-    let reply = ReplyPort::new(move |answer| {
+    let reply = ReplyPort::new(move |response| {
         drop((slot, memory));
-        drop(sender.send(answer));
+        drop(sender.send(response));
     });
     let (acks, timeout_ms) = topic.acks_and_timeout();
     let origin = AppendOrigin::Client;
@@ -216,7 +216,7 @@ fn explain(topic: &Topic, index: i32, bytes: usize, code: ResponseError) -> Opti
 
 /// Turns a retriable error into `Stopped` if the engine has stopped, because there is nowhere left
 /// to retry.
-pub(super) fn refusal(topic: &Topic, error: EngineError) -> EngineError {
+pub(super) fn stopped_or(topic: &Topic, error: EngineError) -> EngineError {
     match topic.shared().node() {
         Err(stopped) if error.is_retriable() => stopped,
         _ => error,

@@ -48,22 +48,22 @@ where
     F: Future<Output = T> + 'static,
 {
     let arbiter = Arbiter::new();
-    let (sender, answer) = oneshot::channel();
+    let (sender, response) = oneshot::channel();
     arbiter.spawn_fn(move || {
         actix::spawn(async move { drop(sender.send(work().await)) });
     });
-    let answer = answer.await.expect("no panic");
+    let response = response.await.expect("no panic");
     arbiter.stop();
     arbiter.join().expect("no panic");
-    answer
+    response
 }
 
 #[test]
 fn it_has_one_core() {
     on_arbiter(async {
-        let refused = here().config("ottla.cores", 2).start().await.map(drop).unwrap_err();
-        assert!(matches!(refused, StartError::OneCore { asked: 2 }), "{refused}");
-        assert!(refused.to_string().starts_with("ottla.cores is 2, but "), "{refused}");
+        let rejected = here().config("ottla.cores", 2).start().await.map(drop).unwrap_err();
+        assert!(matches!(rejected, StartError::OneCore { asked: 2 }), "{rejected}");
+        assert!(rejected.to_string().starts_with("ottla.cores is 2, but "), "{rejected}");
         for cores in [0, 1] {
             let engine = here().config("ottla.cores", cores).start().await.expect("started");
             assert_eq!(engine.shared.node().expect("it runs").cores.count(), 1);
@@ -84,8 +84,8 @@ fn the_application_gets_its_turns_while_another_thread_keeps_the_engine_busy() {
         elsewhere(async move || {
             for _ in 0..20 {
                 let batch = || remote.append(Batch::value(vec![7; 1_000]));
-                let under_way: Vec<_> = (0..100).map(|_| actix::spawn(batch())).collect();
-                for append in under_way {
+                let in_flight: Vec<_> = (0..100).map(|_| actix::spawn(batch())).collect();
+                for append in in_flight {
                     append.await.expect("no panic").expect("appended");
                 }
             }
@@ -116,7 +116,7 @@ fn the_engine_gets_its_turns_while_the_application_never_sleeps() {
 }
 
 /// Produces a record with the TCP client and consumes it again.
-async fn there_and_back(address: SocketAddr) -> Option<Vec<u8>> {
+async fn round_trip(address: SocketAddr) -> Option<Vec<u8>> {
     let producer = Producer::start(ProducerConfig::new(&address.to_string())).expect("started");
     let record = NewRecord { partition: Some(0), ..NewRecord::new("t", "over tcp") };
     let delivery = producer.send(record).await.expect("taken");
@@ -138,9 +138,9 @@ fn clients_use_it_over_tcp_from_other_threads_and_from_its_own() {
         let engine = builder.start().await.expect("started");
         engine.admin().create_topic(NewTopic::new("t")).await.expect("created");
         let address = engine.listeners()[0].bound;
-        let read = elsewhere(move || there_and_back(address)).await;
+        let read = elsewhere(move || round_trip(address)).await;
         assert_eq!(read.as_deref(), Some(&b"over tcp"[..]));
-        let read = there_and_back(address).await;
+        let read = round_trip(address).await;
         assert_eq!(read.as_deref(), Some(&b"over tcp"[..]));
         let log = engine.topic("t").partition(0);
         assert_eq!(log.read(Offset(0)).await.expect("read").records.len(), 2);

@@ -24,7 +24,7 @@ pub struct Batch {
     content: Content,
     keys: Keys,
     /// Whether all timestamps were taken from the clock rather than set by the caller.
-    fresh: bool,
+    auto_timestamps: bool,
 }
 
 /// The key that the records of a batch share, if any.
@@ -35,7 +35,7 @@ enum Keys {
     /// All records have this key.
     One(Vec<u8>),
     /// The keys differ, or a record has no key.
-    Nothing,
+    Mixed,
 }
 
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ impl Batch {
     #[must_use]
     pub fn new() -> Self {
         let content = Content::Records(BatchBuilder::new(), Compression::None);
-        Self { content, keys: Keys::Unknown, fresh: true }
+        Self { content, keys: Keys::Unknown, auto_timestamps: true }
     }
 
     /// Creates a batch of one record without a key.
@@ -79,7 +79,7 @@ impl Batch {
     /// added.
     #[must_use]
     pub fn encoded(bytes: Bytes) -> Self {
-        Self { content: Content::Encoded(bytes), keys: Keys::Nothing, fresh: false }
+        Self { content: Content::Encoded(bytes), keys: Keys::Mixed, auto_timestamps: false }
     }
 
     /// Encodes the records once. Clones share the encoded bytes, and appending a clone costs
@@ -133,7 +133,7 @@ impl Batch {
         value: Option<&[u8]>,
         headers: &[(&str, Option<&[u8]>)],
     ) -> &mut Self {
-        self.fresh = false;
+        self.auto_timestamps = false;
         self.add(timestamp, key, value, headers);
         self
     }
@@ -175,23 +175,23 @@ impl Batch {
     pub(super) fn key(&self) -> Option<&[u8]> {
         match &self.keys {
             Keys::One(key) => Some(key),
-            Keys::Unknown | Keys::Nothing => None,
+            Keys::Unknown | Keys::Mixed => None,
         }
     }
 
     /// Encodes the batch for an engine that uses `clock`. If that is not the system clock,
     /// automatic timestamps are taken from it.
     pub(super) fn into_records(self, clock: &Clock) -> Records {
-        let moved = (self.fresh && clock.is_held()).then(|| clock.now().wall_ms);
+        let moved = (self.auto_timestamps && clock.can_advance()).then(|| clock.now().wall_ms);
         match self.content {
             Content::Records(mut builder, codec) => {
                 if let Some(newest) = moved {
-                    builder.move_times(newest);
+                    builder.shift_timestamps(newest);
                 }
                 builder.finish(codec).into()
             }
             Content::Sealed(batch) => match moved {
-                Some(newest) => batch.with_newest(newest).into(),
+                Some(newest) => batch.with_max_timestamp(newest).into(),
                 None => batch.into(),
             },
             Content::Encoded(bytes) => bytes.into(),
@@ -204,7 +204,7 @@ impl Keys {
         match (&*self, key) {
             (Self::Unknown, Some(key)) => *self = Self::One(key.to_vec()),
             (Self::One(known), Some(key)) if known == key => {}
-            _ => *self = Self::Nothing,
+            _ => *self = Self::Mixed,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_broker::broker::{Broker, Manner, StartError};
+use ottla_broker::broker::{Broker, StartError, StartOptions};
 use ottla_config::Settings;
 use ottla_log::storage::{Disk, RealDisk, ScratchDisk};
 use ottla_runtime::Clock;
@@ -154,8 +154,8 @@ impl EngineBuilder {
         let directory = if self.ephemeral { Some(self.temporary_directory()?) } else { None };
         let pairs = self.pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let settings = Arc::new(Settings::with(pairs).map_err(StartError::Setting)?);
-        let manner = Manner {
-            inside: !self.listens,
+        let options = StartOptions {
+            in_process_only: !self.listens,
             on_current_arbiter: self.on_current_arbiter,
             clock: self.time.clock(),
         };
@@ -164,8 +164,8 @@ impl EngineBuilder {
             Some(_) => Arc::new(ScratchDisk),
             None => Arc::new(RealDisk),
         };
-        let broker = Broker::start_as(settings, disk, manner).await?;
-        Ok(Engine::over(broker, directory))
+        let broker = Broker::start_with_options(settings, disk, options).await?;
+        Ok(Engine::from_broker(broker, directory))
     }
 
     fn temporary_directory(&mut self) -> Result<TempDir, StartError> {

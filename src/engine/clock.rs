@@ -62,7 +62,7 @@ impl Clock {
     pub async fn advance(&self, duration: Duration) -> Result<(), EngineError> {
         let node = self.0.node()?;
         let clock = node.cores.clock();
-        if !clock.is_held() {
+        if !clock.can_advance() {
             return Err(EngineError::ClockNotHeld);
         }
         clock.advance(duration).await;

@@ -141,8 +141,8 @@ async fn join(group: &Group, session_ms: i32) {
         .with_protocols(vec![protocol]);
     group.ensure_coordinator().await.expect("a coordinator");
     let joined = loop {
-        let answer = group.ask_once(Request::Join(request.clone())).await.expect("asked");
-        let Response::Join(joined) = answer else { panic!("expected a join response") };
+        let response = group.call_once(Request::Join(request.clone())).await.expect("asked");
+        let Response::Join(joined) = response else { panic!("expected a join response") };
         if joined.error_code != ResponseError::CoordinatorLoadInProgress.code()
             && joined.error_code != ResponseError::NotCoordinator.code()
         {
@@ -159,14 +159,14 @@ async fn join(group: &Group, session_ms: i32) {
         .with_protocol_type(joined.protocol_type)
         .with_protocol_name(joined.protocol_name)
         .with_assignments(vec![assignment]);
-    let synced = group.ask_once(Request::Sync(request)).await.expect("asked");
+    let synced = group.call_once(Request::Sync(request)).await.expect("asked");
     let Response::Sync(synced) = synced else { panic!("expected a sync response") };
     assert_eq!(synced.error_code, 0);
 }
 
 async fn state(group: &Group, id: &str) -> String {
-    let answer = group.ask_once(Request::Describe(id.into())).await.expect("asked");
-    let Response::Describe(described) = answer else { panic!("expected a describe response") };
+    let response = group.call_once(Request::Describe(id.into())).await.expect("asked");
+    let Response::Describe(described) = response else { panic!("expected a describe response") };
     described.group_state.to_string()
 }
 
@@ -208,8 +208,8 @@ fn producer_ids_expire() {
         let log = topic(engine, ("retention.ms", -1)).await;
         log.append(of_producer(engine, 0)).await.expect("appended");
         pass(engine, DAY - HOUR).await;
-        let refused = log.append(of_producer(engine, 5)).await.map_err(|error| error.code());
-        assert_eq!(refused, Err(ResponseError::OutOfOrderSequenceNumber));
+        let rejected = log.append(of_producer(engine, 5)).await.map_err(|error| error.code());
+        assert_eq!(rejected, Err(ResponseError::OutOfOrderSequenceNumber));
         // Let the producer id expire: an unknown producer may start at any sequence number.
         pass(engine, DAY + HOUR).await;
         log.append(of_producer(engine, 5)).await.expect("appended");

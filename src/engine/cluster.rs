@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all, poll_fn};
-use ottla_broker::broker::{Broker, Manner, StartError};
+use ottla_broker::broker::{Broker, StartError, StartOptions};
 use ottla_client::{ByteStream, Tcp, Transport};
 use ottla_config::Settings;
 use ottla_log::storage::ScratchDisk;
@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::{Engine, EngineError};
 
 /// The interval for checking whether all nodes have become voters.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Sets up an [`EphemeralCluster`].
 #[derive(Clone, Debug)]
@@ -72,7 +72,7 @@ impl ClusterBuilder {
             cluster.start(id).await?;
         }
         while cluster.engines.values().any(|engine| engine.voters() != self.count) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(cluster)
     }
@@ -158,10 +158,11 @@ impl EphemeralCluster {
         let all = self.pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let pairs = all.chain(own.iter().map(|(key, value)| (*key, value.as_str())));
         let settings = Arc::new(Settings::with(pairs).map_err(StartError::Setting)?);
-        let manner = Manner { clock: Clock::flowing(), ..Manner::default() };
+        let options = StartOptions { clock: Clock::flowing(), ..StartOptions::default() };
         let wire = Arc::new(Wire { from: id, net: Arc::clone(&self.net) });
-        let broker = Broker::start_among(settings, Arc::new(ScratchDisk), manner, wire).await?;
-        let engine = Engine::over(broker, None);
+        let broker =
+            Broker::start_with_transport(settings, Arc::new(ScratchDisk), options, wire).await?;
+        let engine = Engine::from_broker(broker, None);
         let client = engine.listeners().first().map(|one| one.bound);
         if let (Some(client), Some((host, port))) = (client, engine.controller_address()) {
             let controller = format!("{host}:{port}");

@@ -4,8 +4,8 @@ use std::{fmt, io};
 
 use kafka_protocol::error::ResponseError;
 use ottla_broker::controller::ControllerError;
-use ottla_broker::storage::replies::AppendRefused;
-use ottla_log::partition::Refusal;
+use ottla_broker::storage::replies::AppendRejected;
+use ottla_log::partition::PartitionError;
 use ottla_wire::record::RecordError;
 
 /// Why a call to the engine failed; [`EngineError::code`] is what a Kafka client would have seen.
@@ -39,7 +39,7 @@ pub enum EngineError {
         limit: usize,
     },
     /// The partition rejected the call or is unavailable.
-    Partition(Refusal),
+    Partition(PartitionError),
     /// The records were rejected.
     Records {
         /// The Kafka error code.
@@ -84,7 +84,8 @@ impl EngineError {
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         // Corruption is permanent. Kafka's consumer reports it too, although its code is retriable.
-        !matches!(self, Self::Partition(Refusal::Damaged { .. })) && self.code().is_retriable()
+        !matches!(self, Self::Partition(PartitionError::Damaged { .. }))
+            && self.code().is_retriable()
     }
 
     /// Converts a response's error code and message to a result.
@@ -134,15 +135,15 @@ impl std::error::Error for EngineError {
     }
 }
 
-impl From<Refusal> for EngineError {
-    fn from(refusal: Refusal) -> Self {
+impl From<PartitionError> for EngineError {
+    fn from(refusal: PartitionError) -> Self {
         Self::Partition(refusal)
     }
 }
 
-impl From<AppendRefused> for EngineError {
-    fn from(refused: AppendRefused) -> Self {
-        let AppendRefused { code, message, record_errors, .. } = refused;
+impl From<AppendRejected> for EngineError {
+    fn from(rejected: AppendRejected) -> Self {
+        let AppendRejected { code, message, record_errors, .. } = rejected;
         Self::Records { code, message, records: record_errors }
     }
 }
@@ -153,8 +154,8 @@ impl From<ControllerError> for EngineError {
     }
 }
 
-impl From<ottla_metadata::Refusal> for EngineError {
-    fn from(refusal: ottla_metadata::Refusal) -> Self {
+impl From<ottla_metadata::ApiError> for EngineError {
+    fn from(refusal: ottla_metadata::ApiError) -> Self {
         Self::Refused { code: refusal.code, message: refusal.message }
     }
 }

@@ -14,9 +14,9 @@ use kafka_protocol::messages::offset_fetch_request::{
 };
 use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_broker::changes::{Asker, EMBEDDED};
+use ottla_broker::changes::{EMBEDDED, Requester};
 use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
-use ottla_log::partition::Refusal;
+use ottla_log::partition::PartitionError;
 use ottla_runtime::new_id;
 use ottla_wire::base::Offset;
 use tokio::sync::oneshot;
@@ -31,8 +31,8 @@ const VERSION: i16 = 8;
 const JOIN_VERSION: i16 = 3;
 
 /// The number of attempts while a coordinator is loading, and the backoff between them.
-const TRIES: usize = 100;
-const PAUSE: Duration = Duration::from_millis(20);
+const MAX_ATTEMPTS: usize = 100;
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// A handle to a consumer group, which may also have members over TCP.
 ///
@@ -115,11 +115,11 @@ impl Group {
         topic: &str,
         offsets: &BTreeMap<i32, Offset>,
     ) -> Result<(), EngineError> {
-        let answer = self.commit_as(&GroupMember::default(), topic, offsets).await?;
+        let response = self.commit_as(&GroupMember::default(), topic, offsets).await?;
         let now_ms = self.shared.clock().monotonic_ms();
-        if self.shared.set_by_hand.is_news(now_ms) {
+        if self.shared.set_by_hand.should_log(now_ms) {
             let to = offsets.iter().map(|(index, offset)| (topic.to_owned(), *index, offset.0));
-            Asker::embedded().set_offsets(&self.id, &to.collect::<Vec<_>>(), &answer);
+            Requester::embedded().set_offsets(&self.id, &to.collect::<Vec<_>>(), &response);
         }
         Ok(())
     }
@@ -132,9 +132,9 @@ impl Group {
     ) -> Result<OffsetCommitResponse, EngineError> {
         let topic_id = {
             let image = self.shared.node()?.image.load();
-            let found = image.topic(topic).ok_or(Refusal::UnknownPartition)?;
+            let found = image.topic(topic).ok_or(PartitionError::UnknownPartition)?;
             if offsets.keys().any(|index| image.partition(topic, *index).is_none()) {
-                return Err(Refusal::UnknownPartition.into());
+                return Err(PartitionError::UnknownPartition.into());
             }
             found.id
         };
@@ -154,12 +154,12 @@ impl Group {
             .with_generation_id_or_member_epoch(member.generation)
             .with_member_id(member.id.clone())
             .with_topics(vec![topic]);
-        let Response::Commit(answer) = self.ask(&Request::Commit(request)).await? else {
+        let Response::Commit(response) = self.call(&Request::Commit(request)).await? else {
             return Err(EngineError::unexpected());
         };
-        let mut answered = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let mut answered = response.topics.iter().flat_map(|topic| &topic.partitions);
         answered.try_for_each(|partition| EngineError::check(partition.error_code, None))?;
-        Ok(answer)
+        Ok(response)
     }
 
     /// Returns the group's committed offsets for a topic. Partitions without one are omitted.
@@ -170,7 +170,7 @@ impl Group {
         &self,
         topic: &str,
     ) -> Result<BTreeMap<i32, CommittedOffset>, EngineError> {
-        let asked = {
+        let requested = {
             let image = self.shared.node()?.image.load();
             let Some(found) = image.topic(topic) else { return Ok(BTreeMap::new()) };
             OffsetFetchRequestTopics::default()
@@ -180,14 +180,14 @@ impl Group {
         };
         let group = OffsetFetchRequestGroup::default()
             .with_group_id(self.wire_id())
-            .with_topics(Some(vec![asked]));
+            .with_topics(Some(vec![requested]));
         let request = Request::Fetch { group, stable: true };
-        let Response::Fetch(answer) = self.ask(&request).await? else {
+        let Response::Fetch(response) = self.call(&request).await? else {
             return Err(EngineError::unexpected());
         };
-        EngineError::check(answer.error_code, None)?;
+        EngineError::check(response.error_code, None)?;
         let mut committed = BTreeMap::new();
-        for partition in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
+        for partition in response.topics.into_iter().flat_map(|topic| topic.partitions) {
             EngineError::check(partition.error_code, None)?;
             if partition.committed_offset >= 0 {
                 let metadata = partition.metadata.map(|text| text.to_string()).unwrap_or_default();
@@ -200,16 +200,16 @@ impl Group {
 
     /// Sends a request to the coordinator, retrying while it loads its partition of the offsets
     /// topic.
-    pub(super) async fn ask(&self, request: &Request) -> Result<Response, EngineError> {
+    pub(super) async fn call(&self, request: &Request) -> Result<Response, EngineError> {
         self.ensure_coordinator().await?;
-        for _ in 1..TRIES {
-            let answer = self.ask_once(request.clone()).await?;
-            if !is_loading(&answer) {
-                return Ok(answer);
+        for _ in 1..MAX_ATTEMPTS {
+            let response = self.call_once(request.clone()).await?;
+            if !is_loading(&response) {
+                return Ok(response);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
-        self.ask_once(request.clone()).await
+        self.call_once(request.clone()).await
     }
 
     /// Creates the offsets topic if it does not exist, as FindCoordinator does.
@@ -222,15 +222,15 @@ impl Group {
         Ok(())
     }
 
-    pub(super) async fn ask_once(&self, request: Request) -> Result<Response, EngineError> {
+    pub(super) async fn call_once(&self, request: Request) -> Result<Response, EngineError> {
         let (sender, receiver) = oneshot::channel();
         // The caller may be gone; the request took effect regardless.
-        self.send(request, move |answer| drop(sender.send(answer)))?;
+        self.send(request, move |response| drop(sender.send(response)))?;
         receiver.await.map_err(|_| EngineError::Stopped)
     }
 
     /// Sends a request to the coordinator without waiting for the response.
-    pub(super) fn tell(&self, request: Request) {
+    pub(super) fn notify(&self, request: Request) {
         // A stopped engine has no coordinator to notify.
         drop(self.send(request, drop));
     }
@@ -276,18 +276,18 @@ pub(super) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn is_loading(answer: &Response) -> bool {
+fn is_loading(response: &Response) -> bool {
     let loading = |code: i16| {
         code == ResponseError::CoordinatorLoadInProgress.code()
             || code == ResponseError::NotCoordinator.code()
     };
-    match answer {
-        Response::Commit(answer) => {
-            let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    match response {
+        Response::Commit(response) => {
+            let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.any(|partition| loading(partition.error_code))
         }
-        Response::Fetch(answer) => loading(answer.error_code),
-        Response::Describe(answer) => loading(answer.error_code),
+        Response::Fetch(response) => loading(response.error_code),
+        Response::Describe(response) => loading(response.error_code),
         Response::Delete(Err(error)) => loading(error.code()),
         _ => false,
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
-use ottla_broker::changes::Asker;
+use ottla_broker::changes::Requester;
 use ottla_client::machine::assignor::protocol::{PROTOCOL_TYPE, decode_assignment};
 use ottla_coordinator::group::{Request, Response};
 use tokio::sync::oneshot;
@@ -130,8 +130,8 @@ impl Group {
     /// # Errors
     /// Fails if the group does not exist or its coordinator is unavailable.
     pub async fn describe(&self) -> Result<GroupDescription, EngineError> {
-        let answer = self.ask(&Request::Describe(self.id().into())).await?;
-        let Response::Describe(group) = answer else { return Err(EngineError::unexpected()) };
+        let response = self.call(&Request::Describe(self.id().into())).await?;
+        let Response::Describe(group) = response else { return Err(EngineError::unexpected()) };
         EngineError::check(group.error_code, group.error_message.as_deref())?;
         Ok(GroupDescription::of(group))
     }
@@ -141,10 +141,10 @@ impl Group {
     /// # Errors
     /// Fails if the group does not exist or has members, or its coordinator is unavailable.
     pub async fn delete(&self) -> Result<(), EngineError> {
-        let answer = self.ask(&Request::Delete(self.id().into())).await?;
-        let Response::Delete(result) = answer else { return Err(EngineError::unexpected()) };
+        let response = self.call(&Request::Delete(self.id().into())).await?;
+        let Response::Delete(result) = response else { return Err(EngineError::unexpected()) };
         result.map_err(|code| EngineError::Refused { code, message: None })?;
-        Asker::embedded().deleted_group(self.id());
+        Requester::embedded().deleted_group(self.id());
         Ok(())
     }
 }

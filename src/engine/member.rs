@@ -35,11 +35,11 @@ const SESSION_MS: i32 = 45_000;
 /// The rebalance timeout: how long members may take to finish their work and rejoin.
 const REBALANCE_MS: i32 = 60_000;
 /// How long this member waits for in-flight deliveries, which leaves time to rejoin.
-const FINISH: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The heartbeat interval, which is also the offset commit interval.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The backoff before a rejected call is retried.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The supported assignors, in order of preference.
 const ASSIGNORS: [Assignor; 3] = [Assignor::Range, Assignor::RoundRobin, Assignor::Sticky];
 
@@ -192,7 +192,7 @@ impl Drop for Membership {
 type Positions = Arc<Mutex<BTreeMap<TopicPartition, Offset>>>;
 
 /// Why a period of consuming ended.
-enum Turn {
+enum StopReason {
     /// The group is rebalancing.
     Rejoin,
     /// The coordinator no longer knows the member, so nothing can be committed.
@@ -217,13 +217,13 @@ impl Member {
         loop {
             let Some(counts) = self.join().await.map_err(SubscriptionEnd::Failed)? else {
                 // The join must be retried, for example because another rebalance has begun.
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
             };
             match self.work(&counts).await? {
-                Turn::Rejoin => {}
-                Turn::Fenced => self.identity = GroupMember::default(),
-                Turn::Leave => return Ok(()),
+                StopReason::Rejoin => {}
+                StopReason::Fenced => self.identity = GroupMember::default(),
+                StopReason::Leave => return Ok(()),
             }
         }
     }
@@ -231,10 +231,10 @@ impl Member {
     /// Runs one round of JoinGroup and SyncGroup. Returns `None` if it must be retried, otherwise
     /// the topics' partition counts, which are empty unless this member is the group leader.
     async fn join(&mut self) -> Result<Option<PartitionCounts>, EngineError> {
-        let Response::Join(joined) = self.ask(Request::Join(self.join_request())).await? else {
+        let Response::Join(joined) = self.call(Request::Join(self.join_request())).await? else {
             return Err(EngineError::unexpected());
         };
-        if !self.goes_on(joined.error_code)? {
+        if !self.check_join_result(joined.error_code)? {
             return Ok(None);
         }
         self.identity =
@@ -242,7 +242,7 @@ impl Member {
         let mut counts = PartitionCounts::new();
         let mut assignments = Vec::new();
         if joined.leader == joined.member_id {
-            (counts, assignments) = self.divide(&joined)?;
+            (counts, assignments) = self.compute_assignment(&joined)?;
         }
         let request = SyncGroupRequest::default()
             .with_group_id(self.group.wire_id())
@@ -251,14 +251,14 @@ impl Member {
             .with_protocol_type(Some(text(PROTOCOL_TYPE)))
             .with_protocol_name(joined.protocol_name.clone())
             .with_assignments(assignments);
-        let Response::Sync(synced) = self.ask(Request::Sync(request)).await? else {
+        let Response::Sync(synced) = self.call(Request::Sync(request)).await? else {
             return Err(EngineError::unexpected());
         };
-        if !self.goes_on(synced.error_code)? {
+        if !self.check_join_result(synced.error_code)? {
             return Ok(None);
         }
         self.owned = decode_assignment(&synced.assignment)
-            .map_err(|error| refused(ResponseError::UnknownServerError, error.to_string()))?;
+            .map_err(|error| rejection(ResponseError::UnknownServerError, error.to_string()))?;
         Ok(Some(counts))
     }
 
@@ -285,7 +285,7 @@ impl Member {
 
     /// Whether a JoinGroup or SyncGroup response is a success; false means retry. Fails on a
     /// permanent error.
-    fn goes_on(&mut self, code: i16) -> Result<bool, EngineError> {
+    fn check_join_result(&mut self, code: i16) -> Result<bool, EngineError> {
         match ResponseError::try_from_code(code) {
             None => Ok(true),
             Some(
@@ -303,18 +303,18 @@ impl Member {
     }
 
     /// Computes the assignment, as the group leader.
-    fn divide(
+    fn compute_assignment(
         &self,
         joined: &JoinGroupResponse,
     ) -> Result<(PartitionCounts, Vec<SyncGroupRequestAssignment>), EngineError> {
         let name = joined.protocol_name.as_deref().unwrap_or_default();
-        let inconsistent = || refused(ResponseError::InconsistentGroupProtocol, name.to_owned());
+        let inconsistent = || rejection(ResponseError::InconsistentGroupProtocol, name.to_owned());
         let assignor = Assignor::from_name(name).ok_or_else(inconsistent)?;
         let mut members = Vec::new();
         for member in &joined.members {
             let wanted = Wanted::decode(&member.metadata, assignor);
             let wanted = wanted.map_err(|error| {
-                refused(ResponseError::InconsistentGroupProtocol, error.to_string())
+                rejection(ResponseError::InconsistentGroupProtocol, error.to_string())
             })?;
             let instance = member.group_instance_id.as_ref().map(ToString::to_string);
             members.push(wanted.into_member(member.member_id.to_string(), instance));
@@ -342,15 +342,15 @@ impl Member {
     }
 
     /// Delivers the records of the assigned partitions until the member must rejoin or leave.
-    async fn work(&mut self, counts: &PartitionCounts) -> Result<Turn, SubscriptionEnd> {
+    async fn work(&mut self, counts: &PartitionCounts) -> Result<StopReason, SubscriptionEnd> {
         let positions: Positions = Arc::default();
         let (stop, stopping) = watch::channel(false);
         let mut tasks = JoinSet::new();
-        let begin = self.begin().await.map_err(SubscriptionEnd::Failed)?;
+        let begin = self.start_offsets().await.map_err(SubscriptionEnd::Failed)?;
         let mut committed = begin.clone();
         positions.lock().clone_from(&begin);
         for partition in begin.into_keys() {
-            tasks.spawn_local(read_on(
+            tasks.spawn_local(consume_partition(
                 self.topic(&partition.topic).partition(partition.partition),
                 partition,
                 Arc::clone(&self.subscriber),
@@ -359,18 +359,18 @@ impl Member {
             ));
         }
         self.assign.send_replace(self.owned.clone());
-        let turn = self.watch(counts, &positions, &mut committed, &mut tasks).await;
+        let reason = self.watch(counts, &positions, &mut committed, &mut tasks).await;
         stop.send_replace(true);
         let finish = async { while tasks.join_next().await.is_some() {} };
-        if tokio::time::timeout(FINISH, finish).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, finish).await.is_err() {
             tracing::warn!(
                 "subscriber is too slow to finish its deliveries: revoking its partitions"
             );
         }
-        if !matches!(turn, Ok(Turn::Fenced)) {
+        if !matches!(reason, Ok(StopReason::Fenced)) {
             self.commit(&positions, &mut committed).await;
         }
-        turn
+        reason
     }
 
     /// Sends heartbeats and commits offsets. Returns when consuming must stop.
@@ -380,24 +380,24 @@ impl Member {
         positions: &Positions,
         committed: &mut BTreeMap<TopicPartition, Offset>,
         tasks: &mut JoinSet<SubscriptionEnd>,
-    ) -> Result<Turn, SubscriptionEnd> {
+    ) -> Result<StopReason, SubscriptionEnd> {
         let mut leaving = self.leaving.clone();
         let clock = self.group.shared().clock().clone();
         loop {
             tokio::select! {
-                _ = leaving.wait_for(|leave| *leave) => return Ok(Turn::Leave),
+                _ = leaving.wait_for(|leave| *leave) => return Ok(StopReason::Leave),
                 Some(ended) = tasks.join_next() => match ended {
                     Ok(SubscriptionEnd::Failed(error)) if error.is_retriable() => {
                         // The topic was deleted or has fewer partitions; a rebalance resolves that.
-                        return Ok(Turn::Rejoin);
+                        return Ok(StopReason::Rejoin);
                     }
                     Ok(end) => return Err(end),
                     Err(_) => return Err(SubscriptionEnd::Failed(EngineError::unexpected())),
                 },
                 () = clock.sleep(HEARTBEAT) => {
-                    let beat = self.beat(counts).await.map_err(SubscriptionEnd::Failed)?;
-                    if let Some(turn) = beat {
-                        return Ok(turn);
+                    let beat = self.heartbeat(counts).await.map_err(SubscriptionEnd::Failed)?;
+                    if let Some(reason) = beat {
+                        return Ok(reason);
                     }
                     self.commit(positions, committed).await;
                 }
@@ -405,22 +405,22 @@ impl Member {
         }
     }
 
-    async fn beat(&self, counts: &PartitionCounts) -> Result<Option<Turn>, EngineError> {
+    async fn heartbeat(&self, counts: &PartitionCounts) -> Result<Option<StopReason>, EngineError> {
         if self.counts(counts.keys().cloned())? != *counts {
             // The group leader triggers a rebalance when partition counts change.
-            return Ok(Some(Turn::Rejoin));
+            return Ok(Some(StopReason::Rejoin));
         }
         let request = HeartbeatRequest::default()
             .with_group_id(self.group.wire_id())
             .with_generation_id(self.identity.generation)
             .with_member_id(self.identity.id.clone());
-        let Response::Heartbeat(answer) = self.ask(Request::Heartbeat(request)).await? else {
+        let Response::Heartbeat(response) = self.call(Request::Heartbeat(request)).await? else {
             return Err(EngineError::unexpected());
         };
-        Ok(match ResponseError::try_from_code(answer.error_code) {
-            Some(ResponseError::RebalanceInProgress) => Some(Turn::Rejoin),
+        Ok(match ResponseError::try_from_code(response.error_code) {
+            Some(ResponseError::RebalanceInProgress) => Some(StopReason::Rejoin),
             Some(ResponseError::UnknownMemberId | ResponseError::IllegalGeneration) => {
-                Some(Turn::Fenced)
+                Some(StopReason::Fenced)
             }
             // If the coordinator is restarting, the next heartbeat retries.
             _ => None,
@@ -428,7 +428,7 @@ impl Member {
     }
 
     /// The starting offset of each partition: the committed offset, or else the earliest.
-    async fn begin(&self) -> Result<BTreeMap<TopicPartition, Offset>, EngineError> {
+    async fn start_offsets(&self) -> Result<BTreeMap<TopicPartition, Offset>, EngineError> {
         let mut begin = BTreeMap::new();
         for topic in &self.topics {
             let committed = self.group.committed(topic).await?;
@@ -473,8 +473,8 @@ impl Member {
         Topic::new(Arc::clone(self.group.shared()), name)
     }
 
-    async fn ask(&self, request: Request) -> Result<Response, EngineError> {
-        self.group.ask_once(request).await
+    async fn call(&self, request: Request) -> Result<Response, EngineError> {
+        self.group.call_once(request).await
     }
 }
 
@@ -487,13 +487,13 @@ impl Drop for Member {
         let request = LeaveGroupRequest::default()
             .with_group_id(self.group.wire_id())
             .with_members(vec![identity]);
-        self.group.tell(Request::Leave(request));
+        self.group.notify(Request::Leave(request));
     }
 }
 
 /// Reads one partition and delivers its records until `stopping` is set. An in-flight delivery is
 /// finished first.
-async fn read_on(
+async fn consume_partition(
     partition: Partition,
     key: TopicPartition,
     subscriber: Arc<Recipient<Delivery>>,
@@ -518,6 +518,6 @@ async fn read_on(
     }
 }
 
-fn refused(code: ResponseError, message: String) -> EngineError {
+fn rejection(code: ResponseError, message: String) -> EngineError {
     EngineError::Refused { code, message: Some(message) }
 }

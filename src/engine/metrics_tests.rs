@@ -19,9 +19,9 @@ use super::*;
 async fn send(address: SocketAddr, request: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).await.expect("connected");
     stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("answered");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("answered");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
     (status.expect("a status"), body.to_owned())
 }
@@ -188,9 +188,9 @@ fn health_checks_answer_with_one_line_and_the_server_has_limits() {
         let mut stream = TcpStream::connect(address).await.expect("connected");
         // The request is rejected before its end, so the write may fail.
         _ = stream.write_all(long.as_bytes()).await;
-        let mut answer = Vec::new();
-        _ = stream.read_to_end(&mut answer).await;
-        assert!(!answer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&answer));
+        let mut response = Vec::new();
+        _ = stream.read_to_end(&mut response).await;
+        assert!(!response.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&response));
         assert_eq!(get(&engine, "/healthz").await.0, 200);
         engine.stop().await;
         TcpStream::connect(address).await.expect_err("closed");
@@ -238,15 +238,15 @@ fn a_broker_that_lost_its_cluster_lives_and_is_not_ready() {
         cluster.kill(2).await;
         cluster.kill(3).await;
         let engine = cluster.engine(1).expect("runs");
-        let answer = loop {
-            let answer = get(engine, "/readyz").await;
-            if answer.0 != 200 {
-                break answer;
+        let response = loop {
+            let response = get(engine, "/readyz").await;
+            if response.0 != 200 {
+                break response;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         };
-        assert_eq!(answer.0, 503);
-        assert!(answer.1.starts_with("not ready: ") && answer.1.lines().count() == 1);
+        assert_eq!(response.0, 503);
+        assert!(response.1.starts_with("not ready: ") && response.1.lines().count() == 1);
         assert_eq!(get(engine, "/healthz").await.0, 200);
         cluster.stop().await;
     });

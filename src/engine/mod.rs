@@ -143,7 +143,7 @@ impl Engine {
     /// Returns why the start failed and what to do about it.
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let broker = Broker::start(Arc::new(settings), Arc::new(RealDisk)).await?;
-        Ok(Self::over(broker, None))
+        Ok(Self::from_broker(broker, None))
     }
 
     /// The number of voters in the metadata quorum.
@@ -164,7 +164,7 @@ impl Engine {
         }
     }
 
-    fn over(broker: Broker, directory: Option<TempDir>) -> Self {
+    fn from_broker(broker: Broker, directory: Option<TempDir>) -> Self {
         let shared = Arc::new(Shared::new(Arc::clone(broker.node())));
         let discards = directory.as_ref().is_some_and(|directory| {
             let settings = &broker.node().settings;
@@ -234,14 +234,16 @@ impl Engine {
     /// remedy is [`Engine::stop`] and a new start. [`Engine::why_lost`] gives the cause.
     pub async fn lost(&self) {
         if let Some(running) = &self.running {
-            running.broker.lost().await;
+            running.broker.fatal_error().await;
         }
     }
 
     /// The cause of the broker's fatal error, if there was one.
     #[must_use]
     pub fn why_lost(&self) -> Option<Arc<str>> {
-        self.running.as_ref().and_then(|running| running.broker.node().guardian.lost().why())
+        self.running
+            .as_ref()
+            .and_then(|running| running.broker.node().supervisor.fatal_error().reason())
     }
 
     /// Shuts down cleanly: stops accepting, finishes in-flight requests, closes the logs and marks

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::changes::Asker;
+use ottla_broker::changes::Requester;
 use ottla_broker::partition::messages::{DeleteRecords, ListOffset, Unwatch, Watch};
 use ottla_broker::partition::{FetchWait, FetchWatcher};
 use ottla_broker::storage::replies::ReadOutcome;
@@ -15,14 +15,14 @@ use ottla_runtime::ReplyPort;
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchIter, RecordIter, TimestampType};
 
-use super::append::refusal;
+use super::append::stopped_or;
 use super::{EngineError, Partition, Record};
 
 /// A consumer's `max.partition.fetch.bytes`.
 const MAX_BYTES: u32 = 1 << 20;
 
 /// The maximum decompressed size of a batch, the same as when the broker inspects one.
-const UNPACKED_LIMIT: usize = 256 << 20;
+const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
 /// Options for a read.
 ///
@@ -234,21 +234,21 @@ impl Partition {
     /// Fails if the offset is beyond the end of the log or the topic is internal, and otherwise
     /// like [`Self::earliest`].
     pub async fn delete_records_before(&self, offset: Offset) -> Result<Offset, EngineError> {
-        let (reply, answer) = ReplyPort::oneshot();
+        let (reply, response) = ReplyPort::oneshot();
         self.deliver(DeleteRecords { before: offset, reply })?;
-        let begin = answer.await.map_err(|refused| refusal(&self.topic, refused.into()))?;
+        let begin = response.await.map_err(|rejected| stopped_or(&self.topic, rejected.into()))?;
         let begins = [(self.topic.name(), self.index, begin.0)];
-        Asker::embedded().deleted_records(begins.into_iter());
+        Requester::embedded().deleted_records(begins.into_iter());
         Ok(begin)
     }
 
     async fn list(&self, timestamp: i64) -> Result<Option<FoundOffset>, EngineError> {
-        let (reply, answer) = ReplyPort::oneshot();
+        let (reply, response) = ReplyPort::oneshot();
         let isolation = Isolation::ReadUncommitted;
         let current_leader_epoch = LeaderEpoch::NONE;
         let message = ListOffset { timestamp, isolation, current_leader_epoch, reply };
         self.deliver(message)?;
-        answer.await.map_err(|refused| refusal(&self.topic, refused.into()))
+        response.await.map_err(|rejected| stopped_or(&self.topic, rejected.into()))
     }
 
     async fn fetch(&self, from: Offset, options: ReadOptions) -> Result<ReadOutcome, EngineError> {
@@ -258,13 +258,13 @@ impl Partition {
         if missing == 0 || outcome.more || options.wait.is_zero() {
             return Ok(outcome);
         }
-        let patience = u64::try_from(options.wait.as_millis()).unwrap_or(u64::MAX);
+        let wait_ms = u64::try_from(options.wait.as_millis()).unwrap_or(u64::MAX);
         let clock = self.topic.shared().clock();
-        let deadline_ms = clock.monotonic_ms().saturating_add(patience);
+        let deadline_ms = clock.monotonic_ms().saturating_add(wait_ms);
         let (wait, woken) = FetchWait::new(u64::from(missing));
         let watcher = FetchWatcher { wait: Arc::clone(&wait), index: 0, deadline_ms };
         self.deliver(Watch { seen: outcome.limit, watcher })?;
-        let watching = Watching(self, wait);
+        let watching = WatchGuard(self, wait);
         // Whether woken or timed out, read what is available now.
         _ = clock.timeout(options.wait, woken).await;
         drop(watching);
@@ -276,13 +276,13 @@ impl Partition {
         fetch_offset: Offset,
         options: ReadOptions,
     ) -> Result<ReadOutcome, EngineError> {
-        let (reply, answer) = ReplyPort::oneshot();
+        let (reply, response) = ReplyPort::oneshot();
         let request = ReadRequest::at(fetch_offset, Isolation::ReadUncommitted);
-        let most = self.topic.shared().node()?.settings.fetch_max_bytes;
-        let max_bytes = options.max_bytes.min(u32::try_from(most).unwrap_or(0));
+        let max = self.topic.shared().node()?.settings.fetch_max_bytes;
+        let max_bytes = options.max_bytes.min(u32::try_from(max).unwrap_or(0));
         let message = ottla_broker::partition::messages::Read { request, max_bytes, reply };
         self.deliver(message)?;
-        answer.await.map_err(|refused| refusal(&self.topic, refused.into()))
+        response.await.map_err(|rejected| stopped_or(&self.topic, rejected.into()))
     }
 
     fn deliver<M>(&self, message: M) -> Result<(), EngineError>
@@ -298,9 +298,9 @@ impl Partition {
 }
 
 /// A guard that removes a read's watcher from its partition, however the read ends.
-struct Watching<'a>(&'a Partition, Arc<FetchWait>);
+struct WatchGuard<'a>(&'a Partition, Arc<FetchWait>);
 
-impl Drop for Watching<'_> {
+impl Drop for WatchGuard<'_> {
     fn drop(&mut self) {
         if self.1.close().ended_by.is_none() {
             // A stopped engine has no watchers to remove.
@@ -328,7 +328,7 @@ fn decode(from: Offset, outcome: ReadOutcome) -> Result<Read, EngineError> {
             continue;
         }
         let appended = header.timestamp_type() == TimestampType::LogAppendTime;
-        for record in RecordIter::of_batch(&bytes, &batch, UNPACKED_LIMIT)? {
+        for record in RecordIter::of_batch(&bytes, &batch, MAX_DECOMPRESSED_BYTES)? {
             let record = record?;
             let offset = header.base_offset.plus(i64::from(record.offset_delta));
             if offset < from {

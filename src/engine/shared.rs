@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::{Handler, Message};
-use ottla_broker::changes::SetByHand;
+use ottla_broker::changes::ManualCommitLimiter;
 use ottla_broker::node::Node;
 use ottla_broker::partition::{PartitionActor, Refusable};
-use ottla_log::partition::Refusal;
+use ottla_log::partition::PartitionError;
 use ottla_runtime::{Clock, MemoryPermit, Purpose};
 use ottla_wire::base::TopicPartition;
 
@@ -18,12 +18,12 @@ pub(super) struct Shared {
     node: Arc<Node>,
     stopped: AtomicBool,
     /// When offsets were last committed by a non-member of their group.
-    pub(super) set_by_hand: SetByHand,
+    pub(super) set_by_hand: ManualCommitLimiter,
 }
 
 impl Shared {
     pub(super) fn new(node: Arc<Node>) -> Self {
-        Self { node, stopped: AtomicBool::new(false), set_by_hand: SetByHand::default() }
+        Self { node, stopped: AtomicBool::new(false), set_by_hand: ManualCommitLimiter::default() }
     }
 
     pub(super) fn stop(&self) {
@@ -52,7 +52,7 @@ impl Shared {
         if bytes > limit {
             return Err(EngineError::TooLarge { bytes, limit });
         }
-        Ok(node.credits.take(Purpose::Request, bytes).await)
+        Ok(node.budget.take(Purpose::Request, bytes).await)
     }
 
     /// Sends a message to a partition, or rejects it if it cannot be delivered.
@@ -66,10 +66,10 @@ impl Shared {
         match image.partition(&partition.topic, partition.partition) {
             Some(found) => {
                 let missing =
-                    Refusal::NotLeader { leader: found.leader, epoch: found.leader_epoch };
+                    PartitionError::NotLeader { leader: found.leader, epoch: found.leader_epoch };
                 self.node.partitions.send_or(partition, message, missing);
             }
-            None => message.refuse(Refusal::UnknownPartition),
+            None => message.refuse(PartitionError::UnknownPartition),
         }
     }
 }

@@ -17,10 +17,10 @@ use super::{EngineError, Partition, Read, ReadOptions, Record, Topic};
 pub(super) const LONG_POLL: Duration = Duration::from_secs(10);
 
 /// The backoff before a rejected read is retried, like a client's `retry.backoff.ms`.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The interval for discovering new partitions.
-const LOOK: Duration = Duration::from_millis(500);
+const DISCOVERY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The message that carries one partition's records to a subscriber. That partition's next delivery
 /// is sent once the handler's result is ready: for a `ResponseFuture`, once the future has
@@ -310,7 +310,7 @@ impl Pump {
                 }
                 Err(stopped) => return SubscriptionEnd::Failed(stopped),
             }
-            match tokio::time::timeout(LOOK, tasks.join_next()).await {
+            match tokio::time::timeout(DISCOVERY_INTERVAL, tasks.join_next()).await {
                 Ok(Some(Ok(end))) => return end,
                 // A task panicked, or the topic no longer has partitions.
                 Ok(Some(Err(_)) | None) => {
@@ -388,13 +388,13 @@ pub(super) async fn recover(
     if error.code() == kafka_protocol::error::ResponseError::OffsetOutOfRange {
         let first = partition.earliest().await?;
         // If the offset is beyond the end of the log, wait for the log to reach it.
-        tokio::time::sleep(if first > from { Duration::ZERO } else { PAUSE }).await;
+        tokio::time::sleep(if first > from { Duration::ZERO } else { RETRY_BACKOFF }).await;
         return Ok(from.max(first));
     }
     let exists = partition.topic().partition_count().is_ok_and(|count| partition.index() < count);
     if !exists || !error.is_retriable() {
         return Err(error);
     }
-    tokio::time::sleep(PAUSE).await;
+    tokio::time::sleep(RETRY_BACKOFF).await;
     Ok(from)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_log::partition::Refusal;
+use ottla_log::partition::PartitionError;
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchBuilder, Compression};
 use tokio::sync::{mpsc, oneshot};
@@ -134,28 +134,28 @@ fn refusals_have_kafkas_codes() {
         let code = |error: EngineError| error.code();
 
         let missing = topic.partition(9);
-        let refused = missing.append(Batch::value("v")).await.map_err(code);
-        assert_eq!(refused, Err(ResponseError::UnknownTopicOrPartition));
-        let refused = missing.read(Offset(0)).await.expect_err("refused");
-        assert_eq!(refused, EngineError::Partition(Refusal::UnknownPartition));
-        let refused = engine.topic("a b").append(Batch::value("v")).await.map_err(code);
-        assert_eq!(refused, Err(ResponseError::InvalidTopicException));
+        let rejected = missing.append(Batch::value("v")).await.map_err(code);
+        assert_eq!(rejected, Err(ResponseError::UnknownTopicOrPartition));
+        let rejected = missing.read(Offset(0)).await.expect_err("refused");
+        assert_eq!(rejected, EngineError::Partition(PartitionError::UnknownPartition));
+        let rejected = engine.topic("a b").append(Batch::value("v")).await.map_err(code);
+        assert_eq!(rejected, Err(ResponseError::InvalidTopicException));
 
         let partition = topic.partition(0);
         let requested = Offset(5);
-        let refused = partition.read(requested).await.expect_err("refused");
+        let rejected = partition.read(requested).await.expect_err("refused");
         let log_start = Offset(0);
-        let expected = Refusal::OffsetOutOfRange { requested, log_start };
-        assert_eq!(refused, EngineError::Partition(expected));
+        let expected = PartitionError::OffsetOutOfRange { requested, log_start };
+        assert_eq!(rejected, EngineError::Partition(expected));
         let garbage = Batch::encoded(Bytes::from_static(&[1; 80]));
-        let refused = partition.append(garbage).await.expect_err("refused");
-        assert!(matches!(refused, EngineError::Records { .. }), "{refused}");
+        let rejected = partition.append(garbage).await.expect_err("refused");
+        assert!(matches!(rejected, EngineError::Records { .. }), "{rejected}");
         let large = partition.append(Batch::value(vec![0; 2 << 20])).await.map_err(code);
         assert_eq!(large, Err(ResponseError::MessageTooLarge));
 
         engine.shared.stop();
-        let refused = partition.append(Batch::value("v")).await;
-        assert_eq!(refused, Err(EngineError::Stopped));
+        let rejected = partition.append(Batch::value("v")).await;
+        assert_eq!(rejected, Err(EngineError::Stopped));
     });
 }
 
@@ -219,8 +219,8 @@ fn without_auto_creation_a_topic_must_be_created() {
         let engine = Engine::ephemeral().without_listener();
         let engine = engine.config("auto.create.topics.enable", false).start().await;
         let engine = engine.expect("started");
-        let refused = engine.topic("t").append(Batch::value("v")).await.expect_err("refused");
-        assert_eq!(refused.code(), ResponseError::UnknownTopicOrPartition);
+        let rejected = engine.topic("t").append(Batch::value("v")).await.expect_err("refused");
+        assert_eq!(rejected.code(), ResponseError::UnknownTopicOrPartition);
         engine.stop().await;
     });
 }
@@ -228,8 +228,8 @@ fn without_auto_creation_a_topic_must_be_created() {
 #[test]
 fn a_setting_that_does_not_fit_is_named() {
     System::new().block_on(async {
-        let refused = Engine::ephemeral().config("num.partitions", "many").start().await;
-        let error = refused.map(|_| ()).expect_err("refused");
+        let rejected = Engine::ephemeral().config("num.partitions", "many").start().await;
+        let error = rejected.map(|_| ()).expect_err("refused");
         assert!(error.to_string().contains("num.partitions"), "{error}");
     });
 }
@@ -355,8 +355,8 @@ fn a_sealed_batch_is_appended_again_and_again() {
         let compacted = NewTopic::new("c").config("cleanup.policy", "compact");
         engine.admin().create_topic(compacted).await.expect("created");
         let keyless = Batch::value("v").sealed();
-        let refused = engine.topic("c").append(keyless).await.expect_err("refused");
-        assert_eq!(refused.code(), ResponseError::InvalidRecord);
+        let rejected = engine.topic("c").append(keyless).await.expect_err("refused");
+        assert_eq!(rejected.code(), ResponseError::InvalidRecord);
         let empty = engine.topic("t").append(Batch::new().sealed()).await;
         assert!(empty.is_err());
     });
@@ -377,7 +377,7 @@ fn a_subscription_follows_new_partitions_and_ends_with_its_subscriber_or_topic()
         done.send(()).expect("waited for");
         engine.admin().delete_topic("t").await.expect("deleted");
         let end = subscription.ended().await;
-        let gone = EngineError::Partition(Refusal::UnknownPartition);
+        let gone = EngineError::Partition(PartitionError::UnknownPartition);
         assert!(
             matches!(&end, SubscriptionEnd::Failed(error) if error.code() == gone.code()),
             "{end}"
@@ -395,8 +395,8 @@ fn committed_offsets_are_the_groups() {
         let committed = engine.group("g").committed("t").await.expect("fetched");
         let offset = CommittedOffset { offset: Offset(5), metadata: String::new() };
         assert_eq!(committed, BTreeMap::from([(1, offset)]));
-        let refused = group.commit("t", &BTreeMap::from([(2, Offset(5))])).await;
-        assert_eq!(refused, Err(EngineError::Partition(Refusal::UnknownPartition)));
+        let rejected = group.commit("t", &BTreeMap::from([(2, Offset(5))])).await;
+        assert_eq!(rejected, Err(EngineError::Partition(PartitionError::UnknownPartition)));
     });
 }
 
@@ -443,8 +443,8 @@ fn members_share_the_partitions_of_a_group_and_take_over_where_one_left() {
         let mut members: Vec<_> = described.members.iter().map(member).collect();
         members.sort();
         assert_eq!(members, [("in-process".into(), vec![0]), ("in-process".into(), vec![1])]);
-        let refused = group.delete().await.expect_err("it has members");
-        assert_eq!(refused.code(), ResponseError::NonEmptyGroup);
+        let rejected = group.delete().await.expect_err("it has members");
+        assert_eq!(rejected.code(), ResponseError::NonEmptyGroup);
         for index in 0..2 {
             topic.partition(index).append(Batch::value("b")).await.expect("appended");
             let delivery = delivered.recv().await.expect("delivered");
@@ -466,8 +466,8 @@ fn members_share_the_partitions_of_a_group_and_take_over_where_one_left() {
         assert_eq!(engine.admin().groups().await.expect("listed")[0].state, "Empty");
         group.delete().await.expect("deleted");
         assert_eq!(engine.admin().groups().await.expect("listed"), []);
-        let refused = group.describe().await.expect_err("it is gone");
-        assert_eq!(refused.code(), ResponseError::GroupIdNotFound);
+        let rejected = group.describe().await.expect_err("it is gone");
+        assert_eq!(rejected.code(), ResponseError::GroupIdNotFound);
     });
 }
 

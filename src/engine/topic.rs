@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ottla_broker::changes::Asker;
+use ottla_broker::changes::Requester;
 use ottla_client::machine::partition_for_key;
-use ottla_log::partition::Refusal;
+use ottla_log::partition::PartitionError;
 use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{TopicName, TopicPartition};
 use tokio::sync::{Mutex, Semaphore};
@@ -120,7 +120,7 @@ impl Topic {
     /// Fails if the topic does not exist or the engine has been stopped.
     pub fn partition_for(&self, key: impl AsRef<[u8]>) -> Result<Partition, EngineError> {
         match self.partition_count()? {
-            0 => Err(Refusal::UnknownPartition.into()),
+            0 => Err(PartitionError::UnknownPartition.into()),
             count => Ok(self.partition(partition_for_key(key.as_ref(), count))),
         }
     }
@@ -166,7 +166,7 @@ impl Topic {
     pub(super) fn next_partition(&self) -> Result<i32, EngineError> {
         let count = usize::try_from(self.partition_count()?).unwrap_or(0);
         let turn = self.inner.turn.fetch_add(1, Ordering::Relaxed);
-        let index = turn.checked_rem(count).ok_or(Refusal::UnknownPartition)?;
+        let index = turn.checked_rem(count).ok_or(PartitionError::UnknownPartition)?;
         Ok(i32::try_from(index).unwrap_or(0))
     }
 
@@ -177,14 +177,14 @@ impl Topic {
         if node.image.load().topic(self.name()).is_some() {
             return Ok(());
         }
-        validate_topic_name(self.name()).map_err(ottla_metadata::Refusal::from)?;
+        validate_topic_name(self.name()).map_err(ottla_metadata::ApiError::from)?;
         if !node.dynamic.load().auto_create_topics_enable {
-            return Err(Refusal::UnknownPartition.into());
+            return Err(PartitionError::UnknownPartition.into());
         }
         let created = node.controller.auto_create(vec![Arc::clone(&self.inner.name)]).await?;
         for (topic, outcome) in created {
             outcome?;
-            Asker::embedded().created_by_asking(&topic);
+            Requester::embedded().auto_created(&topic);
         }
         Ok(())
     }

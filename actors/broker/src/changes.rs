@@ -12,14 +12,14 @@ use kafka_protocol::messages::{
 use ottla_config::{Definition, Scope, definition_of, lookup};
 use ottla_metadata::ResourceType;
 
-use crate::named::Named;
+use crate::capped_list::CappedList;
 
 /// The `client.id` and address of the embedding application, also used when it is a group member.
 pub const EMBEDDED: (&str, &str) = ("engine", "in-process");
 
 /// The client that requested a change.
 #[derive(Clone, Debug)]
-pub struct Asker {
+pub struct Requester {
     client: String,
     address: Address,
 }
@@ -44,33 +44,33 @@ impl Display for Address {
 /// constantly. Holds the time of the last such commit in monotonic milliseconds plus 1; 0 means
 /// never.
 #[derive(Debug, Default)]
-pub struct SetByHand(AtomicU64);
+pub struct ManualCommitLimiter(AtomicU64);
 
-impl SetByHand {
+impl ManualCommitLimiter {
     /// Records a commit at `now_ms`. Returns true if there was none in the last minute.
-    pub fn is_news(&self, now_ms: u64) -> bool {
+    pub fn should_log(&self, now_ms: u64) -> bool {
         let before_ms = self.0.swap(now_ms + 1, Ordering::Relaxed);
         before_ms == 0 || now_ms.saturating_sub(before_ms) > 60_000
     }
 }
 
 /// Lists the first items and counts the rest. Returns `None` if there are no items.
-fn named<T: Display>(all: impl IntoIterator<Item = T>) -> Option<String> {
-    let mut named = Named::default();
+fn summarize<T: Display>(all: impl IntoIterator<Item = T>) -> Option<String> {
+    let mut named = CappedList::default();
     all.into_iter().for_each(|one| named.add(|| one.to_string()));
     named.text()
 }
 
 /// A topic, a partition index and an offset, formatted for the log.
-struct At<'a>(&'a str, i32, i64);
+struct PartitionOffset<'a>(&'a str, i32, i64);
 
-impl Display for At<'_> {
+impl Display for PartitionOffset<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}={}", self.0, self.1, self.2)
     }
 }
 
-impl Asker {
+impl Requester {
     /// Returns the requester that stands for the embedding application.
     #[must_use]
     pub fn embedded() -> Self {
@@ -109,7 +109,7 @@ impl Asker {
     }
 
     /// Logs a topic that was created automatically because a client requested it.
-    pub fn created_by_asking(&self, topic: &str) {
+    pub fn auto_created(&self, topic: &str) {
         let Self { client, address } = self;
         tracing::info!(%topic, client, %address, "topic created automatically on a client request");
     }
@@ -126,13 +126,13 @@ impl Asker {
     /// Logs the topics whose partition count was increased.
     pub fn added_partitions(
         &self,
-        asked: &CreatePartitionsRequest,
+        requested: &CreatePartitionsRequest,
         response: &CreatePartitionsResponse,
     ) {
         let Self { client, address } = self;
         for topic in response.results.iter().filter(|topic| topic.error_code == 0) {
-            let asked = asked.topics.iter().find(|asked| asked.name == topic.name);
-            let partitions = asked.map_or(-1, |asked| asked.count);
+            let requested = requested.topics.iter().find(|requested| requested.name == topic.name);
+            let partitions = requested.map_or(-1, |requested| requested.count);
             let topic = topic.name.as_str();
             tracing::info!(%topic, partitions, client, %address, "partitions added");
         }
@@ -140,7 +140,7 @@ impl Asker {
 
     /// Logs changed settings of the resource with this type and name; see [`setting`].
     pub fn altered(&self, (kind, name): (i8, &str), settings: impl Iterator<Item = String>) {
-        let settings = named(settings).unwrap_or_else(|| "none".to_owned());
+        let settings = summarize(settings).unwrap_or_else(|| "none".to_owned());
         let Self { client, address } = self;
         let of = match ResourceType::from_code(kind) {
             Some(ResourceType::Topic) => format!("topic {name}"),
@@ -155,10 +155,11 @@ impl Asker {
     }
 
     /// Logs a record deletion with the new log start offset of each partition.
-    pub fn deleted_records<'a>(&self, begins: impl Iterator<Item = (&'a str, i32, i64)>) {
+    pub fn deleted_records<'a>(&self, log_starts: impl Iterator<Item = (&'a str, i32, i64)>) {
         let Self { client, address } = self;
-        let begins = begins.map(|(topic, partition, offset)| At(topic, partition, offset));
-        if let Some(before) = named(begins) {
+        let log_starts =
+            log_starts.map(|(topic, partition, offset)| PartitionOffset(topic, partition, offset));
+        if let Some(before) = summarize(log_starts) {
             tracing::info!(before, client, %address, "records deleted");
         }
     }
@@ -177,7 +178,8 @@ impl Asker {
             parts.any(|it| it.partition_index == index && it.error_code == 0)
         };
         let done = to.iter().filter(|(topic, index, _)| is_done(topic, *index));
-        if let Some(offsets) = named(done.map(|(topic, index, offset)| At(topic, *index, *offset)))
+        if let Some(offsets) =
+            summarize(done.map(|(topic, index, offset)| PartitionOffset(topic, *index, *offset)))
         {
             tracing::info!(%group, offsets, client, %address, "offsets of a group set");
         }
@@ -190,7 +192,7 @@ impl Asker {
             let parts = topic.partitions.iter().filter(|it| it.error_code == 0);
             parts.map(|it| format!("{}-{}", topic.name.as_str(), it.partition_index))
         });
-        if let Some(of) = named(parts) {
+        if let Some(of) = summarize(parts) {
             tracing::info!(%group, of, client, %address, "offsets of a group deleted");
         }
     }
@@ -202,9 +204,9 @@ impl Asker {
     }
 
     /// Logs the message `what` with the affected partitions, if there are any.
-    pub fn moved(&self, what: &'static str, partitions: impl Iterator<Item = String>) {
+    pub fn partitions_changed(&self, what: &'static str, partitions: impl Iterator<Item = String>) {
         let Self { client, address } = self;
-        if let Some(partitions) = named(partitions) {
+        if let Some(partitions) = summarize(partitions) {
             tracing::info!(partitions, client, %address, "{what}");
         }
     }
@@ -234,9 +236,9 @@ mod tests {
 
     #[test]
     fn long_lists_are_cut_and_secrets_are_hidden() {
-        assert_eq!(named(Vec::<i32>::new()), None);
-        assert_eq!(named([1, 2]).as_deref(), Some("1, 2"));
-        assert!(named(0..50).is_some_and(|text| text.ends_with("18, 19 and 30 more")));
+        assert_eq!(summarize(Vec::<i32>::new()), None);
+        assert_eq!(summarize([1, 2]).as_deref(), Some("1, 2"));
+        assert!(summarize(0..50).is_some_and(|text| text.ends_with("18, 19 and 30 more")));
         let (topic, broker) = (ResourceType::Topic.code(), ResourceType::Broker.code());
         assert_eq!(setting(topic, "retention.ms", 0, Some("5")), "retention.ms=5");
         assert_eq!(setting(topic, "retention.ms", 1, None), "retention.ms reset to its default");

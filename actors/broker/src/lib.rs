@@ -5,12 +5,12 @@
 //! (the actor), `messages.rs`, `handlers.rs`, `outputs.rs`.
 
 pub mod broker;
+mod capped_list;
 pub mod changes;
 pub mod controller;
 pub mod group;
 mod lifecycle;
 pub mod metrics;
-mod named;
 pub mod node;
 pub mod partition;
 pub mod protocol;

@@ -10,7 +10,7 @@ use ottla_config::Settings;
 use ottla_coordinator::group::{Caller, Request, Response};
 use ottla_log::storage::Disk;
 use ottla_metadata::MetadataImage;
-use ottla_runtime::{Cores, Credits, Guardian};
+use ottla_runtime::{Cores, MemoryBudget, Supervisor};
 use ottla_wire::base::BrokerId;
 
 use crate::controller::{ControllerHandle, ProducerIds};
@@ -36,7 +36,7 @@ pub struct Node {
     /// The arbiters.
     pub cores: Arc<Cores>,
     /// The supervisor, which starts and restarts actors.
-    pub guardian: Guardian,
+    pub supervisor: Supervisor,
     /// The file system.
     pub disk: Arc<dyn Disk>,
     /// The directory that holds the metadata log.
@@ -56,7 +56,7 @@ pub struct Node {
     /// The handle to the controller.
     pub controller: ControllerHandle,
     /// The memory budget for requests and responses.
-    pub credits: Arc<Credits>,
+    pub budget: Arc<MemoryBudget>,
     /// Request metrics; `None` unless metrics are enabled.
     pub requests: Option<Arc<RequestCounts>>,
     /// The listeners, set once they are bound.
@@ -74,7 +74,7 @@ impl Node {
     ) {
         // A broker that may have been fenced does not know what another coordinator has stored since.
         if self.controller.cluster().is_some_and(|cluster| !cluster.is_in_touch()) {
-            return done(request.refusal(ResponseError::NotCoordinator));
+            return done(request.error_response(ResponseError::NotCoordinator));
         }
         self.groups.call(&self.image.load(), group, caller, request, done);
     }
@@ -93,7 +93,7 @@ impl Node {
                 broker_id: self.broker_id,
                 settings: Arc::clone(&self.settings),
                 partitions: Arc::clone(&self.partitions),
-                guardian: self.guardian.clone(),
+                supervisor: self.supervisor.clone(),
             },
             relocation: self.relocation_handles(),
         }
@@ -120,6 +120,6 @@ impl Node {
             partitions: Arc::clone(&self.partitions),
             controller: self.controller.clone(),
         };
-        Fetchers::new(handles, self.guardian.clone(), Arc::clone(&self.dynamic))
+        Fetchers::new(handles, self.supervisor.clone(), Arc::clone(&self.dynamic))
     }
 }

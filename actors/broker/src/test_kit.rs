@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
-use ottla_runtime::{Clock, Cores, Credits, Guardian, RestartPolicy};
+use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, Supervisor};
 use ottla_wire::base::BrokerId;
 
 use crate::controller::{ControllerHandle, ProducerIds};
@@ -14,11 +14,11 @@ use crate::partition::{FetchSessionCache, Partitions};
 use crate::storage::{Storage, StorageOptions};
 
 /// Creates a node with `cores` cores that use `clock`. Must be called inside an actix system.
-pub(crate) fn node_by(clock: Clock, cores: usize, settings: Settings) -> Arc<Node> {
-    let cores = Arc::new(Cores::start_by(clock, cores, false).unwrap());
+pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) -> Arc<Node> {
+    let cores = Arc::new(Cores::start_with_clock(clock, cores, false).unwrap());
     let memory = u64::try_from(settings.request_memory_bytes()).unwrap();
     let settings = Arc::new(settings);
-    let guardian = Guardian::new(Arc::clone(&cores), RestartPolicy::default());
+    let supervisor = Supervisor::new(Arc::clone(&cores), RestartPolicy::default());
     let broker_id = BrokerId(settings.node_id);
     Arc::new(Node {
         broker_id,
@@ -26,18 +26,18 @@ pub(crate) fn node_by(clock: Clock, cores: usize, settings: Settings) -> Arc<Nod
         dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),
         settings,
         image: Arc::default(),
-        storage: Storage::start(&guardian, Vec::new(), StorageOptions::default()),
-        partitions: Partitions::new(broker_id, guardian.clone()),
+        storage: Storage::start(&supervisor, Vec::new(), StorageOptions::default()),
+        partitions: Partitions::new(broker_id, supervisor.clone()),
         fetch_sessions: FetchSessionCache::new(1_000),
         producer_ids: ProducerIds::default(),
-        controller: ControllerHandle::new(guardian.lost().clone()),
-        guardian,
+        controller: ControllerHandle::new(supervisor.fatal_error().clone()),
+        supervisor,
         cores,
         disk: Arc::new(RealDisk),
         metadata_dir: Default::default(),
         lost_dirs: Arc::default(),
         groups: Default::default(),
-        credits: Credits::new(memory),
+        budget: MemoryBudget::new(memory),
         requests: None,
         listeners: OnceLock::new(),
     })

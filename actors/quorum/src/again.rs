@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_log::storage::StorageError;
-use ottla_runtime::NotDone;
+use ottla_runtime::BlockingError;
 use tokio::sync::watch;
 
 /// The first pause; each further one is twice as long, up to [`LONGEST`].
@@ -20,7 +20,7 @@ const LONGEST: Duration = Duration::from_secs(60);
 
 /// What came of work on another thread, with one kind of error.
 pub(super) async fn done<T>(
-    work: impl Future<Output = Result<Result<T, StorageError>, NotDone>>,
+    work: impl Future<Output = Result<Result<T, StorageError>, BlockingError>>,
 ) -> Result<T, String> {
     match work.await {
         Ok(result) => result.map_err(|error| error.to_string()),

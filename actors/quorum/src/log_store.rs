@@ -17,7 +17,7 @@ use openraft::{
 };
 use ottla_log::storage::{
     BatchMeta, BatchVisitor, Disk, FlushJob, Log, LogConfig, LogEnv, LogState as DiskState,
-    OpenLog, RecoveryProgress, StorageError, shed_covered,
+    OpenLog, RecoveryProgress, StorageError, drop_corrupt_prefix,
 };
 use ottla_metadata::{CLUSTER_METADATA, decode_entry, encode_entry};
 use ottla_runtime::{blocking, now};
@@ -84,7 +84,7 @@ impl LogStore {
         lease: Lease,
         now: Tick,
     ) -> Result<Self, ConsensusError> {
-        shed_covered(&*env.disk, dir)?;
+        drop_corrupt_prefix(&*env.disk, dir)?;
         let purged = snapshot.and_then(|stored| stored.meta.last_log_id);
         let config = LogConfig { delete: false, file_delete_delay_ms: 0, ..LogConfig::default() };
         let open = OpenLog {

@@ -7,45 +7,45 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tokio::sync::oneshot;
 
-use super::guest::{self, Lease};
-use super::helpers::Helpers;
+use super::guest::{self, KeepAlive};
+use super::workers::Workers;
 use super::world::work_time;
 use super::{Clock, Cores};
 
 thread_local! {
     /// This thread's workers, used unless a guest core is running.
-    static HELPERS: OfThread = OfThread::default();
+    static WORKERS: ThreadWorkers = ThreadWorkers::default();
 }
 
 /// A thread's worker pool. A core waits for its workers when it exits; any other thread does not,
 /// because the process may be about to exit.
-struct OfThread(Helpers);
+struct ThreadWorkers(Workers);
 
-impl Default for OfThread {
+impl Default for ThreadWorkers {
     fn default() -> Self {
-        Self(Helpers::new(Cores::here().is_some()))
+        Self(Workers::new(Cores::here().is_some()))
     }
 }
 
-impl Drop for OfThread {
+impl Drop for ThreadWorkers {
     fn drop(&mut self) {
         if Cores::here().is_none() {
-            self.0.let_go();
+            self.0.detach();
         }
     }
 }
 
 /// Blocking work did not complete: it panicked, or the calling thread was exiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotDone;
+pub struct BlockingError;
 
-impl fmt::Display for NotDone {
+impl fmt::Display for BlockingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a task on a worker thread panicked")
     }
 }
 
-impl Error for NotDone {}
+impl Error for BlockingError {}
 
 /// Runs `f` on a worker thread, with this thread's clock. It runs even if the future is dropped,
 /// and its core waits for it at shutdown. If no thread can be spawned, it stays queued.
@@ -54,13 +54,13 @@ impl Error for NotDone {}
 /// `f` panicked.
 pub fn blocking<T: Send + 'static>(
     f: impl FnOnce() -> T + Send + 'static,
-) -> impl Future<Output = Result<T, NotDone>> + Send {
-    let (clock, hold) = (Clock::here(), guest::hold());
-    let lease = hold.as_ref().map(|hold| hold.lease());
+) -> impl Future<Output = Result<T, BlockingError>> + Send {
+    let (clock, context) = (Clock::here(), guest::guest_context());
+    let keep_alive = context.as_ref().map(|context| context.keep_alive());
     let (sender, receiver) = oneshot::channel();
     let work = move || {
-        let _turn = clock.turn();
-        drop(sender.send(Done { value: f(), _lease: lease }));
+        let _turn = clock.enter_scoped();
+        drop(sender.send(Done { value: f(), _keep_alive: keep_alive }));
     };
     if let Some(time) = work_time() {
         // In a simulation, run the work on this thread and contain its panic as a worker would.
@@ -71,10 +71,10 @@ pub fn blocking<T: Send + 'static>(
         });
         return Done::taken(receiver);
     }
-    match hold {
-        Some(hold) => hold.helpers().run(work),
+    match context {
+        Some(context) => context.workers().run(work),
         // An exiting thread has no workers left, so the work is dropped.
-        None => _ = HELPERS.try_with(|helpers| helpers.0.run(work)),
+        None => _ = WORKERS.try_with(|workers| workers.0.run(work)),
     }
     Done::taken(receiver)
 }
@@ -83,11 +83,11 @@ pub fn blocking<T: Send + 'static>(
 /// may never be received.
 struct Done<T> {
     value: T,
-    _lease: Option<Lease>,
+    _keep_alive: Option<KeepAlive>,
 }
 
 impl<T> Done<T> {
-    async fn taken(receiver: oneshot::Receiver<Self>) -> Result<T, NotDone> {
-        receiver.await.map(|done| done.value).map_err(|_| NotDone)
+    async fn taken(receiver: oneshot::Receiver<Self>) -> Result<T, BlockingError> {
+        receiver.await.map(|done| done.value).map_err(|_| BlockingError)
     }
 }

@@ -23,22 +23,23 @@ static ORIGIN_MS: OnceLock<i64> = OnceLock::new();
 
 thread_local! {
     /// This thread's virtual clock; `None` for the system clocks, as always in production.
-    static HELD: RefCell<Option<Arc<Held>>> = const { RefCell::new(None) };
+    static THREAD_CLOCK: RefCell<Option<Arc<VirtualClock>>> = const { RefCell::new(None) };
 }
 
 /// Reads this thread's monotonic and wall clocks.
 #[must_use]
 pub fn now() -> Tick {
-    let held = HELD.try_with(|held| held.borrow().as_ref().map(|held| held.now()));
-    held.ok().flatten().unwrap_or_else(system_now)
+    let inner = THREAD_CLOCK.try_with(|inner| inner.borrow().as_ref().map(|inner| inner.now()));
+    inner.ok().flatten().unwrap_or_else(system_now)
 }
 
 /// Reads only this thread's monotonic clock, in milliseconds since an arbitrary point in this
 /// process.
 #[must_use]
 pub fn monotonic_ms() -> u64 {
-    let held = HELD.try_with(|held| held.borrow().as_ref().map(|held| held.monotonic_ms()));
-    held.ok().flatten().unwrap_or_else(system_monotonic_ms)
+    let inner =
+        THREAD_CLOCK.try_with(|inner| inner.borrow().as_ref().map(|inner| inner.monotonic_ms()));
+    inner.ok().flatten().unwrap_or_else(system_monotonic_ms)
 }
 
 fn system_now() -> Tick {
@@ -64,7 +65,7 @@ fn whole_ms(duration: Duration) -> u64 {
 
 /// The clock of one broker. Clones share the same clock.
 #[derive(Clone, Default)]
-pub struct Clock(Option<Arc<Held>>);
+pub struct Clock(Option<Arc<VirtualClock>>);
 
 impl Clock {
     /// The system clocks.
@@ -76,74 +77,78 @@ impl Clock {
     /// A clock that follows the system clocks and can also be advanced.
     #[must_use]
     pub fn flowing() -> Self {
-        Self(Some(Arc::new(Held::new(Pace::System))))
+        Self(Some(Arc::new(VirtualClock::new(TimeSource::System))))
     }
 
     /// A clock that is frozen at the current time and moves only when advanced.
     #[must_use]
     pub fn still() -> Self {
-        Self(Some(Arc::new(Held::new(Pace::Still(system_now())))))
+        Self(Some(Arc::new(VirtualClock::new(TimeSource::Still(system_now())))))
     }
 
     /// A clock that follows the current tokio runtime's time, starting at `at`. Used by the
     /// simulation, whose runtime has virtual time.
     #[must_use]
     pub(super) fn of_runtime(at: Tick) -> Self {
-        let pace = Pace::Runtime { begun: tokio::time::Instant::now(), at };
-        Self(Some(Arc::new(Held::new(pace))))
+        let pace = TimeSource::Runtime { begun: tokio::time::Instant::now(), at };
+        Self(Some(Arc::new(VirtualClock::new(pace))))
     }
 
     /// The clock of this thread.
     pub(super) fn here() -> Self {
-        Self(HELD.try_with(|held| held.borrow().clone()).ok().flatten())
+        Self(THREAD_CLOCK.try_with(|inner| inner.borrow().clone()).ok().flatten())
     }
 
     /// Makes this the thread's clock permanently.
     pub(super) fn enter(&self) {
-        HELD.set(self.0.clone());
+        THREAD_CLOCK.set(self.0.clone());
     }
 
     /// Makes this the thread's clock until the guard is dropped.
-    pub(super) fn turn(&self) -> ClockTurn {
+    pub(super) fn enter_scoped(&self) -> ClockGuard {
         // The thread may be exiting.
-        ClockTurn(HELD.try_with(|held| held.replace(self.0.clone())).ok().flatten())
+        ClockGuard(THREAD_CLOCK.try_with(|inner| inner.replace(self.0.clone())).ok().flatten())
     }
 
     /// Returns a separate clock with the same time source, for one simulated machine.
     #[must_use]
     pub(super) fn of_machine(&self, machine: u8) -> Self {
-        Self(self.0.as_ref().map(|held| Arc::new(Held { machine, ..Held::new(held.pace) })))
+        Self(
+            self.0
+                .as_ref()
+                .map(|inner| Arc::new(VirtualClock { machine, ..VirtualClock::new(inner.source) })),
+        )
     }
 
     /// The simulated machine that uses this clock; 0 for none.
     pub(super) fn machine(&self) -> u8 {
-        self.0.as_ref().map_or(0, |held| held.machine)
+        self.0.as_ref().map_or(0, |inner| inner.machine)
     }
 
     /// Suspends everything that uses this clock for `duration`, as if the machine were paused.
     pub(super) fn halt(&self, duration: Duration) {
-        if let Some(held) = &self.0 {
-            *held.halted.lock() = Some(tokio::time::Instant::now() + duration);
+        if let Some(inner) = &self.0 {
+            *inner.halted.lock() = Some(tokio::time::Instant::now() + duration);
         }
     }
 
     /// Makes blocking work under this clock take `times` as long.
     pub(super) fn slow(&self, times: u32) {
-        if let Some(held) = &self.0 {
-            held.slowness.store(times.max(1), Ordering::Relaxed);
+        if let Some(inner) = &self.0 {
+            inner.slowness.store(times.max(1), Ordering::Relaxed);
         }
     }
 
     /// Sets the wall clock skew in milliseconds.
     pub(super) fn skew(&self, by_ms: i64) {
-        if let Some(held) = &self.0 {
-            held.skew_ms.store(by_ms, Ordering::Relaxed);
+        if let Some(inner) = &self.0 {
+            inner.skew_ms.store(by_ms, Ordering::Relaxed);
         }
     }
 
     /// The slowdown factor for blocking work.
     pub(super) fn slowness(&self) -> u32 {
-        self.0.as_ref().map_or(1, |held| held.slowness.load(Ordering::Relaxed))
+        self.0.as_ref().map_or(1, |inner| inner.slowness.load(Ordering::Relaxed))
     }
 
     /// Returns the end of the current pause, if any.
@@ -154,51 +159,51 @@ impl Clock {
 
     /// Whether the clock can be advanced.
     #[must_use]
-    pub fn is_held(&self) -> bool {
-        self.held().is_some()
+    pub fn can_advance(&self) -> bool {
+        self.advanceable().is_some()
     }
 
-    fn held(&self) -> Option<&Arc<Held>> {
-        self.0.as_ref().filter(|held| !matches!(held.pace, Pace::Runtime { .. }))
+    fn advanceable(&self) -> Option<&Arc<VirtualClock>> {
+        self.0.as_ref().filter(|inner| !matches!(inner.source, TimeSource::Runtime { .. }))
     }
 
     /// Reads the monotonic and wall time.
     #[must_use]
     pub fn now(&self) -> Tick {
-        self.0.as_ref().map_or_else(system_now, |held| held.now())
+        self.0.as_ref().map_or_else(system_now, |inner| inner.now())
     }
 
     /// Reads only the monotonic time.
     #[must_use]
     pub fn monotonic_ms(&self) -> u64 {
-        self.0.as_ref().map_or_else(system_monotonic_ms, |held| held.monotonic_ms())
+        self.0.as_ref().map_or_else(system_monotonic_ms, |inner| inner.monotonic_ms())
     }
 
     /// Advances the clock by `duration` in whole milliseconds, and waits until every due timer on
     /// the broker's threads has fired. Does nothing for the system clock.
     pub async fn advance(&self, duration: Duration) {
-        if let Some(held) = self.held() {
-            held.advance(whole_ms(duration));
-            held.settled().await;
+        if let Some(inner) = self.advanceable() {
+            inner.advance(whole_ms(duration));
+            inner.await_due_timers().await;
         }
     }
 
     /// Waits until `duration` has passed.
     pub async fn sleep(&self, duration: Duration) {
-        match self.held() {
+        match self.advanceable() {
             None => tokio::time::sleep(duration).await,
-            Some(held) => held.sleep(duration).await,
+            Some(inner) => inner.sleep(duration).await,
         }
     }
 
     /// Awaits `future`; returns `None` if `duration` passes first.
     pub async fn timeout<F: Future>(&self, duration: Duration, future: F) -> Option<F::Output> {
-        match self.held() {
+        match self.advanceable() {
             None => tokio::time::timeout(duration, future).await.ok(),
-            Some(held) => tokio::select! {
+            Some(inner) => tokio::select! {
                 biased;
                 output = future => Some(output),
-                () = held.sleep(duration) => None,
+                () = inner.sleep(duration) => None,
             },
         }
     }
@@ -206,28 +211,28 @@ impl Clock {
 
 impl fmt::Debug for Clock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self.0.as_ref().map(|held| held.pace) {
+        f.write_str(match self.0.as_ref().map(|inner| inner.source) {
             None => "Clock(system)",
-            Some(Pace::System) => "Clock(flowing)",
-            Some(Pace::Still(_)) => "Clock(still)",
-            Some(Pace::Runtime { .. }) => "Clock(runtime)",
+            Some(TimeSource::System) => "Clock(flowing)",
+            Some(TimeSource::Still(_)) => "Clock(still)",
+            Some(TimeSource::Runtime { .. }) => "Clock(runtime)",
         })
     }
 }
 
 /// Restores the thread's previous clock on drop.
-pub(super) struct ClockTurn(Option<Arc<Held>>);
+pub(super) struct ClockGuard(Option<Arc<VirtualClock>>);
 
-impl Drop for ClockTurn {
+impl Drop for ClockGuard {
     fn drop(&mut self) {
         let outer = self.0.take();
-        drop(HELD.try_with(|held| held.replace(outer)));
+        drop(THREAD_CLOCK.try_with(|inner| inner.replace(outer)));
     }
 }
 
 /// The time source of a clock, excluding manual advances.
 #[derive(Clone, Copy)]
-enum Pace {
+enum TimeSource {
     /// The system clocks.
     System,
     /// A fixed time.
@@ -236,7 +241,7 @@ enum Pace {
     Runtime { begun: tokio::time::Instant, at: Tick },
 }
 
-impl Pace {
+impl TimeSource {
     fn now(self) -> Tick {
         match self {
             Self::System => system_now(),
@@ -247,8 +252,8 @@ impl Pace {
 }
 
 /// The state of a clock other than the system clock.
-struct Held {
-    pace: Pace,
+struct VirtualClock {
+    source: TimeSource,
     advanced_ms: AtomicU64,
     /// The wall clock skew; positive means ahead.
     skew_ms: AtomicI64,
@@ -274,10 +279,10 @@ struct Sleeper {
     own: bool,
 }
 
-impl Held {
-    fn new(pace: Pace) -> Self {
+impl VirtualClock {
+    fn new(source: TimeSource) -> Self {
         Self {
-            pace,
+            source,
             advanced_ms: AtomicU64::new(0),
             skew_ms: AtomicI64::new(0),
             machine: 0,
@@ -289,13 +294,13 @@ impl Held {
     }
 
     fn now(&self) -> Tick {
-        let now = self.pace.now().plus_ms(self.advanced_ms.load(Ordering::Acquire));
+        let now = self.source.now().plus_ms(self.advanced_ms.load(Ordering::Acquire));
         Tick { wall_ms: now.wall_ms + self.skew_ms.load(Ordering::Relaxed), ..now }
     }
 
     fn monotonic_ms(&self) -> u64 {
-        let now = match self.pace {
-            Pace::System => system_monotonic_ms(),
+        let now = match self.source {
+            TimeSource::System => system_monotonic_ms(),
             other => other.now().monotonic_ms,
         };
         now.saturating_add(self.advanced_ms.load(Ordering::Acquire))
@@ -311,7 +316,7 @@ impl Held {
         }
     }
 
-    async fn settled(&self) {
+    async fn await_due_timers(&self) {
         loop {
             let mut fired = std::pin::pin!(self.fired.notified());
             fired.as_mut().enable();
@@ -324,16 +329,16 @@ impl Held {
         }
     }
 
-    fn sleep(self: &Arc<Self>, duration: Duration) -> HeldSleep {
+    fn sleep(self: &Arc<Self>, duration: Duration) -> VirtualSleep {
         let ms = whole_ms(duration.saturating_add(Duration::from_nanos(999_999)));
         let deadline_ms = self.monotonic_ms().saturating_add(ms);
-        HeldSleep { clock: Arc::clone(self), deadline_ms, id: None, real: None }
+        VirtualSleep { clock: Arc::clone(self), deadline_ms, id: None, real: None }
     }
 }
 
 /// A sleep on a clock that can be advanced.
-struct HeldSleep {
-    clock: Arc<Held>,
+struct VirtualSleep {
+    clock: Arc<VirtualClock>,
     deadline_ms: u64,
     /// The key of this sleep in the clock's sleepers.
     id: Option<u64>,
@@ -341,15 +346,17 @@ struct HeldSleep {
     real: Option<Pin<Box<tokio::time::Sleep>>>,
 }
 
-impl HeldSleep {
+impl VirtualSleep {
     fn register(&mut self, waker: &Waker) {
         let mut sleepers = self.clock.sleepers.lock();
         let id = *self.id.get_or_insert_with(|| {
             sleepers.next += 1;
             sleepers.next
         });
-        let ours = |here: &Arc<Held>| Arc::ptr_eq(here, &self.clock);
-        let own = HELD.try_with(|held| held.borrow().as_ref().is_some_and(ours)).unwrap_or(false);
+        let ours = |here: &Arc<VirtualClock>| Arc::ptr_eq(here, &self.clock);
+        let own = THREAD_CLOCK
+            .try_with(|inner| inner.borrow().as_ref().is_some_and(ours))
+            .unwrap_or(false);
         let sleeper = Sleeper { deadline_ms: self.deadline_ms, waker: waker.clone(), own };
         sleepers.waiting.insert(id, sleeper);
     }
@@ -362,7 +369,7 @@ impl HeldSleep {
     }
 }
 
-impl Future for HeldSleep {
+impl Future for VirtualSleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -373,7 +380,7 @@ impl Future for HeldSleep {
                 self.leave();
                 return Poll::Ready(());
             }
-            if matches!(self.clock.pace, Pace::Still(_)) {
+            if matches!(self.clock.source, TimeSource::Still(_)) {
                 return Poll::Pending;
             }
             let left = Duration::from_millis(left_ms);
@@ -386,7 +393,7 @@ impl Future for HeldSleep {
     }
 }
 
-impl Drop for HeldSleep {
+impl Drop for VirtualSleep {
     fn drop(&mut self) {
         self.leave();
     }

@@ -94,9 +94,9 @@ fn each_thread_has_the_clock_it_entered() {
         let Clock(Some(held)) = &clock else { panic!("a virtual clock") };
         held.advance(604_800_000);
         assert_eq!((now(), monotonic_ms()), (clock.now(), clock.monotonic_ms()));
-        assert!(Clock::here().is_held());
+        assert!(Clock::here().can_advance());
     };
     std::thread::scope(|threads| threads.spawn(other).join()).unwrap();
-    assert!(!Clock::here().is_held());
+    assert!(!Clock::here().can_advance());
     assert!(now().wall_ms < system_now().wall_ms + 1_000);
 }

@@ -29,11 +29,11 @@ pub(super) fn mark_core(core: Option<usize>) -> Option<usize> {
 
 /// The event loops that run a broker's actors.
 pub struct Cores {
-    place: Place,
+    backend: Backend,
     clock: Clock,
 }
 
-enum Place {
+enum Backend {
     Threads(Threads),
     Guest(Guest),
 }
@@ -47,16 +47,16 @@ impl Cores {
     /// # Errors
     /// A thread or its event loop could not be created.
     pub fn start(count: usize, pin: bool) -> io::Result<Self> {
-        Self::start_by(Clock::system(), count, pin)
+        Self::start_with_clock(Clock::system(), count, pin)
     }
 
     /// Like [`Self::start`], with threads that use `clock`.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub fn start_by(clock: Clock, count: usize, pin: bool) -> io::Result<Self> {
+    pub fn start_with_clock(clock: Clock, count: usize, pin: bool) -> io::Result<Self> {
         let threads = Threads::start(&clock, count, pin)?;
-        Ok(Self { place: Place::Threads(threads), clock }.with_helpers())
+        Ok(Self { backend: Backend::Threads(threads), clock }.with_workers())
     }
 
     /// Creates a single core without a thread: its actors share the current arbiter with its other
@@ -67,12 +67,12 @@ impl Cores {
     /// No arbiter runs on this thread.
     pub fn on_current_arbiter(clock: Clock, leave: fn()) -> io::Result<Self> {
         let guest = Guest::start(clock.clone(), leave)?;
-        Ok(Self { place: Place::Guest(guest), clock }.with_helpers())
+        Ok(Self { backend: Backend::Guest(guest), clock }.with_workers())
     }
 
     /// Starts each core's first worker thread now, since spawning may fail later when one is
     /// needed.
-    fn with_helpers(self) -> Self {
+    fn with_workers(self) -> Self {
         for core in 0..self.count() {
             self.run_on(core, || drop(blocking(|| ())));
         }
@@ -94,9 +94,9 @@ impl Cores {
     /// Returns the number of cores.
     #[must_use]
     pub fn count(&self) -> usize {
-        match &self.place {
-            Place::Threads(threads) => threads.count(),
-            Place::Guest(_) => 1,
+        match &self.backend {
+            Backend::Threads(threads) => threads.count(),
+            Backend::Guest(_) => 1,
         }
     }
 
@@ -110,9 +110,9 @@ impl Cores {
     /// Returns the total time that a core has been busy.
     #[must_use]
     pub fn busy(&self, core: usize) -> Duration {
-        match &self.place {
-            Place::Threads(threads) => threads.busy(core).unwrap_or(Duration::MAX),
-            Place::Guest(guest) => guest.busy(),
+        match &self.backend {
+            Backend::Threads(threads) => threads.busy(core).unwrap_or(Duration::MAX),
+            Backend::Guest(guest) => guest.busy(),
         }
     }
 
@@ -138,9 +138,9 @@ impl Cores {
 
     /// Schedules `f` on a core. Returns false if the core has stopped.
     pub fn run_on(&self, core: usize, f: impl FnOnce() + Send + 'static) -> bool {
-        match &self.place {
-            Place::Threads(threads) => threads.run_on(core, f),
-            Place::Guest(guest) => guest.run(f),
+        match &self.backend {
+            Backend::Threads(threads) => threads.run_on(core, f),
+            Backend::Guest(guest) => guest.run(f),
         }
     }
 
@@ -158,9 +158,9 @@ impl Cores {
     /// Stops all actors, tasks and threads of the cores and waits for them. Must not be called from
     /// a dedicated core thread, which cannot join itself.
     pub async fn stop(self: &Arc<Self>) {
-        match &self.place {
-            Place::Guest(guest) => guest.stop().await,
-            Place::Threads(_) => {
+        match &self.backend {
+            Backend::Guest(guest) => guest.stop().await,
+            Backend::Threads(_) => {
                 let cores = Arc::clone(self);
                 // Joining threads blocks.
                 if blocking(move || cores.join()).await.is_err() {
@@ -171,7 +171,7 @@ impl Cores {
     }
 
     fn join(&self) {
-        if let Place::Threads(threads) = &self.place {
+        if let Backend::Threads(threads) = &self.backend {
             threads.stop();
         }
     }

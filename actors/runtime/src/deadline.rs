@@ -19,13 +19,13 @@ use super::clock::{Clock, monotonic_ms};
 use super::timers::run_later;
 
 /// A timer that fires later than this indicates a stall.
-const STOOD_STILL: Duration = Duration::from_millis(250);
+const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// The longest grace period: Kafka's consumers send a heartbeat every three seconds.
-const LONGEST_GRACE: Duration = Duration::from_secs(3);
+const MAX_GRACE: Duration = Duration::from_secs(3);
 
 /// The maximum number of consecutive grace periods, for a host that keeps stalling.
-const MOST_GRACES: u32 = 4;
+const MAX_GRACE_PERIODS: u32 = 4;
 
 /// Wakes its actor when the earliest deadline is due.
 #[derive(Debug, Default)]
@@ -44,8 +44,8 @@ impl DeadlineDriver {
 
     /// A driver with grace periods after stalls, for deadlines that decide whether peers are alive.
     #[must_use]
-    pub fn patient() -> Self {
-        Self { armed: None, graces: MOST_GRACES }
+    pub fn with_grace() -> Self {
+        Self { armed: None, graces: MAX_GRACE_PERIODS }
     }
 
     /// Makes sure `fire` runs no later than `next` (monotonic milliseconds, see
@@ -70,7 +70,7 @@ impl DeadlineDriver {
             ctx.cancel_future(handle);
         }
         let delay = Duration::from_millis(next.saturating_sub(monotonic_ms()));
-        self.armed = Some((next, sleep_through(ctx, delay, self.graces, fire)));
+        self.armed = Some((next, run_later_with_grace(ctx, delay, self.graces, fire)));
     }
 
     /// Records that the armed timer has fired.
@@ -80,28 +80,28 @@ impl DeadlineDriver {
 }
 
 /// Returns the grace period for a timer that fired late; `None` if it was on time.
-fn grace(begun: Instant, delay: Duration) -> Option<Duration> {
-    let late = begun.elapsed().saturating_sub(delay);
-    (late > STOOD_STILL).then(|| late.min(LONGEST_GRACE))
+fn grace(started_at: Instant, delay: Duration) -> Option<Duration> {
+    let late = started_at.elapsed().saturating_sub(delay);
+    (late > STALL_THRESHOLD).then(|| late.min(MAX_GRACE))
 }
 
 /// Awaits an external response for at most `limit`, extended after a stall, since the response may
 /// have arrived unread.
-pub async fn heard_within<F: Future>(limit: Duration, answer: F) -> Option<F::Output> {
-    let mut answer = std::pin::pin!(answer);
+pub async fn timeout_with_grace<F: Future>(limit: Duration, response: F) -> Option<F::Output> {
+    let mut response = std::pin::pin!(response);
     let mut delay = limit;
-    for _ in 0..=MOST_GRACES {
-        let begun = Instant::now();
-        if let Ok(output) = tokio::time::timeout(delay, &mut answer).await {
+    for _ in 0..=MAX_GRACE_PERIODS {
+        let started_at = Instant::now();
+        if let Ok(output) = tokio::time::timeout(delay, &mut response).await {
             return Some(output);
         }
-        delay = grace(begun, delay)?;
+        delay = grace(started_at, delay)?;
     }
     None
 }
 
 /// Calls `fire` after `delay`, plus a grace period if the timer fired late.
-fn sleep_through<A>(
+fn run_later_with_grace<A>(
     ctx: &mut Context<A>,
     delay: Duration,
     graces: u32,
@@ -110,14 +110,16 @@ fn sleep_through<A>(
 where
     A: Actor<Context = Context<A>>,
 {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     // A test clock jumps on purpose; that is not a stall.
-    let judged = graces > 0 && !Clock::here().is_held();
-    run_later(ctx, delay, move |actor, ctx| match grace(begun, delay).filter(|_| judged) {
-        Some(grace) => {
-            sleep_through(ctx, grace, graces - 1, fire);
+    let allows_grace = graces > 0 && !Clock::here().can_advance();
+    run_later(ctx, delay, move |actor, ctx| {
+        match grace(started_at, delay).filter(|_| allows_grace) {
+            Some(grace) => {
+                run_later_with_grace(ctx, grace, graces - 1, fire);
+            }
+            None => fire(actor, ctx),
         }
-        None => fire(actor, ctx),
     })
 }
 

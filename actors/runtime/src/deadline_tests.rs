@@ -6,7 +6,7 @@ use actix::{Actor, Context, Handler, Message};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{DeadlineDriver, heard_within};
+use super::{DeadlineDriver, timeout_with_grace};
 use crate::{monotonic_ms, tell};
 
 /// An actor that reports whether a heartbeat arrived before its deadline.
@@ -32,18 +32,18 @@ impl Actor for Judge {
 /// Test → judge, tell: a heartbeat.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Here;
+struct Heartbeat;
 
-impl Handler<Here> for Judge {
+impl Handler<Heartbeat> for Judge {
     type Result = ();
 
-    fn handle(&mut self, _: Here, _: &mut Context<Self>) {
+    fn handle(&mut self, _: Heartbeat, _: &mut Context<Self>) {
         self.heard = true;
     }
 }
 
 /// Stalls this thread, so that nothing else runs on it.
-fn stand_still(duration: Duration) {
+fn stall(duration: Duration) {
     let begun = Instant::now();
     while begun.elapsed() < duration {
         std::hint::spin_loop();
@@ -54,15 +54,15 @@ fn stand_still(duration: Duration) {
 fn who_could_not_be_heard_is_heard_before_the_verdict() {
     actix_rt::System::new().block_on(async {
         let (verdict, told) = oneshot::channel();
-        let driver = DeadlineDriver::patient();
+        let driver = DeadlineDriver::with_grace();
         let judge = Judge { driver, heard: false, verdict: Some(verdict) }.start();
         // Let the actor arm its timer.
         tokio::task::yield_now().await;
         tokio::task::yield_now().await;
-        stand_still(Duration::from_millis(600));
+        stall(Duration::from_millis(600));
         // The deadline has long passed, and the timer fires before the heartbeat is sent.
         tokio::time::sleep(Duration::from_millis(1)).await;
-        tell(&judge, Here);
+        tell(&judge, Heartbeat);
         assert_eq!(told.await, Ok(true));
     });
 }
@@ -72,12 +72,12 @@ fn an_answer_that_came_while_nothing_ran_is_taken() {
     actix_rt::System::new().block_on(async {
         let (answer, asked) = oneshot::channel();
         actix_rt::spawn(async move {
-            stand_still(Duration::from_millis(600));
+            stall(Duration::from_millis(600));
             tokio::time::sleep(Duration::from_millis(1)).await;
             answer.send(7).expect("somebody waits");
         });
-        assert_eq!(heard_within(Duration::from_millis(20), asked).await, Some(Ok(7)));
+        assert_eq!(timeout_with_grace(Duration::from_millis(20), asked).await, Some(Ok(7)));
         let never = std::future::pending::<()>();
-        assert_eq!(heard_within(Duration::from_millis(1), never).await, None);
+        assert_eq!(timeout_with_grace(Duration::from_millis(1), never).await, None);
     });
 }

@@ -24,36 +24,36 @@ pub enum Moment {
 
 /// The kind of injected failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum FaultKind {
     /// The actor panics.
     Panic(Moment),
     /// The actor exits before it is polled, without an exit reason.
     Vanish,
 }
 
-enum Whom {
+enum Target {
     Prefix(String),
     This(ActorName),
 }
 
 struct Fault {
-    whom: Whom,
-    way: Way,
+    target: Target,
+    kind: FaultKind,
 }
 
 /// Makes the next actor whose name begins with `name` panic when it is polled.
 pub fn panic_next(name: &str, moment: Moment) {
-    arm(Fault { whom: Whom::Prefix(name.to_owned()), way: Way::Panic(moment) });
+    arm(Fault { target: Target::Prefix(name.to_owned()), kind: FaultKind::Panic(moment) });
 }
 
 /// Makes exactly this actor, or its next incarnation, fail when it is next polled.
-pub fn end_this(name: &ActorName, way: Way) {
-    arm(Fault { whom: Whom::This(Arc::clone(name)), way });
+pub fn inject(name: &ActorName, kind: FaultKind) {
+    arm(Fault { target: Target::This(Arc::clone(name)), kind });
 }
 
 /// Whether a fault from [`inject`] is still pending for this actor.
 pub fn is_armed(name: &ActorName) -> bool {
-    FAULTS.lock().iter().any(|fault| fault.whom.is(name))
+    FAULTS.lock().iter().any(|fault| fault.target.is(name))
 }
 
 fn arm(fault: Fault) {
@@ -61,7 +61,7 @@ fn arm(fault: Fault) {
     ARMED.store(true, Ordering::Release);
 }
 
-impl Whom {
+impl Target {
     fn is(&self, name: &ActorName) -> bool {
         match self {
             Self::Prefix(prefix) => name.starts_with(prefix),
@@ -72,28 +72,28 @@ impl Whom {
 
 /// Whether every armed fault has triggered.
 #[must_use]
-pub fn all_struck() -> bool {
+pub fn all_triggered() -> bool {
     FAULTS.lock().is_empty()
 }
 
 /// Triggers a fault that matches this actor and moment: panics, or returns true if the actor must
 /// exit.
-pub(super) fn strike(name: &ActorName, moment: Moment) -> bool {
+pub(super) fn trigger(name: &ActorName, moment: Moment) -> bool {
     if !ARMED.load(Ordering::Relaxed) {
         return false;
     }
-    let due = |way: Way| match way {
-        Way::Panic(at) => at == moment,
-        Way::Vanish => moment == Moment::Before,
+    let due = |kind: FaultKind| match kind {
+        FaultKind::Panic(at) => at == moment,
+        FaultKind::Vanish => moment == Moment::Before,
     };
     let mut faults = FAULTS.lock();
-    let meant = |fault: &Fault| due(fault.way) && fault.whom.is(name);
+    let meant = |fault: &Fault| due(fault.kind) && fault.target.is(name);
     let Some(index) = faults.iter().position(meant) else { return false };
-    let Fault { way, .. } = faults.remove(index);
+    let Fault { kind, .. } = faults.remove(index);
     ARMED.store(!faults.is_empty(), Ordering::Release);
     drop(faults);
-    match way {
-        Way::Panic(_) => panic!("fault injected into {name}"),
-        Way::Vanish => true,
+    match kind {
+        FaultKind::Panic(_) => panic!("fault injected into {name}"),
+        FaultKind::Vanish => true,
     }
 }

@@ -20,46 +20,46 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::LocalSet;
 
 use super::Clock;
-use super::clock::ClockTurn;
+use super::clock::ClockGuard;
 use super::cores::mark_core;
-use super::helpers::Helpers;
 use super::panics::mark_logged;
+use super::workers::Workers;
 
 /// The index of the only core.
 const CORE: usize = 0;
 
 /// A token held by everything that a guest's shutdown must wait for.
-pub(super) type Lease = Arc<watch::Receiver<()>>;
+pub(super) type KeepAlive = Arc<watch::Receiver<()>>;
 
 type Job = Box<dyn FnOnce() + Send>;
 
 thread_local! {
     /// The context of the guest that is being polled.
-    static HOLD: RefCell<Option<Rc<Hold>>> = const { RefCell::new(None) };
+    static CONTEXT: RefCell<Option<Rc<GuestContext>>> = const { RefCell::new(None) };
 }
 
 /// The resources for a guest's blocking work.
-pub(super) struct Hold {
-    helpers: Helpers,
+pub(super) struct GuestContext {
+    workers: Workers,
     /// Declared after the workers, so that it is dropped last.
-    lease: Lease,
+    keep_alive: KeepAlive,
 }
 
-impl Hold {
+impl GuestContext {
     /// The guest's worker threads.
-    pub(super) fn helpers(&self) -> &Helpers {
-        &self.helpers
+    pub(super) fn workers(&self) -> &Workers {
+        &self.workers
     }
 
     /// Returns a token for blocking work to hold until it is done.
-    pub(super) fn lease(&self) -> Lease {
-        Arc::clone(&self.lease)
+    pub(super) fn keep_alive(&self) -> KeepAlive {
+        Arc::clone(&self.keep_alive)
     }
 }
 
 /// Returns the context of the guest being polled on this thread; `None` on dedicated core threads.
-pub(super) fn hold() -> Option<Rc<Hold>> {
-    HOLD.try_with(|hold| hold.borrow().clone()).ok().flatten()
+pub(super) fn guest_context() -> Option<Rc<GuestContext>> {
+    CONTEXT.try_with(|hold| hold.borrow().clone()).ok().flatten()
 }
 
 /// The handle to a guest core, usable from any thread.
@@ -68,7 +68,7 @@ pub(super) struct Guest {
     jobs: mpsc::UnboundedSender<Job>,
     stop: Mutex<Option<oneshot::Sender<()>>>,
     /// Closed once all keep-alive tokens are dropped.
-    leases: watch::Sender<()>,
+    keep_alives: watch::Sender<()>,
     host: tokio::runtime::Handle,
 }
 
@@ -80,20 +80,21 @@ impl Guest {
         let host = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
         let (jobs, queue) = mpsc::unbounded_channel();
         let (stop, stopped) = oneshot::channel();
-        let (leases, lease) = watch::channel(());
+        let (keep_alives, lease) = watch::channel(());
         let set = LocalSet::new();
-        set.spawn_local(carry_out(queue));
-        let hold = Rc::new(Hold { helpers: Helpers::default(), lease: Arc::new(lease) });
-        actix_rt::spawn(Stay {
+        set.spawn_local(run_jobs(queue));
+        let guest_context =
+            Rc::new(GuestContext { workers: Workers::default(), keep_alive: Arc::new(lease) });
+        actix_rt::spawn(GuestDriver {
             set: Some(set),
             stopped,
             clock,
             halt: None,
             leave,
-            hold,
-            in_order: false,
+            guest_context,
+            stop_requested: false,
         });
-        Ok(Self { jobs, stop: Mutex::new(Some(stop)), leases, host })
+        Ok(Self { jobs, stop: Mutex::new(Some(stop)), keep_alives, host })
     }
 
     /// Returns the total time that the host thread has been busy.
@@ -113,19 +114,19 @@ impl Guest {
             // An error means that the guest has already stopped.
             _ = stop.send(());
         }
-        self.leases.closed().await;
+        self.keep_alives.closed().await;
     }
 }
 
 /// Runs jobs in arrival order, each as its own task, so that a panic affects only one.
-async fn carry_out(mut queue: mpsc::UnboundedReceiver<Job>) {
+async fn run_jobs(mut queue: mpsc::UnboundedReceiver<Job>) {
     while let Some(job) = queue.recv().await {
         actix_rt::spawn(async { job() });
     }
 }
 
 /// The task that drives the set until the guest is stopped or the arbiter exits.
-struct Stay {
+struct GuestDriver {
     /// The guest's tasks; `None` once dropped.
     set: Option<LocalSet>,
     stopped: oneshot::Receiver<()>,
@@ -135,19 +136,19 @@ struct Stay {
     leave: fn(),
     /// Whether a stop was requested. The caller then awaits the keep-alive tokens, so the drop need
     /// not block.
-    in_order: bool,
+    stop_requested: bool,
     /// Declared after the set, so that it is dropped last.
-    hold: Rc<Hold>,
+    guest_context: Rc<GuestContext>,
 }
 
-impl Future for Stay {
+impl Future for GuestDriver {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
         // An error means that the guest's handle was dropped, which also stops it.
         if Pin::new(&mut this.stopped).poll(cx).is_ready() {
-            this.in_order = true;
+            this.stop_requested = true;
             return Poll::Ready(());
         }
         let Some(set) = &mut this.set else { return Poll::Ready(()) };
@@ -157,51 +158,51 @@ impl Future for Stay {
                 return Poll::Pending;
             }
         }
-        let _turn = Turn::begin(&this.clock, &this.hold);
+        let _turn = PollGuard::begin(&this.clock, &this.guest_context);
         Pin::new(set).poll(cx)
     }
 }
 
-impl Drop for Stay {
+impl Drop for GuestDriver {
     fn drop(&mut self) {
-        let turn = Turn::begin(&self.clock, &self.hold);
+        let turn = PollGuard::begin(&self.clock, &self.guest_context);
         drop(self.set.take());
         drop(turn);
         (self.leave)();
         // If the arbiter itself is exiting, dropping the workers waits for them instead.
-        if self.in_order {
-            self.hold.helpers.let_go();
+        if self.stop_requested {
+            self.guest_context.workers.detach();
         }
     }
 }
 
 /// Sets the guest's thread-locals until dropped.
-struct Turn {
+struct PollGuard {
     core: Option<usize>,
     logged: bool,
-    hold: Option<Rc<Hold>>,
-    _clock: ClockTurn,
+    guest_context: Option<Rc<GuestContext>>,
+    _clock: ClockGuard,
 }
 
-impl Turn {
-    fn begin(clock: &Clock, hold: &Rc<Hold>) -> Self {
+impl PollGuard {
+    fn begin(clock: &Clock, hold: &Rc<GuestContext>) -> Self {
         let hold = Some(Rc::clone(hold));
         Self {
             core: mark_core(Some(CORE)),
             logged: mark_logged(true),
-            hold: HOLD.try_with(|cell| cell.replace(hold)).ok().flatten(),
-            _clock: clock.turn(),
+            guest_context: CONTEXT.try_with(|cell| cell.replace(hold)).ok().flatten(),
+            _clock: clock.enter_scoped(),
         }
     }
 }
 
-impl Drop for Turn {
+impl Drop for PollGuard {
     fn drop(&mut self) {
         mark_core(self.core);
         mark_logged(self.logged);
-        let outer = self.hold.take();
+        let outer = self.guest_context.take();
         // The thread may be exiting.
-        drop(HOLD.try_with(|cell| cell.replace(outer)));
+        drop(CONTEXT.try_with(|cell| cell.replace(outer)));
     }
 }
 

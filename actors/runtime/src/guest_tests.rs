@@ -47,7 +47,7 @@ fn its_thread_is_a_core_only_while_it_has_its_turn() {
         assert_eq!(cores.call_on(0, thread).await, Some((host, Some(0), true)));
         assert_eq!(Cores::here(), None);
         assert!(!mark_logged(false), "the application's panics are not the broker's");
-        assert!(hold().is_none());
+        assert!(guest_context().is_none());
         // The thread-locals are set whenever a guest task runs.
         let (sender, seen) = oneshot::channel();
         cores.run_on(0, move || {

@@ -50,12 +50,12 @@ impl<T: Reply> Join<T> {
         if state.missing > 0 {
             return;
         }
-        let answers = std::mem::take(&mut state.slots).into_iter().flatten().collect();
+        let replies = std::mem::take(&mut state.slots).into_iter().flatten().collect();
         let done = state.done.take();
         // The closure may complete other ports, so never call it under the lock.
         drop(state);
         if let Some(done) = done {
-            done(answers);
+            done(replies);
         }
     }
 }

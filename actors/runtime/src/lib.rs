@@ -1,50 +1,52 @@
 //! The only module that touches arbiters and supervision: cores (dedicated threads, or a guest on
 //! the caller's arbiter), the supervisor, memory permits, message sending, the clock and timers.
 
+mod actor_stats;
 mod blocking;
 mod clock;
 mod cores;
-mod credits;
 mod deadline;
-mod epitaph;
+mod exit_notice;
+mod fatal_error;
 pub mod fault;
-mod guardian;
 mod guest;
-mod helpers;
 mod join;
 mod log_levels;
-mod lost;
+mod memory_budget;
 mod named;
 mod panics;
 mod registry;
 mod reply;
 mod restarts;
-mod roster;
 mod send;
 mod side;
+mod supervisor;
 mod threads;
 mod timers;
 mod times;
+mod workers;
 mod world;
 
-pub use blocking::{NotDone, blocking};
+pub use actor_stats::{ActorFailure, KindView};
+pub use blocking::{BlockingError, blocking};
 pub use clock::{Clock, monotonic_ms, now};
 pub use cores::Cores;
-pub use credits::{Credits, LITTLE, MemoryPermit, Piece, Purpose, RequestTicket};
-pub use deadline::{DeadlineDriver, heard_within};
-pub use epitaph::{Epitaph, ExitReason, Reaction};
-pub use guardian::{Child, Guardian, LastResort};
+pub use deadline::{DeadlineDriver, timeout_with_grace};
+pub use exit_notice::{ExitNotice, ExitReason, Reaction};
+pub use fatal_error::FatalError;
 pub use join::Join;
 pub use log_levels::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels, share_log_levels};
-pub use lost::Lost;
+pub use memory_budget::{
+    BASE_ALLOWANCE, MemoryBudget, MemoryGrant, MemoryPermit, Purpose, RequestTicket,
+};
 pub use named::{ActorName, current_actor, start_here};
 pub use panics::log_panics;
 pub use registry::{Generation, Registry, Route};
-pub use reply::{Answer, Reply, ReplyPort};
-pub use restarts::{RestartPolicy, Restarts, Verdict};
-pub use roster::{ActorEnd, KindView};
-pub use send::{Refused, ask, offer, offer_to, tell, tell_to};
+pub use reply::{Reply, ReplyFuture, ReplyPort};
+pub use restarts::{RestartDecision, RestartPolicy, Restarts};
+pub use send::{OfferError, ask, offer, offer_to, tell, tell_to};
 pub use side::SideThread;
+pub use supervisor::{Child, LastResort, Supervisor};
 pub use timers::{run_interval, run_later, sleep, timeout};
-pub use times::{BOUNDS, TimeTotals, Times};
+pub use times::{BOUNDS, Histogram, HistogramTotals};
 pub use world::{SimulatedWorld, new_id, random, serial};

@@ -15,8 +15,8 @@ use actix::{Actor, Addr, Context};
 /// The mailbox capacity of an actor started with `start_here`.
 const HERE_MAILBOX: usize = 16;
 
+use super::actor_stats::Stopwatch;
 use super::fault::{self, Moment};
-use super::roster::Stopwatch;
 
 /// An actor's name in log lines.
 pub type ActorName = Arc<str>;
@@ -47,7 +47,7 @@ pub(super) fn run<A: Actor<Context = Context<A>>>(
 ) {
     let mut context = Context::with_receiver(receiver);
     let actor = {
-        let _turn = Turn::of(&name);
+        let _turn = CurrentActorGuard::of(&name);
         factory(&mut context)
     };
     actix_rt::spawn(Named { name, stopwatch, future: Box::pin(context.into_future(actor)) });
@@ -77,8 +77,8 @@ impl<A: Actor<Context = Context<A>>> Future for Named<A> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let this = &mut *self;
-        let _turn = Turn::of(&this.name);
-        if fault::strike(&this.name, Moment::Before) {
+        let _turn = CurrentActorGuard::of(&this.name);
+        if fault::trigger(&this.name, Moment::Before) {
             return Poll::Ready(());
         }
         let begun = this.stopwatch.as_mut().and_then(Stopwatch::begin);
@@ -87,22 +87,22 @@ impl<A: Actor<Context = Context<A>>> Future for Named<A> {
             stopwatch.end(begun);
         }
         if polled.is_pending() {
-            fault::strike(&this.name, Moment::After);
+            fault::trigger(&this.name, Moment::After);
         }
         polled
     }
 }
 
 /// Marks the current actor until dropped.
-struct Turn(Option<ActorName>);
+struct CurrentActorGuard(Option<ActorName>);
 
-impl Turn {
+impl CurrentActorGuard {
     fn of(name: &ActorName) -> Self {
         Self(CURRENT.with(|current| current.replace(Some(Arc::clone(name)))))
     }
 }
 
-impl Drop for Turn {
+impl Drop for CurrentActorGuard {
     fn drop(&mut self) {
         let outer = self.0.take();
         // The thread may be exiting.

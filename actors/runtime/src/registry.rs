@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::{Actor, Addr};
 use dashmap::DashMap;
 use foldhash::fast::FixedState;
-use ottla_wire::base::Hashes;
+use ottla_wire::base::SeededState;
 
 /// The incarnation number of an actor; incremented each time its supervisor starts it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +29,7 @@ impl Wanted {
         self.0.load(Ordering::Acquire)
     }
 
-    fn no_more(&self) {
+    fn clear(&self) {
         self.0.store(false, Ordering::Release);
     }
 }
@@ -51,7 +51,7 @@ pub struct Registry<K: Eq + Hash, A: Actor>(DashMap<K, Arc<Route<A>>, FixedState
 impl<K: Eq + Hash, A: Actor> Default for Registry<K, A> {
     fn default() -> Self {
         // Every request looks up a route, so use a fast hash, seeded by the broker.
-        Self(DashMap::with_hasher(FixedState::with_seed(Hashes::default().hash_one(0))))
+        Self(DashMap::with_hasher(FixedState::with_seed(SeededState::default().hash_one(0))))
     }
 }
 
@@ -88,7 +88,7 @@ impl<K: Eq + Hash, A: Actor> Registry<K, A> {
         Q: Eq + Hash + ?Sized,
     {
         let removed = self.0.remove_if(key, |_, route| {
-            route.wanted.no_more();
+            route.wanted.clear();
             true
         });
         removed.map(|(_, route)| route)

@@ -3,7 +3,7 @@
 //! A message sent with actix's own `send()` is skipped if its sender goes away. A write must not
 //! vanish with its client, so it carries a [`ReplyPort`] and is sent with [`offer`](super::offer)
 //! instead. A port that is dropped without a reply, because its actor panicked or stopped, delivers
-//! [`Reply::lost`], so no caller waits forever.
+//! [`Reply::no_response`], so no caller waits forever.
 
 use std::fmt;
 use std::future::Future;
@@ -19,21 +19,21 @@ use super::Join;
 /// A type that can be sent through a [`ReplyPort`].
 pub trait Reply: Send + 'static {
     /// The value that the caller gets if the actor holding the port died without replying.
-    fn lost() -> Self;
+    fn no_response() -> Self;
 }
 
 impl Reply for () {
-    fn lost() -> Self {}
+    fn no_response() -> Self {}
 }
 
 impl<T: Send + 'static> Reply for Option<T> {
-    fn lost() -> Self {
+    fn no_response() -> Self {
         None
     }
 }
 
 impl<T: Send + 'static, E: Retriable + Send + 'static> Reply for Result<T, E> {
-    fn lost() -> Self {
+    fn no_response() -> Self {
         Err(E::no_response())
     }
 }
@@ -66,9 +66,9 @@ impl<T: Reply> ReplyPort<T> {
 
     /// A port and the future that resolves with its reply.
     #[must_use]
-    pub fn oneshot() -> (Self, Answer<T>) {
+    pub fn oneshot() -> (Self, ReplyFuture<T>) {
         let (sender, receiver) = oneshot::channel();
-        (Self(Some(Port::Oneshot(sender))), Answer(receiver))
+        (Self(Some(Port::Oneshot(sender))), ReplyFuture(receiver))
     }
 
     /// A port that fills slot `index` of `join`.
@@ -88,7 +88,7 @@ impl<T: Reply> ReplyPort<T> {
 impl<T: Reply> Drop for ReplyPort<T> {
     fn drop(&mut self) {
         if let Some(port) = self.0.take() {
-            port.deliver(T::lost());
+            port.deliver(T::no_response());
         }
     }
 }
@@ -100,13 +100,13 @@ impl<T: Reply> fmt::Debug for ReplyPort<T> {
 }
 
 /// The receiving end of [`ReplyPort::oneshot`].
-pub struct Answer<T>(oneshot::Receiver<T>);
+pub struct ReplyFuture<T>(oneshot::Receiver<T>);
 
-impl<T: Reply> Future for Answer<T> {
+impl<T: Reply> Future for ReplyFuture<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        Pin::new(&mut self.0).poll(cx).map(|answer| answer.unwrap_or_else(|_| T::lost()))
+        Pin::new(&mut self.0).poll(cx).map(|reply| reply.unwrap_or_else(|_| T::no_response()))
     }
 }
 

@@ -14,7 +14,7 @@ enum Told {
 }
 
 impl Reply for Told {
-    fn lost() -> Self {
+    fn no_response() -> Self {
         Self::Lost
     }
 }

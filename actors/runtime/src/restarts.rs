@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestartPolicy {
     /// The backoff before the first restart; doubled for each further one.
-    pub first_pause_ms: u64,
+    pub initial_backoff_ms: u64,
     /// The maximum backoff.
-    pub longest_pause_ms: u64,
+    pub max_backoff_ms: u64,
     /// The restarts allowed within the window; one more failure is permanent.
     pub limit: usize,
     /// The length of the sliding window.
@@ -17,17 +17,17 @@ pub struct RestartPolicy {
 
 impl Default for RestartPolicy {
     fn default() -> Self {
-        Self { first_pause_ms: 10, longest_pause_ms: 5_000, limit: 5, window_ms: 60_000 }
+        Self { initial_backoff_ms: 10, max_backoff_ms: 5_000, limit: 5, window_ms: 60_000 }
     }
 }
 
 /// What to do after an unexpected exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RestartDecision {
     /// Restart the actor after this backoff in milliseconds.
     RestartAfter(u64),
     /// The actor has exceeded the restart limit.
-    GiveUp,
+    FailPermanently,
 }
 
 /// The times of one actor's failures within the window.
@@ -38,17 +38,17 @@ pub struct Restarts {
 
 impl Restarts {
     /// Records a failure at `now_ms` and decides whether to restart.
-    pub fn on_end(&mut self, now_ms: u64, policy: &RestartPolicy) -> Verdict {
+    pub fn on_failure(&mut self, now_ms: u64, policy: &RestartPolicy) -> RestartDecision {
         while self.recent.front().is_some_and(|at| now_ms.saturating_sub(*at) >= policy.window_ms) {
             self.recent.pop_front();
         }
         if self.recent.len() >= policy.limit {
-            return Verdict::GiveUp;
+            return RestartDecision::FailPermanently;
         }
         let doublings = u32::try_from(self.recent.len()).unwrap_or(u32::MAX).min(32);
         self.recent.push_back(now_ms);
-        let pause = policy.first_pause_ms.saturating_mul(1 << doublings);
-        Verdict::RestartAfter(pause.min(policy.longest_pause_ms))
+        let pause = policy.initial_backoff_ms.saturating_mul(1 << doublings);
+        RestartDecision::RestartAfter(pause.min(policy.max_backoff_ms))
     }
 }
 
@@ -58,12 +58,12 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_the_longest_and_then_the_guardian_gives_up() {
-        let policy = RestartPolicy { longest_pause_ms: 60, ..RestartPolicy::default() };
+        let policy = RestartPolicy { max_backoff_ms: 60, ..RestartPolicy::default() };
         let mut restarts = Restarts::default();
-        let pauses: Vec<_> = (0..6).map(|i| restarts.on_end(i, &policy)).collect();
-        let expected = [10, 20, 40, 60, 60].map(Verdict::RestartAfter);
+        let pauses: Vec<_> = (0..6).map(|i| restarts.on_failure(i, &policy)).collect();
+        let expected = [10, 20, 40, 60, 60].map(RestartDecision::RestartAfter);
         assert_eq!(pauses[..5], expected);
-        assert_eq!(pauses[5], Verdict::GiveUp);
+        assert_eq!(pauses[5], RestartDecision::FailPermanently);
     }
 
     #[test]
@@ -71,8 +71,8 @@ mod tests {
         let policy = RestartPolicy::default();
         let mut restarts = Restarts::default();
         for i in 0..20 {
-            let verdict = restarts.on_end(i * 60_000, &policy);
-            assert_eq!(verdict, Verdict::RestartAfter(10));
+            let verdict = restarts.on_failure(i * 60_000, &policy);
+            assert_eq!(verdict, RestartDecision::RestartAfter(10));
         }
     }
 }

@@ -15,27 +15,27 @@ use actix::{Actor, Addr, Handler, MailboxError, Message, Recipient};
 
 /// Why an offered message was not queued; holds the message.
 #[derive(Debug)]
-pub enum Refused<M> {
+pub enum OfferError<M> {
     /// The mailbox is full: callers hold more permits than it has capacity for.
     Full(M),
     /// The actor has stopped: look up its address again.
-    Gone(M),
+    Closed(M),
 }
 
-impl<M> Refused<M> {
+impl<M> OfferError<M> {
     /// Returns the rejected message.
     pub fn into_message(self) -> M {
         match self {
-            Self::Full(message) | Self::Gone(message) => message,
+            Self::Full(message) | Self::Closed(message) => message,
         }
     }
 }
 
-impl<M> From<SendError<M>> for Refused<M> {
+impl<M> From<SendError<M>> for OfferError<M> {
     fn from(error: SendError<M>) -> Self {
         match error {
             SendError::Full(message) => Self::Full(message),
-            SendError::Closed(message) => Self::Gone(message),
+            SendError::Closed(message) => Self::Closed(message),
         }
     }
 }
@@ -67,26 +67,26 @@ where
 ///
 /// # Errors
 /// Returns the message if the mailbox is full or the actor has stopped.
-pub fn offer<A, M>(to: &Addr<A>, message: M) -> Result<(), Refused<M>>
+pub fn offer<A, M>(to: &Addr<A>, message: M) -> Result<(), OfferError<M>>
 where
     A: Actor + Handler<M>,
     A::Context: ToEnvelope<A, M>,
     M: Message + Send + 'static,
     M::Result: Send,
 {
-    to.try_send(message).map_err(Refused::from)
+    to.try_send(message).map_err(OfferError::from)
 }
 
 /// [`offer`] through a recipient.
 ///
 /// # Errors
 /// Returns the message if the mailbox is full or the actor has stopped.
-pub fn offer_to<M>(to: &Recipient<M>, message: M) -> Result<(), Refused<M>>
+pub fn offer_to<M>(to: &Recipient<M>, message: M) -> Result<(), OfferError<M>>
 where
     M: Message + Send + 'static,
     M::Result: Send,
 {
-    to.try_send(message).map_err(Refused::from)
+    to.try_send(message).map_err(OfferError::from)
 }
 
 /// Sends a message and awaits its result. Dropping the future may cancel the message, so do not use

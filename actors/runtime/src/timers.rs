@@ -29,7 +29,7 @@ pub fn run_later<A: Actor<Context = Context<A>>>(
     f: impl FnOnce(&mut A, &mut Context<A>) + 'static,
 ) -> SpawnHandle {
     let clock = Clock::here();
-    if !clock.is_held() {
+    if !clock.can_advance() {
         return ctx.run_later(delay, f);
     }
     let over = async move { clock.sleep(delay).await };
@@ -43,7 +43,7 @@ pub fn run_interval<A: Actor<Context = Context<A>>>(
     mut f: impl FnMut(&mut A, &mut Context<A>) + 'static,
 ) -> SpawnHandle {
     let clock = Clock::here();
-    if !clock.is_held() {
+    if !clock.can_advance() {
         return ctx.run_interval(every, f);
     }
     let ticks = futures_util::stream::unfold(clock, move |clock| async move {

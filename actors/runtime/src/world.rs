@@ -15,10 +15,10 @@ use uuid::Uuid;
 use super::Clock;
 
 /// The maximum duration of simulated blocking work.
-const LONGEST_WORK_US: u64 = 5_000;
+const MAX_WORK_US: u64 = 5_000;
 
 thread_local! {
-    static CHANCE: RefCell<Option<fastrand::Rng>> = const { RefCell::new(None) };
+    static RNG: RefCell<Option<fastrand::Rng>> = const { RefCell::new(None) };
     static SERIAL: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
@@ -26,7 +26,7 @@ thread_local! {
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "this is where randomness comes from")]
 pub fn random() -> u64 {
-    simulated(|chance| chance.u64(..)).unwrap_or_else(|| {
+    simulated(|rng| rng.u64(..)).unwrap_or_else(|| {
         let (high, low) = Uuid::new_v4().as_u64_pair();
         // Mix both halves, because each has fixed version or variant bits.
         high.rotate_left(32) ^ low
@@ -37,7 +37,7 @@ pub fn random() -> u64 {
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "this is where randomness comes from")]
 pub fn new_id() -> Uuid {
-    let bytes = simulated(|chance| chance.u128(..).to_be_bytes());
+    let bytes = simulated(|rng| rng.u128(..).to_be_bytes());
     bytes.map_or_else(Uuid::new_v4, |bytes| uuid::Builder::from_random_bytes(bytes).into_uuid())
 }
 
@@ -52,12 +52,12 @@ pub fn serial() -> u64 {
 /// Returns the simulated duration of blocking work; `None` outside a simulation.
 pub(super) fn work_time() -> Option<Duration> {
     let times = || u64::from(Clock::here().slowness());
-    simulated(|chance| Duration::from_micros(chance.u64(10..LONGEST_WORK_US) * times()))
+    simulated(|rng| Duration::from_micros(rng.u64(10..MAX_WORK_US) * times()))
 }
 
 fn simulated<T>(draw: impl FnOnce(&mut fastrand::Rng) -> T) -> Option<T> {
     // An exiting thread has no simulated world.
-    CHANCE.try_with(|chance| chance.borrow_mut().as_mut().map(draw)).ok().flatten()
+    RNG.try_with(|rng| rng.borrow_mut().as_mut().map(draw)).ok().flatten()
 }
 
 /// Keeps this thread in a simulated world until dropped.
@@ -72,7 +72,7 @@ impl SimulatedWorld {
     /// time is paused (`tokio::runtime::Builder::start_paused`).
     #[must_use]
     pub fn enter(seed: u64, at: Tick) -> Self {
-        CHANCE.set(Some(fastrand::Rng::with_seed(seed)));
+        RNG.set(Some(fastrand::Rng::with_seed(seed)));
         SERIAL.set(Some(1));
         let clock = Clock::of_runtime(at);
         clock.enter();
@@ -110,7 +110,7 @@ impl SimulatedWorld {
 
 impl Drop for SimulatedWorld {
     fn drop(&mut self) {
-        CHANCE.set(None);
+        RNG.set(None);
         SERIAL.set(None);
         Clock::system().enter();
         seed_hashes(self.hashes);

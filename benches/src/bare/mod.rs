@@ -50,15 +50,15 @@ pub async fn bare(options: &BareOptions) -> Result<(), BenchError> {
     crate::raise_open_files();
     let stop = Stop::listen();
     let scratch = Scratch::new(options.dir.as_deref(), "bare")?;
-    let Serving { address, bell, mut server } = Serving::start(options.port, &scratch.0)?;
+    let Serving { address, stop_tx, mut server } = Serving::start(options.port, &scratch.0)?;
     if let Some(path) = &options.port_file {
-        write_whole(path, &address).map_err(BenchError::system(path.display().to_string()))?;
+        write_atomically(path, &address).map_err(BenchError::system(path.display().to_string()))?;
     }
     eprintln!("bare server (a baseline, not a broker) listening on {address}; Ctrl-C to stop");
     let outcome = tokio::select! {
         outcome = &mut server => outcome,
         () = stop.wait() => {
-            drop(bell);
+            drop(stop_tx);
             server.await
         }
     };
@@ -67,7 +67,7 @@ pub async fn bare(options: &BareOptions) -> Result<(), BenchError> {
 }
 
 /// Writes the file atomically by renaming, so that a waiting reader never sees partial content.
-fn write_whole(path: &Path, address: &str) -> io::Result<()> {
+fn write_atomically(path: &Path, address: &str) -> io::Result<()> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(format!(".{}", std::process::id()));
     std::fs::write(&unfinished, format!("{address}\n"))?;
@@ -78,7 +78,7 @@ fn write_whole(path: &Path, address: &str) -> io::Result<()> {
 struct Serving {
     address: String,
     /// Dropping this socket stops the server.
-    bell: UnixStream,
+    stop_tx: UnixStream,
     server: JoinHandle<io::Result<()>>,
 }
 
@@ -86,12 +86,12 @@ impl Serving {
     fn start(port: u16, dir: &Path) -> Result<Self, BenchError> {
         let listen = || {
             let listener = TcpListener::bind(("127.0.0.1", port))?;
-            let (bell, ear) = UnixStream::pair()?;
-            Ok((listener.local_addr()?.to_string(), bell, Server::new(listener, ear, dir)?))
+            let (stop_tx, stop_rx) = UnixStream::pair()?;
+            Ok((listener.local_addr()?.to_string(), stop_tx, Server::new(listener, stop_rx, dir)?))
         };
         let what = format!("cannot listen on 127.0.0.1:{port}");
-        let (address, bell, server) = listen().map_err(BenchError::system(what))?;
-        Ok(Self { address, bell, server: tokio::task::spawn_blocking(|| server.run()) })
+        let (address, stop_tx, server) = listen().map_err(BenchError::system(what))?;
+        Ok(Self { address, stop_tx, server: tokio::task::spawn_blocking(|| server.run()) })
     }
 }
 
@@ -103,14 +103,14 @@ mod tests {
     fn under_load(test: &str, words: &str) -> Report {
         actix::System::new().block_on(async {
             let scratch = Scratch::new(None, test).unwrap();
-            let Serving { address, bell, server } = Serving::start(0, &scratch.0).unwrap();
+            let Serving { address, stop_tx, server } = Serving::start(0, &scratch.0).unwrap();
             let words = format!("{words} --bootstrap-server {address}");
             let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
             let bench = crate::compare::parse(&words).unwrap();
             let report = bench.run_until(&Stop::listen(), None).await.unwrap();
             let left = std::fs::read_dir(&scratch.0).unwrap().count();
             assert_eq!(left, 0, "a run deletes its topics");
-            drop(bell);
+            drop(stop_tx);
             server.await.unwrap().unwrap();
             report
         })

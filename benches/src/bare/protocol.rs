@@ -7,22 +7,22 @@ use std::io::{self, IoSlice};
 use bytes::BufMut;
 
 use super::topics::{Topics, UNKNOWN_PARTITION};
-use crate::wire::{Api, EARLIEST, Fields, LATEST, Short, close_frame, put_length, put_string};
+use crate::wire::{Api, EARLIEST, Fields, LATEST, Truncated, close_frame, put_length, put_string};
 
 /// The maximum request size.
 pub(super) const LARGEST: usize = 16 << 20;
 /// The maximum total size of the responses to requests received together.
-const ANSWERS: usize = 8 << 20;
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
 
 /// An API key and version.
-type Spoken = (i16, i16);
-const PRODUCE: Spoken = (Api::PRODUCE.key, 7);
-const LIST_OFFSETS: Spoken = (Api::LIST_OFFSETS.key, 2);
-const METADATA: Spoken = (Api::METADATA.key, 4);
-const API_VERSIONS: Spoken = (Api::API_VERSIONS.key, 0);
-const CREATE_TOPICS: Spoken = (Api::CREATE_TOPICS.key, 4);
-const DELETE_TOPICS: Spoken = (Api::DELETE_TOPICS.key, 1);
-const ALL: [Spoken; 6] =
+type KeyAndVersion = (i16, i16);
+const PRODUCE: KeyAndVersion = (Api::PRODUCE.key, 7);
+const LIST_OFFSETS: KeyAndVersion = (Api::LIST_OFFSETS.key, 2);
+const METADATA: KeyAndVersion = (Api::METADATA.key, 4);
+const API_VERSIONS: KeyAndVersion = (Api::API_VERSIONS.key, 0);
+const CREATE_TOPICS: KeyAndVersion = (Api::CREATE_TOPICS.key, 4);
+const DELETE_TOPICS: KeyAndVersion = (Api::DELETE_TOPICS.key, 1);
+const ALL: [KeyAndVersion; 6] =
     [PRODUCE, LIST_OFFSETS, METADATA, API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS];
 
 const UNSUPPORTED_VERSION: i16 = 35;
@@ -32,14 +32,14 @@ const NODE: i32 = 1;
 
 /// The reason for closing a connection.
 #[derive(Debug)]
-pub(super) enum Refused {
+pub(super) enum CloseReason {
     Malformed,
     TooLarge,
     Unknown(i16, i16),
     System(io::Error),
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Malformed => f.write_str("malformed request"),
@@ -54,23 +54,24 @@ impl fmt::Display for Refused {
     }
 }
 
-impl From<Short> for Refused {
-    fn from(Short: Short) -> Self {
+impl From<Truncated> for CloseReason {
+    fn from(Truncated: Truncated) -> Self {
         Self::Malformed
     }
 }
 
-impl From<io::Error> for Refused {
+impl From<io::Error> for CloseReason {
     fn from(error: io::Error) -> Self {
         Self::System(error)
     }
 }
 
 /// Returns the size of the first request including its length prefix, once the prefix has arrived.
-pub(super) fn frame_size(received: &[u8]) -> Result<Option<usize>, Refused> {
+pub(super) fn frame_size(received: &[u8]) -> Result<Option<usize>, CloseReason> {
     let Some(length) = received.first_chunk() else { return Ok(None) };
-    let length = usize::try_from(i32::from_be_bytes(*length)).map_err(|_| Refused::Malformed)?;
-    if length > LARGEST { Err(Refused::TooLarge) } else { Ok(Some(4 + length)) }
+    let length =
+        usize::try_from(i32::from_be_bytes(*length)).map_err(|_| CloseReason::Malformed)?;
+    if length > LARGEST { Err(CloseReason::TooLarge) } else { Ok(Some(4 + length)) }
 }
 
 /// Consecutive batches for one partition, appended with one system call.
@@ -104,12 +105,12 @@ impl<'a> Batches<'a> {
 
 /// Handles all complete requests in `received` and writes the responses to `out`. Returns the
 /// number of bytes consumed.
-pub(super) fn answer(
+pub(super) fn handle_requests(
     received: &[u8],
     topics: &mut Topics,
     port: u16,
     out: &mut Vec<u8>,
-) -> Result<usize, Refused> {
+) -> Result<usize, CloseReason> {
     let (mut rest, mut batches) = (received, Batches::default());
     while let Some(size) = frame_size(rest)? {
         let Some((frame, behind)) = rest.split_at_checked(size) else { break };
@@ -125,15 +126,15 @@ pub(super) fn answer(
         } else {
             // append pending batches first: this request may delete their topic
             batches.append(topics)?;
-            rare((key, version), &mut request, topics, port, out)?;
+            handle_other((key, version), &mut request, topics, port, out)?;
             true
         };
         match out.get_mut(begin..) {
-            Some(answer) if wanted => close_frame(answer, 0),
+            Some(response) if wanted => close_frame(response, 0),
             _ => out.truncate(begin),
         }
-        if out.len() > ANSWERS {
-            return Err(Refused::TooLarge);
+        if out.len() > MAX_RESPONSE_BYTES {
+            return Err(CloseReason::TooLarge);
         }
         rest = behind;
     }
@@ -147,7 +148,7 @@ fn produce<'a>(
     topics: &mut Topics,
     batches: &mut Batches<'a>,
     out: &mut Vec<u8>,
-) -> Result<bool, Refused> {
+) -> Result<bool, CloseReason> {
     request.text()?;
     let acks = request.i16()?;
     request.i32()?;
@@ -163,7 +164,7 @@ fn produce<'a>(
             let length = request.count()?;
             let batch = request.take(length)?;
             let taken = match topics.get(topic, index) {
-                Some(partition) => partition.take(batch),
+                Some(partition) => partition.assign_offsets(batch),
                 None => Err(UNKNOWN_PARTITION),
             };
             if taken.is_ok() {
@@ -182,13 +183,13 @@ fn produce<'a>(
 }
 
 /// Handles every request other than Produce.
-fn rare(
-    spoken: Spoken,
+fn handle_other(
+    spoken: KeyAndVersion,
     request: &mut Fields<'_>,
     topics: &mut Topics,
     port: u16,
     out: &mut Vec<u8>,
-) -> Result<(), Refused> {
+) -> Result<(), CloseReason> {
     match spoken {
         API_VERSIONS => versions(0, out),
         // respond with version 0, which every client can parse
@@ -205,7 +206,7 @@ fn rare(
             })?;
         }
         LIST_OFFSETS => offsets(request, topics, out)?,
-        (key, version) => return Err(Refused::Unknown(key, version)),
+        (key, version) => return Err(CloseReason::Unknown(key, version)),
     }
     Ok(())
 }
@@ -214,8 +215,8 @@ fn rare(
 fn each<'a>(
     request: &mut Fields<'a>,
     out: &mut Vec<u8>,
-    mut one: impl FnMut(&mut Fields<'a>, &mut Vec<u8>) -> Result<(), Short>,
-) -> Result<(), Short> {
+    mut one: impl FnMut(&mut Fields<'a>, &mut Vec<u8>) -> Result<(), Truncated>,
+) -> Result<(), Truncated> {
     let count = request.count()?;
     put_length(out, count);
     (0..count).try_for_each(|_| one(request, out))
@@ -236,11 +237,11 @@ fn metadata(
     topics: &Topics,
     port: u16,
     out: &mut Vec<u8>,
-) -> Result<(), Refused> {
+) -> Result<(), CloseReason> {
     let asked = request.i32()?;
     let names = (0..asked.max(0))
         .map(|_| Ok(request.text()?.unwrap_or_default()))
-        .collect::<Result<Vec<&str>, Short>>();
+        .collect::<Result<Vec<&str>, Truncated>>();
     // a null array requests all topics
     let names = if asked < 0 { topics.names().collect() } else { names? };
     out.put_i32(0);
@@ -267,14 +268,18 @@ fn metadata(
             // the replicas and the ISR
             (0..2).for_each(|_| out.put_slice(&[0, 0, 0, 1, 0, 0, 0, 1]));
         }
-        if out.len() > ANSWERS {
-            return Err(Refused::TooLarge);
+        if out.len() > MAX_RESPONSE_BYTES {
+            return Err(CloseReason::TooLarge);
         }
     }
     Ok(())
 }
 
-fn create(request: &mut Fields<'_>, topics: &mut Topics, out: &mut Vec<u8>) -> Result<(), Short> {
+fn create(
+    request: &mut Fields<'_>,
+    topics: &mut Topics,
+    out: &mut Vec<u8>,
+) -> Result<(), Truncated> {
     out.put_i32(0);
     each(request, out, |request, out| {
         let (name, partitions, _) =
@@ -284,7 +289,7 @@ fn create(request: &mut Fields<'_>, topics: &mut Topics, out: &mut Vec<u8>) -> R
         for _ in 0..request.count()? {
             request.i32()?;
             let nodes = request.count()?;
-            request.take(nodes.checked_mul(4).ok_or(Short)?)?;
+            request.take(nodes.checked_mul(4).ok_or(Truncated)?)?;
         }
         for _ in 0..request.count()? {
             request.text()?;
@@ -298,7 +303,11 @@ fn create(request: &mut Fields<'_>, topics: &mut Topics, out: &mut Vec<u8>) -> R
     })
 }
 
-fn offsets(request: &mut Fields<'_>, topics: &mut Topics, out: &mut Vec<u8>) -> Result<(), Short> {
+fn offsets(
+    request: &mut Fields<'_>,
+    topics: &mut Topics,
+    out: &mut Vec<u8>,
+) -> Result<(), Truncated> {
     // skip the replica id and the isolation level
     request.take(5)?;
     out.put_i32(0);

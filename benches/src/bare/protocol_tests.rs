@@ -7,7 +7,7 @@ use super::*;
 use crate::batch;
 use crate::compare::Scratch;
 use crate::options::RecordOptions;
-use crate::wire::{frames, produce_reply};
+use crate::wire::{frames, parse_produce_response};
 
 const PORT: u16 = 9;
 
@@ -27,10 +27,10 @@ fn batch() -> Bytes {
 /// Returns requests that write `batch` to partitions 0 to 2. Partition 2 does not exist.
 fn produce_requests(acks: i16, batch: &Bytes) -> Vec<Vec<u8>> {
     let frames = frames(PRODUCE.1, "t", &[0, 1, 2], 1, acks, batch);
-    frames.iter().map(|frame| frame.pieces.concat()).collect()
+    frames.iter().map(|frame| frame.chunks.concat()).collect()
 }
 
-fn request((key, version): Spoken, body: &[u8]) -> Vec<u8> {
+fn request((key, version): KeyAndVersion, body: &[u8]) -> Vec<u8> {
     let mut frame = vec![0; 4];
     frame.put_i16(key);
     frame.put_i16(version);
@@ -42,13 +42,13 @@ fn request((key, version): Spoken, body: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the correlation id and first error code of each response.
-fn codes(mut answers: &[u8]) -> Vec<(i32, i16)> {
+fn codes(mut responses: &[u8]) -> Vec<(i32, i16)> {
     let mut found = Vec::new();
-    while let Some(size) = frame_size(answers).unwrap() {
-        found.push(produce_reply(PRODUCE.1, &answers[4..size]).unwrap());
-        answers = &answers[size..];
+    while let Some(size) = frame_size(responses).unwrap() {
+        found.push(parse_produce_response(PRODUCE.1, &responses[4..size]).unwrap());
+        responses = &responses[size..];
     }
-    assert!(answers.is_empty(), "responses are complete");
+    assert!(responses.is_empty(), "responses are complete");
     found
 }
 
@@ -60,7 +60,7 @@ fn whole_requests_are_answered_and_the_rest_waits() {
     let mut wanted = 0;
     for cut in 0..=all.len() {
         let mut out = Vec::new();
-        let taken = answer(&all[..cut], &mut topics, PORT, &mut out).unwrap();
+        let taken = handle_requests(&all[..cut], &mut topics, PORT, &mut out).unwrap();
         let whole = (0..=3).rev().find(|n| requests[..*n].concat().len() <= cut).unwrap();
         assert_eq!(taken, requests[..whole].concat().len());
         assert_eq!(codes(&out), [(0, 0), (1, 0), (2, UNKNOWN_PARTITION)][..whole]);
@@ -76,7 +76,7 @@ fn what_is_appended_is_what_came() {
     let first = produce_requests(1, &batch).swap_remove(0);
     let received = [first.clone(), first.clone(), produce_requests(0, &batch).concat()].concat();
     let mut out = Vec::new();
-    assert_eq!(answer(&received, &mut topics, PORT, &mut out).unwrap(), received.len());
+    assert_eq!(handle_requests(&received, &mut topics, PORT, &mut out).unwrap(), received.len());
     assert_eq!(codes(&out), [(0, 0), (0, 0)], "acks=0 gets no response");
     let written = |partition: &str| std::fs::read(scratch.0.join("1").join(partition)).unwrap();
     assert_eq!(written("0"), batch.repeat(3));
@@ -93,7 +93,7 @@ fn a_broken_batch_is_refused() {
     for bad in [broken, longer, batch()[..60].to_vec(), Vec::new()] {
         let mut out = Vec::new();
         let request = produce_requests(1, &bad.into()).swap_remove(0);
-        answer(&request, &mut topics, PORT, &mut out).unwrap();
+        handle_requests(&request, &mut topics, PORT, &mut out).unwrap();
         assert_eq!(codes(&out), [(0, 2)]);
     }
     assert_eq!(topics.get("t", 0).unwrap().end, 0);
@@ -104,7 +104,7 @@ fn versions_are_told_to_who_asks_in_another() {
     let (mut topics, _scratch) = topics("bare-versions");
     for (version, code) in [(0, 0), (3, UNSUPPORTED_VERSION)] {
         let mut out = Vec::new();
-        answer(&request((18, version), &[]), &mut topics, PORT, &mut out).unwrap();
+        handle_requests(&request((18, version), &[]), &mut topics, PORT, &mut out).unwrap();
         let mut fields = Fields::classic(&out);
         assert_eq!(fields.i32().map(|length| length as usize), Ok(out.len() - 4));
         assert_eq!((fields.i32(), fields.i16(), fields.count()), (Ok(77), Ok(code), Ok(6)));
@@ -114,14 +114,15 @@ fn versions_are_told_to_who_asks_in_another() {
 #[test]
 fn what_it_does_not_know_or_cannot_hold_is_refused() {
     let (mut topics, _scratch) = topics("bare-refusals");
-    let mut refused = |bytes: &[u8]| answer(bytes, &mut topics, PORT, &mut Vec::new()).unwrap_err();
-    assert!(matches!(refused(&request((1, 11), &[])), Refused::Unknown(1, 11)));
-    assert!(matches!(refused(&[0xff; 4]), Refused::Malformed));
-    assert!(matches!(refused(&[0x7f, 0, 0, 0]), Refused::TooLarge));
+    let mut refused =
+        |bytes: &[u8]| handle_requests(bytes, &mut topics, PORT, &mut Vec::new()).unwrap_err();
+    assert!(matches!(refused(&request((1, 11), &[])), CloseReason::Unknown(1, 11)));
+    assert!(matches!(refused(&[0xff; 4]), CloseReason::Malformed));
+    assert!(matches!(refused(&[0x7f, 0, 0, 0]), CloseReason::TooLarge));
     let mut many = Vec::new();
     put_length(&mut many, 1 << 21);
     many.extend([0, 1, b't'].repeat(1 << 21));
-    assert!(matches!(refused(&request(METADATA, &many)), Refused::TooLarge));
+    assert!(matches!(refused(&request(METADATA, &many)), CloseReason::TooLarge));
 }
 
 #[test]
@@ -138,12 +139,12 @@ fn bad_bytes_never_panic() {
         request(DELETE_TOPICS, &names),
     ];
     for request in requests {
-        answer(&request, &mut topics, PORT, &mut Vec::new()).unwrap();
+        handle_requests(&request, &mut topics, PORT, &mut Vec::new()).unwrap();
         for at in 0..request.len() {
             for value in [0, 1, 0x7f, 0x80, 0xff] {
                 let mut bad = request.clone();
                 bad[at] = value;
-                if let Ok(taken) = answer(&bad, &mut topics, PORT, &mut Vec::new()) {
+                if let Ok(taken) = handle_requests(&bad, &mut topics, PORT, &mut Vec::new()) {
                     assert!(taken <= bad.len());
                 }
             }

@@ -11,32 +11,32 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, SocketFlags};
 
-use super::protocol::{Refused, answer, frame_size};
+use super::protocol::{CloseReason, frame_size, handle_requests};
 use super::topics::Topics;
 
 /// The maximum number of connections; further ones are closed.
-const PEERS: usize = 20_000;
+const MAX_CONNECTIONS: usize = 20_000;
 /// The maximum number of events per epoll wait.
 const EVENTS: usize = 256;
 /// The initial size of a receive buffer, which grows for larger requests.
 const BUFFER: usize = 128 * 1024;
 /// The minimum free space in the buffer for a receive call.
-const ROOM: usize = 32 * 1024;
+const MIN_RECEIVE_SPACE: usize = 32 * 1024;
 /// The maximum number of pooled buffers.
-const KEPT: usize = 64;
+const MAX_POOLED_BUFFERS: usize = 64;
 
 /// The epoll tokens of events that do not belong to a connection.
 const LISTENER: u64 = u64::MAX;
-const BELL: u64 = u64::MAX - 1;
+const STOP: u64 = u64::MAX - 1;
 
 /// A connection.
 #[derive(Debug)]
 struct Peer {
     socket: OwnedFd,
     /// A partially received request; unallocated if there is none.
-    begun: Vec<u8>,
+    partial: Vec<u8>,
     /// Response bytes that the socket has not accepted yet. Receiving pauses until they are sent.
-    owed: Vec<u8>,
+    unsent: Vec<u8>,
 }
 
 /// The state of the server thread.
@@ -46,33 +46,33 @@ pub(super) struct Server {
     listener: TcpListener,
     port: u16,
     /// The server stops when the other end of this socket is dropped.
-    _ear: UnixStream,
+    _stop_rx: UnixStream,
     topics: Topics,
     /// The connections, indexed by file descriptor.
     peers: Vec<Option<Peer>>,
     connected: usize,
     unused: Vec<Vec<u8>>,
-    answers: Vec<u8>,
+    responses: Vec<u8>,
 }
 
 impl Server {
-    pub(super) fn new(listener: TcpListener, ear: UnixStream, dir: &Path) -> io::Result<Self> {
+    pub(super) fn new(listener: TcpListener, stop_rx: UnixStream, dir: &Path) -> io::Result<Self> {
         let poll = epoll::create(CreateFlags::CLOEXEC)?;
         listener.set_nonblocking(true)?;
         // accepted sockets inherit this option
         rustix::net::sockopt::set_tcp_nodelay(&listener, true)?;
         epoll::add(&poll, &listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
-        epoll::add(&poll, &ear, EventData::new_u64(BELL), EventFlags::IN)?;
+        epoll::add(&poll, &stop_rx, EventData::new_u64(STOP), EventFlags::IN)?;
         Ok(Self {
             poll,
             port: listener.local_addr()?.port(),
             listener,
-            _ear: ear,
+            _stop_rx: stop_rx,
             topics: Topics::new(dir.to_owned()),
             peers: Vec::new(),
             connected: 0,
             unused: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
         })
     }
 
@@ -87,9 +87,9 @@ impl Server {
             }
             for event in &events {
                 match event.data.u64() {
-                    BELL => return Ok(()),
+                    STOP => return Ok(()),
                     LISTENER => self.accept()?,
-                    peer => self.turn(usize::try_from(peer).unwrap_or(usize::MAX)),
+                    peer => self.on_event(usize::try_from(peer).unwrap_or(usize::MAX)),
                 }
             }
         }
@@ -105,7 +105,7 @@ impl Server {
                 Err(error) => return Err(error.into()),
             };
             let at = usize::try_from(socket.as_raw_fd()).unwrap_or(usize::MAX);
-            if self.connected >= PEERS {
+            if self.connected >= MAX_CONNECTIONS {
                 continue;
             }
             epoll::add(&self.poll, &socket, EventData::new_u64(at as u64), EventFlags::IN)?;
@@ -113,14 +113,14 @@ impl Server {
                 self.peers.resize_with(at + 1, || None);
             }
             if let Some(slot) = self.peers.get_mut(at) {
-                *slot = Some(Peer { socket, begun: Vec::new(), owed: Vec::new() });
+                *slot = Some(Peer { socket, partial: Vec::new(), unsent: Vec::new() });
                 self.connected += 1;
             }
         }
     }
 
     /// Handles an event on a connection: it is readable, or writable again for unsent responses.
-    fn turn(&mut self, at: usize) {
+    fn on_event(&mut self, at: usize) {
         // a connection that was just closed may still have an event
         let Some(Some(mut peer)) = self.peers.get_mut(at).map(Option::take) else { return };
         match self.serve(&mut peer) {
@@ -137,50 +137,50 @@ impl Server {
     }
 
     /// Receives once and responds. Returns false when the connection is closed.
-    fn serve(&mut self, peer: &mut Peer) -> Result<bool, Refused> {
-        if !peer.owed.is_empty() {
-            return self.send_owed(peer);
+    fn serve(&mut self, peer: &mut Peer) -> Result<bool, CloseReason> {
+        if !peer.unsent.is_empty() {
+            return self.send_unsent(peer);
         }
-        let mut buffer = std::mem::take(&mut peer.begun);
+        let mut buffer = std::mem::take(&mut peer.partial);
         if buffer.capacity() == 0 {
             buffer = self.unused.pop().unwrap_or_else(|| Vec::with_capacity(BUFFER));
         }
         let missing = frame_size(&buffer)?.map_or(0, |size| size.saturating_sub(buffer.len()));
-        buffer.reserve(missing.max(ROOM));
+        buffer.reserve(missing.max(MIN_RECEIVE_SPACE));
         match rustix::net::recv(&peer.socket, spare_capacity(&mut buffer), RecvFlags::empty()) {
             Ok((0, _)) | Err(Errno::CONNRESET | Errno::PIPE) => return Ok(false),
             Ok(_) | Err(Errno::AGAIN | Errno::INTR) => {}
             Err(error) => return Err(io::Error::from(error).into()),
         }
-        self.answers.clear();
-        let taken = answer(&buffer, &mut self.topics, self.port, &mut self.answers)?;
+        self.responses.clear();
+        let taken = handle_requests(&buffer, &mut self.topics, self.port, &mut self.responses)?;
         buffer.drain(..taken);
         if !buffer.is_empty() {
-            peer.begun = buffer;
-        } else if self.unused.len() < KEPT {
+            peer.partial = buffer;
+        } else if self.unused.len() < MAX_POOLED_BUFFERS {
             self.unused.push(buffer);
         }
         self.send(peer)
     }
 
     /// Sends the responses, and queues the bytes that the socket does not accept.
-    fn send(&mut self, peer: &mut Peer) -> Result<bool, Refused> {
-        if self.answers.is_empty() {
+    fn send(&mut self, peer: &mut Peer) -> Result<bool, CloseReason> {
+        if self.responses.is_empty() {
             return Ok(true);
         }
-        let Some(sent) = sent(&peer.socket, &self.answers)? else { return Ok(false) };
-        if let Some(rest) = self.answers.get(sent..).filter(|rest| !rest.is_empty()) {
-            peer.owed = rest.to_vec();
+        let Some(sent) = sent(&peer.socket, &self.responses)? else { return Ok(false) };
+        if let Some(rest) = self.responses.get(sent..).filter(|rest| !rest.is_empty()) {
+            peer.unsent = rest.to_vec();
             self.await_only(peer, EventFlags::OUT)?;
         }
         Ok(true)
     }
 
-    fn send_owed(&mut self, peer: &mut Peer) -> Result<bool, Refused> {
-        let Some(sent) = sent(&peer.socket, &peer.owed)? else { return Ok(false) };
-        peer.owed.drain(..sent);
-        if peer.owed.is_empty() {
-            peer.owed = Vec::new();
+    fn send_unsent(&mut self, peer: &mut Peer) -> Result<bool, CloseReason> {
+        let Some(sent) = sent(&peer.socket, &peer.unsent)? else { return Ok(false) };
+        peer.unsent.drain(..sent);
+        if peer.unsent.is_empty() {
+            peer.unsent = Vec::new();
             self.await_only(peer, EventFlags::IN)?;
         }
         Ok(true)
@@ -193,7 +193,7 @@ impl Server {
 }
 
 /// Sends bytes and returns how many the socket accepted, or `None` if the peer has disconnected.
-fn sent(socket: &OwnedFd, bytes: &[u8]) -> Result<Option<usize>, Refused> {
+fn sent(socket: &OwnedFd, bytes: &[u8]) -> Result<Option<usize>, CloseReason> {
     match rustix::net::send(socket, bytes, SendFlags::NOSIGNAL) {
         Ok(sent) => Ok(Some(sent)),
         Err(Errno::AGAIN | Errno::INTR) => Ok(Some(0)),

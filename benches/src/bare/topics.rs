@@ -100,7 +100,7 @@ impl Topics {
 impl Partition {
     /// Validates a batch and assigns its base offset. Batches are appended later, in the same
     /// order.
-    pub(super) fn take(&mut self, batch: &[u8]) -> Result<i64, i16> {
+    pub(super) fn assign_offsets(&mut self, batch: &[u8]) -> Result<i64, i16> {
         let header = BatchHeader::parse(batch).map_err(|_| CORRUPT)?;
         let whole = header.size_in_bytes() == batch.len() && header.last_offset_delta >= 0;
         if !whole || verify_crc(batch).is_err() {

@@ -12,9 +12,9 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use crate::error::BenchError;
 
 /// The size of each read.
-const PIECE: usize = 256 * 1024;
+const CHUNK: usize = 256 * 1024;
 /// The number of positions per file that are probed for being cached.
-const PLACES: u64 = 16;
+const PROBES: u64 = 16;
 /// Eviction attempts. Pages that a CPU holds briefly are evicted on a retry.
 const ATTEMPTS: usize = 3;
 
@@ -63,8 +63,8 @@ impl Files {
             // disable readahead, or probing one page would load its neighbours
             fadvise(&file, 0, None, Advice::Random)?;
             let length = file.metadata()?.len();
-            for place in 0..PLACES.min(length) {
-                let (mut byte, at) = ([0], length / PLACES * place);
+            for place in 0..PROBES.min(length) {
+                let (mut byte, at) = ([0], length / PROBES * place);
                 let mut into = [IoSliceMut::new(&mut byte)];
                 match preadv2(&file, &mut into, at, ReadWriteFlags::NOWAIT) {
                     Ok(_) => there += 1,
@@ -80,7 +80,7 @@ impl Files {
 
     /// Reads all files once, or until `ended` is set. Returns the bytes read.
     pub(super) fn read(&self, ended: &AtomicBool) -> io::Result<u64> {
-        let mut buffer = vec![0; PIECE];
+        let mut buffer = vec![0; CHUNK];
         let mut bytes = 0;
         for path in &self.0 {
             let mut file = File::open(path)?;

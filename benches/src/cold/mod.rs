@@ -21,7 +21,7 @@ use crate::error::BenchError;
 use crate::histogram::as_f64;
 use crate::options::{Common, RecordOptions, TimeOptions, TopicOptions};
 use crate::produce::{self, ProduceOptions, RunTopic};
-use crate::report::{Report, rounded, sound};
+use crate::report::{Report, is_valid, rounded};
 use crate::stalls::StallMeter;
 use crate::stop::Stop;
 use crate::usage::disturbance;
@@ -87,19 +87,19 @@ pub struct ColdOptions {
 }
 
 /// The minimum duration of a scenario, even if its reader finishes sooner.
-const SHORTEST: u64 = SECOND;
+const MIN_DURATION: u64 = SECOND;
 /// The disk space to leave free, in bytes.
 const SPARE: f64 = 1e9;
 
 /// The load that runs alongside the producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
+enum Scenario {
     Alone,
     Bare,
     Consumer,
 }
 
-impl Turn {
+impl Scenario {
     fn name(self) -> &'static str {
         match self {
             Self::Alone => "alone",
@@ -203,19 +203,19 @@ async fn filled(
     let mut report = Report::new("cold");
     report.set("fill_bytes", options.fill);
     report.number("fill_mb_per_s", rate);
-    let (mut lines, mut best): (Vec<Value>, Vec<(Turn, f64)>) = (Vec::new(), Vec::new());
+    let (mut lines, mut best): (Vec<Value>, Vec<(Scenario, f64)>) = (Vec::new(), Vec::new());
     'rounds: for round in 0..options.rounds {
-        let mut order = [Turn::Alone, Turn::Bare, Turn::Consumer];
+        let mut order = [Scenario::Alone, Scenario::Bare, Scenario::Consumer];
         // rotate, so that no scenario always runs first
         order.rotate_left(round as usize % 3);
         for turn in order {
-            let Some(taken) = take(options, stop, (cold, hot), turn).await? else {
+            let Some(taken) = run_scenario(options, stop, (cold, hot), turn).await? else {
                 report.set("interrupted", true);
                 break 'rounds;
             };
             let mut line = taken.json();
             line["round"] = json!(round + 1);
-            note(&line);
+            print_progress(&line);
             let disturbed = disturbance(&line);
             if best.iter().all(|(other, least)| *other != turn || disturbed < *least) {
                 report.take_curve("lat", &taken, turn.name());
@@ -231,23 +231,23 @@ async fn filled(
         let all: i64 = lines.iter().filter_map(|line| line[name].as_i64()).sum();
         report.set(name, all);
     }
-    report.set("stored_ok", lines.iter().all(sound));
+    report.set("stored_ok", lines.iter().all(is_valid));
     report.set("turns", lines);
     Ok(report)
 }
 
 /// Prints a scenario's result to stderr as progress.
-fn note(line: &Value) {
+fn print_progress(line: &Value) {
     let turn = line["turn"].as_str().unwrap_or_default();
     eprintln!("{turn:<8} {}", crate::text::line(line));
 }
 
 /// Runs one scenario. Returns `None` if it was interrupted.
-async fn take(
+async fn run_scenario(
     options: &ColdOptions,
     stop: &Stop,
     (cold, hot): (&RunTopic, &RunTopic),
-    turn: Turn,
+    turn: Scenario,
 ) -> Result<Option<Report>, BenchError> {
     let files = Files::find(&options.log_dir, &cold.topic.name, options.cold_partitions)?;
     let files = Arc::new(files);
@@ -259,7 +259,7 @@ async fn take(
         () = tokio::time::sleep(Duration::from_secs_f64(options.settle)) => {}
         () = stop.wait() => return Ok(None),
     }
-    let (end, part) = stop.part();
+    let (end, part) = stop.child();
     let to = topic(Some(hot.topic.name.clone()), options.partitions);
     let (producer, own) = (options.producer(to), part.clone());
     let producing = async {
@@ -273,17 +273,17 @@ async fn take(
         let read = read(options, &part, turn, cold, &files).await;
         let took = seconds(now() - begun);
         tokio::select! {
-            () = sleep_until(begun + SHORTEST) => {}
+            () = sleep_until(begun + MIN_DURATION) => {}
             () = part.wait() => {}
         }
         end.send_replace(true);
         (read, took, tokio::task::spawn_blocking(move || meter.stop()).await)
     };
     let (produced, (read, took, stalls)) = tokio::join!(producing, beside);
-    if stop.asked() {
+    if stop.is_requested() {
         return Ok(None);
     }
-    let (mut report, rate) = (early(produced)?, read?);
+    let (mut report, rate) = (explain_early_end(produced)?, read?);
     // it is normal for the reader to end the scenario
     report.fields().remove("interrupted");
     report.set("mode", "cold");
@@ -302,7 +302,7 @@ async fn take(
 }
 
 /// Explains a missing result when the reader finished during the producer's warm-up.
-fn early(produced: Result<Report, BenchError>) -> Result<Report, BenchError> {
+fn explain_early_end(produced: Result<Report, BenchError>) -> Result<Report, BenchError> {
     produced.map_err(|error| match error {
         BenchError::Interrupted => BenchError::options(
             "the reader finished during the producer's warm-up: increase --fill",
@@ -316,16 +316,16 @@ fn early(produced: Result<Report, BenchError>) -> Result<Report, BenchError> {
 async fn read(
     options: &ColdOptions,
     part: &Stop,
-    turn: Turn,
+    turn: Scenario,
     cold: &RunTopic,
     files: &Arc<Files>,
 ) -> Result<Option<f64>, BenchError> {
     match turn {
-        Turn::Alone => {
+        Scenario::Alone => {
             part.wait().await;
             Ok(None)
         }
-        Turn::Bare => {
+        Scenario::Bare => {
             let ended = Arc::new(AtomicBool::new(false));
             let (files, until, begun) = (Arc::clone(files), Arc::clone(&ended), now());
             let reading = blocking("cannot read the cold files", move || files.read(&until));
@@ -337,12 +337,12 @@ async fn read(
             let bytes = tokio::select! { bytes = reading => bytes?, never = asked => never };
             Ok(Some(as_f64(bytes) / 1e6 / seconds(now() - begun).max(1e-9)))
         }
-        Turn::Consumer => {
+        Scenario::Consumer => {
             let from = topic(Some(cold.topic.name.clone()), options.cold_partitions);
             let line = consume::run(&options.consumer(from), part).await?.json();
-            if !sound(&line) {
+            if !is_valid(&line) {
                 let what = format!("the consumer failed: {}", crate::text::line(&line));
-                return Err(BenchError::Stored { what });
+                return Err(BenchError::DataMismatch { what });
             }
             Ok(line["mb_per_s"].as_f64().map(rounded))
         }

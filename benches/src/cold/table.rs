@@ -24,7 +24,7 @@ pub(crate) fn table(turns: &[Value]) -> String {
     out.push_str(&"---:|".repeat(14));
     out.push('\n');
     for (turn, name) in ROWS {
-        for (which, pick) in [("least disturbed", least as Pick), ("median", median)] {
+        for (which, pick) in [("least disturbed", least_disturbed as Pick), ("median", median)] {
             let of = |turn: &str| -> Vec<&Value> {
                 turns.iter().filter(|line| line["turn"] == turn).collect()
             };
@@ -78,7 +78,7 @@ fn number(line: &Value, path: &str) -> Option<f64> {
 }
 
 /// Returns the figure of the least disturbed round.
-fn least(rounds: &[&Value], path: &str) -> Option<f64> {
+fn least_disturbed(rounds: &[&Value], path: &str) -> Option<f64> {
     let calm = rounds.iter().min_by(|a, b| disturbance(a).total_cmp(&disturbance(b)))?;
     number(calm, path)
 }

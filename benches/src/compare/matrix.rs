@@ -1,6 +1,6 @@
 //! The benchmarks of a comparison, written as command lines that users can also run by hand.
 
-use crate::greet::Protocol;
+use crate::handshake::Protocol;
 
 /// One benchmark of the matrix.
 #[derive(Clone, Copy, Debug)]
@@ -13,7 +13,7 @@ pub(super) struct Row {
     /// The equivalent arguments for NATS, if a fair comparison is possible.
     nats: Option<&'static str>,
     /// The arguments of an unmeasured background load on the same broker.
-    beside: Option<&'static str>,
+    background: Option<&'static str>,
     /// Whether the short form includes this row.
     pub(super) short: bool,
     /// How to compute the row's minimum cost without the bare server.
@@ -33,7 +33,7 @@ pub(super) enum Floor {
 }
 
 const fn row(label: &'static str, command: &'static str, floor: Floor) -> Row {
-    Row { label, command, nats: Option::None, beside: Option::None, short: false, floor }
+    Row { label, command, nats: Option::None, background: Option::None, short: false, floor }
 }
 
 const fn both(label: &'static str, command: &'static str, floor: Floor) -> Row {
@@ -45,8 +45,8 @@ impl Row {
         Self { nats: Some(command), ..self }
     }
 
-    const fn beside(self, command: &'static str) -> Self {
-        Self { beside: Some(command), ..self }
+    const fn background(self, command: &'static str) -> Self {
+        Self { background: Some(command), ..self }
     }
 }
 
@@ -132,7 +132,7 @@ pub(super) const ROWS: &[Row] = &[
         "produce TIME --partitions 8 --prime --batch-records 1 --rate 200",
         None,
     )
-    .beside(
+    .background(
         "produce TIME --partitions 2 --in-flight 2 --record-size 10000 --batch-records 50 \
          --rate 39000",
     ),
@@ -195,7 +195,7 @@ pub(super) const ROWS: &[Row] = &[
 
 /// The durations and sizes for a comparison.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Extent {
+pub(super) struct Scale {
     pub(super) seconds: f64,
     pub(super) warmup: f64,
     pub(super) jit: f64,
@@ -206,8 +206,8 @@ pub(super) struct Extent {
 
 impl Row {
     /// Returns the label with its placeholders replaced.
-    pub(super) fn label(&self, extent: &Extent) -> String {
-        let (partitions, connections) = (extent.partitions, extent.connections);
+    pub(super) fn label(&self, scale: &Scale) -> String {
+        let (partitions, connections) = (scale.partitions, scale.connections);
         let label = self.label.replace("PART", &partitions.to_string());
         label.replace("CONN", &connections.to_string())
     }
@@ -224,35 +224,35 @@ impl Row {
 
     /// Returns the arguments for `protocol` with placeholders replaced, or `None` if the row does
     /// not apply to it.
-    pub(super) fn words(&self, protocol: Protocol, extent: &Extent) -> Option<Vec<String>> {
+    pub(super) fn args(&self, protocol: Protocol, scale: &Scale) -> Option<Vec<String>> {
         let command = match protocol {
             Protocol::Kafka => self.command,
             Protocol::Nats => self.nats?,
         };
-        Some(filled_in(command, extent))
+        Some(expand_placeholders(command, scale))
     }
 
     /// Returns the arguments of the background load, if there is one.
-    pub(super) fn words_beside(&self, extent: &Extent) -> Option<Vec<String>> {
-        self.beside.map(|command| filled_in(command, extent))
+    pub(super) fn background_args(&self, scale: &Scale) -> Option<Vec<String>> {
+        self.background.map(|command| expand_placeholders(command, scale))
     }
 }
 
-fn filled_in(command: &str, extent: &Extent) -> Vec<String> {
+fn expand_placeholders(command: &str, scale: &Scale) -> Vec<String> {
     let mut words = Vec::new();
     for word in command.split_whitespace() {
         match word {
             "TIME" => words.extend([
                 "--seconds".to_owned(),
-                extent.seconds.to_string(),
+                scale.seconds.to_string(),
                 "--warmup".to_owned(),
-                extent.warmup.to_string(),
+                scale.warmup.to_string(),
             ]),
-            "JIT" => words.push(extent.jit.to_string()),
-            "FILL" => words.push(extent.fill.to_string()),
-            "TENTH" => words.push((extent.fill / 10.0).to_string()),
-            "PART" => words.push(extent.partitions.to_string()),
-            "CONN" => words.push(extent.connections.to_string()),
+            "JIT" => words.push(scale.jit.to_string()),
+            "FILL" => words.push(scale.fill.to_string()),
+            "TENTH" => words.push((scale.fill / 10.0).to_string()),
+            "PART" => words.push(scale.partitions.to_string()),
+            "CONN" => words.push(scale.connections.to_string()),
             other => words.push(other.to_owned()),
         }
     }
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn every_row_is_a_command_that_can_be_typed() {
-        let extent = Extent {
+        let scale = Scale {
             seconds: 1.5,
             warmup: 0.5,
             jit: 4.0,
@@ -278,12 +278,12 @@ mod tests {
         let labels: BTreeSet<&str> = ROWS.iter().map(|row| row.label).collect();
         assert_eq!(labels.len(), ROWS.len(), "labels are unique");
         let topics = ROWS.iter().find(|row| row.label.starts_with("topics")).unwrap();
-        assert_eq!(topics.label(&extent), "topics-10", "the label shows the actual size");
+        assert_eq!(topics.label(&scale), "topics-10", "the label shows the actual size");
         let mut commands = 0;
         for row in ROWS {
             for protocol in [Protocol::Kafka, Protocol::Nats] {
-                let Some(words) = row.words(protocol, &extent) else { continue };
-                let beside = row.words_beside(&extent).map(|words| super::super::parse(&words));
+                let Some(words) = row.args(protocol, &scale) else { continue };
+                let beside = row.background_args(&scale).map(|words| super::super::parse(&words));
                 assert!(beside.is_none_or(|parsed| parsed.is_ok()), "{}", row.label);
                 let parsed = super::super::parse(&words);
                 assert!(parsed.is_ok(), "{}: {:?}", row.label, parsed.err());

@@ -13,14 +13,14 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use clap::Parser;
-use matrix::{Extent, ROWS, Row};
+use matrix::{ROWS, Row, Scale};
 use serde_json::{Value, json};
 
 use crate::clock::{now, seconds};
 use crate::error::BenchError;
 use crate::floors::{FloorsOptions, floors};
-use crate::greet::Protocol;
-use crate::startup::Started;
+use crate::handshake::Protocol;
+use crate::startup::BrokerProcess;
 use crate::stop::Stop;
 use crate::{Bench, usage};
 
@@ -95,16 +95,16 @@ struct Line {
     bench: Bench,
 }
 
-pub(crate) fn parse(words: &[String]) -> Result<Bench, BenchError> {
-    let line = Line::try_parse_from(words);
+pub(crate) fn parse(args: &[String]) -> Result<Bench, BenchError> {
+    let line = Line::try_parse_from(args);
     line.map(|line| line.bench).map_err(|error| BenchError::options(error.to_string()))
 }
 
 /// A broker under test.
 struct Broker {
-    about: About,
+    info: BrokerInfo,
     address: String,
-    started: Started,
+    started: BrokerProcess,
 }
 
 /// The name of the bare server, which has no columns of its own.
@@ -112,7 +112,7 @@ const BARE: &str = "bare";
 
 /// The name, version and protocol of a broker.
 #[derive(Clone, Debug)]
-struct About {
+struct BrokerInfo {
     name: String,
     version: String,
     protocol: Protocol,
@@ -120,27 +120,27 @@ struct About {
 
 impl Broker {
     fn runs(&self, row: &Row) -> bool {
-        self.about.name != BARE || row.is_for_bare()
+        self.info.name != BARE || row.is_for_bare()
     }
 }
 
 impl CompareOptions {
-    fn extent(&self) -> Extent {
+    fn scale(&self) -> Scale {
         if self.short {
             let seconds = self.seconds.unwrap_or(1.5);
             let (fill, partitions) = (2e8, 200);
-            Extent { seconds, warmup: 0.5, jit: 5.0, fill, partitions, connections: 500 }
+            Scale { seconds, warmup: 0.5, jit: 5.0, fill, partitions, connections: 500 }
         } else {
             let seconds = self.seconds.unwrap_or(5.0);
             let (fill, partitions) = (1e9, 1000);
-            Extent { seconds, warmup: 2.0, jit: 20.0, fill, partitions, connections: 2000 }
+            Scale { seconds, warmup: 2.0, jit: 20.0, fill, partitions, connections: 2000 }
         }
     }
 
     fn rows(&self) -> impl Iterator<Item = &'static Row> {
-        let extent = self.extent();
+        let scale = self.scale();
         let wanted = move |row: &Row| {
-            let label = row.label(&extent);
+            let label = row.label(&scale);
             let names = |only: &str| only.split(',').any(|text| label.contains(text));
             let named = self.only.as_deref().is_none_or(names);
             (row.short || !self.short) && (named || row.is_warm_up())
@@ -178,7 +178,7 @@ pub struct Comparison {
     /// The path of the written page.
     pub page: PathBuf,
     /// Whether no record was lost and no row failed. Performance does not affect this.
-    pub sound: bool,
+    pub valid: bool,
     /// Whether Ctrl-C interrupted the comparison before its last row.
     pub interrupted: bool,
 }
@@ -193,7 +193,7 @@ pub async fn compare(options: &CompareOptions) -> Result<Comparison, BenchError>
     let scratch = Scratch::new(options.data.as_deref(), "compare")?;
     let mut lines = Vec::new();
     lines.push(measure_floors(options, &scratch.0).await?);
-    note(&lines[0]);
+    print_progress(&lines[0]);
     let mut brokers = start_all(options, &scratch.0, &stop, &mut lines).await?;
     for (position, row) in options.rows().enumerate() {
         for round in 0..options.rounds.max(1) {
@@ -203,23 +203,23 @@ pub async fn compare(options: &CompareOptions) -> Result<Comparison, BenchError>
             order.rotate_left(turn);
             for broker in order {
                 let Some(line) = measure(options, row, broker, &stop).await else { continue };
-                note(&line);
+                print_progress(&line);
                 lines.push(line);
             }
             if row.is_warm_up() {
                 break;
             }
         }
-        if stop.asked() {
+        if stop.is_requested() {
             break;
         }
     }
-    let abouts = brokers.iter().map(|broker| broker.about.clone());
-    let abouts: Vec<About> = abouts.filter(|about| about.name != BARE).collect();
+    let infos = brokers.iter().map(|broker| broker.info.clone());
+    let infos: Vec<BrokerInfo> = infos.filter(|info| info.name != BARE).collect();
     for broker in &mut brokers {
         broker.started.stop().await;
     }
-    page::write(options, &abouts, &lines, stop.asked())
+    page::write(options, &infos, &lines, stop.is_requested())
 }
 
 /// Starts Ottla and the servers to compare it with.
@@ -230,7 +230,7 @@ async fn start_all(
     lines: &mut Vec<Value>,
 ) -> Result<Vec<Broker>, BenchError> {
     let mut brokers = Vec::new();
-    let own = About {
+    let own = BrokerInfo {
         name: "ottla".to_owned(),
         version: format!("{} ({})", env!("CARGO_PKG_VERSION"), machine::commit()),
         protocol: Protocol::Kafka,
@@ -241,7 +241,7 @@ async fn start_all(
         let mut command = Command::new(program);
         command.args(arguments).stdout(Stdio::null());
         let (name, version) = (options.other.clone(), options.other_version.clone());
-        let other = About { name, version, protocol: Protocol::Kafka };
+        let other = BrokerInfo { name, version, protocol: Protocol::Kafka };
         brokers.push(start(other, options.other_address.clone(), command, stop, lines).await?);
     }
     if let Some(program) = &options.nats {
@@ -250,7 +250,7 @@ async fn start_all(
         command.args(["--addr", "127.0.0.1", "--port", &port, "--jetstream", "--store_dir"]);
         command.arg(scratch.join("nats")).stdout(Stdio::null()).stderr(Stdio::null());
         let version = machine::version_of(program);
-        let nats = About { name: "nats".to_owned(), version, protocol: Protocol::Nats };
+        let nats = BrokerInfo { name: "nats".to_owned(), version, protocol: Protocol::Nats };
         let address = format!("127.0.0.1:{}", options.nats_port);
         brokers.push(start(nats, address, command, stop, lines).await?);
     }
@@ -275,8 +275,8 @@ async fn start_bare(
     command.args(["bench", "bare", "--port", &address.port().to_string(), "--dir"]);
     command.arg(scratch).stdout(Stdio::null()).stderr(Stdio::null());
     let (name, version) = (BARE.to_owned(), String::new());
-    let about = About { name, version, protocol: Protocol::Kafka };
-    start(about, address.to_string(), command, stop, lines).await
+    let info = BrokerInfo { name, version, protocol: Protocol::Kafka };
+    start(info, address.to_string(), command, stop, lines).await
 }
 
 fn own_program() -> Result<PathBuf, BenchError> {
@@ -284,20 +284,20 @@ fn own_program() -> Result<PathBuf, BenchError> {
 }
 
 async fn start(
-    about: About,
+    info: BrokerInfo,
     address: String,
     command: Command,
     stop: &Stop,
     lines: &mut Vec<Value>,
 ) -> Result<Broker, BenchError> {
-    let at = (about.protocol, address.as_str());
-    let started = Started::start(command, at, 120.0, stop).await?;
+    let at = (info.protocol, address.as_str());
+    let started = BrokerProcess::start(command, at, 120.0, stop).await?;
     let mut line = started.report.json();
     line["label"] = json!("startup");
-    line["broker_name"] = json!(about.name);
-    note(&line);
+    line["broker_name"] = json!(info.name);
+    print_progress(&line);
     lines.push(line);
-    Ok(Broker { about, address, started })
+    Ok(Broker { info, address, started })
 }
 
 /// Returns the command that runs this executable as a broker with default settings.
@@ -336,9 +336,9 @@ async fn measure(
     broker: &Broker,
     stop: &Stop,
 ) -> Option<Value> {
-    let extent = options.extent();
-    let mut words = row.words(broker.about.protocol, &extent)?;
-    let (name, label) = (broker.about.name.as_str(), row.label(&extent));
+    let scale = options.scale();
+    let mut args = row.args(broker.info.protocol, &scale)?;
+    let (name, label) = (broker.info.name.as_str(), row.label(&scale));
     let pid = broker.started.pid().unwrap_or(0).to_string();
     let fixed = [
         ("--bootstrap-server", broker.address.as_str()),
@@ -346,20 +346,20 @@ async fn measure(
         ("--label", &label),
         ("--broker", name),
     ];
-    words.extend(fixed.iter().flat_map(|(name, value)| [(*name).to_owned(), (*value).to_owned()]));
+    args.extend(fixed.iter().flat_map(|(name, value)| [(*name).to_owned(), (*value).to_owned()]));
     let measured = async {
-        let bench = parse(&words)?;
+        let bench = parse(&args)?;
         let _locked = Locked::take(options.lock.as_deref()).await?;
         quiet(options.quiet.unwrap_or(if options.short { 3.0 } else { 20.0 })).await;
         if row.floor == matrix::Floor::Append {
             // do this last: the VM host reclaims free memory gradually, every two seconds
             touch_memory(options.short).await;
         }
-        let Some(mut words) = row.words_beside(&extent) else {
+        let Some(mut args) = row.background_args(&scale) else {
             return bench.run_until(stop, None).await;
         };
-        words.extend(["--bootstrap-server".to_owned(), broker.address.clone()]);
-        let beside = parse(&words)?;
+        args.extend(["--bootstrap-server".to_owned(), broker.address.clone()]);
+        let beside = parse(&args)?;
         let both = tokio::join!(bench.run_until(stop, None), beside.run_until(stop, None));
         // the result is invalid if the background load failed
         both.1.and(both.0)
@@ -409,7 +409,7 @@ impl Locked {
 }
 
 /// Prints a result to stderr as progress.
-fn note(line: &Value) {
+fn print_progress(line: &Value) {
     let word = |name: &str| line.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     let label = if word("label").is_empty() { word("mode") } else { word("label") };
     eprintln!("{:<6} {label}: {}", word("broker_name"), crate::text::line(line));

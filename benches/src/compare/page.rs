@@ -7,16 +7,16 @@ use serde_json::Value;
 use super::machine::{date, machine};
 use super::plots::{self, Drawn};
 use super::table::{beside_bare, labels, table};
-use super::{About, CompareOptions, Comparison};
+use super::{BrokerInfo, CompareOptions, Comparison};
 use crate::batch::wall_ms;
 use crate::error::BenchError;
-use crate::greet::Protocol;
-use crate::report::{count, digits, sound, time};
+use crate::handshake::Protocol;
+use crate::report::{count, digits, is_valid, time};
 
 /// Writes the page, the raw results and the plots.
 pub(super) fn write(
     options: &CompareOptions,
-    brokers: &[About],
+    brokers: &[BrokerInfo],
     lines: &[Value],
     interrupted: bool,
 ) -> Result<Comparison, BenchError> {
@@ -32,11 +32,11 @@ pub(super) fn write(
     lines.iter().for_each(|line| _ = writeln!(raw, "{line}"));
     put(&format!("{name}.jsonl"), &raw)?;
 
-    let extent = options.extent();
+    let scale = options.scale();
     let names: Vec<&str> = brokers.iter().map(|broker| broker.name.as_str()).collect();
-    let table = table(&extent, &names, lines);
-    let rows: Vec<String> = labels(&extent).into_iter().map(|(label, _)| label).collect();
-    let versions: Vec<String> = brokers.iter().map(About::words).collect();
+    let table = table(&scale, &names, lines);
+    let rows: Vec<String> = labels(&scale).into_iter().map(|(label, _)| label).collect();
+    let versions: Vec<String> = brokers.iter().map(BrokerInfo::words).collect();
     let note = format!("{}; {today}; each row has its own scale", versions.join(", "));
     let plots = plots::of_page(&name, &note, &names, &rows, lines);
     let mut drawn: Vec<&Drawn> = plots.iter().collect();
@@ -47,12 +47,12 @@ pub(super) fn write(
     }
     let page = Page { options, name: &name, today: &today, brokers, lines, interrupted };
     put(&format!("{name}.md"), &page.text(&table, &plots))?;
-    let failed = lines.iter().any(|line| line.get("error").is_some() || !sound(line));
+    let failed = lines.iter().any(|line| line.get("error").is_some() || !is_valid(line));
     let page = options.out.join(format!("{name}.md"));
-    Ok(Comparison { table, page, sound: !failed, interrupted })
+    Ok(Comparison { table, page, valid: !failed, interrupted })
 }
 
-impl About {
+impl BrokerInfo {
     fn words(&self) -> String {
         format!("{} {}", self.title(), self.version).trim().to_owned()
     }
@@ -72,14 +72,14 @@ struct Page<'a> {
     options: &'a CompareOptions,
     name: &'a str,
     today: &'a str,
-    brokers: &'a [About],
+    brokers: &'a [BrokerInfo],
     lines: &'a [Value],
     interrupted: bool,
 }
 
 impl Page<'_> {
     fn text(&self, table: &str, plots: &[Drawn]) -> String {
-        let titles: Vec<&str> = self.brokers.iter().map(About::title).collect();
+        let titles: Vec<&str> = self.brokers.iter().map(BrokerInfo::title).collect();
         let (own, others) = titles.split_first().map_or(("", &[][..]), |(own, rest)| (*own, rest));
         let beside = if others.is_empty() { "" } else { " beside " };
         let mut out = format!("# {own}{beside}{}, {}\n\n", others.join(" and "), self.name);
@@ -87,7 +87,7 @@ impl Page<'_> {
         out.push_str("\n## The table\n\n");
         out.push_str(table);
         let first = self.brokers.first().map_or("", |own| own.name.as_str());
-        if let Some(table) = beside_bare(&self.options.extent(), first, self.lines) {
+        if let Some(table) = beside_bare(&self.options.scale(), first, self.lines) {
             out.push_str(BESIDE);
             out.push_str(&table);
         }
@@ -107,8 +107,8 @@ impl Page<'_> {
 
     /// Writes the summary of what was run, where and how often.
     fn run(&self, out: &mut String) {
-        let extent = self.options.extent();
-        let versions: Vec<String> = self.brokers.iter().map(About::words).collect();
+        let scale = self.options.scale();
+        let versions: Vec<String> = self.brokers.iter().map(BrokerInfo::words).collect();
         _ = writeln!(out, "- Measured on {}: {}.", self.today, versions.join("; "));
         _ = writeln!(out, "- Machine: {}; brokers and bench actors share it.", machine());
         let turns = match self.brokers.len() {
@@ -122,11 +122,11 @@ impl Page<'_> {
         _ = writeln!(
             out,
             "- Each row: {} s of load behind {} s of warm-up{turns}, {rounds}.",
-            extent.seconds, extent.warmup
+            scale.seconds, scale.warmup
         );
         _ = writeln!(out, "- Floors of the same run: {}.", floors(self.lines.first()));
         let missing = self.lines.iter().filter(|line| line.get("error").is_some()).count();
-        let lost = self.lines.iter().filter(|line| !sound(line)).count();
+        let lost = self.lines.iter().filter(|line| !is_valid(line)).count();
         _ = match (missing, lost) {
             (0, 0) => writeln!(out, "- No row failed, and every record was where it belongs."),
             _ => writeln!(
@@ -181,25 +181,25 @@ impl Page<'_> {
 
     /// Writes the command line of each row.
     fn commands(&self, out: &mut String) {
-        let extent = self.options.extent();
+        let scale = self.options.scale();
         out.push_str(
             "## What each row runs\n\nEach is a command that can be typed, with `--pid PID` of the \
              broker for its CPU and memory.\n\n```text\n",
         );
         for row in self.options.rows() {
-            let label = row.label(&extent);
+            let label = row.label(&scale);
             let mut protocols: Vec<Protocol> =
                 self.brokers.iter().map(|broker| broker.protocol).collect();
             protocols.dedup();
             let mut typed: Vec<String> = Vec::new();
             for protocol in protocols {
-                let words = row.words(protocol, &extent).map(|words| words.join(" "));
+                let words = row.args(protocol, &scale).map(|words| words.join(" "));
                 typed.extend(words.filter(|words| !typed.contains(words)));
             }
             for words in typed {
                 _ = writeln!(out, "{label:<29} ottla bench {words}");
             }
-            if let Some(words) = row.words_beside(&extent) {
+            if let Some(words) = row.background_args(&scale) {
                 _ = writeln!(out, "{:<29} ottla bench {}", "  and beside it", words.join(" "));
             }
         }

@@ -3,7 +3,7 @@
 use clap::Parser;
 use serde_json::json;
 
-use super::super::matrix::Extent;
+use super::super::matrix::Scale;
 use super::*;
 
 /// Returns the result lines of a small run with two brokers.
@@ -23,8 +23,8 @@ pub(crate) fn lines() -> Vec<Value> {
 }
 
 /// Returns the scale of the full (not short) form.
-pub(crate) fn extent() -> Extent {
-    options(&[]).extent()
+pub(crate) fn scale() -> Scale {
+    options(&[]).scale()
 }
 
 #[derive(Debug, Parser)]
@@ -38,11 +38,11 @@ fn options(words: &[&str]) -> CompareOptions {
     Line::try_parse_from(words).unwrap().options
 }
 
-fn about(name: &str, protocol: Protocol) -> About {
-    About { name: name.to_owned(), version: "1.2".to_owned(), protocol }
+fn about(name: &str, protocol: Protocol) -> BrokerInfo {
+    BrokerInfo { name: name.to_owned(), version: "1.2".to_owned(), protocol }
 }
 
-fn text(words: &[&str], brokers: &[About], lines: &[Value], interrupted: bool) -> String {
+fn text(words: &[&str], brokers: &[BrokerInfo], lines: &[Value], interrupted: bool) -> String {
     let options = options(words);
     let (name, today) = ("today", "2026-03-01");
     Page { options: &options, name, today, brokers, lines, interrupted }.text("| table |\n", &[])
@@ -100,7 +100,7 @@ fn everything_that_is_named_is_written() {
     let options = options(&["--out", out, "--name", "n", "--readme"]);
     let brokers = [about("a", Protocol::Kafka), about("b", Protocol::Kafka)];
     let made = write(&options, &brokers, &lines(), false).unwrap();
-    assert!(made.sound && !made.interrupted);
+    assert!(made.valid && !made.interrupted);
     let page = std::fs::read_to_string(&made.page).unwrap();
     let links: Vec<&str> =
         page.split("](").skip(1).map(|rest| rest.split(')').next().unwrap()).collect();
@@ -109,6 +109,6 @@ fn everything_that_is_named_is_written() {
         assert!(dir.join(file).is_file(), "{file}");
     }
     let bad = [json!({"label": "x", "broker_name": "a", "error": "gone"})];
-    assert!(!write(&options, &brokers, &bad, false).unwrap().sound);
+    assert!(!write(&options, &brokers, &bad, false).unwrap().valid);
     std::fs::remove_dir_all(&dir).unwrap();
 }

@@ -170,12 +170,12 @@ fn row(
 #[cfg(test)]
 mod tests {
     use super::super::matrix::ROWS;
-    use super::super::page::tests::{extent, lines};
+    use super::super::page::tests::{lines, scale};
     use super::*;
 
     #[test]
     fn plots_have_the_rows_that_were_run() {
-        let labels: Vec<String> = ROWS.iter().map(|row| row.label(&extent())).collect();
+        let labels: Vec<String> = ROWS.iter().map(|row| row.label(&scale())).collect();
         let plots = of_page("today", "note", &["a", "b"], &labels, &lines());
         let files: Vec<&str> = plots.iter().map(|plot| plot.file.as_str()).collect();
         assert_eq!(
@@ -191,7 +191,7 @@ mod tests {
     fn the_rows_of_readme_are_rows_of_the_matrix() {
         for (_, _, picks) in README {
             for (words, label, _) in *picks {
-                let known = ROWS.iter().any(|row| row.label(&extent()) == *label);
+                let known = ROWS.iter().any(|row| row.label(&scale()) == *label);
                 assert!(known, "{words}: {label}");
             }
         }

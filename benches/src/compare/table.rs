@@ -6,8 +6,8 @@ use std::fmt::Write;
 use serde_json::Value;
 
 use super::BARE;
-use super::matrix::{Extent, Floor, ROWS};
-use crate::report::{digits, sound};
+use super::matrix::{Floor, ROWS, Scale};
+use crate::report::{digits, is_valid};
 use crate::usage::disturbance;
 
 /// Returns the result lines of all rounds of a row on one broker.
@@ -36,22 +36,22 @@ fn line<'a>(lines: &'a [Value], label: &str, broker: &str) -> Option<&'a Value> 
 }
 
 /// Returns the table's row labels in order, each with its floor.
-pub(super) fn labels(extent: &Extent) -> Vec<(String, Floor)> {
+pub(super) fn labels(scale: &Scale) -> Vec<(String, Floor)> {
     let rows = ROWS.iter().filter(|row| !row.is_warm_up());
     std::iter::once(("startup".to_owned(), Floor::None))
-        .chain(rows.map(|row| (row.label(extent), row.floor)))
+        .chain(rows.map(|row| (row.label(scale), row.floor)))
         .collect()
 }
 
 /// Renders the table. `brokers` lists the names, starting with the broker under evaluation.
-pub(super) fn table(extent: &Extent, brokers: &[&str], lines: &[Value]) -> String {
+pub(super) fn table(scale: &Scale, brokers: &[&str], lines: &[Value]) -> String {
     let (own, others) = brokers.split_first().map_or(("", &[][..]), |(own, rest)| (*own, rest));
     let mut out = format!("| row | {} |", brokers.join(" | "));
     for other in others {
         _ = write!(out, " speed to {other} | CPU to {other} |");
     }
     _ = write!(out, " floor |\n|---|{}\n", "---|".repeat(brokers.len() + others.len() * 2 + 1));
-    for (label, floor) in labels(extent) {
+    for (label, floor) in labels(scale) {
         let of_row = |broker: &str| line(lines, &label, broker);
         let ours = of_row(own);
         if brokers.iter().all(|broker| of_row(broker).is_none()) {
@@ -67,7 +67,7 @@ pub(super) fn table(extent: &Extent, brokers: &[&str], lines: &[Value]) -> Strin
             _ = write!(out, " {} | {} |", times(gains.0), times(gains.1));
         }
         let bare = ours.and_then(|ours| of_bare(ours, of_row(BARE)?));
-        let least = bare.or_else(|| least(floor, ours?, lines.first()?));
+        let least = bare.or_else(|| minimum_cost(floor, ours?, lines.first()?));
         _ = writeln!(out, " {} |", least.unwrap_or_else(|| "–".to_owned()));
     }
     out
@@ -79,9 +79,9 @@ fn cell(line: &Value) -> String {
 
 /// Renders a table that compares the broker named `own` with the bare server, or returns `None` if
 /// the bare server ran no row.
-pub(super) fn beside_bare(extent: &Extent, own: &str, lines: &[Value]) -> Option<String> {
+pub(super) fn beside_bare(scale: &Scale, own: &str, lines: &[Value]) -> Option<String> {
     let mut rows = String::new();
-    for (label, _) in labels(extent) {
+    for (label, _) in labels(scale) {
         let (ours, bare) = (line(lines, &label, own), line(lines, &label, BARE));
         let Some((ours, bare)) = ours.zip(bare).filter(|_| label != "startup") else { continue };
         let more = times(factor(ours, bare));
@@ -98,7 +98,7 @@ fn factor(ours: &Value, bare: &Value) -> Option<f64> {
 
 /// Formats the bare server's cost in a row as that row's floor.
 fn of_bare(ours: &Value, bare: &Value) -> Option<String> {
-    let least = cost(bare).filter(|_| sound(bare))?;
+    let least = cost(bare).filter(|_| is_valid(bare))?;
     let unit = if bare["mode"] == "conns" { "connection" } else { "request" };
     let factor = factor(ours, bare).map(|factor| format!(", {} × that", digits(factor)));
     Some(format!("{} µs/{unit} (bare server){}", digits(least), factor.unwrap_or_default()))
@@ -153,7 +153,7 @@ fn message_cost(result: &Value) -> Option<f64> {
 
 /// Formats a row's minimum cost, computed from the baselines at the start of the run, and the
 /// broker's cost as a multiple of it.
-fn least(floor: Floor, result: &Value, floors: &Value) -> Option<String> {
+fn minimum_cost(floor: Floor, result: &Value, floors: &Value) -> Option<String> {
     let of = |name: &str| floors.get(name).and_then(Value::as_f64);
     let (least, unit) = match floor {
         Floor::None => return None,

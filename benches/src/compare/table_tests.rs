@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use super::super::page::tests::{extent, lines};
+use super::super::page::tests::{lines, scale};
 use super::*;
 
 #[test]
 fn of_two_rounds_the_less_disturbed_counts_and_more_is_better() {
-    let table = table(&extent(), &["a", "b"], &lines());
+    let table = table(&scale(), &["a", "b"], &lines());
     let row = table.lines().nth(2).unwrap();
     assert!(row.contains("600 msg/s") && !row.contains("300 msg/s"), "{row}");
     assert!(row.ends_with("| 3 × | 4 × | 13.4 µs/request, 1.87 × that |"), "{row}");
@@ -29,7 +29,7 @@ fn the_bare_server_says_what_a_row_must_cost() {
     let mut bare = json!({"mode": "produce", "label": "produce-1KBx16-p16-acks1", "stored_ok": true,
                           "broker_name": BARE, "broker": {"cpu_us_per_req": 12.5}});
     lines.push(bare.clone());
-    let table = |lines: &[Value]| table(&extent(), &["a", "b"], lines);
+    let table = |lines: &[Value]| table(&scale(), &["a", "b"], lines);
     let with = table(&lines);
     let row = with.lines().nth(2).unwrap();
     assert!(row.ends_with("| 3 × | 4 × | 12.5 µs/request (bare server), 2 × that |"), "{row}");
@@ -38,7 +38,7 @@ fn the_bare_server_says_what_a_row_must_cost() {
         0,
         "the bare server has no column"
     );
-    let beside = beside_bare(&extent(), "a", &lines).unwrap();
+    let beside = beside_bare(&scale(), "a", &lines).unwrap();
     assert_eq!(beside.lines().count(), 3, "{beside}");
     assert!(beside.contains("**12.5 µs/request**") && beside.ends_with("| 2 × |\n"), "{beside}");
     bare["stored_ok"] = json!(false);
@@ -48,12 +48,12 @@ fn the_bare_server_says_what_a_row_must_cost() {
         "a failed run is not used as the floor"
     );
     lines.pop();
-    assert_eq!(beside_bare(&extent(), "a", &lines), None);
+    assert_eq!(beside_bare(&scale(), "a", &lines), None);
 }
 
 #[test]
 fn one_broker_alone_has_no_ratios() {
-    let table = table(&extent(), &["a"], &lines());
+    let table = table(&scale(), &["a"], &lines());
     assert!(table.starts_with("| row | a | floor |\n|---|---|---|\n"), "{table}");
 }
 
@@ -61,7 +61,7 @@ fn one_broker_alone_has_no_ratios() {
 fn every_line_has_the_same_columns() {
     let mut lines = lines();
     lines.push(json!({"label": "tail-1000-per-s", "broker_name": "c", "error": "a | b\nc"}));
-    let table = table(&extent(), &["a", "b", "c"], &lines);
+    let table = table(&scale(), &["a", "b", "c"], &lines);
     let columns = |line: &str| line.replace("\\|", "").matches('|').count();
     let wanted = columns(table.lines().next().unwrap());
     assert_eq!(wanted, 1 + 1 + 3 + 2 * 2 + 1, "{table}");

@@ -7,7 +7,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::clock::{Window, now};
 use crate::error::BenchError;
-use crate::fleet::{Begin, Connect, SharedRecorder};
+use crate::fleet::{Connect, SharedRecorder, StartLoad};
 use crate::wire::{self, FetchLimits, FetchStream, Fetched};
 
 const WHAT: &str = "Fetch";
@@ -45,14 +45,14 @@ impl Range {
 
     /// Checks a batch's offsets and advances. The first batch of a response may start before the
     /// fetch offset; later batches must be contiguous.
-    fn take(&mut self, first: i64, last: i64) -> Result<(), BenchError> {
+    fn advance(&mut self, first: i64, last: i64) -> Result<(), BenchError> {
         let next = self.next;
         if first > next || last < next || self.served && first != next {
             let partition = self.partition;
             let what = format!(
                 "partition {partition}: received offsets {first} to {last}, expected {next}"
             );
-            return Err(BenchError::Stored { what });
+            return Err(BenchError::DataMismatch { what });
         }
         self.next = last + 1;
         self.served = true;
@@ -99,15 +99,15 @@ impl Handler<Connect> for Fetcher {
     }
 }
 
-impl Handler<Begin> for Fetcher {
+impl Handler<StartLoad> for Fetcher {
     type Result = ResponseFuture<Result<(), BenchError>>;
 
-    fn handle(&mut self, _: Begin, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
         let (plan, recorder) = (Arc::clone(&self.plan), Arc::clone(&self.recorder));
         let (stream, ranges) = (self.stream.take(), std::mem::take(&mut self.ranges));
         Box::pin(async move {
             let Some(stream) = stream else { return Err(BenchError::Closed { what: WHAT }) };
-            crate::clock::sleep_until(plan.window.begin()).await;
+            crate::clock::sleep_until(plan.window.start()).await;
             read(&plan, stream, ranges, &recorder).await
         })
     }
@@ -120,16 +120,16 @@ async fn read(
     recorder: &SharedRecorder,
 ) -> Result<(), BenchError> {
     let mut request = Vec::new();
-    while !ranges.is_empty() && now() < plan.window.to() {
-        let asked = ranges.iter().map(|range| (range.partition, range.next));
-        wire::fetch_request(&mut request, plan.version, &plan.topic, asked, &plan.limits);
+    while !ranges.is_empty() && now() < plan.window.end() {
+        let positions = ranges.iter().map(|range| (range.partition, range.next));
+        wire::fetch_request(&mut request, plan.version, &plan.topic, positions, &plan.limits);
         let begun = now();
         let written = stream.write.write_all(&request).await;
-        written.map_err(|source| BenchError::Lost { what: WHAT, source })?;
+        written.map_err(|source| BenchError::ConnectionLost { what: WHAT, source })?;
         let (mut messages, mut bytes) = (0, 0);
         let wire = stream
-            .reply(plan.version, &mut |fetched| {
-                let (records, size) = took(&mut ranges, fetched)?;
+            .read_response(plan.version, &mut |fetched| {
+                let (records, size) = on_fetched(&mut ranges, fetched)?;
                 messages += records;
                 bytes += size;
                 Ok(())
@@ -139,11 +139,11 @@ async fn read(
         {
             let mut recorder = recorder.lock();
             recorder.recent.record(begun, ended);
-            if begun >= plan.window.from() {
+            if begun >= plan.window.warmup_end() {
                 recorder.latencies.record(begun, ended);
             }
             let counts = &mut recorder.counts;
-            counts.answered += 1;
+            counts.completed += 1;
             counts.messages += messages;
             counts.bytes += bytes as u64;
             counts.wire += wire as u64;
@@ -155,15 +155,15 @@ async fn read(
 }
 
 /// Validates a fetched item, and returns its record count and size in bytes.
-fn took(ranges: &mut [Range], fetched: Fetched) -> Result<(u64, usize), BenchError> {
+fn on_fetched(ranges: &mut [Range], fetched: Fetched) -> Result<(u64, usize), BenchError> {
     match fetched {
-        Fetched::Refused { partition, code } => {
-            Err(BenchError::Refused { what: format!("Fetch of partition {partition}"), code })
+        Fetched::Rejected { partition, code } => {
+            Err(BenchError::Rejected { what: format!("Fetch of partition {partition}"), code })
         }
         Fetched::Batch { partition, first, last, records, bytes } => {
             let range = ranges.iter_mut().find(|range| range.partition == partition);
             let range = range.ok_or(BenchError::Malformed { api: WHAT })?;
-            range.take(first, last)?;
+            range.advance(first, last)?;
             Ok((u64::try_from(records).unwrap_or(0), bytes))
         }
     }
@@ -191,24 +191,24 @@ mod tests {
     #[test]
     fn gaps_and_repetitions_are_seen() {
         let mut range = Range::new(0, 10, 100);
-        assert!(range.take(11, 20).is_err(), "offset 10 is missing");
-        range.take(5, 14).unwrap();
-        assert!(range.take(14, 20).is_err(), "offset 14 is a duplicate");
-        assert!(range.take(16, 20).is_err(), "offset 15 is missing");
-        range.take(15, 99).unwrap();
+        assert!(range.advance(11, 20).is_err(), "offset 10 is missing");
+        range.advance(5, 14).unwrap();
+        assert!(range.advance(14, 20).is_err(), "offset 14 is a duplicate");
+        assert!(range.advance(16, 20).is_err(), "offset 15 is missing");
+        range.advance(15, 99).unwrap();
         assert_eq!(range.next, 100);
     }
 
     #[test]
     fn what_was_served_goes_to_the_end_and_starts_again() {
         let mut ranges = vec![Range::new(0, 0, 10), Range::new(1, 0, 10)];
-        ranges[0].take(0, 9).unwrap();
+        ranges[0].advance(0, 9).unwrap();
         next_round(&mut ranges, false);
         assert_eq!(
             ranges.iter().map(|r| (r.partition, r.next)).collect::<Vec<_>>(),
             [(1, 0), (0, 0)]
         );
-        ranges[0].take(0, 9).unwrap();
+        ranges[0].advance(0, 9).unwrap();
         next_round(&mut ranges, true);
         assert_eq!(ranges.len(), 1);
     }

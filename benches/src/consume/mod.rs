@@ -175,10 +175,10 @@ fn write(plan: &FetchPlan, run: Run, report: &mut Report, stop: &Stop) -> Result
     let Some(used) = observed.used else {
         return Err(observed.failed.unwrap_or(BenchError::Interrupted));
     };
-    let counts = if plan.once { &observed.all } else { &observed.inside };
+    let counts = if plan.once { &observed.total } else { &observed.in_window };
     let seconds = used.seconds.max(1e-9);
     let (messages, megabytes) = (as_f64(counts.messages), as_f64(counts.bytes) / 1e6);
-    let requests = as_f64(counts.answered);
+    let requests = as_f64(counts.completed);
     report.set("fetch_version", plan.version);
     report.number("secs", seconds);
     report.number("msgs_per_s", messages / seconds);
@@ -226,17 +226,17 @@ pub(crate) async fn fill(
     if let Some(failed) = run.observed.failed {
         return Err(failed);
     }
-    let counts = run.observed.all;
+    let counts = run.observed.total;
     BenchError::check(|| format!("filling topic {}", topic.topic.name), counts.first_error)?;
-    if stop.asked() {
+    if stop.is_requested() {
         return Err(BenchError::Interrupted);
     }
-    if counts.answered < quota {
-        return Err(BenchError::Late {
+    if counts.completed < quota {
+        return Err(BenchError::TimedOut {
             what: format!("the topic to fill ({bytes} bytes in {FILL_LIMIT} s)"),
         });
     }
-    Ok(as_f64(counts.answered * size) / 1e6 / seconds(now() - begun).max(1e-9))
+    Ok(as_f64(counts.completed * size) / 1e6 / seconds(now() - begun).max(1e-9))
 }
 
 /// The timeout for filling a topic, in seconds.

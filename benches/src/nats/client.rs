@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::link::{Link, WHAT, declined};
+use super::link::{Link, WHAT, server_error};
 use super::protocol;
 use crate::clock::now;
 use crate::error::BenchError;
 
 /// The request timeout.
-const LIMIT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The buffer size of a connection that consumes no messages. API responses are smaller than this.
 const CONTROL: usize = 16 * 1024;
 /// The subscription id for API responses.
-const ANSWERS: usize = 1;
+const RESPONSES: usize = 1;
 /// The subscription id for all other messages.
 pub(super) const MESSAGES: usize = 2;
 /// JetStream's error codes for a consumer or stream that does not exist.
-const GONE: [u64; 2] = [10_014, 10_059];
+const NOT_FOUND: [u64; 2] = [10_014, 10_059];
 
 /// Returns a unique inbox subject.
 fn inbox() -> String {
@@ -41,7 +41,7 @@ pub(super) struct StreamState {
 pub(crate) struct Client {
     pub(super) link: Link,
     inbox: String,
-    asked: u64,
+    request_count: u64,
 }
 
 impl Client {
@@ -53,14 +53,14 @@ impl Client {
     /// Connects with a buffer of `capacity` bytes; no message may be larger.
     pub(super) async fn with_buffer(address: &str, capacity: usize) -> Result<Self, BenchError> {
         let link = Link::open(address, capacity.max(CONTROL)).await?;
-        Ok(Self { link, inbox: inbox(), asked: 0 })
+        Ok(Self { link, inbox: inbox(), request_count: 0 })
     }
 
     /// Sends PING and waits for PONG, the smallest round trip.
-    pub(crate) async fn greet(&mut self) -> Result<(), BenchError> {
-        match tokio::time::timeout(LIMIT, self.link.greet()).await {
+    pub(crate) async fn ping(&mut self) -> Result<(), BenchError> {
+        match tokio::time::timeout(REQUEST_TIMEOUT, self.link.ping()).await {
             Ok(outcome) => outcome,
-            Err(_) => Err(BenchError::Late { what: "PONG".into() }),
+            Err(_) => Err(BenchError::TimedOut { what: "PONG".into() }),
         }
     }
 
@@ -73,12 +73,17 @@ impl Client {
     }
 
     /// Sends a JetStream API request. `what` describes it in errors.
-    async fn ask(&mut self, what: &str, subject: &str, body: &Value) -> Result<Value, BenchError> {
-        if self.asked == 0 {
-            self.link.send(format!("SUB {}.* {ANSWERS}\r\n", self.inbox).as_bytes()).await?;
+    async fn request(
+        &mut self,
+        what: &str,
+        subject: &str,
+        body: &Value,
+    ) -> Result<Value, BenchError> {
+        if self.request_count == 0 {
+            self.link.send(format!("SUB {}.* {RESPONSES}\r\n", self.inbox).as_bytes()).await?;
         }
-        self.asked += 1;
-        let reply = format!("{}.{}", self.inbox, self.asked);
+        self.request_count += 1;
+        let reply = format!("{}.{}", self.inbox, self.request_count);
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let subject = format!("$JS.API.{subject}");
         self.link.send(&protocol::publish(&subject, &reply, &[], body.as_bytes())).await?;
@@ -86,33 +91,33 @@ impl Client {
             loop {
                 let message = self.link.message().await?;
                 // ignore late messages from an earlier pull
-                if message.subscription == ANSWERS
+                if message.subscription == RESPONSES
                     && self.link.inbox.part(&message.subject) == reply.as_bytes()
                 {
-                    self.link.inbox.refused(what, &message)?;
+                    self.link.inbox.check_status(what, &message)?;
                     return Ok(self.link.inbox.part(&message.payload).to_vec());
                 }
             }
         };
-        let answer: Vec<u8> = match tokio::time::timeout(LIMIT, answered).await {
-            Ok(answer) => answer?,
-            Err(_) => return Err(BenchError::Late { what: format!("a response ({what})") }),
+        let response: Vec<u8> = match tokio::time::timeout(REQUEST_TIMEOUT, answered).await {
+            Ok(response) => response?,
+            Err(_) => return Err(BenchError::TimedOut { what: format!("a response ({what})") }),
         };
-        let answer: Value =
-            serde_json::from_slice(&answer).map_err(|_| BenchError::Malformed { api: WHAT })?;
-        match answer.get("error") {
-            None => Ok(answer),
+        let response: Value =
+            serde_json::from_slice(&response).map_err(|_| BenchError::Malformed { api: WHAT })?;
+        match response.get("error") {
+            None => Ok(response),
             Some(error) => {
                 let text = error["description"].as_str().unwrap_or_default();
                 let code = error["err_code"].as_u64().unwrap_or_default();
-                Err(declined(what, &format!("{text} ({code})")))
+                Err(server_error(what, &format!("{text} ({code})")))
             }
         }
     }
 
     /// Checks that JetStream is available.
     pub(crate) async fn account(&mut self) -> Result<(), BenchError> {
-        self.ask("account", "INFO", &Value::Null).await.map(drop)
+        self.request("account", "INFO", &Value::Null).await.map(drop)
     }
 
     /// Creates a stream with one subject of the same name, file storage, one replica and otherwise
@@ -127,20 +132,20 @@ impl Client {
             "discard": "old",
         });
         let what = format!("stream {name}");
-        let made = self.ask(&what, &format!("STREAM.CREATE.{name}"), &config).await?;
+        let made = self.request(&what, &format!("STREAM.CREATE.{name}"), &config).await?;
         Ok(made["did_create"] == true)
     }
 
     /// Deletes a stream and its messages.
     pub(super) async fn delete_stream(&mut self, name: &str) -> Result<(), BenchError> {
         let what = format!("deleting stream {name}");
-        self.ask(&what, &format!("STREAM.DELETE.{name}"), &Value::Null).await.map(drop)
+        self.request(&what, &format!("STREAM.DELETE.{name}"), &Value::Null).await.map(drop)
     }
 
     /// Returns the current state of a stream.
     pub(super) async fn stream(&mut self, name: &str) -> Result<StreamState, BenchError> {
         let what = format!("stream {name}");
-        let info = self.ask(&what, &format!("STREAM.INFO.{name}"), &Value::Null).await?;
+        let info = self.request(&what, &format!("STREAM.INFO.{name}"), &Value::Null).await?;
         let field = |field: &str| {
             let number = info["state"].get(field).and_then(Value::as_u64);
             number.ok_or(BenchError::Malformed { api: WHAT })
@@ -174,7 +179,7 @@ impl Client {
             "action": "create",
         });
         let subject = format!("CONSUMER.CREATE.{stream}.{name}");
-        self.ask(&format!("consumer of {stream}"), &subject, &request).await.map(drop)
+        self.request(&format!("consumer of {stream}"), &subject, &request).await.map(drop)
     }
 
     /// Deletes a consumer. Succeeds if the consumer does not exist.
@@ -185,9 +190,9 @@ impl Client {
     ) -> Result<(), BenchError> {
         let subject = format!("CONSUMER.DELETE.{stream}.{name}");
         let what = format!("deleting the consumer of {stream}");
-        match self.ask(&what, &subject, &Value::Null).await {
-            Err(BenchError::Declined { reason, .. })
-                if GONE.iter().any(|code| reason.ends_with(&format!("({code})"))) =>
+        match self.request(&what, &subject, &Value::Null).await {
+            Err(BenchError::ServerError { reason, .. })
+                if NOT_FOUND.iter().any(|code| reason.ends_with(&format!("({code})"))) =>
             {
                 Ok(())
             }

@@ -13,7 +13,7 @@ use super::puller::{Pulls, sequence};
 use super::streams::{RunStreams, StreamOptions};
 use crate::clock::{SECOND, Window, now};
 use crate::error::BenchError;
-use crate::fleet::{Begin, Connect, SharedRecorder};
+use crate::fleet::{Connect, SharedRecorder, StartLoad};
 use crate::options::{Common, TimeOptions};
 use crate::pairs::{self, Pairs};
 use crate::produce::Plan;
@@ -50,7 +50,7 @@ const IN_FLIGHT: usize = 10_000;
 /// The number of messages requested per pull.
 const BATCH: u64 = 500;
 /// Seconds to wait for in-flight messages after the window ends.
-const PATIENCE: u64 = 5;
+const DRAIN_TIMEOUT_S: u64 = 5;
 
 /// The bench actor that consumes the messages of its paired publisher.
 struct Tailer {
@@ -87,10 +87,10 @@ impl Handler<Connect> for Tailer {
     }
 }
 
-impl Handler<Begin> for Tailer {
+impl Handler<StartLoad> for Tailer {
     type Result = ResponseFuture<Result<(), BenchError>>;
 
-    fn handle(&mut self, _: Begin, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
         let tail = Tail {
             plan: Arc::clone(&self.plan),
             task: Arc::clone(&self.task),
@@ -115,20 +115,20 @@ struct Tail {
 impl Tail {
     /// Whether more messages are expected. A deadline ends the wait for a lost message.
     fn expects_more(&self, next: u64) -> bool {
-        next - self.first < self.task.sent.load(Ordering::Acquire) && now() < self.limit()
+        next - self.first < self.task.sent.load(Ordering::Acquire) && now() < self.deadline()
     }
 
-    fn limit(&self) -> u64 {
-        self.plan.window.to() + PATIENCE * SECOND
+    fn deadline(&self) -> u64 {
+        self.plan.window.end() + DRAIN_TIMEOUT_S * SECOND
     }
 
     async fn read(self, mut client: Client) -> Result<(), BenchError> {
         let reply = client.subscribe().await?;
-        let stands = self.limit().saturating_sub(now()) / SECOND + 60;
+        let stands = self.deadline().saturating_sub(now()) / SECOND + 60;
         let mut pulls = Pulls::new(&self.task.stream, self.first, u64::MAX - 1);
         while self.expects_more(pulls.next) {
             // keep two pulls outstanding, so that the server always has one to serve
-            while let Some(batch) = pulls.ask(BATCH, 2, now()) {
+            while let Some(batch) = pulls.next_pull(BATCH, 2, now()) {
                 let request = client::pull(&self.task.stream, CONSUMER, &reply, batch, stands);
                 client.link.send(&request).await?;
             }
@@ -141,23 +141,23 @@ impl Tail {
                 if let Some(sequence) = sequence(&client, &present)? {
                     pulls.take(sequence)?;
                 }
-                message = client.link.message_here().await?;
+                message = client.link.buffered_message().await?;
             }
-            self.arrived(before, pulls.next, now());
+            self.record_latencies(before, pulls.next, now());
         }
         Ok(())
     }
 
     /// Records the latency of the messages from `before` to `next`, received at `at`. Each
     /// scheduled send time is derived from the sequence number.
-    fn arrived(&self, before: u64, next: u64, at: u64) {
+    fn record_latencies(&self, before: u64, next: u64, at: u64) {
         let mut recorder = self.recorder.lock();
-        recorder.counts.answered += 1;
+        recorder.counts.completed += 1;
         for sequence in before..next {
             let due = self.plan.due(self.task.index, sequence - self.first);
             recorder.counts.messages += 1;
             recorder.recent.record(due, at);
-            if self.plan.window.counts(due) {
+            if self.plan.window.contains(due) {
                 recorder.latencies.record(due, at);
             }
         }

@@ -14,7 +14,7 @@ use crate::wire;
 pub(super) const WHAT: &str = "NATS";
 const MALFORMED: BenchError = BenchError::Malformed { api: WHAT };
 /// The handshake timeout.
-const LIMIT: Duration = Duration::from_secs(60);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A receive buffer that is parsed into operations. An operation larger than the buffer is an
 /// error.
@@ -33,7 +33,7 @@ impl Inbox {
     }
 
     /// Returns the free space for the next read. Operations that were already parsed are discarded.
-    pub(super) fn room(&mut self) -> &mut [u8] {
+    pub(super) fn free_space(&mut self) -> &mut [u8] {
         if self.begin == self.end {
             (self.begin, self.end) = (0, 0);
         } else if self.end == self.buffer.len() {
@@ -73,21 +73,21 @@ impl Inbox {
     }
 
     /// Fails if the message carries a status header.
-    pub(super) fn refused(&self, what: &str, message: &Message) -> Result<(), BenchError> {
+    pub(super) fn check_status(&self, what: &str, message: &Message) -> Result<(), BenchError> {
         match protocol::status(self.part(&message.headers)) {
             None => Ok(()),
-            Some(status) => Err(declined(what, status)),
+            Some(status) => Err(server_error(what, status)),
         }
     }
 }
 
 /// Builds the error for a request that the server rejected.
-pub(super) fn declined(what: &str, reason: &str) -> BenchError {
+pub(super) fn server_error(what: &str, reason: &str) -> BenchError {
     let reason = match reason {
         "503" => "503 no responders; is JetStream enabled (nats-server -js)?",
         other => other,
     };
-    BenchError::Declined { what: what.to_owned(), reason: reason.to_owned() }
+    BenchError::ServerError { what: what.to_owned(), reason: reason.to_owned() }
 }
 
 /// A connection that reads operations sequentially.
@@ -114,11 +114,11 @@ impl Link {
                 }
             }
             link.send(protocol::CONNECT.as_bytes()).await?;
-            link.greet().await
+            link.ping().await
         };
-        match tokio::time::timeout(LIMIT, greeted).await {
+        match tokio::time::timeout(HANDSHAKE_TIMEOUT, greeted).await {
             Ok(outcome) => outcome.map(|()| link),
-            Err(_) => Err(BenchError::Late { what: format!("the handshake with {address}") }),
+            Err(_) => Err(BenchError::TimedOut { what: format!("the handshake with {address}") }),
         }
     }
 
@@ -130,11 +130,11 @@ impl Link {
     /// Sends complete operations.
     pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<(), BenchError> {
         let written = self.stream.write_all(bytes).await;
-        written.map_err(|source| BenchError::Lost { what: WHAT, source })
+        written.map_err(|source| BenchError::ConnectionLost { what: WHAT, source })
     }
 
     /// Sends PING and waits for PONG.
-    pub(super) async fn greet(&mut self) -> Result<(), BenchError> {
+    pub(super) async fn ping(&mut self) -> Result<(), BenchError> {
         self.send(b"PING\r\n").await?;
         while self.next().await? != Operation::Pong {}
         Ok(())
@@ -146,7 +146,7 @@ impl Link {
             match self.inbox.take()? {
                 Some(Operation::Ping) => self.send(b"PONG\r\n").await?,
                 Some(Operation::Error(reason)) => {
-                    return Err(declined(WHAT, &self.inbox.text(&reason)));
+                    return Err(server_error(WHAT, &self.inbox.text(&reason)));
                 }
                 Some(operation) => return Ok(operation),
                 None => self.fill().await?,
@@ -164,14 +164,14 @@ impl Link {
     }
 
     /// Returns the next message if it is already buffered.
-    pub(super) async fn message_here(&mut self) -> Result<Option<Message>, BenchError> {
+    pub(super) async fn buffered_message(&mut self) -> Result<Option<Message>, BenchError> {
         loop {
             match self.inbox.take()? {
                 None => return Ok(None),
                 Some(Operation::Message(message)) => return Ok(Some(message)),
                 Some(Operation::Ping) => self.send(b"PONG\r\n").await?,
                 Some(Operation::Error(reason)) => {
-                    return Err(declined(WHAT, &self.inbox.text(&reason)));
+                    return Err(server_error(WHAT, &self.inbox.text(&reason)));
                 }
                 Some(_) => {}
             }
@@ -179,8 +179,8 @@ impl Link {
     }
 
     async fn fill(&mut self) -> Result<(), BenchError> {
-        let read = self.stream.read(self.inbox.room()).await;
-        match read.map_err(|source| BenchError::Lost { what: WHAT, source })? {
+        let read = self.stream.read(self.inbox.free_space()).await;
+        match read.map_err(|source| BenchError::ConnectionLost { what: WHAT, source })? {
             0 => Err(BenchError::Closed { what: WHAT }),
             length => {
                 self.inbox.filled(length);

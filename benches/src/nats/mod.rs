@@ -22,7 +22,7 @@ pub use streams::StreamOptions;
 
 use crate::conns::{self, ConnsOptions};
 use crate::error::BenchError;
-use crate::greet::Protocol;
+use crate::handshake::Protocol;
 use crate::options::Common;
 use crate::report::Report;
 use crate::startup::{self, StartupOptions};

@@ -15,9 +15,9 @@ use std::ops::Range;
 use bytes::BufMut;
 
 /// The maximum accepted line length. INFO may list many servers.
-const LONGEST_LINE: usize = 64 * 1024;
+const MAX_LINE_BYTES: usize = 64 * 1024;
 /// The maximum accepted payload size.
-const LARGEST: usize = 64 * 1024 * 1024;
+const MAX_PAYLOAD_BYTES: usize = 64 * 1024 * 1024;
 
 /// The error for bytes that are not a valid operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +54,8 @@ pub(super) enum Operation {
 /// Parses the first operation in `bytes` and returns it with its length, or `None` if it is
 /// incomplete.
 pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Operation, usize)>, Malformed> {
-    let Some(newline) = bytes.iter().take(LONGEST_LINE).position(|byte| *byte == b'\n') else {
-        return if bytes.len() < LONGEST_LINE { Ok(None) } else { Err(Malformed) };
+    let Some(newline) = bytes.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n') else {
+        return if bytes.len() < MAX_LINE_BYTES { Ok(None) } else { Err(Malformed) };
     };
     let line = bytes.get(..newline).and_then(|line| line.strip_suffix(b"\r")).ok_or(Malformed)?;
     let after = newline + 1;
@@ -104,7 +104,8 @@ fn message(
         (true, 5) => (third, number(&fourth).ok_or(Malformed)?, number(&fifth)),
         _ => return Err(Malformed),
     };
-    let total = total.filter(|total| *total <= LARGEST && header <= *total).ok_or(Malformed)?;
+    let total =
+        total.filter(|total| *total <= MAX_PAYLOAD_BYTES && header <= *total).ok_or(Malformed)?;
     let end = after + total;
     match bytes.get(end..end + 2) {
         None => Ok(None),

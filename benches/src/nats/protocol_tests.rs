@@ -69,8 +69,8 @@ fn what_no_server_sends_is_refused() {
     ] {
         assert_eq!(parse(bytes), Err(Malformed), "{:?}", String::from_utf8_lossy(bytes));
     }
-    assert_eq!(parse(&vec![b'x'; LONGEST_LINE]), Err(Malformed), "an unterminated line");
-    assert_eq!(parse(&vec![b'x'; LONGEST_LINE - 1]), Ok(None));
+    assert_eq!(parse(&vec![b'x'; MAX_LINE_BYTES]), Err(Malformed), "an unterminated line");
+    assert_eq!(parse(&vec![b'x'; MAX_LINE_BYTES - 1]), Ok(None));
 }
 
 #[test]

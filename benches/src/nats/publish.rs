@@ -65,11 +65,11 @@ fn header(text: &str) -> Result<(String, String), &'static str> {
 }
 
 /// The maximum message size: no server accepts more than 64 MB.
-const LARGEST: usize = 64 * 1024 * 1024 - 1024;
+const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024 - 1024;
 
 /// Rejects message sizes that no server accepts.
 pub(super) fn check_size(record_size: usize) -> Result<(), BenchError> {
-    if record_size <= LARGEST {
+    if record_size <= MAX_MESSAGE_BYTES {
         return Ok(());
     }
     Err(BenchError::options("message too large: NATS servers accept at most 64 MB"))
@@ -171,7 +171,7 @@ async fn measured(
     let Observed { used: Some(used), .. } = run.observed else {
         return Err(run.observed.failed.unwrap_or(BenchError::Interrupted));
     };
-    let counts = &run.observed.all;
+    let counts = &run.observed.total;
     let (seconds, messages) = (plan.window.seconds().max(1e-9), as_f64(counts.counted));
     let megabytes = messages * options.record_size as f64 / 1e6;
     let mut report = Report::new("produce");
@@ -187,6 +187,6 @@ async fn measured(
     }
     used.write(report.fields(), Work { messages, megabytes, requests: messages });
     run.observed.write(&mut report, stop);
-    streams.stored(client, before, counts, &mut report).await?;
+    streams.verify_stored(client, before, counts, &mut report).await?;
     Ok(report)
 }

@@ -14,11 +14,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::client::Client;
-use super::link::{Inbox, WHAT, declined};
+use super::link::{Inbox, WHAT, server_error};
 use super::protocol::{self, Message, Operation};
 use crate::clock::{Pacer, now};
 use crate::error::BenchError;
-use crate::fleet::{Begin, Connect, SharedRecorder};
+use crate::fleet::{Connect, SharedRecorder, StartLoad};
 use crate::produce::Plan;
 
 /// The approximate number of bytes per socket write.
@@ -77,7 +77,7 @@ impl Handler<Connect> for Publisher {
             let reply = client.subscribe().await?;
             // ping, so that the server has registered the subscription before the first
             // acknowledgement
-            client.greet().await?;
+            client.ping().await?;
             let (stream, inbox) = client.link.into_parts();
             Pipe::new((stream, inbox), plan, task, &reply, recorder)
         };
@@ -88,15 +88,15 @@ impl Handler<Connect> for Publisher {
     }
 }
 
-impl Handler<Begin> for Publisher {
+impl Handler<StartLoad> for Publisher {
     type Result = ResponseFuture<Result<(), BenchError>>;
 
-    fn handle(&mut self, _: Begin, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
         let pipe = self.pipe.take();
         Box::pin(async move {
             let Some(mut pipe) = pipe else { return Err(BenchError::Closed { what: WHAT }) };
-            crate::clock::sleep_until(pipe.plan.window.begin()).await;
-            let outcome = poll_fn(|cx| pipe.turn(cx)).await;
+            crate::clock::sleep_until(pipe.plan.window.start()).await;
+            let outcome = poll_fn(|cx| pipe.poll_run(cx)).await;
             pipe.close();
             outcome
         })
@@ -105,44 +105,44 @@ impl Handler<Begin> for Publisher {
 
 /// The send buffer: copies of one message, with PONG responses inserted between messages.
 #[derive(Debug)]
-struct Outlet {
+struct SendBuffer {
     /// As many copies of the message as fit in one write.
     block: Vec<u8>,
     frame: usize,
     /// The number of message bytes not sent yet.
-    owed: usize,
+    unsent: usize,
     /// The number of bytes of the current message already sent.
     phase: usize,
     /// The PONG responses to send before the next message.
-    answers: Vec<u8>,
+    pongs: Vec<u8>,
 }
 
-impl Outlet {
+impl SendBuffer {
     fn new(frame: &[u8]) -> Self {
         let copies = (BLOCK / frame.len().max(1)).max(1);
         let block = frame.repeat(copies);
-        Self { block, frame: frame.len(), owed: 0, phase: 0, answers: Vec::new() }
+        Self { block, frame: frame.len(), unsent: 0, phase: 0, pongs: Vec::new() }
     }
 
     /// Returns the bytes to send next; empty if there are none.
     fn next(&self) -> &[u8] {
-        if self.answers.is_empty() {
-            let end = (self.phase + self.owed).min(self.block.len());
+        if self.pongs.is_empty() {
+            let end = (self.phase + self.unsent).min(self.block.len());
             return self.block.get(self.phase..end).unwrap_or_default();
         }
         if self.phase == 0 {
-            return &self.answers;
+            return &self.pongs;
         }
         // finish only the current message, so that the PONG responses can follow
         self.block.get(self.phase..self.frame).unwrap_or_default()
     }
 
     /// Marks `length` bytes as sent.
-    fn left(&mut self, length: usize) {
-        if self.phase == 0 && !self.answers.is_empty() {
-            self.answers.drain(..length.min(self.answers.len()));
+    fn advance(&mut self, length: usize) {
+        if self.phase == 0 && !self.pongs.is_empty() {
+            self.pongs.drain(..length.min(self.pongs.len()));
         } else {
-            self.owed = self.owed.saturating_sub(length);
+            self.unsent = self.unsent.saturating_sub(length);
             self.phase = (self.phase + length) % self.frame.max(1);
         }
     }
@@ -156,9 +156,9 @@ struct Pipe {
     task: Arc<Task>,
     recorder: SharedRecorder,
     pacer: Option<Pacer>,
-    out: Outlet,
+    out: SendBuffer,
     /// The scheduled send time of each unacknowledged message.
-    unanswered: VecDeque<u64>,
+    in_flight: VecDeque<u64>,
     /// The most recently acknowledged sequence number.
     last: u64,
     sent: u64,
@@ -177,27 +177,27 @@ impl Pipe {
         } else {
             None
         };
-        let out = Outlet::new(&task.frame(reply));
-        let unanswered = VecDeque::new();
-        Ok(Self { stream, inbox, plan, task, recorder, pacer, out, unanswered, last: 0, sent: 0 })
+        let out = SendBuffer::new(&task.frame(reply));
+        let in_flight = VecDeque::new();
+        Ok(Self { stream, inbox, plan, task, recorder, pacer, out, in_flight, last: 0, sent: 0 })
     }
 
     /// Reads acknowledgements and sends the messages that are due. Returns `Ready` when the run is
     /// complete.
-    fn turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<(), BenchError>> {
+    fn poll_run(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<(), BenchError>> {
         loop {
             self.receive(cx)?;
             self.enqueue();
             self.write(cx)?;
-            let over = now() >= self.plan.window.to() || self.sent >= self.task.quota;
-            if over && self.unanswered.is_empty() {
+            let over = now() >= self.plan.window.end() || self.sent >= self.task.quota;
+            if over && self.in_flight.is_empty() {
                 return Poll::Ready(Ok(()));
             }
-            if over || !self.has_room() {
+            if over || !self.has_capacity() {
                 return Poll::Pending;
             }
             let due = self.plan.due(self.task.index, self.sent);
-            let wake = due.min(self.plan.window.to());
+            let wake = due.min(self.plan.window.end());
             let Some(pacer) = &mut self.pacer else { return Poll::Pending };
             match pacer.poll_until(cx, wake) {
                 Poll::Pending => return Poll::Pending,
@@ -206,23 +206,23 @@ impl Pipe {
         }
     }
 
-    fn has_room(&self) -> bool {
-        self.unanswered.len() < self.plan.in_flight
+    fn has_capacity(&self) -> bool {
+        self.in_flight.len() < self.plan.in_flight
     }
 
     fn enqueue(&mut self) {
-        let (now, to) = (now(), self.plan.window.to());
+        let (now, to) = (now(), self.plan.window.end());
         let open = self.plan.interval > 0.0;
-        while now < to && self.sent < self.task.quota && self.has_room() {
+        while now < to && self.sent < self.task.quota && self.has_capacity() {
             let due = if open { self.plan.due(self.task.index, self.sent) } else { now };
             if due > now {
                 break;
             }
-            if open && now >= self.plan.window.from() {
+            if open && now >= self.plan.window.warmup_end() {
                 self.recorder.lock().lag.record(due, now);
             }
-            self.unanswered.push_back(due);
-            self.out.owed += self.out.frame;
+            self.in_flight.push_back(due);
+            self.out.unsent += self.out.frame;
             self.sent += 1;
         }
     }
@@ -235,18 +235,22 @@ impl Pipe {
             }
             match Pin::new(&mut self.stream).poll_write(cx, next) {
                 Poll::Pending => return Ok(()),
-                Poll::Ready(Err(source)) => return Err(BenchError::Lost { what: WHAT, source }),
-                Poll::Ready(Ok(length)) => self.out.left(length),
+                Poll::Ready(Err(source)) => {
+                    return Err(BenchError::ConnectionLost { what: WHAT, source });
+                }
+                Poll::Ready(Ok(length)) => self.out.advance(length),
             }
         }
     }
 
     fn receive(&mut self, cx: &mut TaskContext<'_>) -> Result<(), BenchError> {
         loop {
-            let mut room = ReadBuf::new(self.inbox.room());
+            let mut room = ReadBuf::new(self.inbox.free_space());
             match Pin::new(&mut self.stream).poll_read(cx, &mut room) {
                 Poll::Pending => return Ok(()),
-                Poll::Ready(Err(source)) => return Err(BenchError::Lost { what: WHAT, source }),
+                Poll::Ready(Err(source)) => {
+                    return Err(BenchError::ConnectionLost { what: WHAT, source });
+                }
                 Poll::Ready(Ok(())) => {}
             }
             match room.filled().len() {
@@ -257,9 +261,9 @@ impl Pipe {
             while let Some(operation) = self.inbox.take()? {
                 match operation {
                     Operation::Message(message) => self.acknowledged(&message, now)?,
-                    Operation::Ping => self.out.answers.extend_from_slice(b"PONG\r\n"),
+                    Operation::Ping => self.out.pongs.extend_from_slice(b"PONG\r\n"),
                     Operation::Error(reason) => {
-                        return Err(declined(WHAT, &self.inbox.text(&reason)));
+                        return Err(server_error(WHAT, &self.inbox.text(&reason)));
                     }
                     Operation::Info(_) | Operation::Pong | Operation::Ok => {}
                 }
@@ -271,19 +275,19 @@ impl Pipe {
     fn acknowledged(&mut self, message: &Message, now: u64) -> Result<(), BenchError> {
         let stream = &self.task.stream;
         let what = || format!("publish to {stream}");
-        self.inbox.refused(&what(), message)?;
+        self.inbox.check_status(&what(), message)?;
         let payload = self.inbox.part(&message.payload);
         let Some(sequence) = protocol::acknowledged(payload) else {
-            return Err(declined(&what(), &String::from_utf8_lossy(payload)));
+            return Err(server_error(&what(), &String::from_utf8_lossy(payload)));
         };
         if sequence <= self.last {
             let what =
                 format!("{stream}: out-of-order ack: message {sequence} after {}", self.last);
-            return Err(BenchError::Stored { what });
+            return Err(BenchError::DataMismatch { what });
         }
         self.last = sequence;
-        let due = self.unanswered.pop_front().ok_or(BenchError::Malformed { api: WHAT })?;
-        self.plan.over(&self.recorder, due, now, 0);
+        let due = self.in_flight.pop_front().ok_or(BenchError::Malformed { api: WHAT })?;
+        self.plan.complete(&self.recorder, due, now, 0);
         Ok(())
     }
 

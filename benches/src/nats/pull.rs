@@ -130,13 +130,13 @@ async fn fill(
     if let Some(failed) = run.observed.failed {
         return Err(failed);
     }
-    if stop.asked() {
+    if stop.is_requested() {
         return Err(BenchError::Interrupted);
     }
     let stored = streams.messages(client).await?;
     if stored != messages {
         let what = format!("the streams hold {stored} messages after filling, expected {messages}");
-        return Err(BenchError::Stored { what });
+        return Err(BenchError::DataMismatch { what });
     }
     let megabytes = as_f64(messages) * options.record_size as f64 / 1e6;
     Ok(megabytes / seconds(now() - begun).max(1e-9))
@@ -166,10 +166,10 @@ fn write(
     let Some(used) = observed.used else {
         return Err(observed.failed.unwrap_or(BenchError::Interrupted));
     };
-    let counts = if plan.once { &observed.all } else { &observed.inside };
+    let counts = if plan.once { &observed.total } else { &observed.in_window };
     let seconds = used.seconds.max(1e-9);
     let (messages, megabytes) = (as_f64(counts.messages), as_f64(counts.bytes) / 1e6);
-    let requests = as_f64(counts.answered);
+    let requests = as_f64(counts.completed);
     report.number("secs", seconds);
     report.number("msgs_per_s", messages / seconds);
     report.number("mb_per_s", megabytes / seconds);

@@ -11,7 +11,7 @@ use super::link::WHAT;
 use super::protocol::{self, Message};
 use crate::clock::{SECOND, Window, now};
 use crate::error::BenchError;
-use crate::fleet::{Begin, Connect, SharedRecorder};
+use crate::fleet::{Connect, SharedRecorder, StartLoad};
 
 /// The settings shared by all pullers.
 #[derive(Debug)]
@@ -69,18 +69,18 @@ impl Handler<Connect> for Puller {
     }
 }
 
-impl Handler<Begin> for Puller {
+impl Handler<StartLoad> for Puller {
     type Result = ResponseFuture<Result<(), BenchError>>;
 
-    fn handle(&mut self, _: Begin, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
         let (plan, recorder) = (Arc::clone(&self.plan), Arc::clone(&self.recorder));
         let (client, span) = (self.client.take(), self.span.clone());
         Box::pin(async move {
             let Some(mut client) = client else { return Err(BenchError::Closed { what: WHAT }) };
             let reply = client.subscribe().await?;
-            crate::clock::sleep_until(plan.window.begin()).await;
+            crate::clock::sleep_until(plan.window.start()).await;
             let mut round = 0;
-            while now() < plan.window.to() {
+            while now() < plan.window.end() {
                 let consumer = format!("ottla-{}-{}-{round}", std::process::id(), span.index);
                 client.create_consumer(&span.stream, &consumer, span.first).await?;
                 let pulls = Pulls::new(&span.stream, span.first, span.last);
@@ -106,16 +106,16 @@ pub(super) struct Pulls {
     pub(super) next: u64,
     last: u64,
     /// The number of messages not requested yet.
-    unasked: u64,
+    unrequested: u64,
     /// The outstanding message count and the send time of each in-flight pull.
-    under_way: VecDeque<(u64, u64)>,
+    in_flight: VecDeque<(u64, u64)>,
 }
 
 impl Pulls {
     /// Creates a tracker for the messages `next` to `last`.
     pub(super) fn new(stream: &str, next: u64, last: u64) -> Self {
-        let unasked = (last + 1).saturating_sub(next);
-        Self { stream: stream.to_owned(), next, last, unasked, under_way: VecDeque::new() }
+        let unrequested = (last + 1).saturating_sub(next);
+        Self { stream: stream.to_owned(), next, last, unrequested, in_flight: VecDeque::new() }
     }
 
     /// Whether more messages are expected.
@@ -125,13 +125,13 @@ impl Pulls {
 
     /// Registers a pull sent at `now` and returns its batch size, or `None` if no further pull is
     /// needed.
-    pub(super) fn ask(&mut self, batch: u64, pulls: usize, now: u64) -> Option<u64> {
-        let batch = batch.min(self.unasked);
-        if batch == 0 || self.under_way.len() >= pulls {
+    pub(super) fn next_pull(&mut self, batch: u64, pulls: usize, now: u64) -> Option<u64> {
+        let batch = batch.min(self.unrequested);
+        if batch == 0 || self.in_flight.len() >= pulls {
             return None;
         }
-        self.unasked -= batch;
-        self.under_way.push_back((batch, now));
+        self.unrequested -= batch;
+        self.in_flight.push_back((batch, now));
         Some(batch)
     }
 
@@ -141,17 +141,17 @@ impl Pulls {
         if sequence != self.next {
             let (stream, next) = (&self.stream, self.next);
             let what = format!("{stream}: received message {sequence}, expected {next}");
-            return Err(BenchError::Stored { what });
+            return Err(BenchError::DataMismatch { what });
         }
         let (left, begun) =
-            self.under_way.front_mut().ok_or(BenchError::Malformed { api: WHAT })?;
+            self.in_flight.front_mut().ok_or(BenchError::Malformed { api: WHAT })?;
         self.next += 1;
         *left -= 1;
         let begun = *begun;
         if *left > 0 {
             return Ok(None);
         }
-        self.under_way.pop_front();
+        self.in_flight.pop_front();
         Ok(Some(begun))
     }
 }
@@ -163,7 +163,7 @@ pub(super) fn sequence(client: &Client, message: &Message) -> Result<Option<u64>
     if message.subscription != client::MESSAGES {
         return Ok(None);
     }
-    inbox.refused("pull", message)?;
+    inbox.check_status("pull", message)?;
     let sequence = protocol::delivered(inbox.part(&message.reply));
     sequence.map(Some).ok_or(BenchError::Malformed { api: WHAT })
 }
@@ -175,10 +175,10 @@ async fn read(
     (consumer, reply): (&str, &str),
     recorder: &SharedRecorder,
 ) -> Result<(), BenchError> {
-    let stands = (plan.window.to().saturating_sub(now()) / SECOND).max(1) + 60;
+    let stands = (plan.window.end().saturating_sub(now()) / SECOND).max(1) + 60;
     let mut requests = Vec::new();
-    while pulls.expects_more() && now() < plan.window.to() {
-        while let Some(batch) = pulls.ask(plan.batch, plan.pulls, now()) {
+    while pulls.expects_more() && now() < plan.window.end() {
+        while let Some(batch) = pulls.next_pull(plan.batch, plan.pulls, now()) {
             let stream = &pulls.stream;
             requests.append(&mut client::pull(stream, consumer, reply, batch, stands));
         }
@@ -196,16 +196,16 @@ async fn read(
                 bytes += present.payload.len() as u64;
                 wire += present.payload.end as u64 + 2;
             }
-            message = client.link.message_here().await?;
+            message = client.link.buffered_message().await?;
         }
         let at = now();
         let mut recorder = recorder.lock();
         for begun in ended {
             recorder.recent.record(begun, at);
-            if begun >= plan.window.from() {
+            if begun >= plan.window.warmup_end() {
                 recorder.latencies.record(begun, at);
             }
-            recorder.counts.answered += 1;
+            recorder.counts.completed += 1;
         }
         recorder.counts.messages += messages;
         recorder.counts.bytes += bytes;
@@ -221,26 +221,26 @@ mod tests {
     #[test]
     fn no_more_is_asked_for_than_there_is() {
         let mut pulls = Pulls::new("s", 11, 35);
-        assert_eq!(pulls.ask(10, 2, 1), Some(10));
-        assert_eq!(pulls.ask(10, 2, 2), Some(10));
-        assert_eq!(pulls.ask(10, 2, 3), None, "two pulls are in flight");
+        assert_eq!(pulls.next_pull(10, 2, 1), Some(10));
+        assert_eq!(pulls.next_pull(10, 2, 2), Some(10));
+        assert_eq!(pulls.next_pull(10, 2, 3), None, "two pulls are in flight");
         for sequence in 11..20 {
             assert_eq!(pulls.take(sequence).unwrap(), None);
         }
         assert_eq!(pulls.take(20).unwrap(), Some(1), "the first pull is complete");
-        assert_eq!(pulls.ask(10, 2, 4), Some(5), "only up to the last message");
+        assert_eq!(pulls.next_pull(10, 2, 4), Some(5), "only up to the last message");
         for sequence in 21..=35 {
             pulls.take(sequence).unwrap();
         }
         assert!(!pulls.expects_more());
-        assert_eq!(pulls.ask(10, 2, 5), None);
+        assert_eq!(pulls.next_pull(10, 2, 5), None);
     }
 
     #[test]
     fn gaps_repetitions_and_what_nobody_asked_for_are_seen() {
         let mut pulls = Pulls::new("s", 1, 100);
         assert!(pulls.take(1).is_err(), "no pull is in flight");
-        pulls.ask(100, 1, 0);
+        pulls.next_pull(100, 1, 0);
         pulls.take(1).unwrap();
         assert!(pulls.take(1).is_err(), "1 is a duplicate");
         assert!(pulls.take(3).is_err(), "2 is missing");

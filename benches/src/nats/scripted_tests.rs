@@ -63,7 +63,7 @@ impl Peer {
     }
 
     fn serve(mut self) {
-        self.say(b"INFO {\"server_id\":\"scripted\",\"headers\":true}\r\n");
+        self.send(b"INFO {\"server_id\":\"scripted\",\"headers\":true}\r\n");
         let mut line = String::new();
         loop {
             line.clear();
@@ -72,7 +72,7 @@ impl Peer {
             }
             let words: Vec<&str> = line.split_whitespace().collect();
             match words[..] {
-                ["PING"] => self.say(b"PONG\r\n"),
+                ["PING"] => self.send(b"PONG\r\n"),
                 ["CONNECT", ..] | ["PONG"] => {}
                 ["SUB", subject, id] => self.subscribed.push((subject.into(), id.into())),
                 ["PUB", subject, reply, length] => {
@@ -87,13 +87,13 @@ impl Peer {
         }
     }
 
-    fn say(&mut self, bytes: &[u8]) {
+    fn send(&mut self, bytes: &[u8]) {
         // the bench actor may have disconnected
         _ = self.write.write_all(bytes);
     }
 
     /// Returns the id of the subscription that matches `subject`.
-    fn hears(&self, subject: &str) -> String {
+    fn subscription_for(&self, subject: &str) -> String {
         let hears = |pattern: &str| match pattern.strip_suffix('*') {
             None => pattern == subject,
             Some(start) => subject.strip_prefix(start).is_some_and(|rest| !rest.contains('.')),
@@ -103,8 +103,8 @@ impl Peer {
         found[0].1.clone()
     }
 
-    fn answer(&mut self, subject: &str, payload: &[u8]) {
-        let id = self.hears(subject);
+    fn respond(&mut self, subject: &str, payload: &[u8]) {
+        let id = self.subscription_for(subject);
         self.message(&format!("{subject} {id}"), payload);
     }
 
@@ -112,14 +112,14 @@ impl Peer {
         let mut out = format!("MSG {head} {}\r\n", payload.len()).into_bytes();
         out.extend_from_slice(payload);
         out.extend_from_slice(b"\r\n");
-        self.say(&out);
+        self.send(&out);
     }
 
     fn published(&mut self, subject: &str, reply: &str, payload: &[u8]) {
         if self.fault == Fault::NoJetStream {
-            let id = self.hears(reply);
+            let id = self.subscription_for(reply);
             let status = format!("HMSG {reply} {id} 16 16\r\nNATS/1.0 503\r\n\r\n\r\n");
-            return self.say(status.as_bytes());
+            return self.send(status.as_bytes());
         }
         if let Some(request) = subject.strip_prefix("$JS.API.") {
             let body = serde_json::from_slice(payload).unwrap_or(Value::Null);
@@ -128,7 +128,7 @@ impl Peer {
         self.published += 1;
         if self.published.is_multiple_of(7) {
             // ping during the load; the publisher must continue
-            self.say(b"PING\r\n");
+            self.send(b"PING\r\n");
         }
         let forgotten = self.fault == Fault::Forgets && self.published.is_multiple_of(10);
         let sequence = {
@@ -145,7 +145,7 @@ impl Peer {
             Fault::Forgets => json!({"stream": subject, "seq": self.published}),
             _ => json!({"stream": subject, "seq": sequence}),
         };
-        self.answer(reply, ack.to_string().as_bytes());
+        self.respond(reply, ack.to_string().as_bytes());
     }
 
     fn api(&mut self, request: &str, reply: &str, body: &Value) {
@@ -181,11 +181,11 @@ impl Peer {
             }
             other => panic!("unexpected API request {other}"),
         };
-        self.answer(reply, answer.to_string().as_bytes());
+        self.respond(reply, answer.to_string().as_bytes());
     }
 
     fn deliver(&mut self, stream: &str, consumer: &str, reply: &str, batch: u64) {
-        let (next, id) = (self.next[consumer], self.hears(reply));
+        let (next, id) = (self.next[consumer], self.subscription_for(reply));
         for sequence in next..next + batch {
             if self.fault == Fault::Skips && sequence == next + 2 {
                 continue;

@@ -36,7 +36,7 @@ fn stream_name(text: &str) -> Result<String, &'static str> {
 /// The streams used by a run.
 pub(super) struct RunStreams {
     pub(super) names: Vec<String>,
-    made: Vec<String>,
+    created: Vec<String>,
     keep: bool,
 }
 
@@ -56,10 +56,10 @@ impl RunStreams {
             _ => format!("{base}-{index}"),
         };
         let names: Vec<String> = (0..options.streams).map(name).collect();
-        let mut run = Self { names, made: Vec::new(), keep: options.keep };
+        let mut run = Self { names, created: Vec::new(), keep: options.keep };
         for name in run.names.clone() {
             match client.create_stream(&name).await {
-                Ok(true) => run.made.push(name),
+                Ok(true) => run.created.push(name),
                 Ok(false) => {}
                 Err(error) => {
                     // report the original error, not a cleanup error
@@ -86,7 +86,7 @@ impl RunStreams {
     }
 
     /// Checks the stored message count against the acknowledgements.
-    pub(super) async fn stored(
+    pub(super) async fn verify_stored(
         &self,
         client: &mut Client,
         before: u64,
@@ -104,9 +104,9 @@ impl RunStreams {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        report.set("acked_msgs", counts.answered);
+        report.set("acked_msgs", counts.completed);
         report.set("stored_msgs", stored);
-        report.set("stored_ok", (counts.answered..=counts.sent).contains(&stored));
+        report.set("stored_ok", (counts.completed..=counts.sent).contains(&stored));
         Ok(())
     }
 
@@ -115,7 +115,7 @@ impl RunStreams {
         if self.keep {
             return Ok(());
         }
-        for name in &self.made {
+        for name in &self.created {
             client.delete_stream(name).await?;
         }
         Ok(())

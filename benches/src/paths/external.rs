@@ -78,7 +78,7 @@ struct Timed {
     /// The CPU seconds of the process, and of the broker during its run.
     cpu: f64,
     broker_cpu: f64,
-    good: bool,
+    succeeded: bool,
     output: String,
 }
 
@@ -100,7 +100,7 @@ async fn timed(
         }
         child => child.map_err(BenchError::system(format!("cannot run {program}")))?,
     };
-    let mut child = Killed(child);
+    let mut child = KillOnDrop(child);
     let mut cpu = 0.0;
     let status = loop {
         // sample while it runs, because an exited process has no statistics; this misses its last
@@ -111,7 +111,7 @@ async fn timed(
         {
             break status;
         }
-        if stop.asked() {
+        if stop.is_requested() {
             return Err(BenchError::Interrupted);
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -122,13 +122,13 @@ async fn timed(
         let read = std::io::Read::read_to_string(&mut pipe, &mut output);
         read.map_err(BenchError::system("cannot read the producer's output"))?;
     }
-    Ok(Some(Timed { seconds, cpu, broker_cpu, good: status.success(), output }))
+    Ok(Some(Timed { seconds, cpu, broker_cpu, succeeded: status.success(), output }))
 }
 
 /// A child process that is killed on drop.
-struct Killed(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Killed {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         // the process may already have exited
         _ = self.0.kill();
@@ -140,10 +140,10 @@ fn line(path: &str, records: u64, run: &Timed, rate: Option<f64>) -> Value {
     let mut line = json!({
         "mode": "produce",
         "path": path,
-        "work": super::Work::Batches.label(),
+        "work": super::Workload::Batches.label(),
         "secs": crate::report::rounded(run.seconds),
     });
-    if !run.good {
+    if !run.succeeded {
         // a failed run has no meaningful rate
         line["failed"] = json!("it ended with an error");
         return line;

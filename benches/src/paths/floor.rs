@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::io::pwritev;
 use serde_json::{Value, json};
 
-use super::{PathsOptions, Work};
+use super::{PathsOptions, Workload};
 use crate::batch;
 use crate::clock::{SECOND, now, seconds};
 use crate::error::BenchError;
@@ -22,11 +22,11 @@ const SEGMENT: u64 = 1 << 30;
 /// Appends the batches of `work` to a file, one per system call, and does nothing else.
 pub(super) async fn measure(
     options: &PathsOptions,
-    work: Work,
+    work: Workload,
     scratch: &Path,
     stop: &Stop,
 ) -> Result<Value, BenchError> {
-    if stop.asked() {
+    if stop.is_requested() {
         return Err(BenchError::Interrupted);
     }
     super::settle(work).await;

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use crate::compare::{Scratch, ottla, parse};
 use crate::embed::Embedder;
 use crate::error::BenchError;
-use crate::greet::Protocol;
-use crate::startup::Started;
+use crate::handshake::Protocol;
+use crate::startup::BrokerProcess;
 use crate::stop::Stop;
 
 /// Compare the produce paths side by side in one table.
@@ -67,7 +67,7 @@ pub struct PathsOptions {
 
 /// A workload that runs on every path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Work {
+enum Workload {
     /// Records of 100 bytes, 150 per batch, with five batches in flight per bench actor.
     Batches,
     /// One record of 100 bytes per batch, with 32 batches in flight per bench actor.
@@ -76,7 +76,7 @@ enum Work {
     Single,
 }
 
-impl Work {
+impl Workload {
     const ALL: [Self; 3] = [Self::Batches, Self::Many, Self::Single];
 
     fn label(self) -> &'static str {
@@ -110,7 +110,7 @@ pub struct Paths {
     /// The result table.
     pub table: String,
     /// Whether no record was lost and no row failed. Performance does not affect this.
-    pub sound: bool,
+    pub valid: bool,
 }
 
 /// Benchmarks all paths. Must be called inside a running actix system.
@@ -125,10 +125,11 @@ pub async fn paths(options: &PathsOptions, embedder: &dyn Embedder) -> Result<Pa
     let address = format!("127.0.0.1:{}", options.port);
     let mut command = ottla(options.port, &scratch.0)?;
     command.arg("--override").arg(format!("ottla.cores={}", options.cores));
-    let mut started = Started::start(command, (Protocol::Kafka, &address), 30.0, &stop).await?;
+    let mut started =
+        BrokerProcess::start(command, (Protocol::Kafka, &address), 30.0, &stop).await?;
     let pid = started.pid();
     for round in 1..=options.rounds.max(1) {
-        let turn = Turn { options, round, address: &address, pid, scratch: &scratch.0 };
+        let turn = Round { options, round, address: &address, pid, scratch: &scratch.0 };
         turn.all(&stop, embedder, &mut lines).await?;
         if round == 1 {
             lines.extend(external::kcat(options, &address, pid, &scratch.0, &stop).await?);
@@ -136,8 +137,8 @@ pub async fn paths(options: &PathsOptions, embedder: &dyn Embedder) -> Result<Pa
         }
     }
     started.stop().await;
-    let sound = lines.iter().all(crate::report::sound);
-    Ok(Paths { table: table::of(&lines), lines, sound })
+    let valid = lines.iter().all(crate::report::is_valid);
+    Ok(Paths { table: table::of(&lines), lines, valid })
 }
 
 /// The paths to measure for each workload, in order.
@@ -152,7 +153,7 @@ const PATHS: [&str; 7] = [
 ];
 
 /// One round through all rows.
-struct Turn<'a> {
+struct Round<'a> {
     options: &'a PathsOptions,
     round: u32,
     address: &'a str,
@@ -160,7 +161,7 @@ struct Turn<'a> {
     scratch: &'a std::path::Path,
 }
 
-impl Turn<'_> {
+impl Round<'_> {
     async fn all(
         &self,
         stop: &Stop,
@@ -173,7 +174,7 @@ impl Turn<'_> {
         let inside = ["--cores", &cores, "--data", &data, "--threads", &threads];
         let pid = self.pid.unwrap_or(0).to_string();
         let outside = ["--bootstrap-server", self.address, "--pid", &pid, "--threads", &threads];
-        for work in Work::ALL {
+        for work in Workload::ALL {
             lines.push(floor::measure(self.options, work, self.scratch, stop).await?);
             for path in PATHS {
                 let more = match path {
@@ -192,14 +193,14 @@ impl Turn<'_> {
 
 /// Waits for the previous row's dirty pages to be written back, and pre-faults memory for this row.
 /// Otherwise chance would decide which path pays these costs.
-async fn settle(work: Work) {
+async fn settle(work: Workload) {
     /// More than a row appends at the default duration.
     const MEGABYTES: u64 = 3_000;
     /// A deleted topic's files are removed a second later, which must not overlap the next row.
     const DELETED: std::time::Duration = std::time::Duration::from_millis(2_500);
     tokio::time::sleep(DELETED).await;
     crate::compare::quiet(3.0).await;
-    if work == Work::Batches {
+    if work == Workload::Batches {
         // best effort: the benchmark pays for any remaining page faults
         _ = tokio::task::spawn_blocking(|| crate::memory::touch(MEGABYTES)).await;
     }
@@ -209,7 +210,7 @@ async fn settle(work: Work) {
 async fn measure(
     options: &PathsOptions,
     path: &str,
-    work: Work,
+    work: Workload,
     more: &[&str],
     stop: &Stop,
     embedder: &dyn Embedder,
@@ -228,7 +229,7 @@ async fn measure(
     let mut words = vec!["produce".to_owned()];
     words.extend(numbers.into_iter().flat_map(|(name, value)| [name.to_owned(), value]));
     words.extend(more.iter().map(|word| (*word).to_owned()));
-    if stop.asked() {
+    if stop.is_requested() {
         return Err(BenchError::Interrupted);
     }
     settle(work).await;

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use super::plan::{Plan, Share};
 use crate::clock::{Pacer, now};
 use crate::error::BenchError;
-use crate::fleet::{Begin, Connect, SharedRecorder};
+use crate::fleet::{Connect, SharedRecorder, StartLoad};
 use crate::wire::{self, Frame};
 
 /// The maximum number of slices per vectored write.
@@ -58,15 +58,15 @@ impl Handler<Connect> for Producer {
     }
 }
 
-impl Handler<Begin> for Producer {
+impl Handler<StartLoad> for Producer {
     type Result = ResponseFuture<Result<(), BenchError>>;
 
-    fn handle(&mut self, _: Begin, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
         let pipe = self.pipe.take();
         Box::pin(async move {
             let Some(mut pipe) = pipe else { return Err(BenchError::Closed { what: WHAT }) };
-            crate::clock::sleep_until(pipe.plan.window.begin()).await;
-            let outcome = poll_fn(|cx| pipe.turn(cx)).await;
+            crate::clock::sleep_until(pipe.plan.window.start()).await;
+            let outcome = poll_fn(|cx| pipe.poll_run(cx)).await;
             pipe.close();
             outcome
         })
@@ -75,7 +75,7 @@ impl Handler<Begin> for Producer {
 
 /// A request that is being written.
 #[derive(Clone, Copy, Debug)]
-struct Leaving {
+struct QueuedRequest {
     frame: usize,
     due: u64,
 }
@@ -88,11 +88,11 @@ struct Pipe {
     recorder: SharedRecorder,
     pacer: Option<Pacer>,
     /// The requests that are not completely written yet.
-    out: VecDeque<Leaving>,
+    out: VecDeque<QueuedRequest>,
     /// The number of bytes of the first such request already written.
     written: usize,
     /// The scheduled send time and correlation id of each request that awaits a response.
-    unanswered: VecDeque<(u64, i32)>,
+    in_flight: VecDeque<(u64, i32)>,
     inbox: Box<[u8]>,
     filled: usize,
     next_frame: usize,
@@ -116,7 +116,7 @@ impl Pipe {
             pacer,
             out: VecDeque::new(),
             written: 0,
-            unanswered: VecDeque::new(),
+            in_flight: VecDeque::new(),
             inbox: vec![0; INBOX].into(),
             filled: 0,
             next_frame: share.first_frame,
@@ -129,18 +129,18 @@ impl Pipe {
 
     /// Reads responses and sends the requests that are due. Returns `Ready` when the run is
     /// complete.
-    fn turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<(), BenchError>> {
+    fn poll_run(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<(), BenchError>> {
         loop {
             self.receive(cx)?;
             self.send(cx)?;
-            let over = now() >= self.plan.window.to() || self.sent >= self.share.quota;
-            if over && self.out.is_empty() && self.unanswered.is_empty() {
+            let over = now() >= self.plan.window.end() || self.sent >= self.share.quota;
+            if over && self.out.is_empty() && self.in_flight.is_empty() {
                 return Poll::Ready(Ok(()));
             }
-            if over || !self.has_room() {
+            if over || !self.has_capacity() {
                 return Poll::Pending;
             }
-            let wake = self.due(self.sent).min(self.plan.window.to());
+            let wake = self.due(self.sent).min(self.plan.window.end());
             let Some(pacer) = &mut self.pacer else { return Poll::Pending };
             match pacer.poll_until(cx, wake) {
                 Poll::Pending => return Poll::Pending,
@@ -154,9 +154,9 @@ impl Pipe {
         self.plan.due(self.share.index, k)
     }
 
-    fn has_room(&self) -> bool {
-        let under_way = if self.plan.acks == 0 { self.out.len() } else { self.unanswered.len() };
-        under_way < self.plan.in_flight
+    fn has_capacity(&self) -> bool {
+        let in_flight = if self.plan.acks == 0 { self.out.len() } else { self.in_flight.len() };
+        in_flight < self.plan.in_flight
     }
 
     /// Queues the requests that are due, and writes as much as the socket accepts.
@@ -170,19 +170,19 @@ impl Pipe {
     }
 
     fn enqueue(&mut self) {
-        let (now, to) = (now(), self.plan.window.to());
-        while now < to && self.sent < self.share.quota && self.has_room() {
+        let (now, to) = (now(), self.plan.window.end());
+        while now < to && self.sent < self.share.quota && self.has_capacity() {
             let due = if self.plan.interval > 0.0 { self.due(self.sent) } else { now };
             if due > now {
                 break;
             }
             let frame = self.next_frame;
             self.next_frame = (frame + 1) % self.share.frames.len();
-            self.out.push_back(Leaving { frame, due });
+            self.out.push_back(QueuedRequest { frame, due });
             if self.plan.acks != 0 {
-                self.unanswered.push_back((due, self.share.frames[frame].correlation));
+                self.in_flight.push_back((due, self.share.frames[frame].correlation));
             }
-            if self.plan.interval > 0.0 && now >= self.plan.window.from() {
+            if self.plan.interval > 0.0 && now >= self.plan.window.warmup_end() {
                 self.recorder.lock().lag.record(due, now);
             }
             self.sent += 1;
@@ -197,15 +197,17 @@ impl Pipe {
             let stream = Pin::new(&mut self.stream);
             match stream.poll_write_vectored(cx, &slices[..filled]) {
                 Poll::Pending => return Ok(false),
-                Poll::Ready(Err(source)) => return Err(BenchError::Lost { what: WHAT, source }),
-                Poll::Ready(Ok(length)) => self.left(length),
+                Poll::Ready(Err(source)) => {
+                    return Err(BenchError::ConnectionLost { what: WHAT, source });
+                }
+                Poll::Ready(Ok(length)) => self.advance(length),
             }
         }
         Ok(true)
     }
 
     /// Marks `length` more bytes as written.
-    fn left(&mut self, length: usize) {
+    fn advance(&mut self, length: usize) {
         self.written += length;
         while let Some(first) = self.out.front() {
             let whole = self.share.frames[first.frame].length;
@@ -215,7 +217,7 @@ impl Pipe {
             self.written -= whole;
             if self.plan.acks == 0 {
                 // with acks=0 there is no response, so a request completes once it is written
-                self.plan.over(&self.recorder, first.due, now(), 0);
+                self.plan.complete(&self.recorder, first.due, now(), 0);
             }
             self.out.pop_front();
         }
@@ -226,19 +228,21 @@ impl Pipe {
             let mut room = ReadBuf::new(&mut self.inbox[self.filled..]);
             match Pin::new(&mut self.stream).poll_read(cx, &mut room) {
                 Poll::Pending => return Ok(()),
-                Poll::Ready(Err(source)) => return Err(BenchError::Lost { what: WHAT, source }),
+                Poll::Ready(Err(source)) => {
+                    return Err(BenchError::ConnectionLost { what: WHAT, source });
+                }
                 Poll::Ready(Ok(())) => {}
             }
             match room.filled().len() {
                 0 => return Err(BenchError::Closed { what: WHAT }),
                 length => self.filled += length,
             }
-            self.replies()?;
+            self.handle_responses()?;
         }
     }
 
     /// Consumes the complete responses at the front of the receive buffer.
-    fn replies(&mut self) -> Result<(), BenchError> {
+    fn handle_responses(&mut self) -> Result<(), BenchError> {
         const MALFORMED: BenchError = BenchError::Malformed { api: WHAT };
         let now = now();
         let mut rest = &self.inbox[..self.filled];
@@ -249,14 +253,14 @@ impl Pipe {
             if length > INBOX - 4 {
                 return Err(MALFORMED);
             }
-            let Some(reply) = body.get(..length) else { break };
+            let Some(response) = body.get(..length) else { break };
             let (correlation, code) =
-                wire::produce_reply(self.plan.version, reply).map_err(|_| MALFORMED)?;
-            let (due, expected) = self.unanswered.pop_front().ok_or(MALFORMED)?;
+                wire::parse_produce_response(self.plan.version, response).map_err(|_| MALFORMED)?;
+            let (due, expected) = self.in_flight.pop_front().ok_or(MALFORMED)?;
             if correlation != expected {
                 return Err(MALFORMED);
             }
-            self.plan.over(&self.recorder, due, now, code);
+            self.plan.complete(&self.recorder, due, now, code);
             taken += 4 + length;
             rest = &rest[4 + length..];
         }
@@ -276,19 +280,19 @@ impl Pipe {
 
 /// Fills `slices` with the bytes to write next, and returns the number of slices used.
 fn gather<'a>(
-    out: &VecDeque<Leaving>,
+    out: &VecDeque<QueuedRequest>,
     frames: &'a [Frame],
     mut skip: usize,
     slices: &mut [IoSlice<'a>; VECTOR],
 ) -> usize {
     let mut filled = 0;
-    for piece in out.iter().flat_map(|leaving| &frames[leaving.frame].pieces) {
-        if skip >= piece.len() {
-            skip -= piece.len();
+    for chunk in out.iter().flat_map(|leaving| &frames[leaving.frame].chunks) {
+        if skip >= chunk.len() {
+            skip -= chunk.len();
             continue;
         }
         let Some(slice) = slices.get_mut(filled) else { break };
-        *slice = IoSlice::new(&piece[skip..]);
+        *slice = IoSlice::new(&chunk[skip..]);
         skip = 0;
         filled += 1;
     }
@@ -305,8 +309,11 @@ mod tests {
     fn a_partly_written_request_goes_on_where_it_stopped() {
         let batch = Bytes::from(vec![9; 10]);
         let frames = wire::frames(7, "t", &[0, 1], 1, 1, &batch);
-        let whole: Vec<u8> = [frames[0].pieces.concat(), frames[1].pieces.concat()].concat();
-        let out = VecDeque::from([Leaving { frame: 0, due: 0 }, Leaving { frame: 1, due: 0 }]);
+        let whole: Vec<u8> = [frames[0].chunks.concat(), frames[1].chunks.concat()].concat();
+        let out = VecDeque::from([
+            QueuedRequest { frame: 0, due: 0 },
+            QueuedRequest { frame: 1, due: 0 },
+        ]);
         for skip in 0..frames[0].length {
             let mut slices = [IoSlice::new(&[]); VECTOR];
             let filled = gather(&out, &frames, skip, &mut slices);

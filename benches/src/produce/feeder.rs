@@ -12,9 +12,9 @@ use ottla_client::{Acks, ClientConfig, NewRecord, Producer, ProducerConfig};
 
 use super::plan::Plan;
 use crate::clock::now;
-use crate::embed::{Appender, Later};
+use crate::embed::{Appender, LocalFuture};
 use crate::error::BenchError;
-use crate::fleet::{Begin, Connect, SharedRecorder};
+use crate::fleet::{Connect, SharedRecorder, StartLoad};
 
 const WHAT: &str = "batch";
 
@@ -22,7 +22,7 @@ const WHAT: &str = "batch";
 const UNKNOWN: i16 = -1;
 
 /// The destination of a bench actor's batches.
-pub(crate) enum Door {
+pub(crate) enum Sink {
     /// The native client, which batches the records itself.
     Client(NativeClient),
     /// An embedded broker.
@@ -42,15 +42,15 @@ pub(crate) struct NativeClient {
 }
 
 /// A sink that has been opened on the actor's thread.
-enum Open {
+enum OpenSink {
     Client(Producer, NewRecord, Arc<[Bytes]>),
     Engine(Box<dyn Appender>),
 }
 
-impl Door {
-    fn open(self) -> Result<Open, BenchError> {
+impl Sink {
+    fn open(self) -> Result<OpenSink, BenchError> {
         match self {
-            Self::Engine(appender) => Ok(Open::Engine(appender)),
+            Self::Engine(appender) => Ok(OpenSink::Engine(appender)),
             Self::Client(client) => {
                 let mut config = ProducerConfig::new(&client.bootstrap);
                 config.client = ClientConfig::new(&client.bootstrap);
@@ -65,15 +65,15 @@ impl Door {
                 let producer = Producer::start(config).map_err(|error| {
                     BenchError::options(format!("cannot start the native client: {error}"))
                 })?;
-                Ok(Open::Client(producer, client.record, client.values))
+                Ok(OpenSink::Client(producer, client.record, client.values))
             }
         }
     }
 }
 
-impl Open {
+impl OpenSink {
     /// Sends one batch. Resolves to an error code, or 0, once all its records have completed.
-    fn send(&self) -> Later<i16> {
+    fn send(&self) -> LocalFuture<i16> {
         match self {
             Self::Engine(appender) => appender.append(),
             Self::Client(producer, record, values) => {
@@ -109,14 +109,14 @@ async fn send_records(producer: Producer, record: NewRecord, values: Arc<[Bytes]
 pub(crate) struct Feeder {
     plan: Arc<Plan>,
     recorder: SharedRecorder,
-    door: Option<Door>,
-    open: Option<Open>,
+    sink: Option<Sink>,
+    open: Option<OpenSink>,
 }
 
 impl Feeder {
     /// Creates a feeder whose sink is not open yet.
-    pub(crate) fn new(plan: Arc<Plan>, door: Door, recorder: SharedRecorder) -> Self {
-        Self { plan, recorder, door: Some(door), open: None }
+    pub(crate) fn new(plan: Arc<Plan>, sink: Sink, recorder: SharedRecorder) -> Self {
+        Self { plan, recorder, sink: Some(sink), open: None }
     }
 }
 
@@ -128,21 +128,21 @@ impl Handler<Connect> for Feeder {
     type Result = Result<(), BenchError>;
 
     fn handle(&mut self, _: Connect, _: &mut Self::Context) -> Self::Result {
-        let door = self.door.take().ok_or(BenchError::Closed { what: WHAT })?;
-        self.open = Some(door.open()?);
+        let sink = self.sink.take().ok_or(BenchError::Closed { what: WHAT })?;
+        self.open = Some(sink.open()?);
         Ok(())
     }
 }
 
-impl Handler<Begin> for Feeder {
+impl Handler<StartLoad> for Feeder {
     type Result = ResponseFuture<Result<(), BenchError>>;
 
-    fn handle(&mut self, _: Begin, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
         let open = self.open.take();
         let (plan, recorder) = (Arc::clone(&self.plan), Arc::clone(&self.recorder));
         Box::pin(async move {
             let open = open.ok_or(BenchError::Closed { what: WHAT })?;
-            crate::clock::sleep_until(plan.window.begin()).await;
+            crate::clock::sleep_until(plan.window.start()).await;
             let sent = feed(&open, &plan, &recorder).await;
             recorder.lock().counts.sent += sent;
             Ok(())
@@ -151,19 +151,19 @@ impl Handler<Begin> for Feeder {
 }
 
 /// Keeps the planned number of batches in flight until the window ends. Returns the number sent.
-async fn feed(open: &Open, plan: &Plan, recorder: &SharedRecorder) -> u64 {
-    let mut under_way = FuturesUnordered::new();
+async fn feed(open: &OpenSink, plan: &Plan, recorder: &SharedRecorder) -> u64 {
+    let mut in_flight = FuturesUnordered::new();
     let mut sent = 0;
     loop {
         let mut time = now();
-        while under_way.len() < plan.in_flight && time < plan.window.to() {
+        while in_flight.len() < plan.in_flight && time < plan.window.end() {
             let (batch, due) = (open.send(), time);
-            under_way.push(async move { (due, batch.await) });
+            in_flight.push(async move { (due, batch.await) });
             sent += 1;
             time = now();
         }
-        match under_way.next().await {
-            Some((due, code)) => plan.over(recorder, due, now(), code),
+        match in_flight.next().await {
+            Some((due, code)) => plan.complete(recorder, due, now(), code),
             None => return sent,
         }
     }

@@ -209,11 +209,11 @@ async fn measured(
     rates(options, &plan, &run, per_request, &mut report)?;
     if options.rate > 0.0 {
         report.set("send_lag_us", run.latencies.1.to_json());
-        report.set("behind_reqs", run.observed.all.behind);
+        report.set("behind_reqs", run.observed.total.behind);
     }
     run.observed.write(&mut report, stop);
-    let promised = Promised::of(&run.observed.all, messages);
-    stored(client, topic, &before, promised, &mut report).await?;
+    let totals = SendTotals::of(&run.observed.total, messages);
+    verify_stored(client, topic, &before, totals, &mut report).await?;
     Ok(report)
 }
 
@@ -231,7 +231,7 @@ fn rates(
     let records = options.records.batch_records * per_request;
     let messages = as_f64(u64::try_from(records).unwrap_or(0));
     let seconds = plan.window.seconds().max(1e-9);
-    let requests = as_f64(run.observed.all.counted);
+    let requests = as_f64(run.observed.total.counted);
     report.number("secs", seconds);
     report.number("msgs_per_s", requests * messages / seconds);
     let megabytes = requests * messages * options.records.record_size as f64 / 1e6;
@@ -265,34 +265,34 @@ pub(crate) async fn drive(
 
 /// The numbers of messages sent to a broker and acknowledged by it.
 #[derive(Clone, Copy, Debug)]
-struct Promised {
+struct SendTotals {
     sent: i64,
     acked: i64,
     /// The messages acknowledged without an error.
-    well: i64,
+    succeeded: i64,
 }
 
-impl Promised {
+impl SendTotals {
     fn of(counts: &Counts, messages: f64) -> Self {
         let messages = messages as i64;
         let times = |requests: u64| i64::try_from(requests).unwrap_or(i64::MAX) * messages;
         Self {
             sent: times(counts.sent),
-            acked: times(counts.answered),
-            well: times(counts.answered.saturating_sub(counts.errors)),
+            acked: times(counts.completed),
+            succeeded: times(counts.completed.saturating_sub(counts.errors)),
         }
     }
 }
 
 /// Checks the stored record count against the acknowledgements.
-async fn stored(
+async fn verify_stored(
     client: &mut Client,
     topic: &RunTopic,
     before: &[i64],
-    promised: Promised,
+    totals: SendTotals,
     report: &mut Report,
 ) -> Result<(), BenchError> {
-    let Promised { sent, well, .. } = promised;
+    let SendTotals { sent, succeeded, .. } = totals;
     let mut stored = -1;
     // unacknowledged records may still be in flight
     for _ in 0..50 {
@@ -305,9 +305,9 @@ async fn stored(
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    report.set("acked_msgs", promised.acked);
+    report.set("acked_msgs", totals.acked);
     report.set("stored_msgs", stored);
-    report.set("stored_ok", (well..=sent).contains(&stored));
+    report.set("stored_ok", (succeeded..=sent).contains(&stored));
     Ok(())
 }
 
@@ -316,7 +316,7 @@ pub(crate) async fn prime(client: &mut Client, topic: &Topic) -> Result<(), Benc
     let begun = now();
     loop {
         let outcome = one_each(client, topic).await;
-        let early = matches!(outcome, Err(BenchError::Refused { code: 3 | 5 | 6, .. }));
+        let early = matches!(outcome, Err(BenchError::Rejected { code: 3 | 5 | 6, .. }));
         if !early || seconds(now() - begun) > READY_WITHIN_S {
             return outcome;
         }
@@ -336,8 +336,8 @@ pub(crate) async fn one_each(client: &mut Client, topic: &Topic) -> Result<(), B
     for (address, partitions) in client.leaders(topic).await? {
         let mut leader = Client::connect(&address).await?;
         for frame in wire::frames(version, &topic.name, &partitions, 100, 1, &batch) {
-            let reply = leader.exchange(Api::PRODUCE.name, &frame.pieces.concat()).await?;
-            let (_, code) = wire::produce_reply(version, &reply)
+            let response = leader.exchange(Api::PRODUCE.name, &frame.chunks.concat()).await?;
+            let (_, code) = wire::parse_produce_response(version, &response)
                 .map_err(|_| BenchError::Malformed { api: Api::PRODUCE.name })?;
             let what = || format!("priming the partitions of {}", topic.name);
             BenchError::check(what, code)?;

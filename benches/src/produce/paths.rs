@@ -6,11 +6,11 @@ use bytes::Bytes;
 use ottla_client::NewRecord;
 use ottla_wire::record::RecordIter;
 
-use super::feeder::{Door, Feeder, NativeClient};
-use super::{Plan, ProduceOptions, Promised, RunTopic, rates, stored};
+use super::feeder::{Feeder, NativeClient, Sink};
+use super::{Plan, ProduceOptions, RunTopic, SendTotals, rates, verify_stored};
 use crate::batch;
 use crate::clock::Window;
-use crate::embed::{Embedded, Embedder, Load, Place};
+use crate::embed::{AppendPayload, BrokerThreads, Embedded, Embedder};
 use crate::error::BenchError;
 use crate::fleet::Fleet;
 use crate::report::Report;
@@ -91,15 +91,15 @@ async fn drive(
     plan: &Arc<Plan>,
     pid: Option<u32>,
     stop: &Stop,
-    door: impl Fn(usize) -> Door,
-) -> Result<(Report, Promised), BenchError> {
+    sink: impl Fn(usize) -> Sink,
+) -> Result<(Report, SendTotals), BenchError> {
     let fleet = match options.path.is_here() {
         true => Fleet::on_current_arbiter(),
         false => Fleet::start(options.common.threads),
     };
     let feeders = (0..options.connections).map(|index| {
-        let (plan, door) = (Arc::clone(plan), door(index));
-        fleet.spawn(index, move |recorder| Feeder::new(plan, door, recorder))
+        let (plan, sink) = (Arc::clone(plan), sink(index));
+        fleet.spawn(index, move |recorder| Feeder::new(plan, sink, recorder))
     });
     let feeders = feeders.collect();
     let run = run_fleet(fleet, feeders, &plan.window, pid, stop, options.unit()).await?;
@@ -107,7 +107,7 @@ async fn drive(
     rates(options, plan, &run, 1, &mut report)?;
     run.observed.write(&mut report, stop);
     let records = options.records.batch_records as f64;
-    Ok((report, Promised::of(&run.observed.all, records)))
+    Ok((report, SendTotals::of(&run.observed.total, records)))
 }
 
 /// Runs the benchmark with native clients.
@@ -124,7 +124,7 @@ pub(super) async fn client(
     let size = batch::encode(&options.records, batch::wall_ms()).len();
     let plan = plan(options);
     let name = topic.topic.name.to_string();
-    let door = |index: usize| {
+    let sink = |index: usize| {
         let partition = partitions.get(index % partitions.len().max(1)).copied();
         let record = NewRecord {
             topic: name.clone(),
@@ -134,7 +134,7 @@ pub(super) async fn client(
             value: None,
             headers: Vec::new(),
         };
-        Door::Client(NativeClient {
+        Sink::Client(NativeClient {
             bootstrap: options.common.bootstrap_server.clone(),
             acks: options.acks,
             record,
@@ -145,9 +145,9 @@ pub(super) async fn client(
             in_flight: options.in_flight,
         })
     };
-    let (mut report, promised) = drive(options, &plan, options.common.pid, stop, door).await?;
+    let (mut report, totals) = drive(options, &plan, options.common.pid, stop, sink).await?;
     report.set("path", options.path.name());
-    stored(client, topic, &before, promised, &mut report).await?;
+    verify_stored(client, topic, &before, totals, &mut report).await?;
     Ok(report)
 }
 
@@ -160,17 +160,17 @@ pub(super) async fn engine(
     let embedder = embedder
         .ok_or_else(|| BenchError::options("--path engine: no embedded broker is available"))?;
     let place = match options.path.is_here() {
-        true => Place::CurrentArbiter,
-        false => Place::Threads(options.cores),
+        true => BrokerThreads::CurrentArbiter,
+        false => BrokerThreads::Threads(options.cores),
     };
     let begun = embedder.start(place, options.data.clone()).await;
-    let embedded = begun.map_err(inside)?;
+    let embedded = begun.map_err(embedded_error)?;
     let outcome = append(options, stop, &*embedded).await;
     embedded.stop().await;
     outcome
 }
 
-fn inside(error: String) -> BenchError {
+fn embedded_error(error: String) -> BenchError {
     BenchError::options(format!("embedded broker: {error}"))
 }
 
@@ -181,25 +181,27 @@ async fn append(
 ) -> Result<Report, BenchError> {
     const TOPIC: &str = "bench";
     let partitions = i32::from(options.topic.partitions);
-    embedded.create(TOPIC, options.topic.partitions).await.map_err(inside)?;
+    embedded.create(TOPIC, options.topic.partitions).await.map_err(embedded_error)?;
     let load = match options.path {
-        Path::EngineEncoded => Load::Encoded(batch::encode(&options.records, batch::wall_ms())),
-        Path::EngineSealed | Path::EngineHereSealed => Load::Sealed(values(options)?),
-        _ => Load::Values(values(options)?),
+        Path::EngineEncoded => {
+            AppendPayload::Encoded(batch::encode(&options.records, batch::wall_ms()))
+        }
+        Path::EngineSealed | Path::EngineHereSealed => AppendPayload::Sealed(values(options)?),
+        _ => AppendPayload::Values(values(options)?),
     };
     let plan = plan(options);
-    let door = |index: usize| {
+    let sink = |index: usize| {
         let partition = i32::try_from(index).unwrap_or(0) % partitions.max(1);
-        Door::Engine(embedded.appender(TOPIC, partition, options.acks, &load))
+        Sink::Engine(embedded.appender(TOPIC, partition, options.acks, &load))
     };
-    let (mut report, promised) = drive(options, &plan, None, stop, door).await?;
+    let (mut report, totals) = drive(options, &plan, None, stop, sink).await?;
     report.set("path", options.path.name());
     let mut there = 0;
     for partition in 0..partitions {
-        there += embedded.stored(TOPIC, partition).await.map_err(inside)?;
+        there += embedded.record_count(TOPIC, partition).await.map_err(embedded_error)?;
     }
-    report.set("acked_msgs", promised.acked);
+    report.set("acked_msgs", totals.acked);
     report.set("stored_msgs", there);
-    report.set("stored_ok", (promised.well..=promised.sent).contains(&there));
+    report.set("stored_ok", (totals.succeeded..=totals.sent).contains(&there));
     Ok(report)
 }

@@ -41,26 +41,26 @@ impl Plan {
     /// Returns the scheduled send time of request `k` of connection `index` in an open loop.
     pub(crate) fn due(&self, index: u64, k: u64) -> u64 {
         let position = index + k * self.connections;
-        self.window.begin() + (as_f64(position) * self.interval) as u64
+        self.window.start() + (as_f64(position) * self.interval) as u64
     }
 
     /// Returns how many requests of connection `index` were due inside the window but not sent.
     pub(crate) fn behind(&self, index: u64, sent: u64) -> u64 {
-        let left = self.window.to().saturating_sub(self.due(index, sent));
+        let left = self.window.end().saturating_sub(self.due(index, sent));
         let step = self.interval * as_f64(self.connections);
         if step > 0.0 { (as_f64(left) / step) as u64 } else { 0 }
     }
 
     /// Records that a request scheduled for `due` completed at `now` with error `code` (0 for
     /// success).
-    pub(crate) fn over(&self, recorder: &SharedRecorder, due: u64, now: u64, code: i16) {
+    pub(crate) fn complete(&self, recorder: &SharedRecorder, due: u64, now: u64, code: i16) {
         let mut recorder = recorder.lock();
-        recorder.counts.answered += 1;
+        recorder.counts.completed += 1;
         if code != 0 {
-            recorder.counts.refused(code);
+            recorder.counts.record_error(code);
         }
         recorder.recent.record(due, now);
-        if self.window.counts(now) {
+        if self.window.contains(now) {
             recorder.counts.counted += u64::from(code == 0);
             recorder.latencies.record(due, now);
         }
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn an_open_loop_spreads_its_requests_evenly_over_connections_and_time() {
         let plan = plan(1000.0);
-        let begin = plan.window.begin();
+        let begin = plan.window.start();
         let due: Vec<u64> = (0..8).map(|i| plan.due(i % 4, i / 4) - begin).collect();
         assert_eq!(due, [0, 1000, 2000, 3000, 4000, 5000, 6000, 7000]);
     }
@@ -193,13 +193,13 @@ mod tests {
     fn latency_counts_from_when_it_was_due_and_inside_the_window_only() {
         let plan = plan(1000.0);
         let recorder = SharedRecorder::default();
-        let from = plan.window.from();
-        plan.over(&recorder, from - 10, from - 5, 0);
-        plan.over(&recorder, from, from + 7_000_000, 0);
-        plan.over(&recorder, from, from + 3_000_000, 6);
-        plan.over(&recorder, from, from + 2 * SECOND, 0);
+        let from = plan.window.warmup_end();
+        plan.complete(&recorder, from - 10, from - 5, 0);
+        plan.complete(&recorder, from, from + 7_000_000, 0);
+        plan.complete(&recorder, from, from + 3_000_000, 6);
+        plan.complete(&recorder, from, from + 2 * SECOND, 0);
         let recorder = recorder.lock();
-        assert_eq!((recorder.counts.answered, recorder.counts.counted), (4, 1));
+        assert_eq!((recorder.counts.completed, recorder.counts.counted), (4, 1));
         assert_eq!((recorder.counts.errors, recorder.counts.first_error), (1, 6));
         assert_eq!(recorder.latencies.count(), 2);
         assert!((6990..=7010).contains(&recorder.latencies.quantile(1.0)));

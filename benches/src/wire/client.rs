@@ -7,27 +7,27 @@ use bytes::BufMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::fields::{Fields, Short, close_frame, put_header};
+use super::fields::{Fields, Truncated, close_frame, put_header};
 use super::messages::{self, Api, Metadata, Topic, Versions};
 use crate::clock::{SECOND, now};
 use crate::error::BenchError;
 
 /// The timeout of a control request.
-const LIMIT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for a new topic to have leaders.
-const LEADERS: u64 = 90 * SECOND;
+const LEADER_TIMEOUT: u64 = 90 * SECOND;
 /// The maximum accepted response size.
-const LARGEST: usize = 256 * 1024 * 1024;
+const MAX_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
 
 /// The error code `TOPIC_ALREADY_EXISTS`.
 const EXISTS: i16 = 36;
 /// Error codes that are transient for a new topic: unknown topic or partition, or no leader yet.
-const SETTLING: [i16; 4] = [3, 5, 6, 9];
+const RETRIABLE: [i16; 4] = [3, 5, 6, 9];
 
 /// Opens a connection with `TCP_NODELAY` set.
 pub(crate) async fn connect(address: &str) -> Result<TcpStream, BenchError> {
     let unreachable = |source| BenchError::Unreachable { address: address.to_owned(), source };
-    let opened = tokio::time::timeout(LIMIT, TcpStream::connect(address)).await;
+    let opened = tokio::time::timeout(REQUEST_TIMEOUT, TcpStream::connect(address)).await;
     let stream = match opened {
         Ok(stream) => stream.map_err(unreachable)?,
         Err(_) => return Err(unreachable(std::io::ErrorKind::TimedOut.into())),
@@ -70,18 +70,19 @@ impl Client {
         api: &'static str,
         frame: &[u8],
     ) -> Result<Vec<u8>, BenchError> {
-        let lost = |source| BenchError::Lost { what: api, source };
+        let lost = |source| BenchError::ConnectionLost { what: api, source };
         let exchange = async {
             self.stream.write_all(frame).await.map_err(lost)?;
             let length = self.stream.read_i32().await.map_err(lost)?;
-            let length = usize::try_from(length).ok().filter(|length| *length <= LARGEST);
-            let mut reply = vec![0; length.ok_or(BenchError::Malformed { api })?];
-            self.stream.read_exact(&mut reply).await.map_err(lost)?;
-            Ok(reply)
+            let length =
+                usize::try_from(length).ok().filter(|length| *length <= MAX_RESPONSE_BYTES);
+            let mut response = vec![0; length.ok_or(BenchError::Malformed { api })?];
+            self.stream.read_exact(&mut response).await.map_err(lost)?;
+            Ok(response)
         };
-        match tokio::time::timeout(LIMIT, exchange).await {
-            Ok(reply) => reply,
-            Err(_) => Err(BenchError::Late { what: format!("the {api} response") }),
+        match tokio::time::timeout(REQUEST_TIMEOUT, exchange).await {
+            Ok(response) => response,
+            Err(_) => Err(BenchError::TimedOut { what: format!("the {api} response") }),
         }
     }
 
@@ -92,18 +93,19 @@ impl Client {
         put_header(&mut frame, api.key, version, self.correlation);
         frame.put_slice(body);
         close_frame(&mut frame, 0);
-        let mut reply = self.exchange(api.name, &frame).await?;
-        if Fields::classic(&reply).i32() != Ok(self.correlation) {
+        let mut response = self.exchange(api.name, &frame).await?;
+        if Fields::classic(&response).i32() != Ok(self.correlation) {
             return Err(BenchError::Malformed { api: api.name });
         }
-        reply.drain(..4);
-        Ok(reply)
+        response.drain(..4);
+        Ok(response)
     }
 
     /// Sends ApiVersions, the smallest request.
     pub(crate) async fn api_versions(&mut self) -> Result<Versions, BenchError> {
-        let reply = self.call(Api::API_VERSIONS, 0, &[]).await?;
-        let (code, versions) = messages::api_versions(&reply).map_err(no(Api::API_VERSIONS))?;
+        let response = self.call(Api::API_VERSIONS, 0, &[]).await?;
+        let (code, versions) =
+            messages::api_versions(&response).map_err(malformed(Api::API_VERSIONS))?;
         BenchError::check(|| "ApiVersions".into(), code)?;
         Ok(versions)
     }
@@ -111,8 +113,9 @@ impl Client {
     /// Fetches the metadata of the brokers and of `topics`.
     pub(crate) async fn metadata(&mut self, topics: &[&str]) -> Result<Metadata, BenchError> {
         let version = self.versions.pick(Api::METADATA)?;
-        let reply = self.call(Api::METADATA, version, &messages::metadata_request(topics)).await?;
-        messages::metadata(version, &reply).map_err(no(Api::METADATA))
+        let response =
+            self.call(Api::METADATA, version, &messages::metadata_request(topics)).await?;
+        messages::metadata(version, &response).map_err(malformed(Api::METADATA))
     }
 
     /// Fetches the current metadata of a topic.
@@ -134,8 +137,8 @@ impl Client {
     ) -> Result<(Topic, bool), BenchError> {
         let version = self.versions.pick(Api::CREATE_TOPICS)?;
         let body = messages::create_topic_request(name, partitions, replication_factor, settings);
-        let reply = self.call(Api::CREATE_TOPICS, version, &body).await?;
-        let code = messages::created(&reply).map_err(no(Api::CREATE_TOPICS))?;
+        let response = self.call(Api::CREATE_TOPICS, version, &body).await?;
+        let code = messages::created(&response).map_err(malformed(Api::CREATE_TOPICS))?;
         if code != EXISTS {
             BenchError::check(|| format!("CreateTopics {name}"), code)?;
         }
@@ -156,11 +159,11 @@ impl Client {
                         return Ok((topic, code != EXISTS));
                     }
                 }
-                Err(BenchError::Refused { code, .. }) if SETTLING.contains(&code) => {}
+                Err(BenchError::Rejected { code, .. }) if RETRIABLE.contains(&code) => {}
                 Err(error) => return Err(error),
             }
-            if now() - begun > LEADERS {
-                return Err(BenchError::Late { what: format!("the leaders of topic {name}") });
+            if now() - begun > LEADER_TIMEOUT {
+                return Err(BenchError::TimedOut { what: format!("the leaders of topic {name}") });
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -184,8 +187,8 @@ impl Client {
         let begun = now();
         loop {
             match self.offsets_of_leaders(topic, partitions, timestamp).await {
-                Err(BenchError::Refused { code, .. })
-                    if SETTLING.contains(&code) && now() - begun < LEADERS =>
+                Err(BenchError::Rejected { code, .. })
+                    if RETRIABLE.contains(&code) && now() - begun < LEADER_TIMEOUT =>
                 {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
@@ -223,8 +226,8 @@ impl Client {
     ) -> Result<BTreeMap<i32, i64>, BenchError> {
         let version = self.versions.pick(Api::LIST_OFFSETS)?;
         let body = messages::list_offsets_request(version, topic, partitions, timestamp);
-        let reply = self.call(Api::LIST_OFFSETS, version, &body).await?;
-        let found = messages::offsets(version, &reply).map_err(no(Api::LIST_OFFSETS))?;
+        let response = self.call(Api::LIST_OFFSETS, version, &body).await?;
+        let found = messages::offsets(version, &response).map_err(malformed(Api::LIST_OFFSETS))?;
         for (partition, (code, _)) in &found {
             BenchError::check(|| format!("ListOffsets {topic}-{partition}"), *code)?;
         }
@@ -254,6 +257,6 @@ impl Client {
     }
 }
 
-fn no(api: Api) -> impl FnOnce(Short) -> BenchError {
-    move |Short| BenchError::Malformed { api: api.name }
+fn malformed(api: Api) -> impl FnOnce(Truncated) -> BenchError {
+    move |Truncated| BenchError::Malformed { api: api.name }
 }

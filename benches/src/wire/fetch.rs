@@ -21,14 +21,14 @@ pub(crate) struct FetchLimits {
 }
 
 /// A partition and its fetch offset.
-pub(crate) type Asked = (i32, i64);
+pub(crate) type FetchPosition = (i32, i64);
 
 /// Writes a complete fetch request into `out`.
 pub(crate) fn fetch_request(
     out: &mut Vec<u8>,
     version: i16,
     topic: &str,
-    asked: impl ExactSizeIterator<Item = Asked>,
+    positions: impl ExactSizeIterator<Item = FetchPosition>,
     limits: &FetchLimits,
 ) {
     out.clear();
@@ -45,8 +45,8 @@ pub(crate) fn fetch_request(
     }
     put_length(out, 1);
     put_string(out, topic);
-    put_length(out, asked.len());
-    for (partition, offset) in asked {
+    put_length(out, positions.len());
+    for (partition, offset) in positions {
         out.put_i32(partition);
         if version >= 9 {
             out.put_i32(-1);
@@ -73,7 +73,7 @@ const CORRELATION: i32 = 7;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fetched {
     /// A partition-level error code.
-    Refused { partition: i32, code: i16 },
+    Rejected { partition: i32, code: i16 },
     /// A complete record batch.
     Batch { partition: i32, first: i64, last: i64, records: i32, bytes: usize },
 }
@@ -112,7 +112,7 @@ impl FetchStream {
         }
         let room = self.buffer.get_mut(self.end..).unwrap_or_default();
         let read = self.read.read(room).await;
-        match read.map_err(|source| BenchError::Lost { what: Api::FETCH.name, source })? {
+        match read.map_err(|source| BenchError::ConnectionLost { what: Api::FETCH.name, source })? {
             0 => Err(BenchError::Closed { what: Api::FETCH.name }),
             length => {
                 self.end += length;
@@ -150,7 +150,7 @@ impl FetchStream {
         Ok(())
     }
 
-    async fn over(&mut self, length: usize) -> Result<(), BenchError> {
+    async fn discard(&mut self, length: usize) -> Result<(), BenchError> {
         self.skip(length, |_| {}).await
     }
 
@@ -168,7 +168,7 @@ impl FetchStream {
 
     /// Reads one response and returns its size. `on` receives partition errors and complete
     /// batches, and may reject them.
-    pub(crate) async fn reply(
+    pub(crate) async fn read_response(
         &mut self,
         version: i16,
         on: &mut impl FnMut(Fetched) -> Result<(), BenchError>,
@@ -187,12 +187,12 @@ impl FetchStream {
         }
         for _ in 0..self.length().await? {
             let name = self.i16().await?;
-            self.over(usize::try_from(name).unwrap_or(0)).await?;
+            self.discard(usize::try_from(name).unwrap_or(0)).await?;
             for _ in 0..self.length().await? {
                 self.partition(version, on).await?;
             }
         }
-        self.over(self.left).await?;
+        self.discard(self.left).await?;
         Ok(size + 4)
     }
 
@@ -203,15 +203,15 @@ impl FetchStream {
     ) -> Result<(), BenchError> {
         let (partition, code) = (self.i32().await?, self.i16().await?);
         // high watermark, last stable offset and, from version 5, log start offset
-        self.over(if version >= 5 { 24 } else { 16 }).await?;
+        self.discard(if version >= 5 { 24 } else { 16 }).await?;
         let aborted = self.length().await?;
-        self.over(aborted.checked_mul(16).ok_or(MALFORMED)?).await?;
+        self.discard(aborted.checked_mul(16).ok_or(MALFORMED)?).await?;
         if version >= 11 {
             self.i32().await?;
         }
         let mut left = self.length().await?;
         if code != 0 {
-            on(Fetched::Refused { partition, code })?;
+            on(Fetched::Rejected { partition, code })?;
         }
         while left >= BatchHeader::SIZE {
             let head = self.take::<{ BatchHeader::SIZE }>().await?;
@@ -229,7 +229,7 @@ impl FetchStream {
             let last = first + i64::from(header.last_offset_delta);
             on(Fetched::Batch { partition, first, last, records: header.records_count, bytes })?;
         }
-        self.over(left).await
+        self.discard(left).await
     }
 
     async fn body(
@@ -239,7 +239,7 @@ impl FetchStream {
         length: usize,
     ) -> Result<(), BenchError> {
         if !self.verify {
-            return self.over(length).await;
+            return self.discard(length).await;
         }
         let mut covered = Vec::with_capacity(length + 40);
         covered.extend_from_slice(head.get(21..).unwrap_or_default());
@@ -248,6 +248,6 @@ impl FetchStream {
             return Ok(());
         }
         let what = format!("checksum mismatch in the batch at offset {}", header.base_offset.0);
-        Err(BenchError::Stored { what })
+        Err(BenchError::DataMismatch { what })
     }
 }

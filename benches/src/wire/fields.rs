@@ -4,13 +4,13 @@ use bytes::BufMut;
 use ottla_wire::base::fields::{self, FieldError};
 
 /// A reader for the fields of a response.
-pub(crate) type Fields<'a> = fields::Reader<'a, Short>;
+pub(crate) type Fields<'a> = fields::Reader<'a, Truncated>;
 
 /// The error for a truncated response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Short;
+pub(crate) struct Truncated;
 
-impl From<FieldError> for Short {
+impl From<FieldError> for Truncated {
     fn from(_: FieldError) -> Self {
         Self
     }

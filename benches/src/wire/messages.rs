@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::BufMut;
 
-use super::fields::{Fields, Short, put_length, put_string};
+use super::fields::{Fields, Truncated, put_length, put_string};
 use crate::error::BenchError;
 
 /// An API that the bench actors use, with the versions they support in order of preference.
@@ -58,8 +58,8 @@ impl Versions {
 }
 
 /// Parses an ApiVersions response.
-pub(super) fn api_versions(reply: &[u8]) -> Result<(i16, Versions), Short> {
-    let mut fields = Fields::classic(reply);
+pub(super) fn api_versions(response: &[u8]) -> Result<(i16, Versions), Truncated> {
+    let mut fields = Fields::classic(response);
     let code = fields.i16()?;
     let mut versions = BTreeMap::new();
     for _ in 0..fields.count()? {
@@ -95,8 +95,8 @@ pub(super) fn metadata_request(topics: &[&str]) -> Vec<u8> {
 }
 
 /// Parses a Metadata response.
-pub(super) fn metadata(version: i16, reply: &[u8]) -> Result<Metadata, Short> {
-    let mut fields = Fields::classic(reply);
+pub(super) fn metadata(version: i16, response: &[u8]) -> Result<Metadata, Truncated> {
+    let mut fields = Fields::classic(response);
     let mut found = Metadata::default();
     fields.i32()?;
     for _ in 0..fields.count()? {
@@ -113,7 +113,7 @@ pub(super) fn metadata(version: i16, reply: &[u8]) -> Result<Metadata, Short> {
     Ok(found)
 }
 
-fn topic(version: i16, fields: &mut Fields<'_>) -> Result<Topic, Short> {
+fn topic(version: i16, fields: &mut Fields<'_>) -> Result<Topic, Truncated> {
     let code = fields.i16()?;
     let name = fields.text()?.unwrap_or_default().to_owned();
     fields.i8()?;
@@ -158,8 +158,8 @@ pub(super) fn create_topic_request(
 }
 
 /// Returns the error code of a CreateTopics response.
-pub(super) fn created(reply: &[u8]) -> Result<i16, Short> {
-    let mut fields = Fields::classic(reply);
+pub(super) fn created(response: &[u8]) -> Result<i16, Truncated> {
+    let mut fields = Fields::classic(response);
     fields.i32()?;
     fields.count()?;
     fields.text()?;
@@ -201,8 +201,11 @@ pub(super) fn list_offsets_request(
 }
 
 /// Parses a ListOffsets response into each partition's error code and offset.
-pub(super) fn offsets(version: i16, reply: &[u8]) -> Result<BTreeMap<i32, (i16, i64)>, Short> {
-    let mut fields = Fields::classic(reply);
+pub(super) fn offsets(
+    version: i16,
+    response: &[u8],
+) -> Result<BTreeMap<i32, (i16, i64)>, Truncated> {
+    let mut fields = Fields::classic(response);
     let mut found = BTreeMap::new();
     if version >= 2 {
         fields.i32()?;
@@ -245,21 +248,21 @@ mod tests {
     #[test]
     fn offsets_are_read_in_every_version() {
         for version in [1, 2, 4, 5] {
-            let mut reply = Vec::new();
+            let mut response = Vec::new();
             if version >= 2 {
-                reply.put_i32(0);
+                response.put_i32(0);
             }
-            put_length(&mut reply, 1);
-            put_string(&mut reply, "t");
-            put_length(&mut reply, 1);
-            reply.put_i32(3);
-            reply.put_i16(0);
-            reply.put_i64(-1);
-            reply.put_i64(77);
+            put_length(&mut response, 1);
+            put_string(&mut response, "t");
+            put_length(&mut response, 1);
+            response.put_i32(3);
+            response.put_i16(0);
+            response.put_i64(-1);
+            response.put_i64(77);
             if version >= 4 {
-                reply.put_i32(0);
+                response.put_i32(0);
             }
-            assert_eq!(offsets(version, &reply), Ok(BTreeMap::from([(3, (0, 77))])));
+            assert_eq!(offsets(version, &response), Ok(BTreeMap::from([(3, (0, 77))])));
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use bytes::{BufMut, Bytes};
 
-use super::fields::{Fields, Short, close_frame, put_header, put_length, put_string};
+use super::fields::{Fields, Truncated, close_frame, put_header, put_length, put_string};
 use super::messages::Api;
 
 /// A complete request as a list of buffers. The batch buffers are shared by all requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Frame {
-    pub(crate) pieces: Vec<Bytes>,
+    pub(crate) chunks: Vec<Bytes>,
     pub(crate) length: usize,
     /// The correlation id, echoed in the response.
     pub(crate) correlation: i32,
@@ -45,25 +45,28 @@ fn frame(
     put_length(&mut head, partitions.len());
     let between = partitions.len().saturating_sub(1) * 8;
     let follows = partitions.len() * batch.len() + between;
-    let mut pieces = Vec::with_capacity(partitions.len() * 2);
+    let mut chunks = Vec::with_capacity(partitions.len() * 2);
     for (position, partition) in partitions.iter().enumerate() {
-        let mut piece = if position == 0 { std::mem::take(&mut head) } else { Vec::new() };
-        piece.put_i32(*partition);
-        put_length(&mut piece, batch.len());
+        let mut chunk = if position == 0 { std::mem::take(&mut head) } else { Vec::new() };
+        chunk.put_i32(*partition);
+        put_length(&mut chunk, batch.len());
         if position == 0 {
-            close_frame(&mut piece, follows);
+            close_frame(&mut chunk, follows);
         }
-        pieces.push(Bytes::from(piece));
-        pieces.push(batch.clone());
+        chunks.push(Bytes::from(chunk));
+        chunks.push(batch.clone());
     }
-    let length = pieces.iter().map(Bytes::len).sum();
-    Frame { pieces, length, correlation }
+    let length = chunks.iter().map(Bytes::len).sum();
+    Frame { chunks, length, correlation }
 }
 
 /// Parses a Produce response (without its length prefix) into its correlation id and first error
 /// code, or 0.
-pub(crate) fn produce_reply(version: i16, reply: &[u8]) -> Result<(i32, i16), Short> {
-    let mut fields = Fields::classic(reply);
+pub(crate) fn parse_produce_response(
+    version: i16,
+    response: &[u8],
+) -> Result<(i32, i16), Truncated> {
+    let mut fields = Fields::classic(response);
     let correlation = fields.i32()?;
     let mut first = 0;
     for _ in 0..fields.count()? {
@@ -96,9 +99,9 @@ mod tests {
     fn the_length_in_front_covers_every_piece() {
         let batch = Bytes::from(vec![7; 50]);
         let all = frames(7, "topic", &[0, 1, 2, 3, 4], 2, 1, &batch);
-        assert_eq!(all.iter().map(|f| f.pieces.len() / 2).collect::<Vec<_>>(), [2, 2, 1]);
+        assert_eq!(all.iter().map(|f| f.chunks.len() / 2).collect::<Vec<_>>(), [2, 2, 1]);
         for frame in all {
-            let whole: Vec<u8> = frame.pieces.concat();
+            let whole: Vec<u8> = frame.chunks.concat();
             assert_eq!(whole.len(), frame.length);
             let said = Fields::classic(&whole).i32().unwrap();
             assert_eq!(usize::try_from(said), Ok(whole.len() - 4));
@@ -108,23 +111,26 @@ mod tests {
     #[test]
     fn the_first_error_of_a_reply_counts() {
         for version in [3, 5, 7, 8] {
-            let mut reply = Vec::new();
-            reply.put_i32(9);
-            put_length(&mut reply, 1);
-            put_string(&mut reply, "t");
-            put_length(&mut reply, 3);
+            let mut response = Vec::new();
+            response.put_i32(9);
+            put_length(&mut response, 1);
+            put_string(&mut response, "t");
+            put_length(&mut response, 3);
             for code in [0, 6, 3] {
-                reply.put_i32(0);
-                reply.put_i16(code);
-                reply.put_slice(&vec![0; if version >= 5 { 24 } else { 16 }]);
+                response.put_i32(0);
+                response.put_i16(code);
+                response.put_slice(&vec![0; if version >= 5 { 24 } else { 16 }]);
                 if version >= 8 {
-                    put_length(&mut reply, 0);
-                    reply.put_i16(-1);
+                    put_length(&mut response, 0);
+                    response.put_i16(-1);
                 }
             }
-            reply.put_i32(0);
-            assert_eq!(produce_reply(version, &reply), Ok((9, 6)));
-            assert_eq!(produce_reply(version, &reply[..reply.len() - 8]), Err(Short));
+            response.put_i32(0);
+            assert_eq!(parse_produce_response(version, &response), Ok((9, 6)));
+            assert_eq!(
+                parse_produce_response(version, &response[..response.len() - 8]),
+                Err(Truncated)
+            );
         }
     }
 }

@@ -25,9 +25,10 @@ impl Admin {
             let request = DescribeClusterRequest::default();
             if version >= 2 { request.with_include_fenced_brokers(fenced) } else { request }
         };
-        let answer = self.ask_as(Route::Any, i16::MAX, build, |answer| answer.error_code).await?;
-        ClientError::check(answer.error_code)?;
-        Ok(answer)
+        let response =
+            self.request_with(Route::Any, i16::MAX, build, |response| response.error_code).await?;
+        ClientError::check(response.error_code)?;
+        Ok(response)
     }
 
     /// Returns the API versions that a broker supports.
@@ -38,9 +39,9 @@ impl Admin {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ottla"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        let answer = self.ask(Route::Broker(BrokerId(broker)), request).await?;
-        ClientError::check(answer.error_code)?;
-        Ok(answer)
+        let response = self.ask(Route::Broker(BrokerId(broker)), request).await?;
+        ClientError::check(response.error_code)?;
+        Ok(response)
     }
 
     /// Unregisters a broker that has left the cluster permanently (KIP-631).
@@ -49,7 +50,7 @@ impl Admin {
     /// No response was received. The inner error is the controller's rejection.
     pub async fn unregister_broker(&self, broker: i32) -> Result<Result<(), Refusal>, ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(broker.into());
-        let answer = self.ask(Route::Controller, request).await?;
-        Ok(Refusal::check(answer.error_code, answer.error_message.as_ref()))
+        let response = self.ask(Route::Controller, request).await?;
+        Ok(Refusal::check(response.error_code, response.error_message.as_ref()))
     }
 }

@@ -13,11 +13,11 @@ use crate::cluster::{Cluster, Route};
 use crate::error::ClientError;
 
 /// The number of attempts for an unknown topic, which may have just been created.
-const UNKNOWN_TRIES: u32 = 3;
+const UNKNOWN_TOPIC_ATTEMPTS: u32 = 3;
 
 /// Retries a request until it succeeds or fails with a non-retriable error. `last` holds the error
 /// to report on timeout: the connect error, if the last attempt failed with one.
-pub(super) async fn until_answered<R: Request>(
+pub(super) async fn call_with_retries<R: Request>(
     cluster: &Cluster,
     route: &Route,
     max: i16,
@@ -26,24 +26,24 @@ pub(super) async fn until_answered<R: Request>(
     last: &RefCell<ClientError>,
 ) -> Result<R::Response, ClientError> {
     loop {
-        let answer = cluster.call(route, max, cluster.config().request_timeout, &build).await;
-        let retriable = match &answer {
-            Ok(answer) => {
-                let error = ResponseError::try_from_code(code(answer));
+        let response = cluster.call(route, max, cluster.config().request_timeout, &build).await;
+        let retriable = match &response {
+            Ok(response) => {
+                let error = ResponseError::try_from_code(code(response));
                 error.is_some_and(|error| error.is_retriable())
             }
             // The bootstrap address may be wrong, so report the error instead of retrying.
             Err(ClientError::Connect { .. }) if *route == Route::Any => false,
-            Err(error) => cluster.may_pass(error),
+            Err(error) => cluster.should_retry(error),
         };
         if !retriable {
-            return answer;
+            return response;
         }
-        last.replace(match answer {
+        last.replace(match response {
             Err(error @ ClientError::Connect { .. }) => error,
             _ => ClientError::TimedOut,
         });
-        cluster.forget(route);
+        cluster.invalidate(route);
         tokio::time::sleep(cluster.config().retry_backoff).await;
     }
 }
@@ -80,19 +80,19 @@ where
     let mut round = 0;
     while !left.is_empty() {
         round += 1;
-        let tries = once(cluster, left.keys().cloned().collect(), &call);
+        let tries = attempt(cluster, left.keys().cloned().collect(), &call);
         let Ok(results) = tokio::time::timeout_at(deadline, tries).await else { break };
         for (partition, result) in results {
-            let again = match &result {
+            let retry = match &result {
                 Err(ClientError::Refused(ResponseError::UnknownTopicOrPartition)) => {
-                    round < UNKNOWN_TRIES
+                    round < UNKNOWN_TOPIC_ATTEMPTS
                 }
                 Err(error) => error.is_retriable(),
                 Ok(_) => false,
             };
             match result {
-                Err(error) if again => {
-                    cluster.forget(&Route::Leader(partition.clone()));
+                Err(error) if retry => {
+                    cluster.invalidate(&Route::Leader(partition.clone()));
                     left.insert(partition, error);
                 }
                 result => {
@@ -115,7 +115,7 @@ where
 }
 
 /// Makes one attempt. Returns a result for every partition.
-async fn once<R, T, B, F>(
+async fn attempt<R, T, B, F>(
     cluster: &Cluster,
     partitions: Vec<TopicPartition>,
     call: &LeaderCall<B, F>,
@@ -133,14 +133,14 @@ where
             return all.collect();
         }
     };
-    let asked = leaders.into_iter().map(|(broker, partitions)| async move {
-        let answer = ask(cluster, broker, &partitions, call).await;
-        (partitions, answer)
+    let requests = leaders.into_iter().map(|(broker, partitions)| async move {
+        let response = call_leader(cluster, broker, &partitions, call).await;
+        (partitions, response)
     });
-    for (partitions, answer) in join_all(asked).await {
-        match answer {
-            Ok(answer) => {
-                let mut found: BTreeMap<_, _> = (call.read)(answer).into_iter().collect();
+    for (partitions, response) in join_all(requests).await {
+        match response {
+            Ok(response) => {
+                let mut found: BTreeMap<_, _> = (call.read)(response).into_iter().collect();
                 for partition in partitions {
                     let missing = Err(ResponseError::UnknownServerError);
                     let result = found.remove(&partition).unwrap_or(missing);
@@ -156,7 +156,7 @@ where
     results
 }
 
-async fn ask<R, T, B, F>(
+async fn call_leader<R, T, B, F>(
     cluster: &Cluster,
     broker: BrokerId,
     partitions: &[TopicPartition],
@@ -197,10 +197,10 @@ async fn leaders<T>(
             leaders.entry(leader).or_default().push(partition.clone());
             continue;
         }
-        let said =
+        let reported =
             failed.get(&partition.topic).and_then(|code| ResponseError::try_from_code(*code));
         let known = cluster.metadata().partition(partition).is_some();
-        let error = said.unwrap_or(if known {
+        let error = reported.unwrap_or(if known {
             ResponseError::LeaderNotAvailable
         } else {
             ResponseError::UnknownTopicOrPartition
@@ -211,7 +211,9 @@ async fn leaders<T>(
 }
 
 /// Groups the partitions by topic, as requests require.
-pub(super) fn grouped(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<&TopicPartition>> {
+pub(super) fn group_by_topic(
+    partitions: &[TopicPartition],
+) -> BTreeMap<&str, Vec<&TopicPartition>> {
     let mut topics: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
     for partition in partitions {
         topics.entry(&partition.topic).or_default().push(partition);

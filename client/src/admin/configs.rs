@@ -157,10 +157,11 @@ impl Admin {
                 let request = DescribeConfigsRequest::default().with_resources(resources.clone());
                 if version >= 1 { request.with_include_synonyms(synonyms) } else { request }
             };
-            let answer = self.ask_as(route(kind, some.first()), i16::MAX, build, |_| 0).await?;
+            let response =
+                self.request_with(route(kind, some.first()), i16::MAX, build, |_| 0).await?;
             for name in some {
                 let result =
-                    answer.results.iter().find(|found| found.resource_name.as_str() == name);
+                    response.results.iter().find(|found| found.resource_name.as_str() == name);
                 all.push(match result {
                     Some(found) => Refusal::check(found.error_code, found.error_message.as_ref())
                         .map(|()| found.configs.iter().map(entry).collect()),
@@ -190,8 +191,8 @@ impl Admin {
             Route::Any => Route::Controller,
             broker => broker,
         };
-        let answer = self.ask(to, request).await?;
-        Ok(answer
+        let response = self.ask(to, request).await?;
+        Ok(response
             .responses
             .iter()
             .try_for_each(|one| Refusal::check(one.error_code, one.error_message.as_ref())))
@@ -210,9 +211,10 @@ impl Admin {
             let request = ListConfigResourcesRequest::default();
             if version == 0 { request } else { request.with_resource_types(vec![kind.code()]) }
         };
-        let answer = self.ask_as(Route::Any, i16::MAX, build, |answer| answer.error_code).await?;
-        ClientError::check(answer.error_code)?;
-        let named = answer.config_resources.iter().filter(|one| one.resource_type == kind.code());
+        let response =
+            self.request_with(Route::Any, i16::MAX, build, |response| response.error_code).await?;
+        ClientError::check(response.error_code)?;
+        let named = response.config_resources.iter().filter(|one| one.resource_type == kind.code());
         Ok(named.map(|one| owned(&one.resource_name)).collect())
     }
 }

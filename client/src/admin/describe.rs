@@ -19,7 +19,7 @@ use super::{Admin, Refusal, owned, text};
 use crate::{ClientError, Route};
 
 /// The timeout sent in requests to the controller.
-const ORDER_MS: i32 = 60_000;
+const CONTROLLER_TIMEOUT_MS: i32 = 60_000;
 
 /// The description of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ impl Admin {
     ) -> Result<Descriptions, ClientError> {
         let mut sorted: Vec<&String> = names.iter().collect();
         sorted.sort_unstable();
-        let asked: Vec<TopicRequest> = sorted
+        let requested: Vec<TopicRequest> = sorted
             .iter()
             .map(|name| TopicRequest::default().with_name(text(name).into()))
             .collect();
@@ -89,22 +89,23 @@ impl Admin {
         loop {
             // Topics before the cursor have already been returned.
             let from = cursor.as_ref().map(|cursor| cursor.topic_name.clone());
-            let left = asked.iter().filter(|t| from.as_ref().is_none_or(|from| t.name >= *from));
+            let left =
+                requested.iter().filter(|t| from.as_ref().is_none_or(|from| t.name >= *from));
             let request = DescribeTopicPartitionsRequest::default()
                 .with_topics(left.cloned().collect())
                 .with_response_partition_limit(limit)
                 .with_cursor(cursor.take());
-            let answer = match self.ask(Route::Any, request).await {
+            let response = match self.ask(Route::Any, request).await {
                 Err(ClientError::Unsupported { .. }) => return self.by_metadata(names).await,
-                answer => answer?,
+                response => response?,
             };
-            for topic in answer.topics {
+            for topic in response.topics {
                 match found.last_mut().filter(|last| last.name == topic.name) {
                     Some(last) => last.partitions.extend(topic.partitions),
                     None => found.push(topic),
                 }
             }
-            let Some(next) = answer.next_cursor else { break };
+            let Some(next) = response.next_cursor else { break };
             let next = Cursor::default()
                 .with_topic_name(next.topic_name)
                 .with_partition_index(next.partition_index);
@@ -139,8 +140,8 @@ impl Admin {
             // Earlier versions lack this field.
             if version >= 4 { request.with_allow_auto_topic_creation(false) } else { request }
         };
-        let answer = self.ask_as(Route::Any, i16::MAX, build, |_| 0).await?;
-        Ok(answer.topics.into_iter().map(of_metadata).collect())
+        let response = self.request_with(Route::Any, i16::MAX, build, |_| 0).await?;
+        Ok(response.topics.into_iter().map(of_metadata).collect())
     }
 
     /// Returns the reassignments in progress for the given topics.
@@ -157,40 +158,43 @@ impl Admin {
                 .with_partition_indexes(topic.partitions.iter().map(|p| p.partition).collect())
         });
         let request = ListPartitionReassignmentsRequest::default()
-            .with_timeout_ms(ORDER_MS)
+            .with_timeout_ms(CONTROLLER_TIMEOUT_MS)
             .with_topics(Some(topics.collect()));
-        let answer = self.ask(Route::Controller, request).await?;
-        ClientError::check(answer.error_code)?;
-        Ok(moving(&answer))
+        let response = self.ask(Route::Controller, request).await?;
+        ClientError::check(response.error_code)?;
+        Ok(parse_reassignments(&response))
     }
 }
 
 /// Extracts the reassignments from a response.
-pub(super) fn moving(answer: &ListPartitionReassignmentsResponse) -> Vec<Reassignment> {
-    let all = answer.topics.iter().flat_map(|topic| {
+pub(super) fn parse_reassignments(
+    response: &ListPartitionReassignmentsResponse,
+) -> Vec<Reassignment> {
+    let all = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|one| Reassignment {
             partition: TopicPartition::new(topic.name.as_str(), one.partition_index),
-            replicas: numbers(&one.replicas),
-            adding: numbers(&one.adding_replicas),
-            removing: numbers(&one.removing_replicas),
+            replicas: broker_ids(&one.replicas),
+            adding: broker_ids(&one.adding_replicas),
+            removing: broker_ids(&one.removing_replicas),
         })
     });
     all.collect()
 }
 
-fn numbers(ids: &[BrokerId]) -> Vec<i32> {
+fn broker_ids(ids: &[BrokerId]) -> Vec<i32> {
     ids.iter().map(|id| id.0).collect()
 }
 
 fn described(topic: DescribeTopicPartitionsResponseTopic) -> Result<TopicDescription, Refusal> {
     Refusal::check(topic.error_code, None)?;
     let partition = |p: &DescribeTopicPartitionsResponsePartition| {
-        let listed = |ids: &Option<Vec<BrokerId>>| ids.as_deref().map(numbers).unwrap_or_default();
+        let listed =
+            |ids: &Option<Vec<BrokerId>>| ids.as_deref().map(broker_ids).unwrap_or_default();
         PartitionDescription {
             partition: p.partition_index,
             leader: Some(p.leader_id.0).filter(|leader| *leader >= 0),
-            replicas: numbers(&p.replica_nodes),
-            isr: numbers(&p.isr_nodes),
+            replicas: broker_ids(&p.replica_nodes),
+            isr: broker_ids(&p.isr_nodes),
             eligible_leaders: Some(listed(&p.eligible_leader_replicas)),
             last_eligible_leaders: Some(listed(&p.last_known_elr)),
         }
@@ -216,8 +220,8 @@ fn of_metadata(topic: MetadataResponseTopic) -> Result<TopicDescription, Refusal
         .map(|p| PartitionDescription {
             partition: p.partition_index,
             leader: Some(p.leader_id.0).filter(|leader| *leader >= 0),
-            replicas: numbers(&p.replica_nodes),
-            isr: numbers(&p.isr_nodes),
+            replicas: broker_ids(&p.replica_nodes),
+            isr: broker_ids(&p.isr_nodes),
             eligible_leaders: None,
             last_eligible_leaders: None,
         })

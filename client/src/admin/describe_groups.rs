@@ -100,23 +100,23 @@ async fn describe(cluster: Rc<Cluster>, group: String) -> Result<Described, Clie
     let deadline = Instant::now() + cluster.config().api_timeout;
     let route = Route::Coordinator(group.clone());
     loop {
-        let found = tokio::time::timeout_at(deadline, once(&cluster, &group)).await;
+        let found = tokio::time::timeout_at(deadline, attempt(&cluster, &group)).await;
         let found = found.unwrap_or(Err(ClientError::TimedOut));
         let again = match &found {
             Ok(Err(refusal)) => refusal.error.is_retriable(),
             Ok(Ok(_)) => false,
-            Err(error) => cluster.may_pass(error),
+            Err(error) => cluster.should_retry(error),
         };
         let wake = Instant::now() + cluster.config().retry_backoff;
         if !again || wake >= deadline {
             return found;
         }
-        cluster.forget(&route);
+        cluster.invalidate(&route);
         tokio::time::sleep_until(wake).await;
     }
 }
 
-async fn once(cluster: &Cluster, group: &str) -> Result<Described, ClientError> {
+async fn attempt(cluster: &Cluster, group: &str) -> Result<Described, ClientError> {
     let coordinator = cluster.coordinator(group).await?;
     let route = Route::Broker(coordinator);
     let connection = cluster.connection(&route).await?;
@@ -125,8 +125,8 @@ async fn once(cluster: &Cluster, group: &str) -> Result<Described, ClientError> 
         let request =
             ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(group).into()]);
         let timeout = cluster.config().request_timeout;
-        let answer = cluster.call(&route, i16::MAX, timeout, |_| request.clone()).await?;
-        let found = answer.groups.into_iter().next().ok_or(ClientError::Refused(MISSING))?;
+        let response = cluster.call(&route, i16::MAX, timeout, |_| request.clone()).await?;
+        let found = response.groups.into_iter().next().ok_or(ClientError::Refused(MISSING))?;
         match ResponseError::try_from_code(found.error_code) {
             None => return Ok(Ok(of_consumer_protocol(found, node))),
             // The group may use the classic protocol.
@@ -138,8 +138,8 @@ async fn once(cluster: &Cluster, group: &str) -> Result<Described, ClientError> 
     }
     let request = DescribeGroupsRequest::default().with_groups(vec![text(group).into()]);
     let timeout = cluster.config().request_timeout;
-    let answer = cluster.call(&route, i16::MAX, timeout, |_| request.clone()).await?;
-    let found = answer.groups.into_iter().next().ok_or(ClientError::Refused(MISSING))?;
+    let response = cluster.call(&route, i16::MAX, timeout, |_| request.clone()).await?;
+    let found = response.groups.into_iter().next().ok_or(ClientError::Refused(MISSING))?;
     if found.error_code != 0 {
         return Ok(Err(refusal(found.error_code, found.error_message.as_ref())));
     }

@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{Offset, TopicPartition};
 
-use super::calls::grouped;
+use super::calls::group_by_topic;
 use super::{Admin, Refusal, text};
 use crate::{ClientError, Route};
 
@@ -68,13 +68,14 @@ impl Admin {
                 OffsetFetchRequest::default().with_groups(vec![group])
             }
         };
-        let code = |answer: &OffsetFetchResponse| {
-            answer.groups.first().map_or(answer.error_code, |group| group.error_code)
+        let code = |response: &OffsetFetchResponse| {
+            response.groups.first().map_or(response.error_code, |group| group.error_code)
         };
         // Version 10 returns topic ids instead of names.
-        let answer = self.ask_as(Route::Coordinator(group.to_owned()), 9, build, code).await?;
-        ClientError::check(code(&answer))?;
-        Ok(committed(&answer))
+        let response =
+            self.request_with(Route::Coordinator(group.to_owned()), 9, build, code).await?;
+        ClientError::check(code(&response))?;
+        Ok(committed(&response))
     }
 
     /// Commits offsets on behalf of a group that has no active members.
@@ -87,7 +88,7 @@ impl Admin {
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<Results, ClientError> {
         let partitions: Vec<TopicPartition> = offsets.keys().cloned().collect();
-        let topics = grouped(&partitions).into_iter().map(|(name, partitions)| {
+        let topics = group_by_topic(&partitions).into_iter().map(|(name, partitions)| {
             let partitions = partitions.into_iter().filter_map(|partition| {
                 let offset = offsets.get(partition)?;
                 let partition = OffsetCommitRequestPartition::default()
@@ -105,14 +106,14 @@ impl Admin {
             .with_generation_id_or_member_epoch(-1)
             .with_topics(topics.collect());
         // A retriable error concerns the coordinator, so every partition carries the same one.
-        let code = |answer: &OffsetCommitResponse| {
-            let mut all = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let code = |response: &OffsetCommitResponse| {
+            let mut all = response.topics.iter().flat_map(|topic| &topic.partitions);
             all.next().map_or(0, |partition| partition.error_code)
         };
         let route = Route::Coordinator(group.to_owned());
         // Version 10 takes topic ids instead of names.
-        let answer = self.ask_as(route, 9, move |_| request.clone(), code).await?;
-        let results = answer.topics.iter().flat_map(|topic| {
+        let response = self.request_with(route, 9, move |_| request.clone(), code).await?;
+        let results = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|found| {
                 let partition = TopicPartition::new(topic.name.as_str(), found.partition_index);
                 (partition, Refusal::check(found.error_code, None))
@@ -130,7 +131,7 @@ impl Admin {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<Results, ClientError> {
-        let topics = grouped(partitions).into_iter().map(|(name, partitions)| {
+        let topics = group_by_topic(partitions).into_iter().map(|(name, partitions)| {
             let partitions = partitions.into_iter().map(|partition| {
                 OffsetDeleteRequestPartition::default().with_partition_index(partition.partition)
             });
@@ -141,11 +142,11 @@ impl Admin {
         let request = OffsetDeleteRequest::default()
             .with_group_id(text(group).into())
             .with_topics(topics.collect());
-        let code = |answer: &OffsetDeleteResponse| answer.error_code;
+        let code = |response: &OffsetDeleteResponse| response.error_code;
         let route = Route::Coordinator(group.to_owned());
-        let answer = self.ask_as(route, i16::MAX, move |_| request.clone(), code).await?;
-        ClientError::check(answer.error_code)?;
-        let results = answer.topics.iter().flat_map(|topic| {
+        let response = self.request_with(route, i16::MAX, move |_| request.clone(), code).await?;
+        ClientError::check(response.error_code)?;
+        let results = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|found| {
                 let partition = TopicPartition::new(topic.name.as_str(), found.partition_index);
                 (partition, Refusal::check(found.error_code, None))
@@ -156,7 +157,7 @@ impl Admin {
 }
 
 /// Extracts the committed offsets from a response in either layout: single-group or batched.
-fn committed(answer: &OffsetFetchResponse) -> BTreeMap<TopicPartition, CommittedOffset> {
+fn committed(response: &OffsetFetchResponse) -> BTreeMap<TopicPartition, CommittedOffset> {
     let mut offsets = BTreeMap::new();
     let mut add = |topic: &str, index: i32, code: i16, found: (i64, i32, Option<&StrBytes>)| {
         let (offset, epoch, metadata) = found;
@@ -170,13 +171,13 @@ fn committed(answer: &OffsetFetchResponse) -> BTreeMap<TopicPartition, Committed
         };
         offsets.insert(TopicPartition::new(topic, index), committed);
     };
-    for topic in &answer.topics {
+    for topic in &response.topics {
         for p in &topic.partitions {
             let found = (p.committed_offset, p.committed_leader_epoch, p.metadata.as_ref());
             add(topic.name.as_str(), p.partition_index, p.error_code, found);
         }
     }
-    for topic in answer.groups.iter().flat_map(|group| &group.topics) {
+    for topic in response.groups.iter().flat_map(|group| &group.topics) {
         for p in &topic.partitions {
             let found = (p.committed_offset, p.committed_leader_epoch, p.metadata.as_ref());
             add(topic.name.as_str(), p.partition_index, p.error_code, found);

@@ -28,7 +28,7 @@ pub struct GroupFilter {
 
 impl GroupFilter {
     /// The lowest request version that supports this filter.
-    fn since(&self) -> i16 {
+    fn min_version(&self) -> i16 {
         match (self.states.is_empty(), self.types.is_empty()) {
             (true, true) => 0,
             (false, true) => 4,
@@ -63,24 +63,24 @@ impl Admin {
         filter: &GroupFilter,
     ) -> Result<Vec<ListedGroup>, ClientError> {
         let brokers = self.describe_cluster().await?.brokers;
-        let asked = brokers.iter().map(|broker| {
-            let code = |answer: &ListGroupsResponse| answer.error_code;
-            let (request, since) = (filter.request(), filter.since());
+        let requests = brokers.iter().map(|broker| {
+            let code = |response: &ListGroupsResponse| response.error_code;
+            let (request, since) = (filter.request(), filter.min_version());
             let build = move |version: i16| {
                 if version < since { ListGroupsRequest::default() } else { request.clone() }
             };
             let route = Route::Broker(BrokerId(broker.broker_id.0));
-            self.ask_as(route, i16::MAX, build, code)
+            self.request_with(route, i16::MAX, build, code)
         });
         let mut groups = Vec::new();
-        for answer in join_all(asked).await {
-            let answer = answer?;
-            ClientError::check(answer.error_code)?;
-            groups.extend(answer.groups);
+        for response in join_all(requests).await {
+            let response = response?;
+            ClientError::check(response.error_code)?;
+            groups.extend(response.groups);
         }
         // A broker too old for the filter lists every group, and may omit the filtered fields.
-        if groups.iter().any(|group| !filter.passes(group)) {
-            let since = filter.since();
+        if groups.iter().any(|group| !filter.matches(group)) {
+            let since = filter.min_version();
             let (wanted, offered) = ((since, ListGroupsRequest::VERSIONS.max), (0, since - 1));
             let key = ListGroupsRequest::KEY;
             return Err(ClientError::Unsupported { key, wanted, offered: Some(offered) });
@@ -95,13 +95,13 @@ impl Admin {
     /// The coordinator did not respond, or responded with a non-retriable error.
     pub async fn describe_group(&self, group: &str) -> Result<DescribedGroup, ClientError> {
         let request = DescribeGroupsRequest::default().with_groups(vec![text(group).into()]);
-        let code = |answer: &DescribeGroupsResponse| {
-            answer.groups.first().map_or(MISSING.code(), |group| group.error_code)
+        let code = |response: &DescribeGroupsResponse| {
+            response.groups.first().map_or(MISSING.code(), |group| group.error_code)
         };
         let route = Route::Coordinator(group.to_owned());
-        let answer = self.ask_as(route, i16::MAX, move |_| request.clone(), code).await?;
-        ClientError::check(code(&answer))?;
-        answer.groups.into_iter().next().ok_or(ClientError::Refused(MISSING))
+        let response = self.request_with(route, i16::MAX, move |_| request.clone(), code).await?;
+        ClientError::check(code(&response))?;
+        response.groups.into_iter().next().ok_or(ClientError::Refused(MISSING))
     }
 
     /// Deletes an empty group.
@@ -110,17 +110,17 @@ impl Admin {
     /// The coordinator did not respond, or responded with a non-retriable error.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         let request = DeleteGroupsRequest::default().with_groups_names(vec![text(group).into()]);
-        let code = |answer: &DeleteGroupsResponse| {
-            answer.results.first().map_or(MISSING.code(), |result| result.error_code)
+        let code = |response: &DeleteGroupsResponse| {
+            response.results.first().map_or(MISSING.code(), |result| result.error_code)
         };
         let route = Route::Coordinator(group.to_owned());
-        let answer = self.ask_as(route, i16::MAX, move |_| request.clone(), code).await?;
-        ClientError::check(code(&answer))
+        let response = self.request_with(route, i16::MAX, move |_| request.clone(), code).await?;
+        ClientError::check(code(&response))
     }
 }
 
 impl GroupFilter {
-    fn passes(&self, group: &ListedGroup) -> bool {
+    fn matches(&self, group: &ListedGroup) -> bool {
         let one_of = |all: &[String], found: &str| {
             all.is_empty() || all.iter().any(|one| one.eq_ignore_ascii_case(found))
         };

@@ -53,12 +53,12 @@ impl Admin {
         broker: i32,
     ) -> Result<Vec<LogDirDescription>, ClientError> {
         let build = |_| DescribeLogDirsRequest::default().with_topics(None);
-        let code = |answer: &DescribeLogDirsResponse| answer.error_code;
+        let code = |response: &DescribeLogDirsResponse| response.error_code;
         let route = Route::Broker(BrokerId(broker));
-        let answer = self.ask_as(route, i16::MAX, build, code).await?;
-        ClientError::check(answer.error_code)?;
+        let response = self.request_with(route, i16::MAX, build, code).await?;
+        ClientError::check(response.error_code)?;
         // Before version 3 there is no top-level error code: a failure yields an empty response.
-        Ok(read(&answer))
+        Ok(read(&response))
     }
 }
 
@@ -80,8 +80,8 @@ impl Admin {
             AlterReplicaLogDir::default().with_path(text(path)).with_topics(vec![topic])
         });
         let request = AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect());
-        let answer = self.ask(Route::Broker(BrokerId(broker)), request).await?;
-        let results = answer.results.iter().flat_map(|topic| {
+        let response = self.ask(Route::Broker(BrokerId(broker)), request).await?;
+        let results = response.results.iter().flat_map(|topic| {
             topic.partitions.iter().map(|it| {
                 let at = TopicPartition::new(topic.topic_name.as_str(), it.partition_index);
                 let error = ResponseError::try_from_code(it.error_code);
@@ -92,9 +92,9 @@ impl Admin {
     }
 }
 
-fn read(answer: &DescribeLogDirsResponse) -> Vec<LogDirDescription> {
+fn read(response: &DescribeLogDirsResponse) -> Vec<LogDirDescription> {
     let known = |bytes: i64| (bytes >= 0).then_some(bytes);
-    let each = answer.results.iter().map(|dir| {
+    let each = response.results.iter().map(|dir| {
         let replicas = dir.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|found| ReplicaInfo {
                 partition: TopicPartition::new(topic.name.as_str(), found.partition_index),

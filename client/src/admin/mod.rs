@@ -137,12 +137,12 @@ impl Admin {
         R: Request + Clone + Send + 'static,
         R::Response: Send + 'static,
     {
-        self.ask_as(route, i16::MAX, move |_| request.clone(), |_| 0).await
+        self.request_with(route, i16::MAX, move |_| request.clone(), |_| 0).await
     }
 
     /// Like [`ask`](Self::ask), in a version up to `max`; `build` creates the request for that
     /// version. `code` extracts the top-level error code, and retriable errors are retried.
-    async fn ask_as<R>(
+    async fn request_with<R>(
         &self,
         route: Route,
         max: i16,
@@ -158,9 +158,9 @@ impl Admin {
                 let limit = cluster.config().api_timeout;
                 // On timeout, the last connect error is more informative than `TimedOut`.
                 let last = RefCell::new(ClientError::TimedOut);
-                let tries = calls::until_answered(&cluster, &route, max, build, code, &last);
-                let answer = tokio::time::timeout(limit, tries).await;
-                answer.unwrap_or_else(|_| Err(last.into_inner()))
+                let tries = calls::call_with_retries(&cluster, &route, max, build, code, &last);
+                let response = tokio::time::timeout(limit, tries).await;
+                response.unwrap_or_else(|_| Err(last.into_inner()))
             })
         })
         .await
@@ -174,17 +174,17 @@ impl Admin {
         + 'static,
     ) -> Result<T, ClientError> {
         let calls = Arc::clone(&self.calls);
-        let room = calls.acquire_owned().await.map_err(|_| ClientError::Closed)?;
-        let (sender, answer) = oneshot::channel();
+        let permit = calls.acquire_owned().await.map_err(|_| ClientError::Closed)?;
+        let (sender, response) = oneshot::channel();
         let work: Work = Box::new(move |cluster| {
             Box::pin(async move {
                 // The caller may have been cancelled.
                 drop(sender.send(work(cluster).await));
-                drop(room);
+                drop(permit);
             })
         });
         tell(&*self.actor, Call(work));
-        answer.await.unwrap_or(Err(ClientError::Closed))
+        response.await.unwrap_or(Err(ClientError::Closed))
     }
 
     /// Stops accepting calls and waits for those in flight.

@@ -7,7 +7,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_wire::base::{Offset, TopicPartition};
 
-use super::calls::{Fanned, LeaderCall, by_leader, grouped};
+use super::calls::{Fanned, LeaderCall, by_leader, group_by_topic};
 use super::{Admin, text};
 use crate::ClientError;
 
@@ -44,7 +44,7 @@ impl OffsetSpec {
     }
 
     /// The lowest request version that supports this lookup.
-    fn since(self) -> i16 {
+    fn min_version(self) -> i16 {
         match self {
             Self::Latest | Self::Earliest | Self::At(_) => 1,
             Self::MaxTimestamp => 7,
@@ -98,12 +98,12 @@ impl Admin {
         &self,
         wanted: &BTreeMap<TopicPartition, OffsetSpec>,
     ) -> Result<Listed, ClientError> {
-        let asked = wanted.clone();
-        let since = wanted.values().map(|spec| spec.since()).max().unwrap_or(1);
+        let specs = wanted.clone();
+        let since = wanted.values().map(|spec| spec.min_version()).max().unwrap_or(1);
         let call = LeaderCall {
             versions: (since, LATEST),
-            build: move |partitions: &[TopicPartition]| request(partitions, &asked),
-            read: |answer: ListOffsetsResponse| read(&answer),
+            build: move |partitions: &[TopicPartition]| request(partitions, &specs),
+            read: |response: ListOffsetsResponse| read(&response),
         };
         let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
         self.run(move |cluster| {
@@ -115,11 +115,11 @@ impl Admin {
 
 fn request(
     partitions: &[TopicPartition],
-    asked: &BTreeMap<TopicPartition, OffsetSpec>,
+    specs: &BTreeMap<TopicPartition, OffsetSpec>,
 ) -> ListOffsetsRequest {
-    let topics = grouped(partitions).into_iter().map(|(name, partitions)| {
+    let topics = group_by_topic(partitions).into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|partition| {
-            let spec = asked.get(partition).copied().unwrap_or(OffsetSpec::Latest);
+            let spec = specs.get(partition).copied().unwrap_or(OffsetSpec::Latest);
             ListOffsetsPartition::default()
                 .with_partition_index(partition.partition)
                 .with_timestamp(spec.timestamp())
@@ -132,9 +132,9 @@ fn request(
 }
 
 fn read(
-    answer: &ListOffsetsResponse,
+    response: &ListOffsetsResponse,
 ) -> Vec<(TopicPartition, Result<Option<ListedOffset>, ResponseError>)> {
-    let each = answer.topics.iter().flat_map(|topic| {
+    let each = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|found| {
             let partition = TopicPartition::new(topic.name.as_str(), found.partition_index);
             let listed = ListedOffset {

@@ -15,12 +15,12 @@ use kafka_protocol::messages::{
 use ottla_wire::base::{TopicName, TopicPartition};
 use uuid::Uuid;
 
-use super::describe::{Reassignment, moving};
+use super::describe::{Reassignment, parse_reassignments};
 use super::{Admin, Refusal, text};
 use crate::{ClientError, Route};
 
 /// The timeout sent to the brokers for completing an operation.
-const ORDER_MS: i32 = 30_000;
+const OPERATION_TIMEOUT_MS: i32 = 30_000;
 
 /// The result for each partition.
 type Results = Vec<(TopicPartition, Result<(), Refusal>)>;
@@ -59,16 +59,17 @@ impl Admin {
         let topics: Vec<_> = topics.collect();
         let build = move |version: i16| {
             let request = AlterPartitionReassignmentsRequest::default()
-                .with_timeout_ms(ORDER_MS)
+                .with_timeout_ms(OPERATION_TIMEOUT_MS)
                 .with_topics(topics.clone());
             match version {
                 0 => request,
                 _ => request.with_allow_replication_factor_change(!keeps_count),
             }
         };
-        let answer = self.ask_as(Route::Controller, i16::MAX, build, |it| it.error_code).await?;
-        ClientError::check(answer.error_code)?;
-        let results = answer.responses.iter().flat_map(|topic| {
+        let response =
+            self.request_with(Route::Controller, i16::MAX, build, |it| it.error_code).await?;
+        ClientError::check(response.error_code)?;
+        let results = response.responses.iter().flat_map(|topic| {
             topic.partitions.iter().map(|it| {
                 let at = TopicPartition::new(topic.name.as_str(), it.partition_index);
                 (at, Refusal::check(it.error_code, it.error_message.as_ref()))
@@ -83,11 +84,11 @@ impl Admin {
     /// No response was received, or the response carries an error.
     pub async fn all_reassignments(&self) -> Result<Vec<Reassignment>, ClientError> {
         let request = ListPartitionReassignmentsRequest::default()
-            .with_timeout_ms(ORDER_MS)
+            .with_timeout_ms(OPERATION_TIMEOUT_MS)
             .with_topics(None);
-        let answer = self.ask(Route::Controller, request).await?;
-        ClientError::check(answer.error_code)?;
-        Ok(moving(&answer))
+        let response = self.ask(Route::Controller, request).await?;
+        ClientError::check(response.error_code)?;
+        Ok(parse_reassignments(&response))
     }
 
     /// Elects the preferred leaders of partitions, or with `unclean` any live replica. `None`
@@ -111,14 +112,15 @@ impl Admin {
         });
         let build = move |version: i16| {
             let request = ElectLeadersRequest::default()
-                .with_timeout_ms(ORDER_MS)
+                .with_timeout_ms(OPERATION_TIMEOUT_MS)
                 .with_topic_partitions(named.clone());
             // Version 0 supports only preferred leader elections.
             if version == 0 { request } else { request.with_election_type(i8::from(unclean)) }
         };
-        let answer = self.ask_as(Route::Controller, i16::MAX, build, |it| it.error_code).await?;
-        ClientError::check(answer.error_code)?;
-        let results = answer.replica_election_results.iter().flat_map(|topic| {
+        let response =
+            self.request_with(Route::Controller, i16::MAX, build, |it| it.error_code).await?;
+        ClientError::check(response.error_code)?;
+        let results = response.replica_election_results.iter().flat_map(|topic| {
             topic.partition_result.iter().map(|it| {
                 let at = TopicPartition::new(topic.topic.as_str(), it.partition_id);
                 (at, Refusal::check(it.error_code, it.error_message.as_ref()))
@@ -136,13 +138,13 @@ impl Admin {
             .with_topic_name(text("__cluster_metadata").into())
             .with_partitions(vec![PartitionData::default().with_partition_index(0)]);
         let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-        let answer = self.ask(Route::Any, request).await?;
-        ClientError::check(answer.error_code)?;
-        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let response = self.ask(Route::Any, request).await?;
+        ClientError::check(response.error_code)?;
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         for partition in partitions {
             ClientError::check(partition.error_code)?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Promotes an observer to a voter of the controller quorum (KIP-853).
@@ -156,11 +158,11 @@ impl Admin {
     ) -> Result<Result<(), Refusal>, ClientError> {
         let request = AddRaftVoterRequest::default()
             .with_cluster_id(None)
-            .with_timeout_ms(ORDER_MS)
+            .with_timeout_ms(OPERATION_TIMEOUT_MS)
             .with_voter_id(id)
             .with_voter_directory_id(directory);
-        let answer = self.ask(Route::Any, request).await?;
-        Ok(Refusal::check(answer.error_code, answer.error_message.as_ref()))
+        let response = self.ask(Route::Any, request).await?;
+        Ok(Refusal::check(response.error_code, response.error_message.as_ref()))
     }
 
     /// Removes a voter from the controller quorum (KIP-853).
@@ -176,7 +178,7 @@ impl Admin {
             .with_cluster_id(None)
             .with_voter_id(id)
             .with_voter_directory_id(directory);
-        let answer = self.ask(Route::Any, request).await?;
-        Ok(Refusal::check(answer.error_code, answer.error_message.as_ref()))
+        let response = self.ask(Route::Any, request).await?;
+        Ok(Refusal::check(response.error_code, response.error_message.as_ref()))
     }
 }

@@ -65,11 +65,11 @@ impl Admin {
         let request = DescribeClientQuotasRequest::default()
             .with_components(components.collect())
             .with_strict(true);
-        let answer = self.ask(Route::Any, request).await?;
-        if let Err(refusal) = Refusal::check(answer.error_code, answer.error_message.as_ref()) {
+        let response = self.ask(Route::Any, request).await?;
+        if let Err(refusal) = Refusal::check(response.error_code, response.error_message.as_ref()) {
             return Ok(Err(refusal));
         }
-        let entries = answer.entries.iter().flatten().map(|entry| Quotas {
+        let entries = response.entries.iter().flatten().map(|entry| Quotas {
             entity: entry
                 .entity
                 .iter()
@@ -100,8 +100,8 @@ impl Admin {
         });
         let entry = AlteredEntry::default().with_entity(parts.collect()).with_ops(ops.collect());
         let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-        let answer = self.ask(Route::Controller, request).await?;
-        let mut entries = answer.entries.iter();
+        let response = self.ask(Route::Controller, request).await?;
+        let mut entries = response.entries.iter();
         Ok(entries.try_for_each(|one| Refusal::check(one.error_code, one.error_message.as_ref())))
     }
 
@@ -116,11 +116,11 @@ impl Admin {
         let users = users.iter().map(|user| UserName::default().with_name(text(user)));
         let request =
             DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()));
-        let answer = self.ask(Route::Any, request).await?;
-        if let Err(refusal) = Refusal::check(answer.error_code, answer.error_message.as_ref()) {
+        let response = self.ask(Route::Any, request).await?;
+        if let Err(refusal) = Refusal::check(response.error_code, response.error_message.as_ref()) {
             return Ok(Err(refusal));
         }
-        let users = answer.results.iter().map(|user| {
+        let users = response.results.iter().map(|user| {
             let infos = user.credential_infos.iter();
             let infos = infos.map(|info| (info.mechanism, info.iterations)).collect();
             let refused = Refusal::check(user.error_code, user.error_message.as_ref());
@@ -143,8 +143,8 @@ impl Admin {
         });
         let request =
             AlterUserScramCredentialsRequest::default().with_deletions(deletions.collect());
-        let answer = self.ask(Route::Controller, request).await?;
-        let mut results = answer.results.iter();
+        let response = self.ask(Route::Controller, request).await?;
+        let mut results = response.results.iter();
         Ok(results.try_for_each(|one| Refusal::check(one.error_code, one.error_message.as_ref())))
     }
 }

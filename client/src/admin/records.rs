@@ -10,12 +10,12 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use kafka_protocol::protocol::Message;
 use ottla_wire::base::{Offset, TopicPartition};
 
-use super::calls::{Fanned, LeaderCall, by_leader, grouped};
+use super::calls::{Fanned, LeaderCall, by_leader, group_by_topic};
 use super::{Admin, text};
 use crate::ClientError;
 
 /// The timeout sent to the brokers for completing an operation.
-const ORDER_MS: i32 = 30_000;
+const OPERATION_TIMEOUT_MS: i32 = 30_000;
 
 impl Admin {
     /// Deletes the records before an offset; -1 deletes all of them. Returns the new log start
@@ -42,11 +42,11 @@ impl Admin {
         &self,
         before: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<Fanned<Offset>, ClientError> {
-        let asked = before.clone();
+        let offsets = before.clone();
         let call = LeaderCall {
             versions: (DeleteRecordsRequest::VERSIONS.min, DeleteRecordsRequest::VERSIONS.max),
-            build: move |partitions: &[TopicPartition]| request(partitions, &asked),
-            read: |answer: DeleteRecordsResponse| read(&answer),
+            build: move |partitions: &[TopicPartition]| request(partitions, &offsets),
+            read: |response: DeleteRecordsResponse| read(&response),
         };
         let partitions: Vec<TopicPartition> = before.keys().cloned().collect();
         self.run(move |cluster| {
@@ -58,11 +58,11 @@ impl Admin {
 
 fn request(
     partitions: &[TopicPartition],
-    asked: &BTreeMap<TopicPartition, Offset>,
+    offsets: &BTreeMap<TopicPartition, Offset>,
 ) -> DeleteRecordsRequest {
-    let topics = grouped(partitions).into_iter().map(|(name, partitions)| {
+    let topics = group_by_topic(partitions).into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().filter_map(|partition| {
-            let before = asked.get(partition)?;
+            let before = offsets.get(partition)?;
             Some(
                 DeleteRecordsPartition::default()
                     .with_partition_index(partition.partition)
@@ -73,11 +73,13 @@ fn request(
             .with_name(text(name).into())
             .with_partitions(partitions.collect())
     });
-    DeleteRecordsRequest::default().with_timeout_ms(ORDER_MS).with_topics(topics.collect())
+    DeleteRecordsRequest::default()
+        .with_timeout_ms(OPERATION_TIMEOUT_MS)
+        .with_topics(topics.collect())
 }
 
-fn read(answer: &DeleteRecordsResponse) -> Vec<(TopicPartition, Result<Offset, ResponseError>)> {
-    let each = answer.topics.iter().flat_map(|topic| {
+fn read(response: &DeleteRecordsResponse) -> Vec<(TopicPartition, Result<Offset, ResponseError>)> {
+    let each = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|found| {
             let partition = TopicPartition::new(topic.name.as_str(), found.partition_index);
             let result = match ResponseError::try_from_code(found.error_code) {

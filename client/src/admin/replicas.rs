@@ -7,12 +7,12 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 
-use super::calls::{Fanned, grouped};
+use super::calls::{Fanned, group_by_topic};
 use super::{Admin, text};
 use crate::{ClientError, Route};
 
 /// The last Fetch version that uses topic names. Followers serve it too.
-const BY_NAME: i16 = 12;
+const MAX_FETCH_VERSION: i16 = 12;
 
 /// The records of one replica, from the requested offset on.
 #[derive(Clone, Debug)]
@@ -43,17 +43,22 @@ impl Admin {
                 .with_partition_max_bytes(max_bytes)
         };
         let partitions: Vec<_> = from.keys().cloned().collect();
-        let topics = grouped(&partitions).into_iter().map(|(topic, partitions)| {
+        let topics = group_by_topic(&partitions).into_iter().map(|(topic, partitions)| {
             let partitions = partitions.into_iter().map(asked).collect();
             FetchTopic::default().with_topic(text(topic).into()).with_partitions(partitions)
         });
         let request = FetchRequest::default().with_topics(topics.collect());
-        let answer = self
-            .ask_as(Route::Broker(broker), BY_NAME, move |_| request.clone(), |it| it.error_code)
+        let response = self
+            .request_with(
+                Route::Broker(broker),
+                MAX_FETCH_VERSION,
+                move |_| request.clone(),
+                |it| it.error_code,
+            )
             .await?;
-        ClientError::check(answer.error_code)?;
+        ClientError::check(response.error_code)?;
         let mut found = Fanned::new();
-        for topic in answer.responses {
+        for topic in response.responses {
             for data in topic.partitions {
                 let records = ClientError::check(data.error_code).map(|()| ReplicaRecords {
                     batches: data.records.unwrap_or_default(),

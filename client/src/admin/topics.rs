@@ -19,7 +19,7 @@ use super::{Admin, Refusal, owned, text};
 use crate::{ClientError, Route};
 
 /// The timeout sent to the brokers for completing an operation.
-const ORDER_MS: i32 = 30_000;
+const OPERATION_TIMEOUT_MS: i32 = 30_000;
 
 /// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,9 +85,9 @@ impl Admin {
         let request = CreateTopicsRequest::default()
             .with_topics(topics.iter().map(NewTopic::creatable).collect())
             .with_validate_only(validate_only)
-            .with_timeout_ms(ORDER_MS);
-        let answer = self.ask(Route::Controller, request).await?;
-        let results = answer.topics.iter().map(|topic| {
+            .with_timeout_ms(OPERATION_TIMEOUT_MS);
+        let response = self.ask(Route::Controller, request).await?;
+        let results = response.topics.iter().map(|topic| {
             let result = Refusal::check(topic.error_code, topic.error_message.as_ref());
             (owned(&topic.name), result)
         });
@@ -101,7 +101,7 @@ impl Admin {
     pub async fn delete_topics(&self, names: &[&str]) -> Result<Results, ClientError> {
         let names: Vec<_> = names.iter().map(|name| text(name)).collect();
         let build = move |version: i16| {
-            let request = DeleteTopicsRequest::default().with_timeout_ms(ORDER_MS);
+            let request = DeleteTopicsRequest::default().with_timeout_ms(OPERATION_TIMEOUT_MS);
             let names = names.iter().cloned();
             // From version 6, a topic is identified by name or by id.
             if version < 6 {
@@ -110,8 +110,8 @@ impl Admin {
             let topics = names.map(|n| DeleteTopicState::default().with_name(Some(n.into())));
             request.with_topics(topics.collect())
         };
-        let answer = self.ask_as(Route::Controller, i16::MAX, build, |_| 0).await?;
-        let results = answer.responses.iter().map(|topic| {
+        let response = self.request_with(Route::Controller, i16::MAX, build, |_| 0).await?;
+        let results = response.responses.iter().map(|topic| {
             let name = topic.name.as_ref().map(|name| owned(name)).unwrap_or_default();
             (name, Refusal::check(topic.error_code, topic.error_message.as_ref()))
         });
@@ -148,9 +148,9 @@ impl Admin {
         });
         let request = CreatePartitionsRequest::default()
             .with_topics(topics.collect())
-            .with_timeout_ms(ORDER_MS);
-        let answer = self.ask(Route::Controller, request).await?;
-        let results = answer.results.iter().map(|topic| {
+            .with_timeout_ms(OPERATION_TIMEOUT_MS);
+        let response = self.ask(Route::Controller, request).await?;
+        let results = response.results.iter().map(|topic| {
             let result = Refusal::check(topic.error_code, topic.error_message.as_ref());
             (owned(&topic.name), result)
         });
@@ -165,7 +165,7 @@ impl Admin {
         // In version 0, an empty list means all topics.
         let build =
             |version: i16| MetadataRequest::default().with_topics((version == 0).then(Vec::new));
-        Ok(self.ask_as(Route::Any, i16::MAX, build, |_| 0).await?.topics)
+        Ok(self.request_with(Route::Any, i16::MAX, build, |_| 0).await?.topics)
     }
 
     /// Returns the cluster id, brokers and controller.
@@ -173,8 +173,8 @@ impl Admin {
     /// # Errors
     /// No response was received, or the response carries an error.
     pub async fn describe_cluster(&self) -> Result<DescribeClusterResponse, ClientError> {
-        let answer = self.ask(Route::Any, DescribeClusterRequest::default()).await?;
-        ClientError::check(answer.error_code)?;
-        Ok(answer)
+        let response = self.ask(Route::Any, DescribeClusterRequest::default()).await?;
+        ClientError::check(response.error_code)?;
+        Ok(response)
     }
 }

@@ -22,7 +22,7 @@ use crate::machine::fetcher::Position;
 use crate::machine::membership::Identity;
 
 /// The last version of OffsetCommit and OffsetFetch that uses topic names rather than ids.
-const BY_NAME: i16 = 9;
+const MAX_VERSION: i16 = 9;
 
 /// An offset to commit for a partition, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl From<OffsetAndMetadata> for Position {
 pub type Offsets = BTreeMap<TopicPartition, OffsetAndMetadata>;
 
 /// Commits offsets in a single attempt.
-pub(super) async fn once(
+pub(super) async fn try_commit(
     cluster: &Cluster,
     group: &str,
     identity: &Identity,
@@ -71,27 +71,27 @@ pub(super) async fn once(
     let route = Route::Coordinator(group.to_owned());
     let timeout = cluster.config().request_timeout;
     let build = |version| commit_request(version, group, identity, offsets);
-    let answer = cluster.call(&route, BY_NAME, timeout, build).await;
-    let answer = answer.and_then(|answer| refused(&answer).map_or(Ok(()), Err));
-    if let Err(error) = &answer
-        && is_lost(error)
+    let response = cluster.call(&route, MAX_VERSION, timeout, build).await;
+    let response = response.and_then(|response| first_error(&response).map_or(Ok(()), Err));
+    if let Err(error) = &response
+        && is_coordinator_error(error)
     {
-        cluster.forget(&route);
+        cluster.invalidate(&route);
     }
-    answer
+    response
 }
 
 /// Commits offsets, retrying retriable errors indefinitely. The caller applies the timeout.
-pub(super) async fn until_answered(
+pub(super) async fn commit_with_retries(
     cluster: &Cluster,
     group: &str,
     identity: &Identity,
     offsets: &Offsets,
 ) -> Result<(), ConsumerError> {
     loop {
-        match once(cluster, group, identity, offsets).await {
+        match try_commit(cluster, group, identity, offsets).await {
             Ok(()) => return Ok(()),
-            Err(error) if error.is_retriable() && !is_of_member(&error) => {
+            Err(error) if error.is_retriable() && !is_membership_error(&error) => {
                 tokio::time::sleep(cluster.config().retry_backoff).await;
             }
             Err(error) => return Err(error.into()),
@@ -100,7 +100,7 @@ pub(super) async fn until_answered(
 }
 
 /// Whether the error concerns the group membership rather than the commit itself.
-pub(super) fn is_of_member(error: &ClientError) -> bool {
+pub(super) fn is_membership_error(error: &ClientError) -> bool {
     use ResponseError as E;
     matches!(
         error,
@@ -114,7 +114,7 @@ pub(super) fn is_of_member(error: &ClientError) -> bool {
 }
 
 /// Whether the coordinator may have moved to another broker.
-pub(super) fn is_lost(error: &ClientError) -> bool {
+pub(super) fn is_coordinator_error(error: &ClientError) -> bool {
     match error {
         ClientError::Refused(error) => {
             matches!(error, ResponseError::NotCoordinator | ResponseError::CoordinatorNotAvailable)
@@ -124,8 +124,8 @@ pub(super) fn is_lost(error: &ClientError) -> bool {
 }
 
 /// The first partition error in a response.
-fn refused(answer: &OffsetCommitResponse) -> Option<ClientError> {
-    let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+fn first_error(response: &OffsetCommitResponse) -> Option<ClientError> {
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     { partitions }.find_map(|partition| ClientError::check(partition.error_code).err())
 }
 
@@ -172,12 +172,12 @@ pub(super) async fn committed(
     loop {
         let timeout = cluster.config().request_timeout;
         let build = |version| fetch_request(version, group, partitions);
-        let answer = cluster.call(&route, BY_NAME, timeout, build).await;
-        match answer.and_then(|answer| found(&answer)) {
+        let response = cluster.call(&route, MAX_VERSION, timeout, build).await;
+        match response.and_then(|response| parse_offsets(&response)) {
             Ok(found) => return Ok(found),
             Err(error) if error.is_retriable() => {
-                if is_lost(&error) {
-                    cluster.forget(&route);
+                if is_coordinator_error(&error) {
+                    cluster.invalidate(&route);
                 }
                 tokio::time::sleep(cluster.config().retry_backoff).await;
             }
@@ -210,7 +210,7 @@ fn fetch_request(version: i16, group: &str, partitions: &[TopicPartition]) -> Of
 }
 
 /// One partition of an OffsetFetch response, independent of the version.
-struct Found<'a> {
+struct FetchedOffset<'a> {
     topic: &'a str,
     index: i32,
     code: i16,
@@ -219,11 +219,11 @@ struct Found<'a> {
     metadata: Option<&'a str>,
 }
 
-fn found(answer: &OffsetFetchResponse) -> Result<Offsets, ClientError> {
-    ClientError::check(answer.error_code)?;
+fn parse_offsets(response: &OffsetFetchResponse) -> Result<Offsets, ClientError> {
+    ClientError::check(response.error_code)?;
     let mut offsets = Offsets::new();
-    let old = answer.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|p| Found {
+    let old = response.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|p| FetchedOffset {
             topic: topic.name.as_str(),
             index: p.partition_index,
             code: p.error_code,
@@ -232,11 +232,11 @@ fn found(answer: &OffsetFetchResponse) -> Result<Offsets, ClientError> {
             metadata: p.metadata.as_ref().map(|text| text.as_str()),
         })
     });
-    let mut all: Vec<Found<'_>> = old.collect();
-    for group in &answer.groups {
+    let mut all: Vec<FetchedOffset<'_>> = old.collect();
+    for group in &response.groups {
         ClientError::check(group.error_code)?;
         all.extend(group.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|p| Found {
+            topic.partitions.iter().map(|p| FetchedOffset {
                 topic: topic.name.as_str(),
                 index: p.partition_index,
                 code: p.error_code,

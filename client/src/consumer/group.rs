@@ -18,7 +18,7 @@ use ottla_wire::base::TopicName;
 
 use super::commit::{self, Offsets};
 use super::listener::{Rebalance, RebalanceListener};
-use super::messages::Answer;
+use super::messages::Completion;
 use super::outputs::text;
 use super::{ConsumerActor, ConsumerError};
 use crate::ClientError;
@@ -34,7 +34,7 @@ const JOIN_SLACK: Duration = Duration::from_secs(5);
 
 /// The topics that a consumer subscribes to.
 #[derive(Clone)]
-pub(super) enum Wanted {
+pub(super) enum SubscribedTopics {
     /// A fixed set of topics.
     Names(BTreeSet<TopicName>),
     /// All topics that match this predicate, as they are created and deleted.
@@ -44,7 +44,7 @@ pub(super) enum Wanted {
 /// A consumer's group state.
 pub(super) struct Group {
     pub(super) membership: Membership,
-    pub(super) wanted: Wanted,
+    pub(super) wanted: SubscribedTopics,
     pub(super) exclude_internal: bool,
     pub(super) auto_commit: Option<AutoCommit>,
     /// The rebalance listener; `None` while one of its callbacks runs.
@@ -65,7 +65,7 @@ impl Group {
         });
         Self {
             membership: Membership::new(config),
-            wanted: Wanted::Names(BTreeSet::new()),
+            wanted: SubscribedTopics::Names(BTreeSet::new()),
             exclude_internal,
             auto_commit,
             listener: None,
@@ -87,16 +87,16 @@ impl ConsumerActor {
             if std::mem::take(&mut state.rejoin) {
                 group.membership.rejoin();
             }
-            (state.wanted.take(), state.listener.take())
+            (state.new_subscription.take(), state.listener.take())
         };
         if let Some(listener) = listener {
-            group.replaced = group.membership.is_handing_over();
+            group.replaced = group.membership.is_changing_assignment();
             group.listener = listener;
         }
         let Some(wanted) = wanted else { return };
         match &wanted {
-            Wanted::Names(names) => group.membership.subscribe(names.clone()),
-            Wanted::Pattern(_) => self.metadata.all = true,
+            SubscribedTopics::Names(names) => group.membership.subscribe(names.clone()),
+            SubscribedTopics::Pattern(_) => self.metadata.all = true,
         }
         group.wanted = wanted;
         self.match_topics(false);
@@ -109,7 +109,7 @@ impl ConsumerActor {
     pub(super) fn match_topics(&mut self, all: bool) {
         let Some(group) = &mut self.group else { return };
         let metadata = self.cluster.metadata();
-        if let Wanted::Pattern(matches) = &group.wanted
+        if let SubscribedTopics::Pattern(matches) = &group.wanted
             && all
         {
             let topics = metadata.topics().filter(|(name, topic)| {
@@ -126,29 +126,31 @@ impl ConsumerActor {
 
     pub(super) fn poll_group(&mut self, outputs: &mut Outputs) {
         let Some(group) = &mut self.group else { return };
-        let (inside, since) = {
+        let (in_poll, last_poll_at) = {
             let state = self.hold.0.lock();
-            (state.inside > 0, state.since)
+            (state.active_polls > 0, state.last_poll_at)
         };
-        group.membership.poll(now(), inside, since, outputs);
+        group.membership.poll(now(), in_poll, last_poll_at, outputs);
     }
 
     /// The next deadline of the membership or of auto-commit.
     pub(super) fn group_deadline(&self) -> Option<u64> {
         let group = self.group.as_ref()?;
-        let (inside, since) = {
+        let (in_poll, last_poll_at) = {
             let state = self.hold.0.lock();
-            (state.inside > 0, state.since)
+            (state.active_polls > 0, state.last_poll_at)
         };
         let commits = group.auto_commit.as_ref().map(AutoCommit::next_deadline);
-        [group.membership.next_deadline(inside, since), commits].into_iter().flatten().min()
+        [group.membership.next_deadline(in_poll, last_poll_at), commits].into_iter().flatten().min()
     }
 
-    pub(super) fn carry_out_group(&mut self, outputs: Outputs, ctx: &mut Context<Self>) {
+    pub(super) fn apply_group_outputs(&mut self, outputs: Outputs, ctx: &mut Context<Self>) {
         for output in outputs {
             match output {
-                Output::GiveUp { partitions, lost } => self.give_up(partitions, lost, ctx),
-                Output::TakeOver { all, added } => self.take_over(&all, added, ctx),
+                Output::Revoke { partitions, lost } => {
+                    self.revoke_partitions(partitions, lost, ctx)
+                }
+                Output::Assign { all, added } => self.assign_partitions(&all, added, ctx),
                 Output::Join { id, protocols } => self.join(id, protocols, ctx),
                 Output::NeedTopics(topics) => self.describe_for_group(topics, ctx),
                 Output::Sync { id, assignor, assignments } => {
@@ -158,31 +160,31 @@ impl ConsumerActor {
                 Output::Leave(identity) => self.leave(identity),
                 Output::CoordinatorLost => {
                     if let Some(group) = &self.group {
-                        self.cluster.forget(&Route::Coordinator(group.id()));
+                        self.cluster.invalidate(&Route::Coordinator(group.id()));
                     }
                 }
                 Output::Fatal(error) => {
-                    self.hold.0.lock().complain(ConsumerError::Group(error));
+                    self.hold.0.lock().report_error(ConsumerError::Group(error));
                 }
             }
         }
     }
 
-    fn give_up(&mut self, partitions: Partitions, lost: bool, ctx: &mut Context<Self>) {
+    fn revoke_partitions(&mut self, partitions: Partitions, lost: bool, ctx: &mut Context<Self>) {
         let Some(rebalance) = self.rebalance() else { return };
         let Some(group) = &mut self.group else { return };
         let offsets = {
             let mut state = self.hold.0.lock();
-            state.handing_over = true;
+            state.changing_assignment = true;
             let commits = group.auto_commit.is_some() && !lost && !state.manual;
-            if commits { offsets(state.fetcher.done()) } else { Offsets::new() }
+            if commits { offsets(state.fetcher.processed()) } else { Offsets::new() }
         };
         let mut listener = group.listener.take();
         // The group waits for this member no longer than `max.poll.interval.ms`.
         let limit = Duration::from_millis(group.membership.config().max_poll_interval_ms);
-        self.ask(ctx, async move |cluster| {
+        self.spawn_request(ctx, async move |cluster| {
             let (id, identity) = (&rebalance.group, &rebalance.identity);
-            let commits = commit::until_answered(&cluster, id, identity, &offsets);
+            let commits = commit::commit_with_retries(&cluster, id, identity, &offsets);
             let committed = tokio::time::timeout(limit, commits).await;
             if let Ok(Err(error)) = committed {
                 tracing::warn!(%error, "offset commit before rebalance failed");
@@ -192,11 +194,11 @@ impl ConsumerActor {
                 Some(listener) => listener.revoked(&rebalance, &partitions).await,
                 None => {}
             }
-            Answer::GivenUp { partitions, listener }
+            Completion::Revoked { partitions, listener }
         });
     }
 
-    pub(super) fn given_up(&mut self, partitions: &Partitions, outputs: &mut Outputs) {
+    pub(super) fn on_partitions_revoked(&mut self, partitions: &Partitions, outputs: &mut Outputs) {
         let Some(group) = &mut self.group else { return };
         let mut state = self.hold.0.lock();
         if !state.manual {
@@ -204,33 +206,33 @@ impl ConsumerActor {
             let kept = kept.cloned().collect();
             state.fetcher.assign(&kept, true);
         }
-        group.membership.on_given_up(outputs);
-        state.handing_over = group.membership.is_handing_over();
+        group.membership.on_revoked(outputs);
+        state.changing_assignment = group.membership.is_changing_assignment();
     }
 
-    fn take_over(&mut self, all: &Partitions, added: Partitions, ctx: &mut Context<Self>) {
+    fn assign_partitions(&mut self, all: &Partitions, added: Partitions, ctx: &mut Context<Self>) {
         let Some(rebalance) = self.rebalance() else { return };
         let Some(group) = &mut self.group else { return };
         {
             let mut state = self.hold.0.lock();
-            state.handing_over = true;
+            state.changing_assignment = true;
             if !state.manual {
                 state.fetcher.assign(all, true);
             }
         }
         let mut listener = group.listener.take();
-        self.ask(ctx, async move |_| {
+        self.spawn_request(ctx, async move |_| {
             if let Some(listener) = &mut listener {
                 listener.assigned(&rebalance, &added).await;
             }
-            Answer::TakenOver { listener }
+            Completion::Assigned { listener }
         });
     }
 
-    pub(super) fn taken_over(&mut self) {
+    pub(super) fn on_partitions_assigned(&mut self) {
         let Some(group) = &mut self.group else { return };
-        group.membership.on_taken_over();
-        self.hold.0.lock().handing_over = group.membership.is_handing_over();
+        group.membership.on_assigned();
+        self.hold.0.lock().changing_assignment = group.membership.is_changing_assignment();
     }
 
     /// The context that is passed to the rebalance listener.
@@ -247,14 +249,14 @@ impl ConsumerActor {
     fn join(&mut self, id: u64, protocols: Vec<(Assignor, Bytes)>, ctx: &mut Context<Self>) {
         let Some(group) = &self.group else { return };
         let (config, identity) = (group.membership.config().clone(), group.membership.identity());
-        self.ask(ctx, async move |cluster| {
-            let patience = Duration::from_millis(config.max_poll_interval_ms);
-            let patience = patience.saturating_add(JOIN_SLACK);
-            let timeout = cluster.config().request_timeout.max(patience);
+        self.spawn_request(ctx, async move |cluster| {
+            let rebalance_timeout = Duration::from_millis(config.max_poll_interval_ms);
+            let rebalance_timeout = rebalance_timeout.saturating_add(JOIN_SLACK);
+            let timeout = cluster.config().request_timeout.max(rebalance_timeout);
             let route = Route::Coordinator(config.group.clone());
             let build = |version| join_request(version, &config, &identity, &protocols);
-            let answer = cluster.call_on(Lane::Group, &route, 9, timeout, build).await;
-            Answer::Joined { id, answer }
+            let response = cluster.call_on(Lane::Group, &route, 9, timeout, build).await;
+            Completion::Joined { id, response }
         });
     }
 
@@ -267,21 +269,21 @@ impl ConsumerActor {
     ) {
         let Some(group) = &self.group else { return };
         let (config, identity) = (group.membership.config().clone(), group.membership.identity());
-        self.ask(ctx, async move |cluster| {
-            let patience = Duration::from_millis(config.max_poll_interval_ms);
-            let patience = patience.saturating_add(JOIN_SLACK);
-            let timeout = cluster.config().request_timeout.max(patience);
+        self.spawn_request(ctx, async move |cluster| {
+            let rebalance_timeout = Duration::from_millis(config.max_poll_interval_ms);
+            let rebalance_timeout = rebalance_timeout.saturating_add(JOIN_SLACK);
+            let timeout = cluster.config().request_timeout.max(rebalance_timeout);
             let route = Route::Coordinator(config.group.clone());
             let build = |_| sync_request(&config, &identity, assignor, &assignments);
-            let answer = cluster.call_on(Lane::Group, &route, i16::MAX, timeout, build).await;
-            Answer::Synced { id, answer }
+            let response = cluster.call_on(Lane::Group, &route, i16::MAX, timeout, build).await;
+            Completion::Synced { id, response }
         });
     }
 
     fn heartbeat(&mut self, ctx: &mut Context<Self>) {
         let Some(group) = &self.group else { return };
         let (config, identity) = (group.membership.config().clone(), group.membership.identity());
-        self.ask(ctx, async move |cluster| {
+        self.spawn_request(ctx, async move |cluster| {
             let route = Route::Coordinator(config.group.clone());
             let request = HeartbeatRequest::default()
                 .with_group_id(text(&config.group).into())
@@ -291,9 +293,9 @@ impl ConsumerActor {
             // A heartbeat that outlasts the session timeout is useless.
             let session = Duration::from_millis(config.session_timeout_ms);
             let timeout = cluster.config().request_timeout.min(session);
-            let answer = cluster.call(&route, i16::MAX, timeout, |_| request.clone()).await;
-            let answer = answer.map(|answer| answer.error_code);
-            Answer::Beaten { generation: identity.generation, answer }
+            let response = cluster.call(&route, i16::MAX, timeout, |_| request.clone()).await;
+            let response = response.map(|response| response.error_code);
+            Completion::Heartbeat { generation: identity.generation, response }
         });
     }
 
@@ -305,7 +307,7 @@ impl ConsumerActor {
 
     /// Refreshes the topics' metadata, so that the group leader does not assign deleted partitions.
     fn describe_for_group(&mut self, topics: BTreeSet<TopicName>, ctx: &mut Context<Self>) {
-        self.ask(ctx, async move |cluster| {
+        self.spawn_request(ctx, async move |cluster| {
             let topics: Vec<TopicName> = topics.into_iter().collect();
             let create = cluster.config().auto_create_topics;
             let failed = loop {
@@ -317,7 +319,7 @@ impl ConsumerActor {
                     Err(_) => break Vec::new(),
                 }
             };
-            Answer::GroupDescribed(failed)
+            Completion::GroupDescribed(failed)
         });
     }
 
@@ -329,16 +331,16 @@ impl ConsumerActor {
         let done = {
             let state = self.hold.0.lock();
             // The coordinator would reject a commit outside a generation.
-            if state.handing_over || !state.manual && identity.generation < 0 {
+            if state.changing_assignment || !state.manual && identity.generation < 0 {
                 return auto.skip(now());
             }
-            state.fetcher.done()
+            state.fetcher.processed()
         };
         let Some(due) = auto.due(now(), done) else { return };
         let (id, offsets) = (group.id(), offsets(due));
-        self.ask(ctx, async move |cluster| {
-            let result = commit::once(&cluster, &id, &identity, &offsets).await;
-            Answer::AutoCommitted(result)
+        self.spawn_request(ctx, async move |cluster| {
+            let result = commit::try_commit(&cluster, &id, &identity, &offsets).await;
+            Completion::AutoCommitted(result)
         });
     }
 
@@ -373,8 +375,8 @@ pub(super) async fn leave(cluster: &Cluster, group: &str, identity: &Identity) {
         request.with_members(vec![member])
     };
     let timeout = cluster.config().request_timeout;
-    let answer = cluster.call(&route, i16::MAX, timeout, build).await;
-    if let Err(error) = answer.and_then(|answer| ClientError::check(answer.error_code)) {
+    let response = cluster.call(&route, i16::MAX, timeout, build).await;
+    if let Err(error) = response.and_then(|response| ClientError::check(response.error_code)) {
         tracing::debug!(%error, "LeaveGroup request failed");
     }
 }

@@ -9,7 +9,7 @@ use ottla_wire::base::{TopicName, TopicPartition};
 use tokio::sync::oneshot;
 
 use super::commit::{self, Offsets};
-use super::group::Wanted;
+use super::group::SubscribedTopics;
 use super::listener::RebalanceListener;
 use super::messages::{Commit, Committed};
 use super::{Consumer, ConsumerError};
@@ -47,7 +47,7 @@ impl Consumer {
         &self,
         matches: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Result<(), ConsumerError> {
-        self.subscribe_to(Wanted::Pattern(Arc::new(matches)), None)
+        self.subscribe_to(SubscribedTopics::Pattern(Arc::new(matches)), None)
     }
 
     /// Like [`subscribe_pattern`](Self::subscribe_pattern), with a rebalance listener.
@@ -59,12 +59,12 @@ impl Consumer {
         matches: impl Fn(&str) -> bool + Send + Sync + 'static,
         listener: impl RebalanceListener + 'static,
     ) -> Result<(), ConsumerError> {
-        self.subscribe_to(Wanted::Pattern(Arc::new(matches)), Some(Box::new(listener)))
+        self.subscribe_to(SubscribedTopics::Pattern(Arc::new(matches)), Some(Box::new(listener)))
     }
 
     fn subscribe_to(
         &self,
-        wanted: Wanted,
+        wanted: SubscribedTopics,
         listener: Option<Box<dyn RebalanceListener>>,
     ) -> Result<(), ConsumerError> {
         if self.group.is_none() {
@@ -75,10 +75,10 @@ impl Consumer {
                 state.fetcher.assign(&BTreeSet::new(), true);
             }
             state.subscription = match &wanted {
-                Wanted::Names(names) => names.clone(),
-                Wanted::Pattern(_) => BTreeSet::new(),
+                SubscribedTopics::Names(names) => names.clone(),
+                SubscribedTopics::Pattern(_) => BTreeSet::new(),
             };
-            state.wanted = Some(wanted);
+            state.new_subscription = Some(wanted);
             state.listener = Some(listener);
         });
         Ok(())
@@ -91,7 +91,7 @@ impl Consumer {
             // A subscription implies a group. The listener stays, to be told of the revocation.
             self.change(|state| {
                 state.subscription.clear();
-                state.wanted = Some(Wanted::Names(BTreeSet::new()));
+                state.new_subscription = Some(SubscribedTopics::Names(BTreeSet::new()));
             });
         } else {
             self.assign(&[]);
@@ -136,11 +136,11 @@ impl Consumer {
         &self,
         offsets: Option<Offsets>,
     ) -> impl Future<Output = Result<(), ConsumerError>> {
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         // The caller may have been cancelled.
         let done: Committed = Box::new(|result| drop(sender.send(result)));
-        tell(&*self.actor, Commit { offsets, persistent: true, done });
-        async { answer.await.unwrap_or(Err(ClientError::Closed.into())) }
+        tell(&*self.actor, Commit { offsets, retry: true, done });
+        async { response.await.unwrap_or(Err(ClientError::Closed.into())) }
     }
 
     /// Commits these offsets, or the current positions, without waiting and without retries. `done`
@@ -150,7 +150,7 @@ impl Consumer {
         offsets: Option<Offsets>,
         done: impl FnOnce(Result<(), ConsumerError>) + Send + 'static,
     ) {
-        tell(&*self.actor, Commit { offsets, persistent: false, done: Box::new(done) });
+        tell(&*self.actor, Commit { offsets, retry: false, done: Box::new(done) });
     }
 
     /// Returns the group's committed offsets for these partitions. Partitions without one are
@@ -162,11 +162,11 @@ impl Consumer {
     pub async fn committed(&self, partitions: &[TopicPartition]) -> Result<Offsets, ConsumerError> {
         let group = self.group.clone().ok_or(ConsumerError::NoGroup)?;
         let partitions = partitions.to_vec();
-        self.question(async move |cluster| commit::committed(&cluster, &group, &partitions).await)
+        self.run_lookup(async move |cluster| commit::committed(&cluster, &group, &partitions).await)
             .await
     }
 }
 
-fn names(topics: &[&str]) -> Wanted {
-    Wanted::Names(topics.iter().map(|topic| TopicName::from(*topic)).collect())
+fn names(topics: &[&str]) -> SubscribedTopics {
+    SubscribedTopics::Names(topics.iter().map(|topic| TopicName::from(*topic)).collect())
 }

@@ -12,7 +12,7 @@ use ottla_wire::base::{Offset, TopicName, TopicPartition};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
-use super::group::{Group, Wanted};
+use super::group::{Group, SubscribedTopics};
 use super::lookups::{self, TimedOffset};
 use super::messages::{End, Gone, Look, Question, Work};
 use super::shared::{Shared, State};
@@ -23,17 +23,17 @@ use crate::machine::fetcher::{ConsumerRecord, FetchError, IsolationLevel, Positi
 use crate::{ClientConfig, ClientError};
 
 /// The maximum number of in-flight lookups. Further callers wait.
-const MAX_QUESTIONS: usize = 64;
+const MAX_LOOKUPS: usize = 64;
 
 /// How long a poll waits before it reports corrupt records. Every poll reports them again, so an
 /// application that just polls in a loop would otherwise starve the other tasks on its thread.
-const AGAIN: Duration = Duration::from_millis(100);
+const CORRUPTION_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A handle to a consumer. Tasks may share it through an `Arc`; each record goes to one of them.
 pub struct Consumer {
     pub(super) actor: Arc<Addr<ConsumerActor>>,
     pub(super) shared: Arc<Shared>,
-    questions: Arc<Semaphore>,
+    lookup_permits: Arc<Semaphore>,
     max_poll_records: usize,
     isolation: IsolationLevel,
     pub(super) group: Option<String>,
@@ -60,7 +60,7 @@ impl Consumer {
         Ok(Self {
             actor: Arc::new(start_here("consumer", actor)),
             shared,
-            questions: Arc::new(Semaphore::new(MAX_QUESTIONS)),
+            lookup_permits: Arc::new(Semaphore::new(MAX_LOOKUPS)),
             max_poll_records: config.max_poll_records.max(1),
             isolation,
             group: group_id,
@@ -78,7 +78,7 @@ impl Consumer {
             state.manual = true;
             state.fetcher.assign(&wanted, grouped);
             state.subscription.clear();
-            state.wanted = grouped.then(|| Wanted::Names(BTreeSet::new()));
+            state.new_subscription = grouped.then(|| SubscribedTopics::Names(BTreeSet::new()));
         });
     }
 
@@ -112,25 +112,25 @@ impl Consumer {
 
     async fn read(
         &self,
-        most: usize,
+        max_records: usize,
         limit: Option<Duration>,
     ) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         let until = limit.and_then(|limit| Instant::now().checked_add(limit));
-        let _inside = Inside::enter(self);
-        let mut is_sure = false;
+        let _inside = PollGuard::enter(self);
+        let mut has_waited = false;
         loop {
             let mut changed = pin!(self.shared.changed.notified());
             changed.as_mut().enable();
             let mut result = Ok(Vec::new());
             self.change_if(|state| {
-                result = take(state, most);
-                state.fetcher.has_room()
+                result = take(state, max_records);
+                state.fetcher.has_freed_space()
             });
             match result {
                 Ok(records) if records.is_empty() => {}
-                Err(ConsumerError::Fetch(FetchError::Broken { .. })) if !is_sure => {
-                    is_sure = true;
-                    let soon = Instant::now() + AGAIN;
+                Err(ConsumerError::Fetch(FetchError::Broken { .. })) if !has_waited => {
+                    has_waited = true;
+                    let soon = Instant::now() + CORRUPTION_BACKOFF;
                     let until = until.map_or(soon, |until| until.min(soon));
                     _ = tokio::time::timeout_at(until, changed).await;
                     tokio::task::yield_now().await;
@@ -295,7 +295,8 @@ impl Consumer {
         wanted: BTreeMap<TopicPartition, i64>,
     ) -> Result<BTreeMap<TopicPartition, TimedOffset>, ConsumerError> {
         let isolation = self.isolation;
-        self.question(async move |cluster| lookups::offsets(cluster, wanted, isolation).await).await
+        self.run_lookup(async move |cluster| lookups::offsets(cluster, wanted, isolation).await)
+            .await
     }
 
     /// Returns the partition indexes of a topic.
@@ -304,7 +305,7 @@ impl Consumer {
     /// The lookup did not complete within `default.api.timeout.ms`.
     pub async fn partitions_for(&self, topic: &str) -> Result<Vec<i32>, ConsumerError> {
         let topic = TopicName::from(topic);
-        self.question(async move |cluster| lookups::partitions(cluster, topic).await).await
+        self.run_lookup(async move |cluster| lookups::partitions(cluster, topic).await).await
     }
 
     /// Returns all topics with their partition counts.
@@ -312,7 +313,7 @@ impl Consumer {
     /// # Errors
     /// The lookup did not complete within `default.api.timeout.ms`.
     pub async fn list_topics(&self) -> Result<BTreeMap<TopicName, usize>, ConsumerError> {
-        self.question(lookups::topics).await
+        self.run_lookup(lookups::topics).await
     }
 
     /// Closes the consumer: commits the current positions if auto-commit is on, leaves the group
@@ -327,24 +328,24 @@ impl Consumer {
 
     /// Runs `work` on the actor's thread, limited to `default.api.timeout.ms`. The work continues
     /// if the caller is cancelled.
-    pub(super) async fn question<T: Send + 'static>(
+    pub(super) async fn run_lookup<T: Send + 'static>(
         &self,
         work: impl AsyncFnOnce(std::rc::Rc<Cluster>) -> Result<T, ClientError> + Send + 'static,
     ) -> Result<T, ConsumerError> {
-        let questions = Arc::clone(&self.questions);
-        let room = questions.acquire_owned().await.map_err(|_| ClientError::Closed)?;
-        let (sender, answer) = oneshot::channel();
+        let questions = Arc::clone(&self.lookup_permits);
+        let permit = questions.acquire_owned().await.map_err(|_| ClientError::Closed)?;
+        let (sender, response) = oneshot::channel();
         let limit = self.client.api_timeout;
         let work: Work = Box::new(move |cluster| {
             Box::pin(async move {
-                let answer = tokio::time::timeout(limit, work(cluster)).await;
+                let response = tokio::time::timeout(limit, work(cluster)).await;
                 // The caller may have been cancelled.
-                drop(sender.send(answer.unwrap_or(Err(ClientError::TimedOut))));
-                drop(room);
+                drop(sender.send(response.unwrap_or(Err(ClientError::TimedOut))));
+                drop(permit);
             })
         });
         tell(&*self.actor, Question(work));
-        Ok(answer.await.unwrap_or(Err(ClientError::Closed))?)
+        Ok(response.await.unwrap_or(Err(ClientError::Closed))?)
     }
 
     pub(super) fn on_partition(
@@ -367,13 +368,13 @@ impl Consumer {
 
     /// Changes the shared state, and wakes the actor if `work` returns true.
     fn change_if(&self, work: impl FnOnce(&mut State) -> bool) {
-        let tell_it = {
+        let wake = {
             let mut state = self.shared.lock();
-            let tell_it = work(&mut state) && !state.told;
-            state.told |= tell_it;
-            tell_it
+            let wake = work(&mut state) && !state.wake_pending;
+            state.wake_pending |= wake;
+            wake
         };
-        if tell_it {
+        if wake {
             tell(&*self.actor, Look);
         }
     }
@@ -387,37 +388,37 @@ impl Drop for Consumer {
 }
 
 /// A guard that marks the application as being inside a poll.
-struct Inside<'a>(&'a Consumer);
+struct PollGuard<'a>(&'a Consumer);
 
-impl<'a> Inside<'a> {
+impl<'a> PollGuard<'a> {
     fn enter(consumer: &'a Consumer) -> Self {
         consumer.change_if(|state| {
-            state.fetcher.on_asked();
-            state.inside += 1;
+            state.fetcher.on_application_poll();
+            state.active_polls += 1;
             state.awaited
         });
         Self(consumer)
     }
 }
 
-impl Drop for Inside<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.0.shared.lock();
-        state.inside = state.inside.saturating_sub(1);
-        state.since = monotonic_ms();
+        state.active_polls = state.active_polls.saturating_sub(1);
+        state.last_poll_at = monotonic_ms();
     }
 }
 
 /// Takes buffered records, or the pending error.
-fn take(state: &mut State, most: usize) -> Result<Vec<ConsumerRecord>, ConsumerError> {
+fn take(state: &mut State, max_records: usize) -> Result<Vec<ConsumerRecord>, ConsumerError> {
     state.check()?;
     if let Some(error) = state.errors.pop_front() {
         return Err(error);
     }
-    if state.handing_over {
+    if state.changing_assignment {
         return Ok(Vec::new());
     }
-    Ok(state.fetcher.take(most)?)
+    Ok(state.fetcher.take(max_records)?)
 }
 
 impl fmt::Debug for Consumer {

@@ -13,7 +13,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, TopicName, TopicPartition};
 use super::commit::{self, Offsets};
 use super::group::{self, Group};
 use super::listener::Rebalance;
-use super::messages::{Answer, Answered, Commit, End, Gone, Look, Question};
+use super::messages::{Answered, Commit, Completion, End, Gone, Look, Question};
 use super::{ConsumerActor, ConsumerError};
 use crate::ClientError;
 use crate::cluster::{Cluster, Lane, Route};
@@ -21,7 +21,7 @@ use crate::machine::fetcher::{Output, Outputs};
 use crate::machine::{LeaderHint, membership};
 
 /// The time that a closing consumer has to commit and to leave its group.
-const LAST_WORDS: Duration = Duration::from_secs(30);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The metadata refresh interval while a topic of the group is missing, in milliseconds.
 const MISSING_TOPIC_MS: u64 = 1_000;
 
@@ -29,7 +29,7 @@ impl Handler<Look> for ConsumerActor {
     type Result = ();
 
     fn handle(&mut self, _: Look, ctx: &mut Context<Self>) {
-        self.turn(Outputs::new(), membership::Outputs::new(), ctx);
+        self.drive(Outputs::new(), membership::Outputs::new(), ctx);
     }
 }
 
@@ -52,17 +52,17 @@ impl Handler<Commit> for ConsumerActor {
             let state = self.hold.0.lock();
             group::offsets(state.fetcher.positions())
         });
-        self.ask(ctx, async move |cluster| {
+        self.spawn_request(ctx, async move |cluster| {
             let (group, identity) = (&rebalance.group, &rebalance.identity);
-            let result = if commit.persistent {
+            let result = if commit.retry {
                 let limit = cluster.config().api_timeout;
-                let tries = commit::until_answered(&cluster, group, identity, &offsets);
+                let tries = commit::commit_with_retries(&cluster, group, identity, &offsets);
                 let result = tokio::time::timeout(limit, tries).await;
                 result.unwrap_or(Err(ClientError::TimedOut.into()))
             } else {
-                commit::once(&cluster, group, identity, &offsets).await.map_err(Into::into)
+                commit::try_commit(&cluster, group, identity, &offsets).await.map_err(Into::into)
             };
-            Answer::CommitDone { result, done: commit.done }
+            Completion::CommitDone { result, done: commit.done }
         });
     }
 }
@@ -84,8 +84,8 @@ impl Handler<End> for ConsumerActor {
         let offsets = group::offsets(shared.lock().fetcher.positions());
         actix_rt::spawn(async move {
             if let (Some(group), Some(rebalance)) = (group, rebalance) {
-                let goodbye = part(&cluster, group, &rebalance, offsets);
-                if tokio::time::timeout(LAST_WORDS, goodbye).await.is_err() {
+                let goodbye = commit_and_leave(&cluster, group, &rebalance, offsets);
+                if tokio::time::timeout(CLOSE_TIMEOUT, goodbye).await.is_err() {
                     tracing::warn!("timed out leaving the group while closing the consumer");
                 }
             }
@@ -107,10 +107,15 @@ impl Handler<End> for ConsumerActor {
 }
 
 /// Auto-commits the final offsets, notifies the listener, and leaves the group.
-async fn part(cluster: &Cluster, mut group: Group, rebalance: &Rebalance, offsets: Offsets) {
+async fn commit_and_leave(
+    cluster: &Cluster,
+    mut group: Group,
+    rebalance: &Rebalance,
+    offsets: Offsets,
+) {
     let (id, identity) = (&rebalance.group, &rebalance.identity);
     if group.auto_commit.is_some() {
-        let committed = commit::until_answered(cluster, id, identity, &offsets).await;
+        let committed = commit::commit_with_retries(cluster, id, identity, &offsets).await;
         if let Err(error) = committed {
             tracing::warn!(%error, "offset commit on close failed");
         }
@@ -134,87 +139,89 @@ async fn part(cluster: &Cluster, mut group: Group, rebalance: &Rebalance, offset
 impl Handler<Answered> for ConsumerActor {
     type Result = ();
 
-    fn handle(&mut self, Answered(answer): Answered, ctx: &mut Context<Self>) {
-        let (mut outputs, mut grouping) = (Outputs::new(), membership::Outputs::new());
+    fn handle(&mut self, Answered(response): Answered, ctx: &mut Context<Self>) {
+        let (mut outputs, mut group_outputs) = (Outputs::new(), membership::Outputs::new());
         let tick = now();
-        match answer {
-            Answer::Fetched { id, answer } => self.fetched(id, answer, &mut outputs),
-            Answer::Offsets { id, answer } => {
+        match response {
+            Completion::Fetched { id, response } => self.fetched(id, response, &mut outputs),
+            Completion::Offsets { id, response } => {
                 let fetcher = &mut self.hold.0.lock().fetcher;
-                match answer {
-                    Ok(answer) => fetcher.on_offsets(tick, id, &answer, &mut outputs),
-                    Err(_) => fetcher.on_offsets_lost(tick, id, &mut outputs),
+                match response {
+                    Ok(response) => fetcher.on_offsets(tick, id, &response, &mut outputs),
+                    Err(_) => fetcher.on_lookup_failed(tick, id, &mut outputs),
                 }
             }
-            Answer::EpochEnds { id, answer } => {
+            Completion::EpochEnds { id, response } => {
                 let fetcher = &mut self.hold.0.lock().fetcher;
-                match answer {
-                    Ok(answer) => fetcher.on_epoch_ends(tick, id, &answer, &mut outputs),
-                    Err(_) => fetcher.on_offsets_lost(tick, id, &mut outputs),
+                match response {
+                    Ok(response) => fetcher.on_epoch_ends(tick, id, &response, &mut outputs),
+                    Err(_) => fetcher.on_lookup_failed(tick, id, &mut outputs),
                 }
             }
-            Answer::Committed { id, answer } => self.committed_known(id, answer, &mut outputs),
-            Answer::Described { all, answer } => self.described(all, answer),
-            Answer::CommitDone { result, done } => {
+            Completion::Committed { id, response } => {
+                self.on_committed_offsets(id, response, &mut outputs)
+            }
+            Completion::Described { all, response } => self.on_metadata(all, response),
+            Completion::CommitDone { result, done } => {
                 if let Err(ConsumerError::Client(error)) = &result {
-                    self.on_commit_error(error, &mut grouping);
+                    self.on_commit_error(error, &mut group_outputs);
                 }
                 done(result);
             }
-            Answer::AutoCommitted(result) => self.auto_committed(result, &mut grouping),
-            answer => self.grouped(answer, &mut grouping),
+            Completion::AutoCommitted(result) => self.auto_committed(result, &mut group_outputs),
+            response => self.on_group_completion(response, &mut group_outputs),
         }
-        self.turn(outputs, grouping, ctx);
+        self.drive(outputs, group_outputs, ctx);
         self.hold.0.changed.notify_waiters();
     }
 }
 
 impl ConsumerActor {
     /// Handles the completions that concern only the group membership.
-    fn grouped(&mut self, answer: Answer, outputs: &mut membership::Outputs) {
+    fn on_group_completion(&mut self, response: Completion, outputs: &mut membership::Outputs) {
         let tick = now();
         let Some(group) = &mut self.group else { return };
         let membership = &mut group.membership;
-        match answer {
-            Answer::Joined { answer: Err(error), .. }
-            | Answer::Synced { answer: Err(error), .. }
+        match response {
+            Completion::Joined { response: Err(error), .. }
+            | Completion::Synced { response: Err(error), .. }
                 if !error.is_retriable() =>
             {
                 match error {
-                    ClientError::Refused(error) => membership.on_refused(error, outputs),
+                    ClientError::Refused(error) => membership.on_fatal_error(error, outputs),
                     error => {
-                        membership.on_refused(ResponseError::UnsupportedVersion, outputs);
-                        self.hold.0.lock().complain(error.into());
+                        membership.on_fatal_error(ResponseError::UnsupportedVersion, outputs);
+                        self.hold.0.lock().report_error(error.into());
                     }
                 }
             }
-            Answer::Joined { id, answer } => {
-                membership.on_joined(tick, id, answer.as_ref().ok(), outputs);
+            Completion::Joined { id, response } => {
+                membership.on_joined(tick, id, response.as_ref().ok(), outputs);
             }
-            Answer::Synced { id, answer } => {
-                membership.on_synced(tick, id, answer.as_ref().ok(), outputs);
+            Completion::Synced { id, response } => {
+                membership.on_synced(tick, id, response.as_ref().ok(), outputs);
             }
-            Answer::Beaten { generation, answer } => {
-                membership.on_heartbeat(tick, generation, answer.ok(), outputs);
+            Completion::Heartbeat { generation, response } => {
+                membership.on_heartbeat(tick, generation, response.ok(), outputs);
             }
-            Answer::GroupDescribed(failed) => {
+            Completion::GroupDescribed(failed) => {
                 membership.on_topics(&self.cluster.metadata(), outputs);
-                self.complain_of(failed);
+                self.report_topic_errors(failed);
             }
-            Answer::GivenUp { partitions, listener } => {
-                self.listener_back(listener);
-                self.given_up(&partitions, outputs);
+            Completion::Revoked { partitions, listener } => {
+                self.restore_listener(listener);
+                self.on_partitions_revoked(&partitions, outputs);
             }
-            Answer::TakenOver { listener } => {
-                self.listener_back(listener);
-                self.taken_over();
+            Completion::Assigned { listener } => {
+                self.restore_listener(listener);
+                self.on_partitions_assigned();
             }
             _ => {}
         }
     }
 
     /// Puts the listener back after a callback, unless it was replaced in the meantime.
-    fn listener_back(&mut self, listener: super::messages::Listener) {
+    fn restore_listener(&mut self, listener: super::messages::Listener) {
         let Some(group) = &mut self.group else { return };
         if !std::mem::take(&mut group.replaced) {
             group.listener = listener;
@@ -224,14 +231,14 @@ impl ConsumerActor {
     fn fetched(
         &mut self,
         id: u64,
-        answer: Result<FetchResponse, ClientError>,
+        response: Result<FetchResponse, ClientError>,
         outputs: &mut Outputs,
     ) {
         let mut state = self.hold.0.lock();
-        match answer {
-            Ok(answer) => {
-                let hinted = hints(&self.cluster, &answer);
-                state.fetcher.on_fetched(now(), id, &answer, outputs);
+        match response {
+            Ok(response) => {
+                let hinted = hints(&self.cluster, &response);
+                state.fetcher.on_fetched(now(), id, &response, outputs);
                 // No metadata refresh is needed if the response already names the new leader.
                 outputs.retain(|output| {
                     !matches!(output, Output::NeedMetadata(topic) if hinted.contains(topic))
@@ -239,26 +246,26 @@ impl ConsumerActor {
             }
             Err(error) => {
                 tracing::debug!(%error, "fetch request failed");
-                state.fetcher.on_fetch_lost(now(), id, outputs);
+                state.fetcher.on_fetch_failed(now(), id, outputs);
             }
         }
     }
 
-    fn committed_known(
+    fn on_committed_offsets(
         &mut self,
         id: u64,
-        answer: Result<Offsets, ClientError>,
+        response: Result<Offsets, ClientError>,
         outputs: &mut Outputs,
     ) {
         let mut state = self.hold.0.lock();
-        match answer {
+        match response {
             Ok(offsets) => {
                 let positions = offsets.into_iter().map(|(partition, at)| (partition, at.into()));
                 state.fetcher.on_committed(id, &positions.collect());
             }
             Err(error) => {
-                state.fetcher.on_offsets_lost(now(), id, outputs);
-                state.complain(error.into());
+                state.fetcher.on_lookup_failed(now(), id, outputs);
+                state.report_error(error.into());
             }
         }
     }
@@ -277,25 +284,25 @@ impl ConsumerActor {
     }
 
     /// Reports topics with non-retriable metadata errors to the application.
-    fn complain_of(&mut self, failed: Vec<(TopicName, i16)>) {
+    fn report_topic_errors(&mut self, failed: Vec<(TopicName, i16)>) {
         let mut state = self.hold.0.lock();
         for (topic, code) in failed {
             // A missing topic may still be created, so retriable errors are not reported.
             let error = ResponseError::try_from_code(code).filter(|e| !e.is_retriable());
             if let Some(error) = error {
-                state.complain(ConsumerError::Topic { topic, error });
+                state.report_error(ConsumerError::Topic { topic, error });
             }
         }
     }
 
-    fn described(&mut self, all: bool, answer: Result<Vec<(TopicName, i16)>, ClientError>) {
-        self.metadata.under_way = false;
+    fn on_metadata(&mut self, all: bool, response: Result<Vec<(TopicName, i16)>, ClientError>) {
+        self.metadata.in_flight = false;
         let backoff = self.cluster.config().retry_backoff.as_millis();
         let backoff = u64::try_from(backoff).unwrap_or(u64::MAX);
         self.metadata.not_before = monotonic_ms().saturating_add(backoff);
         // Retry a failed refresh of all topics.
-        self.metadata.all |= all && answer.is_err();
-        self.complain_of(answer.unwrap_or_default());
+        self.metadata.all |= all && response.is_err();
+        self.report_topic_errors(response.unwrap_or_default());
         self.match_topics(all && !self.metadata.all);
         let metadata = self.cluster.metadata();
         let mut led = self.group.iter().flat_map(|group| group.membership.led_topics());
@@ -307,9 +314,9 @@ impl ConsumerActor {
 }
 
 /// Applies the leader hints in a response (KIP-951). Returns the topics whose metadata changed.
-fn hints(cluster: &Cluster, answer: &FetchResponse) -> Vec<TopicName> {
+fn hints(cluster: &Cluster, response: &FetchResponse) -> Vec<TopicName> {
     let mut hinted = Vec::new();
-    for topic in &answer.responses {
+    for topic in &response.responses {
         let name = TopicName::from(topic.topic.as_str());
         for data in topic.partitions.iter().filter(|data| data.error_code != 0) {
             let hint = LeaderHint {
@@ -318,7 +325,7 @@ fn hints(cluster: &Cluster, answer: &FetchResponse) -> Vec<TopicName> {
                 epoch: LeaderEpoch(data.current_leader.leader_epoch),
                 endpoint: None,
             };
-            if cluster.hint(&hint) {
+            if cluster.apply_leader_hint(&hint) {
                 hinted.push(TopicName::clone(&name));
             }
         }

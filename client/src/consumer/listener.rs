@@ -102,6 +102,6 @@ impl Rebalance {
         &self,
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
     ) -> Result<(), ConsumerError> {
-        commit::until_answered(&self.cluster, &self.group, &self.identity, offsets).await
+        commit::commit_with_retries(&self.cluster, &self.group, &self.identity, offsets).await
     }
 }

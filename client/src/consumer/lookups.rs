@@ -10,7 +10,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicName, TopicPartition}
 use super::outputs::list_offsets;
 use crate::ClientError;
 use crate::cluster::{Cluster, Route};
-use crate::machine::fetcher::{IsolationLevel, OffsetAsk};
+use crate::machine::fetcher::{IsolationLevel, OffsetQuery};
 
 /// An offset, with its record's timestamp if it was looked up by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,15 +33,15 @@ pub(super) async fn offsets(
 ) -> Result<Found, ClientError> {
     let mut found = Found::new();
     loop {
-        for (node, asks) in by_leader(&cluster, &wanted).await? {
-            let request = list_offsets(&asks, isolation);
+        for (node, queries) in by_leader(&cluster, &wanted).await? {
+            let request = list_offsets(&queries, isolation);
             let timeout = cluster.config().request_timeout;
             let build = |_| request.clone();
             match cluster.call(&Route::Broker(node), i16::MAX, timeout, build).await {
-                Ok(answer) => note(&cluster, &answer, &mut wanted, &mut found)?,
+                Ok(response) => collect_offsets(&cluster, &response, &mut wanted, &mut found)?,
                 Err(error) if error.is_retriable() => {
-                    for ask in asks {
-                        cluster.forget(&Route::Leader(ask.partition));
+                    for query in queries {
+                        cluster.invalidate(&Route::Leader(query.partition));
                     }
                 }
                 Err(error) => return Err(error),
@@ -54,18 +54,20 @@ pub(super) async fn offsets(
     }
 }
 
-fn note(
+fn collect_offsets(
     cluster: &Cluster,
-    answer: &ListOffsetsResponse,
+    response: &ListOffsetsResponse,
     wanted: &mut BTreeMap<TopicPartition, i64>,
     found: &mut Found,
 ) -> Result<(), ClientError> {
-    for topic in &answer.topics {
+    for topic in &response.topics {
         let name = TopicName::from(topic.name.as_str());
         for answered in &topic.partitions {
             let partition = TopicPartition::new(TopicName::clone(&name), answered.partition_index);
             match ResponseError::try_from_code(answered.error_code) {
-                Some(error) if error.is_retriable() => cluster.forget(&Route::Leader(partition)),
+                Some(error) if error.is_retriable() => {
+                    cluster.invalidate(&Route::Leader(partition))
+                }
                 Some(error) => return Err(ClientError::Refused(error)),
                 None => {
                     wanted.remove(&partition);
@@ -88,7 +90,7 @@ fn note(
 async fn by_leader(
     cluster: &Cluster,
     wanted: &BTreeMap<TopicPartition, i64>,
-) -> Result<BTreeMap<BrokerId, Vec<OffsetAsk>>, ClientError> {
+) -> Result<BTreeMap<BrokerId, Vec<OffsetQuery>>, ClientError> {
     let missing = |cluster: &Cluster| {
         let metadata = cluster.metadata();
         let unknown = wanted.keys().filter(|partition| metadata.leader(partition).is_none());
@@ -111,17 +113,17 @@ async fn by_leader(
         }
     }
     let metadata = cluster.metadata();
-    let mut asks: BTreeMap<BrokerId, Vec<OffsetAsk>> = BTreeMap::new();
+    let mut queries: BTreeMap<BrokerId, Vec<OffsetQuery>> = BTreeMap::new();
     for (partition, timestamp) in wanted {
         let Some(known) = metadata.partition(partition) else { continue };
         let Some(leader) = known.leader else { continue };
-        asks.entry(leader).or_default().push(OffsetAsk {
+        queries.entry(leader).or_default().push(OffsetQuery {
             partition: partition.clone(),
             timestamp: *timestamp,
             leader_epoch: known.epoch,
         });
     }
-    Ok(asks)
+    Ok(queries)
 }
 
 /// Returns the partition indexes of a topic.

@@ -46,7 +46,7 @@ pub(super) type Committed = Box<dyn FnOnce(Result<(), ConsumerError>) + Send>;
 pub struct Commit {
     pub(super) offsets: Option<Offsets>,
     /// Whether retriable errors are retried.
-    pub(super) persistent: bool,
+    pub(super) retry: bool,
     pub(super) done: Committed,
 }
 
@@ -58,51 +58,51 @@ pub struct End(pub(super) oneshot::Sender<()>);
 /// The actor's own task → ConsumerActor, tell: a request has completed.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Answered(pub(super) Answer);
+pub struct Answered(pub(super) Completion);
 
 /// The rebalance listener, if any, as passed to the actor and back from a callback.
 pub(super) type Listener = Option<Box<dyn RebalanceListener>>;
 
 /// The result of a task that the actor spawned.
-pub(super) enum Answer {
+pub(super) enum Completion {
     Fetched {
         id: u64,
-        answer: Result<FetchResponse, ClientError>,
+        response: Result<FetchResponse, ClientError>,
     },
     Offsets {
         id: u64,
-        answer: Result<ListOffsetsResponse, ClientError>,
+        response: Result<ListOffsetsResponse, ClientError>,
     },
     EpochEnds {
         id: u64,
-        answer: Result<OffsetForLeaderEpochResponse, ClientError>,
+        response: Result<OffsetForLeaderEpochResponse, ClientError>,
     },
     /// The group's committed offsets.
     Committed {
         id: u64,
-        answer: Result<Offsets, ClientError>,
+        response: Result<Offsets, ClientError>,
     },
     Joined {
         id: u64,
-        answer: Result<JoinGroupResponse, ClientError>,
+        response: Result<JoinGroupResponse, ClientError>,
     },
     Synced {
         id: u64,
-        answer: Result<SyncGroupResponse, ClientError>,
+        response: Result<SyncGroupResponse, ClientError>,
     },
     /// The result of a heartbeat sent in this generation.
-    Beaten {
+    Heartbeat {
         generation: i32,
-        answer: Result<i16, ClientError>,
+        response: Result<i16, ClientError>,
     },
     /// The group leader's metadata refresh is done. Holds the topics that could not be described.
     GroupDescribed(Vec<(TopicName, i16)>),
     /// The listener's callback for revoked or lost partitions has returned.
-    GivenUp {
+    Revoked {
         partitions: Partitions,
         listener: Listener,
     },
-    TakenOver {
+    Assigned {
         listener: Listener,
     },
     AutoCommitted(Result<(), ClientError>),
@@ -114,6 +114,6 @@ pub(super) enum Answer {
     /// A metadata refresh is done. Holds the topics that could not be described.
     Described {
         all: bool,
-        answer: Result<Vec<(TopicName, i16)>, ClientError>,
+        response: Result<Vec<(TopicName, i16)>, ClientError>,
     },
 }

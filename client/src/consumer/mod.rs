@@ -27,7 +27,7 @@ pub use listener::{Rebalance, RebalanceListener};
 pub use lookups::TimedOffset;
 use ottla_runtime::{DeadlineDriver, monotonic_ms, now};
 use ottla_wire::base::TopicName;
-use shared::{Hold, Shared};
+use shared::{CloseGuard, Shared};
 
 use super::cluster::Cluster;
 use crate::machine::fetcher::Outputs;
@@ -39,19 +39,19 @@ use crate::machine::membership;
 /// 16 messages; one message covers any number of changes to the shared state. Never blocks. It is
 /// not restarted: a panic closes the consumer, and every call on its handle then fails.
 pub struct ConsumerActor {
-    hold: Hold,
+    hold: CloseGuard,
     cluster: Rc<Cluster>,
     group: Option<Group>,
-    metadata: MetadataNeeds,
+    metadata: MetadataRefresh,
     deadlines: DeadlineDriver,
 }
 
 /// The pending metadata refresh: which topics, and when.
-struct MetadataNeeds {
+struct MetadataRefresh {
     topics: BTreeSet<TopicName>,
     /// Whether to refresh all topics, as a pattern subscription requires.
     all: bool,
-    under_way: bool,
+    in_flight: bool,
     /// The earliest time for the next refresh, in monotonic milliseconds.
     not_before: u64,
     /// The time at which the metadata becomes stale and must be refreshed.
@@ -64,44 +64,44 @@ impl Actor for ConsumerActor {
 
 impl ConsumerActor {
     fn new(shared: Arc<Shared>, cluster: Rc<Cluster>, group: Option<Group>) -> Self {
-        let metadata = MetadataNeeds {
+        let metadata = MetadataRefresh {
             topics: BTreeSet::new(),
             all: false,
-            under_way: false,
+            in_flight: false,
             not_before: 0,
             stale_at: u64::MAX,
         };
         let deadlines = DeadlineDriver::new();
-        Self { hold: Hold(shared), cluster, group, metadata, deadlines }
+        Self { hold: CloseGuard(shared), cluster, group, metadata, deadlines }
     }
 
     /// Polls the state machines, applies their outputs, and arms the next timer.
-    fn turn(
+    fn drive(
         &mut self,
         mut outputs: Outputs,
-        mut grouping: membership::Outputs,
+        mut group_outputs: membership::Outputs,
         ctx: &mut Context<Self>,
     ) {
-        self.take_subscription(&mut grouping);
-        self.poll_group(&mut grouping);
-        self.carry_out_group(grouping, ctx);
+        self.take_subscription(&mut group_outputs);
+        self.poll_group(&mut group_outputs);
+        self.apply_group_outputs(group_outputs, ctx);
         self.commit_if_due(ctx);
         let tick = now();
         let next = {
             let mut state = self.hold.0.lock();
-            state.told = false;
+            state.wake_pending = false;
             let identity = self.group.as_ref().map(|group| group.membership.identity());
             state.identity = identity;
             state.awaited = self.group.as_ref().is_some_and(|g| g.membership.awaits_application());
             state.fetcher.poll(tick, &self.cluster.metadata(), &mut outputs);
             state.fetcher.next_deadline(tick)
         };
-        self.carry_out(outputs, ctx);
+        self.apply_outputs(outputs, ctx);
         self.refresh_if_due(ctx);
         let wanted = self.metadata.all || !self.metadata.topics.is_empty();
-        let asking = wanted.then_some(self.metadata.not_before);
-        let asking = asking.filter(|_| !self.metadata.under_way);
-        let next = [next, asking, self.group_deadline(), Some(self.metadata.stale_at)];
+        let refresh_at = wanted.then_some(self.metadata.not_before);
+        let refresh_at = refresh_at.filter(|_| !self.metadata.in_flight);
+        let next = [next, refresh_at, self.group_deadline(), Some(self.metadata.stale_at)];
         let next = next.into_iter().flatten().min().filter(|next| *next < u64::MAX);
         self.deadlines.arm(ctx, next, Self::on_deadline);
     }
@@ -115,9 +115,9 @@ impl ConsumerActor {
             self.metadata.topics.extend(used);
             if let Some(group) = &self.group {
                 self.metadata.topics.extend(group.membership.led_topics().cloned());
-                self.metadata.all = matches!(group.wanted, group::Wanted::Pattern(_));
+                self.metadata.all = matches!(group.wanted, group::SubscribedTopics::Pattern(_));
             }
         }
-        self.turn(Outputs::new(), membership::Outputs::new(), ctx);
+        self.drive(Outputs::new(), membership::Outputs::new(), ctx);
     }
 }

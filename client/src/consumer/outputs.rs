@@ -16,20 +16,22 @@ use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
 
 use super::ConsumerActor;
 use super::commit::{self, Offsets};
-use super::messages::{Answer, Answered};
+use super::messages::{Answered, Completion};
 use crate::cluster::{Cluster, Lane, Route};
-use crate::machine::fetcher::{EpochAsk, IsolationLevel, OffsetAsk, Output, Outputs};
+use crate::machine::fetcher::{EpochQuery, IsolationLevel, OffsetQuery, Output, Outputs};
 
 /// The last Fetch version that uses topic names rather than ids.
-const FETCH: i16 = 12;
+const MAX_FETCH_VERSION: i16 = 12;
 
 impl ConsumerActor {
-    pub(super) fn carry_out(&mut self, outputs: Outputs, ctx: &mut Context<Self>) {
+    pub(super) fn apply_outputs(&mut self, outputs: Outputs, ctx: &mut Context<Self>) {
         for output in outputs {
             match output {
                 Output::Fetch { id, node, request } => self.fetch(id, node, request, ctx),
-                Output::ListOffsets { id, node, asks } => self.list_offsets(id, node, &asks, ctx),
-                Output::EpochEnds { id, node, asks } => self.epoch_ends(id, node, &asks, ctx),
+                Output::ListOffsets { id, node, queries } => {
+                    self.list_offsets(id, node, &queries, ctx)
+                }
+                Output::EpochEnds { id, node, queries } => self.epoch_ends(id, node, &queries, ctx),
                 Output::Committed { id, partitions } => self.committed(id, partitions, ctx),
                 Output::NeedMetadata(topic) => self.metadata.topics.extend([topic]),
             }
@@ -39,39 +41,40 @@ impl ConsumerActor {
     /// Fetches the group's committed offsets. Without a group, there are none.
     fn committed(&mut self, id: u64, partitions: Vec<TopicPartition>, ctx: &mut Context<Self>) {
         let group = self.rebalance().map(|rebalance| rebalance.group);
-        self.ask(ctx, async move |cluster| {
-            let answer = match group {
+        self.spawn_request(ctx, async move |cluster| {
+            let response = match group {
                 Some(group) => commit::committed(&cluster, &group, &partitions).await,
                 None => Ok(Offsets::new()),
             };
-            Answer::Committed { id, answer }
+            Completion::Committed { id, response }
         });
     }
 
     /// Spawns a request and sends its result back to the actor.
-    pub(super) fn ask(
+    pub(super) fn spawn_request(
         &self,
         ctx: &mut Context<Self>,
-        request: impl AsyncFnOnce(Rc<Cluster>) -> Answer + 'static,
+        request: impl AsyncFnOnce(Rc<Cluster>) -> Completion + 'static,
     ) {
         // A weak address, so that in-flight requests do not keep a dropped consumer alive.
         let (cluster, actor) = (Rc::clone(&self.cluster), ctx.address().downgrade());
         actix_rt::spawn(async move {
-            let answer = request(cluster).await;
+            let response = request(cluster).await;
             if let Some(actor) = actor.upgrade() {
-                tell(&actor, Answered(answer));
+                tell(&actor, Answered(response));
             }
         });
     }
 
     fn fetch(&mut self, id: u64, node: BrokerId, request: FetchRequest, ctx: &mut Context<Self>) {
-        self.ask(ctx, async move |cluster| {
+        self.spawn_request(ctx, async move |cluster| {
             let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
             let timeout = cluster.config().request_timeout.saturating_add(wait);
             let route = Route::Broker(node);
             let build = |_| request.clone();
-            let answer = cluster.call_on(Lane::Fetch, &route, FETCH, timeout, build).await;
-            Answer::Fetched { id, answer }
+            let response =
+                cluster.call_on(Lane::Fetch, &route, MAX_FETCH_VERSION, timeout, build).await;
+            Completion::Fetched { id, response }
         });
     }
 
@@ -79,27 +82,33 @@ impl ConsumerActor {
         &mut self,
         id: u64,
         node: BrokerId,
-        asks: &[OffsetAsk],
+        queries: &[OffsetQuery],
         ctx: &mut Context<Self>,
     ) {
         let isolation = self.hold.0.lock().fetcher.config().isolation;
-        let request = list_offsets(asks, isolation);
-        self.ask(ctx, async move |cluster| {
+        let request = list_offsets(queries, isolation);
+        self.spawn_request(ctx, async move |cluster| {
             let timeout = cluster.config().request_timeout;
             let build = |_| request.clone();
-            let answer = cluster.call(&Route::Broker(node), i16::MAX, timeout, build).await;
-            Answer::Offsets { id, answer }
+            let response = cluster.call(&Route::Broker(node), i16::MAX, timeout, build).await;
+            Completion::Offsets { id, response }
         });
     }
 
-    fn epoch_ends(&mut self, id: u64, node: BrokerId, asks: &[EpochAsk], ctx: &mut Context<Self>) {
+    fn epoch_ends(
+        &mut self,
+        id: u64,
+        node: BrokerId,
+        queries: &[EpochQuery],
+        ctx: &mut Context<Self>,
+    ) {
         let mut topics: BTreeMap<&TopicName, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
-        for ask in asks {
+        for query in queries {
             let asked = OffsetForLeaderPartition::default()
-                .with_partition(ask.partition.partition)
-                .with_current_leader_epoch(ask.leader_epoch.0)
-                .with_leader_epoch(ask.epoch.0);
-            topics.entry(&ask.partition.topic).or_default().push(asked);
+                .with_partition(query.partition.partition)
+                .with_current_leader_epoch(query.leader_epoch.0)
+                .with_leader_epoch(query.epoch.0);
+            topics.entry(&query.partition.topic).or_default().push(asked);
         }
         let topics = topics.into_iter().map(|(topic, partitions)| {
             OffsetForLeaderTopic::default()
@@ -109,44 +118,47 @@ impl ConsumerActor {
         let request = OffsetForLeaderEpochRequest::default()
             .with_replica_id((-1).into())
             .with_topics(topics.collect());
-        self.ask(ctx, async move |cluster| {
+        self.spawn_request(ctx, async move |cluster| {
             let timeout = cluster.config().request_timeout;
             let build = |_| request.clone();
-            let answer = cluster.call(&Route::Broker(node), i16::MAX, timeout, build).await;
-            Answer::EpochEnds { id, answer }
+            let response = cluster.call(&Route::Broker(node), i16::MAX, timeout, build).await;
+            Completion::EpochEnds { id, response }
         });
     }
 
     pub(super) fn refresh_if_due(&mut self, ctx: &mut Context<Self>) {
         let needs = &mut self.metadata;
-        if needs.under_way
+        if needs.in_flight
             || !needs.all && needs.topics.is_empty()
             || needs.not_before > monotonic_ms()
         {
             return;
         }
-        needs.under_way = true;
+        needs.in_flight = true;
         let age = self.cluster.config().metadata_max_age.as_millis();
         needs.stale_at = monotonic_ms().saturating_add(u64::try_from(age).unwrap_or(u64::MAX));
         let topics: Vec<TopicName> = std::mem::take(&mut needs.topics).into_iter().collect();
         let all = std::mem::take(&mut needs.all);
-        self.ask(ctx, async move |cluster| {
+        self.spawn_request(ctx, async move |cluster| {
             let create = cluster.config().auto_create_topics;
             let asked = (!all).then_some(&topics[..]);
-            Answer::Described { all, answer: cluster.refresh(asked, create).await }
+            Completion::Described { all, response: cluster.refresh(asked, create).await }
         });
     }
 }
 
 /// Builds a ListOffsets request for several partitions of one broker.
-pub(super) fn list_offsets(asks: &[OffsetAsk], isolation: IsolationLevel) -> ListOffsetsRequest {
+pub(super) fn list_offsets(
+    queries: &[OffsetQuery],
+    isolation: IsolationLevel,
+) -> ListOffsetsRequest {
     let mut topics: BTreeMap<&TopicName, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for ask in asks {
+    for query in queries {
         let asked = ListOffsetsPartition::default()
-            .with_partition_index(ask.partition.partition)
-            .with_current_leader_epoch(ask.leader_epoch.0)
-            .with_timestamp(ask.timestamp);
-        topics.entry(&ask.partition.topic).or_default().push(asked);
+            .with_partition_index(query.partition.partition)
+            .with_current_leader_epoch(query.leader_epoch.0)
+            .with_timestamp(query.timestamp);
+        topics.entry(&query.partition.topic).or_default().push(asked);
     }
     let topics = topics.into_iter().map(|(topic, partitions)| {
         ListOffsetsTopic::default().with_name(text(topic).into()).with_partitions(partitions)

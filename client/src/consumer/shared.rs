@@ -14,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::ConsumerError;
-use super::group::Wanted;
+use super::group::SubscribedTopics;
 use super::messages::Listener;
 use crate::ClientError;
 use crate::machine::Fetcher;
@@ -29,18 +29,18 @@ pub(super) struct State {
     /// Errors that the next polls return instead of records.
     pub(super) errors: VecDeque<ConsumerError>,
     /// Whether a wake-up was sent to the actor and is not yet handled.
-    pub(super) told: bool,
+    pub(super) wake_pending: bool,
     /// The number of tasks inside a poll, and when the last poll ended (monotonic milliseconds).
-    pub(super) inside: u32,
-    pub(super) since: u64,
+    pub(super) active_polls: u32,
+    pub(super) last_poll_at: u64,
     /// Whether the actor waits for the application to poll.
     pub(super) awaited: bool,
     /// Whether partitions are being revoked or assigned. Polls return no records meanwhile.
-    pub(super) handing_over: bool,
+    pub(super) changing_assignment: bool,
     /// Whether the application assigns partitions manually.
     pub(super) manual: bool,
     /// Changes for the actor to pick up: a new subscription, its listener, and a rejoin request.
-    pub(super) wanted: Option<Wanted>,
+    pub(super) new_subscription: Option<SubscribedTopics>,
     pub(super) listener: Option<Listener>,
     pub(super) rejoin: bool,
     /// The subscribed topics.
@@ -58,7 +58,7 @@ impl State {
     }
 
     /// Queues an error for the application, unless the same error is already queued.
-    pub(super) fn complain(&mut self, error: ConsumerError) {
+    pub(super) fn report_error(&mut self, error: ConsumerError) {
         if self.errors.len() < MAX_ERRORS && !self.errors.contains(&error) {
             self.errors.push_back(error);
         }
@@ -76,13 +76,13 @@ impl Shared {
         let state = State {
             fetcher,
             errors: VecDeque::new(),
-            told: false,
-            inside: 0,
-            since: monotonic_ms(),
+            wake_pending: false,
+            active_polls: 0,
+            last_poll_at: monotonic_ms(),
             awaited: false,
-            handing_over: false,
+            changing_assignment: false,
             manual: true,
-            wanted: None,
+            new_subscription: None,
             listener: None,
             rejoin: false,
             subscription: BTreeSet::new(),
@@ -98,9 +98,9 @@ impl Shared {
 }
 
 /// The actor's reference to the state. Dropping it marks the state closed and wakes all waiters.
-pub(super) struct Hold(pub(super) Arc<Shared>);
+pub(super) struct CloseGuard(pub(super) Arc<Shared>);
 
-impl Drop for Hold {
+impl Drop for CloseGuard {
     fn drop(&mut self) {
         self.0.lock().closed = true;
         self.0.changed.notify_waiters();

@@ -100,29 +100,29 @@ impl Metadata {
         let known = self.topics.get(name).filter(|known| known.id == topic.topic_id);
         let count = topic.partitions.iter().map(|p| p.partition_index).max().unwrap_or(-1);
         let count = usize::try_from(count + 1).unwrap_or(0).min(topic.partitions.len());
-        let nobody = PartitionMetadata { leader: None, epoch: LeaderEpoch::NONE };
-        let mut partitions = vec![nobody; count];
+        let leaderless = PartitionMetadata { leader: None, epoch: LeaderEpoch::NONE };
+        let mut partitions = vec![leaderless; count];
         for partition in &topic.partitions {
             let index = usize::try_from(partition.partition_index).unwrap_or(usize::MAX);
-            let Some(place) = partitions.get_mut(index) else { continue };
+            let Some(slot) = partitions.get_mut(index) else { continue };
             let leader = partition.leader_id.0;
-            *place = PartitionMetadata {
+            *slot = PartitionMetadata {
                 leader: (leader >= 0).then_some(BrokerId(leader)),
                 epoch: LeaderEpoch(partition.leader_epoch),
             };
             // The cached epoch may be newer than that from a lagging broker.
             let known = known.and_then(|known| known.partitions.get(index));
-            if let Some(known) = known.filter(|known| known.epoch > place.epoch)
+            if let Some(known) = known.filter(|known| known.epoch > slot.epoch)
                 && partition.leader_epoch >= 0
             {
-                *place = *known;
+                *slot = *known;
             }
         }
         TopicMetadata { id: topic.topic_id, internal: topic.is_internal, partitions }
     }
 
     /// Applies a leader hint if its epoch is newer than the cached one. Returns whether it did.
-    pub fn hint(&mut self, hint: &LeaderHint) -> bool {
+    pub fn apply_hint(&mut self, hint: &LeaderHint) -> bool {
         if hint.leader.0 < 0 {
             return false;
         }

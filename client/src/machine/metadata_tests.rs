@@ -59,10 +59,10 @@ fn a_hint_counts_when_it_is_newer_and_its_broker_is_known() {
         epoch: LeaderEpoch(epoch),
         endpoint,
     };
-    assert!(!metadata.hint(&hint(2, 6, None)));
-    assert!(!metadata.hint(&hint(2, 5, endpoint.clone())));
-    assert!(!metadata.hint(&hint(-1, 9, endpoint.clone())));
-    assert!(metadata.hint(&hint(2, 6, endpoint)));
+    assert!(!metadata.apply_hint(&hint(2, 6, None)));
+    assert!(!metadata.apply_hint(&hint(2, 5, endpoint.clone())));
+    assert!(!metadata.apply_hint(&hint(-1, 9, endpoint.clone())));
+    assert!(metadata.apply_hint(&hint(2, 6, endpoint)));
     assert_eq!(metadata.leader(&partition(0)), Some(BrokerId(2)));
 }
 

@@ -28,7 +28,7 @@ pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
 
 /// The sticky partition and round-robin position of one topic.
 #[derive(Clone, Debug, Default)]
-struct Stuck {
+struct TopicState {
     partition: Option<i32>,
     produced: usize,
     turn: i32,
@@ -40,7 +40,7 @@ pub struct Partitioner {
     strategy: Strategy,
     sticky_bytes: usize,
     ignore_keys: bool,
-    topics: HashMap<TopicName, Stuck>,
+    topics: HashMap<TopicName, TopicState>,
     random: Random,
 }
 
@@ -70,20 +70,20 @@ impl Partitioner {
             return None;
         }
         if self.strategy == Strategy::RoundRobin {
-            return Some(self.next_in_turn(topic, count, waiting));
+            return Some(self.next_round_robin(topic, count, waiting));
         }
         if let Some(key) = key.filter(|_| !self.ignore_keys) {
             return Some(partition_for_key(key, count));
         }
-        let stuck = self.topics.entry(TopicName::clone(topic)).or_default();
-        if let Some(partition) = stuck.partition
+        let state = self.topics.entry(TopicName::clone(topic)).or_default();
+        if let Some(partition) = state.partition
             && partition < count
             && waiting(partition).is_some()
         {
             return Some(partition);
         }
-        let partition = by_chance(&mut self.random, count, waiting);
-        *stuck = Stuck { partition: Some(partition), ..Stuck::default() };
+        let partition = pick_weighted(&mut self.random, count, waiting);
+        *state = TopicState { partition: Some(partition), ..TopicState::default() };
         Some(partition)
     }
 
@@ -96,38 +96,38 @@ impl Partitioner {
         bytes: usize,
         batch_is_full: bool,
     ) {
-        let Some(stuck) = self.topics.get_mut(topic) else { return };
-        if stuck.partition != Some(partition) {
+        let Some(state) = self.topics.get_mut(topic) else { return };
+        if state.partition != Some(partition) {
             return;
         }
-        stuck.produced = stuck.produced.saturating_add(bytes);
-        let enough = stuck.produced >= self.sticky_bytes && batch_is_full;
-        if enough || stuck.produced >= self.sticky_bytes.saturating_mul(2) {
-            stuck.partition = None;
+        state.produced = state.produced.saturating_add(bytes);
+        let enough = state.produced >= self.sticky_bytes && batch_is_full;
+        if enough || state.produced >= self.sticky_bytes.saturating_mul(2) {
+            state.partition = None;
         }
     }
 
-    fn next_in_turn(
+    fn next_round_robin(
         &mut self,
         topic: &TopicName,
         count: i32,
         waiting: impl Fn(i32) -> Option<usize>,
     ) -> i32 {
-        let stuck = self.topics.entry(TopicName::clone(topic)).or_default();
+        let state = self.topics.entry(TopicName::clone(topic)).or_default();
         for _ in 0..count {
-            let partition = stuck.turn % count;
-            stuck.turn = (partition + 1) % count;
+            let partition = state.turn % count;
+            state.turn = (partition + 1) % count;
             if waiting(partition).is_some() {
                 return partition;
             }
         }
         // No partition has a leader, so pick any; the record waits for one.
-        stuck.turn % count
+        state.turn % count
     }
 }
 
 /// Picks a random partition, weighted against long queues.
-fn by_chance(random: &mut Random, count: i32, waiting: impl Fn(i32) -> Option<usize>) -> i32 {
+fn pick_weighted(random: &mut Random, count: i32, waiting: impl Fn(i32) -> Option<usize>) -> i32 {
     let longest = (0..count).filter_map(&waiting).max();
     let Some(longest) = longest else {
         let any = random.below(u64::from(count.unsigned_abs()));

@@ -77,11 +77,11 @@ fn busy_partitions_and_those_without_leader_get_less() {
     let waiting = |partition| [Some(0), Some(9), None].get(partition as usize).copied().flatten();
     let mut counts = [0; 3];
     for _ in 0..11_000 {
-        counts[by_chance(&mut random, 3, waiting) as usize] += 1;
+        counts[pick_weighted(&mut random, 3, waiting) as usize] += 1;
     }
     assert_eq!(counts[2], 0);
     assert!((800..1_200).contains(&counts[1]), "{counts:?}");
-    assert!((0..3).contains(&by_chance(&mut random, 3, |_| None)));
+    assert!((0..3).contains(&pick_weighted(&mut random, 3, |_| None)));
 }
 
 #[test]

@@ -75,28 +75,28 @@ impl ProducerConfig {
 
 /// The destination of a record's result, and the buffer permits that the record holds.
 pub(super) struct Waiter {
-    port: Port,
-    _room: OwnedSemaphorePermit,
+    sink: ResultSink,
+    _permit: OwnedSemaphorePermit,
 }
 
-enum Port {
+enum ResultSink {
     Future(oneshot::Sender<Outcome>),
     Call(Box<dyn FnOnce(Outcome) + Send>),
 }
 
 impl Waiter {
     pub(super) fn done(self, result: Outcome) {
-        match self.port {
+        match self.sink {
             // The sender may have dropped the delivery future.
-            Port::Future(slot) => drop(slot.send(result)),
-            Port::Call(call) => call(result),
+            ResultSink::Future(slot) => drop(slot.send(result)),
+            ResultSink::Call(call) => call(result),
         }
     }
 }
 
 /// An upper bound on the memory of a pending record. The whole record is kept until its partition
 /// is known; once batched, only its encoded form remains.
-fn held(record: &NewRecord) -> usize {
+fn memory_footprint(record: &NewRecord) -> usize {
     /// The overhead of a oneshot channel: two reference counts, a state and two wakers.
     const CHANNEL: usize = 7 * size_of::<usize>();
     /// The overhead of a separately allocated field: reference counts and allocator metadata.
@@ -164,7 +164,7 @@ impl Drop for Link {
 pub struct Producer {
     link: Arc<Link>,
     inbox: Arc<Inbox>,
-    room: Arc<Semaphore>,
+    buffer: Arc<Semaphore>,
     buffer_memory: usize,
     /// How long a send waits for buffer space.
     pub max_block: Duration,
@@ -192,7 +192,7 @@ impl Producer {
         Ok(Self {
             link: Arc::new(Link(start_here("producer", actor))),
             inbox,
-            room: Arc::new(Semaphore::new(buffer_memory)),
+            buffer: Arc::new(Semaphore::new(buffer_memory)),
             buffer_memory,
             max_block,
         })
@@ -204,9 +204,9 @@ impl Producer {
     /// # Errors
     /// The buffer stayed full for `max.block.ms`, or the record is larger than the buffer.
     pub async fn send(&self, record: NewRecord) -> Result<Delivery, ProduceError> {
-        let room = self.room_for(&record).await?;
+        let permit = self.reserve(&record).await?;
         let (sender, receiver) = oneshot::channel();
-        self.put(record, Port::Future(sender), room);
+        self.put(record, ResultSink::Future(sender), permit);
         Ok(Delivery(receiver))
     }
 
@@ -215,9 +215,9 @@ impl Producer {
     /// # Errors
     /// The buffer is full.
     pub fn try_send(&self, record: NewRecord) -> Result<Delivery, ProduceError> {
-        let room = self.room_now(&record)?.ok_or(ProduceError::BufferFull)?;
+        let permit = self.try_reserve(&record)?.ok_or(ProduceError::BufferFull)?;
         let (sender, receiver) = oneshot::channel();
-        self.put(record, Port::Future(sender), room);
+        self.put(record, ResultSink::Future(sender), permit);
         Ok(Delivery(receiver))
     }
 
@@ -231,8 +231,8 @@ impl Producer {
         record: NewRecord,
         call: impl FnOnce(Result<RecordMetadata, ProduceError>) + Send + 'static,
     ) -> Result<(), ProduceError> {
-        let room = self.room_for(&record).await?;
-        self.put(record, Port::Call(Box::new(call)), room);
+        let permit = self.reserve(&record).await?;
+        self.put(record, ResultSink::Call(Box::new(call)), permit);
         Ok(())
     }
 
@@ -247,7 +247,7 @@ impl Producer {
     /// Stops accepting records, also from clones, and waits up to `limit` for the pending ones.
     /// Records still pending after that fail.
     pub async fn close(self, limit: Duration) {
-        self.room.close();
+        self.buffer.close();
         if tokio::time::timeout(limit, self.flush()).await.is_err() {
             tell(&self.link.0, Abort(ProduceError::Closed));
             self.flush().await;
@@ -255,8 +255,8 @@ impl Producer {
         tell(&self.link.0, Gone);
     }
 
-    fn put(&self, record: NewRecord, port: Port, room: OwnedSemaphorePermit) {
-        match self.inbox.put(record, Waiter { port, _room: room }) {
+    fn put(&self, record: NewRecord, sink: ResultSink, permit: OwnedSemaphorePermit) {
+        match self.inbox.put(record, Waiter { sink, _permit: permit }) {
             Ok(true) => tell(&self.link.0, Wake),
             Ok(false) => {}
             // The producer closed after the permits were acquired.
@@ -267,31 +267,34 @@ impl Producer {
     /// The permits that a record needs. Capped at the buffer size, so that a record whose payload
     /// fits can always be sent, whatever its overhead.
     fn permits(&self, record: &NewRecord) -> u32 {
-        u32::try_from(held(record).min(self.buffer_memory)).unwrap_or(u32::MAX)
+        u32::try_from(memory_footprint(record).min(self.buffer_memory)).unwrap_or(u32::MAX)
     }
 
-    fn room_now(&self, record: &NewRecord) -> Result<Option<OwnedSemaphorePermit>, ProduceError> {
+    fn try_reserve(
+        &self,
+        record: &NewRecord,
+    ) -> Result<Option<OwnedSemaphorePermit>, ProduceError> {
         let (size, limit) = (record.weight(), self.buffer_memory);
         if size > limit {
             return Err(ProduceError::TooLarge { size, limit });
         }
         let size = self.permits(record);
-        match Arc::clone(&self.room).try_acquire_many_owned(size) {
-            Ok(room) => Ok(Some(room)),
+        match Arc::clone(&self.buffer).try_acquire_many_owned(size) {
+            Ok(permit) => Ok(Some(permit)),
             Err(tokio::sync::TryAcquireError::Closed) => Err(ProduceError::Closed),
             Err(tokio::sync::TryAcquireError::NoPermits) => Ok(None),
         }
     }
 
-    async fn room_for(&self, record: &NewRecord) -> Result<OwnedSemaphorePermit, ProduceError> {
-        if let Some(room) = self.room_now(record)? {
-            return Ok(room);
+    async fn reserve(&self, record: &NewRecord) -> Result<OwnedSemaphorePermit, ProduceError> {
+        if let Some(permit) = self.try_reserve(record)? {
+            return Ok(permit);
         }
         // Send lingering batches now, to free buffer space sooner.
         tell(&self.link.0, Hurry);
-        let room = Arc::clone(&self.room).acquire_many_owned(self.permits(record));
-        match tokio::time::timeout(self.max_block, room).await {
-            Ok(room) => room.map_err(|_| ProduceError::Closed),
+        let permit = Arc::clone(&self.buffer).acquire_many_owned(self.permits(record));
+        match tokio::time::timeout(self.max_block, permit).await {
+            Ok(permit) => permit.map_err(|_| ProduceError::Closed),
             Err(_) => Err(ProduceError::BufferFull),
         }
     }
@@ -299,7 +302,7 @@ impl Producer {
 
 impl fmt::Debug for Producer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Producer").field("room", &self.room.available_permits()).finish()
+        f.debug_struct("Producer").field("room", &self.buffer.available_permits()).finish()
     }
 }
 

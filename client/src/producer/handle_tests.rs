@@ -9,7 +9,7 @@ fn a_closed_inbox_gives_the_waiter_back_and_takes_nothing() {
     let waiter = || {
         let (sender, receiver) = oneshot::channel();
         let permit = Arc::clone(&room).try_acquire_owned().unwrap();
-        (Waiter { port: Port::Future(sender), _room: permit }, Delivery(receiver))
+        (Waiter { sink: ResultSink::Future(sender), _permit: permit }, Delivery(receiver))
     };
     let (first, _first) = waiter();
     let (second, _second) = waiter();

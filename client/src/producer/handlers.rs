@@ -5,7 +5,7 @@ use ottla_runtime::{monotonic_ms, now};
 use ottla_wire::base::{ProducerEpoch, ProducerId};
 
 use super::ProducerActor;
-use super::messages::{Abort, Answer, Finished, Flush, Gone, Hurry, Wake};
+use super::messages::{Abort, Completion, Finished, Flush, Gone, Hurry, Wake};
 use crate::ClientError;
 use crate::machine::accumulator::{Outputs, ProduceError};
 
@@ -15,7 +15,7 @@ impl Handler<Wake> for ProducerActor {
     fn handle(&mut self, _: Wake, ctx: &mut Context<Self>) {
         let mut outputs = Outputs::new();
         self.take_inbox(&mut outputs);
-        self.turn(outputs, ctx);
+        self.drive(outputs, ctx);
     }
 }
 
@@ -25,21 +25,21 @@ impl Handler<Hurry> for ProducerActor {
     fn handle(&mut self, _: Hurry, ctx: &mut Context<Self>) {
         let mut outputs = Outputs::new();
         self.take_inbox(&mut outputs);
-        self.machine.hurry();
-        self.turn(outputs, ctx);
+        self.machine.skip_linger();
+        self.drive(outputs, ctx);
     }
 }
 
 impl Handler<Flush> for ProducerActor {
     type Result = ();
 
-    fn handle(&mut self, Flush(answer): Flush, ctx: &mut Context<Self>) {
+    fn handle(&mut self, Flush(response): Flush, ctx: &mut Context<Self>) {
         let mut outputs = Outputs::new();
         self.take_inbox(&mut outputs);
         self.next_flush += 1;
-        self.flushes.insert(self.next_flush, answer);
+        self.flushes.insert(self.next_flush, response);
         self.machine.on_flush(self.next_flush, &mut outputs);
-        self.turn(outputs, ctx);
+        self.drive(outputs, ctx);
     }
 }
 
@@ -50,7 +50,7 @@ impl Handler<Abort> for ProducerActor {
         let mut outputs = Outputs::new();
         self.take_inbox(&mut outputs);
         self.machine.abort(error, &mut outputs);
-        self.turn(outputs, ctx);
+        self.drive(outputs, ctx);
     }
 }
 
@@ -61,9 +61,9 @@ impl Handler<Gone> for ProducerActor {
         let mut outputs = Outputs::new();
         self.take_inbox(&mut outputs);
         // No more records will arrive, so lingering is pointless.
-        self.machine.hurry();
-        self.gone = true;
-        self.turn(outputs, ctx);
+        self.machine.skip_linger();
+        self.closing = true;
+        self.drive(outputs, ctx);
     }
 }
 
@@ -73,11 +73,11 @@ impl Handler<Finished> for ProducerActor {
     fn handle(&mut self, Finished(answer): Finished, ctx: &mut Context<Self>) {
         let mut outputs = Outputs::new();
         match answer {
-            Answer::Produced { request, response } => {
+            Completion::Produced { request, response } => {
                 self.produced(request, response, &mut outputs);
             }
-            Answer::Described(failed) => self.described(failed, &mut outputs),
-            Answer::Identified(response) => {
+            Completion::Described(failed) => self.on_metadata(failed, &mut outputs),
+            Completion::ProducerIdInitialized(response) => {
                 let refused = match response {
                     Ok(response) => match ClientError::check(response.error_code) {
                         Ok(()) => {
@@ -94,11 +94,11 @@ impl Handler<Finished> for ProducerActor {
                         ClientError::Refused(error) => ProduceError::Refused(error),
                         _ => ProduceError::TimedOut(None),
                     };
-                    self.machine.on_producer_id_refused(error, &mut outputs);
+                    self.machine.on_producer_id_error(error, &mut outputs);
                 }
             }
         }
-        self.turn(outputs, ctx);
+        self.drive(outputs, ctx);
     }
 }
 
@@ -111,12 +111,12 @@ impl ProducerActor {
         }
     }
 
-    fn described(
+    fn on_metadata(
         &mut self,
         failed: Result<Vec<(ottla_wire::base::TopicName, i16)>, ClientError>,
         outputs: &mut Outputs<super::Waiter>,
     ) {
-        self.metadata.under_way = false;
+        self.metadata.in_flight = false;
         let backoff = self.cluster.config().retry_backoff.as_millis();
         let backoff = u64::try_from(backoff).unwrap_or(u64::MAX);
         self.metadata.not_before = monotonic_ms().saturating_add(backoff);

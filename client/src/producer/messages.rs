@@ -37,15 +37,15 @@ pub struct Gone;
 /// The actor's own task → ProducerActor, tell: a request has completed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Finished(pub(super) Answer);
+pub struct Finished(pub(super) Completion);
 
 /// The result of a request.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum Completion {
     /// The result of a Produce request. There is no response with acks=0.
     Produced { request: u64, response: Result<Option<ProduceResponse>, ClientError> },
     /// A metadata refresh is done. Holds the topics that could not be described.
     Described(Result<Vec<(TopicName, i16)>, ClientError>),
     /// The result of an InitProducerId request.
-    Identified(Result<InitProducerIdResponse, ClientError>),
+    ProducerIdInitialized(Result<InitProducerIdResponse, ClientError>),
 }

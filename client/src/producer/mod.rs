@@ -35,20 +35,20 @@ pub struct ProducerActor {
     /// The callers waiting for a flush, by flush token.
     flushes: HashMap<u64, oneshot::Sender<()>>,
     next_flush: u64,
-    metadata: MetadataNeeds,
+    metadata: MetadataRefresh,
     deadlines: DeadlineDriver,
     /// The in-flight requests. They are aborted with the actor, which closes its connections.
     tasks: JoinSet<()>,
     /// Whether the producer was closed or its last handle dropped, so no more records arrive.
-    gone: bool,
+    closing: bool,
 }
 
 /// The pending metadata refresh: which topics, and when.
-struct MetadataNeeds {
+struct MetadataRefresh {
     topics: BTreeSet<TopicName>,
     /// Topics that have been written to.
     used: BTreeSet<TopicName>,
-    under_way: bool,
+    in_flight: bool,
     /// The earliest time for the next refresh, in monotonic milliseconds.
     not_before: u64,
     /// The time at which the metadata becomes stale and must be refreshed.
@@ -76,10 +76,10 @@ impl ProducerActor {
         inbox: Arc<Inbox>,
         acks: Acks,
     ) -> Self {
-        let metadata = MetadataNeeds {
+        let metadata = MetadataRefresh {
             topics: BTreeSet::new(),
             used: BTreeSet::new(),
-            under_way: false,
+            in_flight: false,
             not_before: 0,
             stale_at: u64::MAX,
         };
@@ -93,25 +93,25 @@ impl ProducerActor {
             metadata,
             deadlines: DeadlineDriver::new(),
             tasks: JoinSet::new(),
-            gone: false,
+            closing: false,
         }
     }
 
     /// Polls the accumulator, applies its outputs, and arms the next timer.
-    fn turn(&mut self, mut outputs: Outputs<Waiter>, ctx: &mut Context<Self>) {
+    fn drive(&mut self, mut outputs: Outputs<Waiter>, ctx: &mut Context<Self>) {
         while self.tasks.try_join_next().is_some() {}
         let now = ottla_runtime::now();
         self.machine.poll(now, &self.cluster.metadata(), &mut outputs);
-        self.carry_out(outputs, ctx);
-        if self.gone && self.machine.is_idle() {
+        self.apply_outputs(outputs, ctx);
+        if self.closing && self.machine.is_idle() {
             // An armed timer would keep the actor alive.
             ctx.stop();
             return;
         }
         self.refresh_if_due(ctx);
-        let asking = (!self.metadata.topics.is_empty()).then_some(self.metadata.not_before);
-        let asking = asking.filter(|_| !self.metadata.under_way);
-        let next = [self.machine.next_deadline(), asking, Some(self.metadata.stale_at)];
+        let refresh_at = (!self.metadata.topics.is_empty()).then_some(self.metadata.not_before);
+        let refresh_at = refresh_at.filter(|_| !self.metadata.in_flight);
+        let next = [self.machine.next_deadline(), refresh_at, Some(self.metadata.stale_at)];
         let next = next.into_iter().flatten().min().filter(|next| *next < u64::MAX);
         self.deadlines.arm(ctx, next, Self::on_deadline);
     }
@@ -122,6 +122,6 @@ impl ProducerActor {
             self.metadata.stale_at = u64::MAX;
             self.metadata.topics.extend(self.metadata.used.iter().cloned());
         }
-        self.turn(Outputs::new(), ctx);
+        self.drive(Outputs::new(), ctx);
     }
 }

@@ -12,28 +12,28 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_runtime::{monotonic_ms, now, tell};
 use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch, Offset, TopicName, TopicPartition};
 
-use super::messages::{Answer, Finished};
+use super::messages::{Completion, Finished};
 use super::{Acks, ProducerActor, Waiter};
 use crate::cluster::{Cluster, Route};
 use crate::error::ClientError;
-use crate::machine::accumulator::{Output, Outputs, PartitionAnswer, PartitionBatch};
+use crate::machine::accumulator::{Output, Outputs, PartitionBatch, PartitionResponse};
 use crate::machine::{Endpoint, LeaderHint};
 
 /// The last Produce version that uses topic names rather than ids.
-const PRODUCE: i16 = 12;
+const MAX_PRODUCE_VERSION: i16 = 12;
 
 impl ProducerActor {
-    pub(super) fn carry_out(&mut self, outputs: Outputs<Waiter>, ctx: &mut Context<Self>) {
+    pub(super) fn apply_outputs(&mut self, outputs: Outputs<Waiter>, ctx: &mut Context<Self>) {
         for output in outputs {
             match output {
                 Output::Send { id, node, batches } => self.send(id, node, batches, ctx),
                 Output::Done { waiter, result } => waiter.done(result),
                 Output::NeedMetadata(topic) => self.metadata.topics.extend([topic]),
-                Output::NeedProducerId => self.identify(ctx),
+                Output::NeedProducerId => self.init_producer_id(ctx),
                 Output::Flushed(token) => {
                     // The caller may have been cancelled.
-                    if let Some(answer) = self.flushes.remove(&token) {
-                        _ = answer.send(());
+                    if let Some(response) = self.flushes.remove(&token) {
+                        _ = response.send(());
                     }
                 }
             }
@@ -52,28 +52,28 @@ impl ProducerActor {
         self.tasks.spawn_local(async move {
             let request = request(acks, &cluster, batches);
             let response = produce(&cluster, node, acks, request).await;
-            tell(&actor, Finished(Answer::Produced { request: id, response }));
+            tell(&actor, Finished(Completion::Produced { request: id, response }));
         });
     }
 
-    fn identify(&mut self, ctx: &mut Context<Self>) {
+    fn init_producer_id(&mut self, ctx: &mut Context<Self>) {
         let (cluster, actor) = (Rc::clone(&self.cluster), ctx.address());
         self.tasks.spawn_local(async move {
-            let answer = identify(&cluster).await;
-            let refused = answer.as_ref().map_or(true, |answer| answer.error_code != 0);
+            let response = init_producer_id(&cluster).await;
+            let refused = response.as_ref().map_or(true, |response| response.error_code != 0);
             if refused {
                 tokio::time::sleep(cluster.config().retry_backoff).await;
             }
-            tell(&actor, Finished(Answer::Identified(answer)));
+            tell(&actor, Finished(Completion::ProducerIdInitialized(response)));
         });
     }
 
     pub(super) fn refresh_if_due(&mut self, ctx: &mut Context<Self>) {
         let needs = &mut self.metadata;
-        if needs.under_way || needs.topics.is_empty() || needs.not_before > monotonic_ms() {
+        if needs.in_flight || needs.topics.is_empty() || needs.not_before > monotonic_ms() {
             return;
         }
-        needs.under_way = true;
+        needs.in_flight = true;
         let age = self.cluster.config().metadata_max_age.as_millis();
         needs.stale_at = monotonic_ms().saturating_add(u64::try_from(age).unwrap_or(u64::MAX));
         let topics: Vec<TopicName> = std::mem::take(&mut needs.topics).into_iter().collect();
@@ -82,7 +82,7 @@ impl ProducerActor {
         self.tasks.spawn_local(async move {
             let create = cluster.config().auto_create_topics;
             let failed = cluster.refresh(Some(&topics), create).await;
-            tell(&actor, Finished(Answer::Described(failed)));
+            tell(&actor, Finished(Completion::Described(failed)));
         });
     }
 
@@ -95,12 +95,12 @@ impl ProducerActor {
         match response {
             Ok(None) => self.machine.on_sent(request, outputs),
             Ok(Some(response)) => {
-                let answers = answers(&self.cluster, &response);
-                self.machine.on_answers(now(), request, &answers, outputs);
+                let responses = partition_results(&self.cluster, &response);
+                self.machine.on_response(now(), request, &responses, outputs);
             }
             Err(error) => {
                 tracing::debug!(%error, "produce request failed");
-                self.machine.on_lost(now(), request, outputs);
+                self.machine.on_no_response(now(), request, outputs);
             }
         }
     }
@@ -135,7 +135,7 @@ async fn produce(
     request: ProduceRequest,
 ) -> Result<Option<ProduceResponse>, ClientError> {
     let connection = cluster.connection(&Route::Broker(node)).await?;
-    let version = connection.version::<ProduceRequest>(PRODUCE)?;
+    let version = connection.version::<ProduceRequest>(MAX_PRODUCE_VERSION)?;
     if acks == Acks::None {
         return connection.send(version, &request).await.map(|()| None);
     }
@@ -143,7 +143,7 @@ async fn produce(
     connection.call(version, &request, timeout).await.map(Some)
 }
 
-async fn identify(cluster: &Cluster) -> Result<InitProducerIdResponse, ClientError> {
+async fn init_producer_id(cluster: &Cluster) -> Result<InitProducerIdResponse, ClientError> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
         .with_transaction_timeout_ms(i32::MAX)
@@ -160,8 +160,8 @@ async fn identify(cluster: &Cluster) -> Result<InitProducerIdResponse, ClientErr
     cluster.call(&Route::Any, 5, cluster.config().request_timeout, build).await
 }
 
-fn answers(cluster: &Cluster, response: &ProduceResponse) -> Vec<PartitionAnswer> {
-    let mut answers = Vec::new();
+fn partition_results(cluster: &Cluster, response: &ProduceResponse) -> Vec<PartitionResponse> {
+    let mut responses = Vec::new();
     for topic in &response.responses {
         let name = TopicName::from(topic.name.as_str());
         for data in &topic.partition_responses {
@@ -178,14 +178,14 @@ fn answers(cluster: &Cluster, response: &ProduceResponse) -> Vec<PartitionAnswer
                 epoch: LeaderEpoch(data.current_leader.leader_epoch),
                 endpoint,
             };
-            answers.push(PartitionAnswer {
+            responses.push(PartitionResponse {
                 partition,
                 code: data.error_code,
                 base_offset: Offset(data.base_offset),
                 log_append_time: data.log_append_time_ms,
-                new_leader: data.error_code != 0 && cluster.hint(&hint),
+                new_leader: data.error_code != 0 && cluster.apply_leader_hint(&hint),
             });
         }
     }
-    answers
+    responses
 }

@@ -12,7 +12,7 @@ pub(super) fn translate(values: &mut Values, notices: &mut Vec<Notice>) {
     let new = ["log.message.timestamp.before.max.ms", "log.message.timestamp.after.max.ms"];
     let Some(text) = values.given(old).map(|(text, _)| text.to_owned()) else { return };
     for key in new.into_iter().filter(|key| values.given(key).is_none()).collect::<Vec<_>>() {
-        values.follow(key, &text, &[old]);
+        values.set_derived(key, &text, &[old]);
     }
     notices.push(Notice::Replaced { keys: vec![old.into()], by: new.join(" and "), value: text });
 }
@@ -35,6 +35,6 @@ fn address(values: &mut Values, new: &str, host: &str, port: &str, notices: &mut
     let (host_text, port_text) = (text(host).unwrap_or(""), text(port).unwrap_or("9092"));
     let value = format!("PLAINTEXT://{host_text}:{port_text}");
     let causes: Vec<&str> = host.into_iter().chain(port).collect();
-    values.follow(new, &value, &causes);
+    values.set_derived(new, &value, &causes);
     notices.push(Notice::Replaced { keys, by: new.to_owned(), value });
 }

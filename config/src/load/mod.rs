@@ -12,7 +12,7 @@ pub use notice::{Notice, closest};
 use crate::error::SettingError;
 use crate::files::{line_of, read_settings};
 use crate::layers::Source;
-use crate::settings::{Settings, complete, definition_of, faults};
+use crate::settings::{Settings, definition_of, derive_listeners, invalid_values};
 use crate::values::{Layer, Values};
 
 /// Where settings are read from.
@@ -107,7 +107,7 @@ impl Settings {
         let mut values = Values::of([file, environment], overrides);
         notice::about_keys(&values, &mut notices);
         legacy::translate(&mut values, &mut notices);
-        complete(&mut values);
+        derive_listeners(&mut values);
         let at_fault = values.clone();
         match Settings::of(values) {
             Ok(settings) => {
@@ -116,7 +116,8 @@ impl Settings {
             }
             Err(error) => {
                 let mut more: Vec<SettingError> = Vec::new();
-                for other in faults(&at_fault).map(|other| at_fault.blame(other)) {
+                for other in invalid_values(&at_fault).map(|other| at_fault.attribute_error(other))
+                {
                     let is_known = |known: &SettingError| known.key() == other.key();
                     if !is_known(&error) && !more.iter().any(is_known) {
                         more.push(other);
@@ -127,8 +128,8 @@ impl Settings {
                     more.iter().chain([&error]).filter_map(SettingError::key).collect();
                 let hidden = Settings::of(at_fault.clone().without(&wrong)).err();
                 more.extend(hidden);
-                let told = |error| LoadError::of(error, &at_fault, sources.file.as_deref());
-                let (first, more) = (told(error), more.into_iter().map(told).collect());
+                let locate = |error| LoadError::of(error, &at_fault, sources.file.as_deref());
+                let (first, more) = (locate(error), more.into_iter().map(locate).collect());
                 Err(LoadError { beside: Box::new(Beside { more, notices }), ..first })
             }
         }
@@ -143,7 +144,7 @@ fn known_pairs(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
         let is_plain = key.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
         // A key that only looks like a setting gets a notice of its own.
         definition_of(key).is_some()
-            || notice::meant(key).is_some()
+            || notice::suggest_key(key).is_some()
             || is_plain && key.contains('.')
     };
     if pairs.is_empty() || pairs.iter().any(|(key, _)| is_known(key)) {

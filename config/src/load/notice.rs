@@ -139,7 +139,7 @@ pub(super) fn about_keys(values: &Values, notices: &mut Vec<Notice>) {
             Some(Standing::ZooKeeper) => zookeeper.push(key),
             None if key.starts_with("zookeeper.") => zookeeper.push(key),
             None => {
-                let like = meant(&key);
+                let like = suggest_key(&key);
                 notices.push(Notice::Unknown { key, layer: given.layer, like });
             }
         }
@@ -165,7 +165,7 @@ pub(super) fn about_listeners(settings: &Settings, notices: &mut Vec<Notice>) {
 }
 
 /// The key that was probably intended: the broker key for a topic key, or the fix for a typo.
-pub(super) fn meant(key: &str) -> Option<&'static str> {
+pub(super) fn suggest_key(key: &str) -> Option<&'static str> {
     if let Some(definition) = table::lookup(Scope::Topic, key) {
         return definition.synonyms.first().map(|synonym| synonym.name);
     }

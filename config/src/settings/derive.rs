@@ -225,7 +225,7 @@ impl Addresses {
             .map(|name| name.to_ascii_uppercase())
             .collect();
         let map = protocol_map(values, &controllers)?;
-        let or_map = or_blame(values, "listener.security.protocol.map");
+        let or_map = attribute_to(values, "listener.security.protocol.map");
         let all = read_listeners(values, "listeners", &map).map_err(&or_map)?.unwrap_or_default();
         listener::check_distinct("listeners", &all)?;
         let (closed, listeners): (Vec<_>, Vec<_>) =
@@ -236,10 +236,10 @@ impl Addresses {
                           PLAINTEXT://:9092 to listeners, or set process.roles=controller";
             let text = values.text("listeners").unwrap_or_default();
             let error = SettingError::conflict("listeners", text, reason);
-            return Err(or_blame(values, "controller.listener.names")(error));
+            return Err(attribute_to(values, "controller.listener.names")(error));
         }
         for one in &listeners {
-            refuse_unserved(one).map_err(&or_map)?;
+            reject_unsupported(one).map_err(&or_map)?;
         }
         let advertised = advertised(values, &map, &listeners, &controllers)?;
         let inter_broker = inter_broker(values, &map, &advertised)?;
@@ -257,7 +257,7 @@ impl Addresses {
 }
 
 /// Attributes a conflict about an unset key to `other`, if the user set that key.
-fn or_blame<'a>(
+fn attribute_to<'a>(
     values: &'a Values,
     other: &'static str,
 ) -> impl Fn(SettingError) -> SettingError + 'a {
@@ -310,7 +310,7 @@ fn limits(values: &Values, name: &str) -> Result<(i32, i32), SettingError> {
     Ok((read("max.connections")?, read("max.connection.creation.rate")?))
 }
 
-fn refuse_unserved(one: &Listener) -> Result<(), SettingError> {
+fn reject_unsupported(one: &Listener) -> Result<(), SettingError> {
     if one.protocol == SecurityProtocol::Plaintext {
         return Ok(());
     }

@@ -15,7 +15,7 @@ const PORT: u16 = 9092;
 
 /// Derives `listeners` from `advertised.listeners` if only the latter is set. Unparsable values are
 /// left for validation to report.
-pub(crate) fn complete(values: &mut Values) {
+pub(crate) fn derive_listeners(values: &mut Values) {
     if values.given(LISTENERS).is_some() {
         return;
     }
@@ -32,7 +32,7 @@ pub(crate) fn complete(values: &mut Values) {
         .map(|(name, port)| format!("{name}://:{port}"))
         .collect();
     if !open.is_empty() {
-        values.follow(LISTENERS, &open.join(","), &[ADVERTISED]);
+        values.set_derived(LISTENERS, &open.join(","), &[ADVERTISED]);
     }
 }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use derive::Derived;
-pub(crate) use listeners::complete;
+pub(crate) use listeners::derive_listeners;
 pub use quorum::{QuorumSettings, Voter};
 
 use crate::definition::Definition;
@@ -39,9 +39,9 @@ macro_rules! settings {
         impl Settings {
             /// Parses all of `values` and validates the constraints between keys.
             pub(crate) fn of(mut values: Values) -> Result<Self, SettingError> {
-                complete(&mut values);
+                derive_listeners(&mut values);
                 let derived = check_each(&values).and_then(|()| Derived::of(&values));
-                let derived = derived.map_err(|error| values.blame(error))?;
+                let derived = derived.map_err(|error| values.attribute_error(error))?;
                 Ok(Self {
                     $($field: values.read($key)?,)*
                     $($made: derived.$made,)*
@@ -289,11 +289,11 @@ impl Default for Settings {
 
 /// Validates every configured value, including those of keys that Ottla does not act on.
 fn check_each(values: &Values) -> Result<(), SettingError> {
-    faults(values).next().map_or(Ok(()), Err)
+    invalid_values(values).next().map_or(Ok(()), Err)
 }
 
 /// An error for every value that has the wrong type or is out of range.
-pub(crate) fn faults(values: &Values) -> impl Iterator<Item = SettingError> {
+pub(crate) fn invalid_values(values: &Values) -> impl Iterator<Item = SettingError> {
     values.every().filter_map(|(key, given)| {
         let (_, definition) = definition_of(key)?;
         let fault = definition.parse_as(key, given).err();

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::error::ResponseError;
 use ottla_wire::codec::LONGEST_TEXT;
 
-use super::Refusal;
-use super::decision::{Decision, World};
+use super::ApiError;
+use super::decision::{Decision, DecisionContext};
 use super::image::{ConfigResource, ResourceType};
 use super::names::validate_topic_name;
 use super::record::{ConfigRecord, MetadataRecord};
@@ -43,15 +43,15 @@ pub struct ResourceAlteration {
     /// The resource's name.
     pub name: String,
     /// The requested change, or the parse error.
-    pub alteration: Result<ConfigAlteration, Refusal>,
+    pub alteration: Result<ConfigAlteration, ApiError>,
 }
 
 /// Handles a whole request; the results are in the order of `resources`.
 pub fn alter_configs(
-    world: &World<'_>,
+    context: &DecisionContext<'_>,
     resources: &[ResourceAlteration],
     validate_only: bool,
-) -> Decision<Vec<Result<(), Refusal>>> {
+) -> Decision<Vec<Result<(), ApiError>>> {
     let mut count: BTreeMap<(i8, &str), usize> = BTreeMap::new();
     for resource in resources {
         *count.entry((resource.kind, &resource.name)).or_default() += 1;
@@ -59,11 +59,12 @@ pub fn alter_configs(
     let mut records = Vec::new();
     let mut response = Vec::new();
     for resource in resources {
-        let twice = count.get(&(resource.kind, resource.name.as_str())).is_some_and(|n| *n > 1);
-        let outcome = if twice {
+        let duplicated =
+            count.get(&(resource.kind, resource.name.as_str())).is_some_and(|n| *n > 1);
+        let outcome = if duplicated {
             invalid("the resource appears twice in the request")
         } else {
-            alter_one(world, resource).map(|mut new| records.append(&mut new))
+            alter_one(context, resource).map(|mut new| records.append(&mut new))
         };
         response.push(outcome);
     }
@@ -73,25 +74,25 @@ pub fn alter_configs(
     Decision { records, response }
 }
 
-fn invalid<T>(text: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal::new(ResponseError::InvalidRequest, text))
+fn invalid<T>(text: impl Into<String>) -> Result<T, ApiError> {
+    Err(ApiError::new(ResponseError::InvalidRequest, text))
 }
 
 fn alter_one(
-    world: &World<'_>,
+    context: &DecisionContext<'_>,
     request: &ResourceAlteration,
-) -> Result<Vec<MetadataRecord>, Refusal> {
+) -> Result<Vec<MetadataRecord>, ApiError> {
     let alteration = request.alteration.as_ref().map_err(Clone::clone)?;
     let kind = ResourceType::from_code(request.kind).filter(|k| *k != ResourceType::BrokerLogger);
     let Some(kind) = kind else {
         return invalid(format!("Unknown resource type {}", request.kind));
     };
     let resource = ConfigResource { kind, name: request.name.clone() };
-    check_name(world, &resource)?;
-    let existing = world.image.config(&resource).cloned().unwrap_or_default();
+    check_name(context, &resource)?;
+    let existing = context.image.config(&resource).cloned().unwrap_or_default();
     let wanted = match alteration {
         ConfigAlteration::Incremental(operations) => {
-            incremental(world, kind, &existing, operations)?
+            incremental(context, kind, &existing, operations)?
         }
         ConfigAlteration::Replace(settings) => {
             let gone = existing.keys().filter(|key| !settings.contains_key(*key));
@@ -107,10 +108,10 @@ fn alter_one(
             None => after.remove(key),
         };
     }
-    world.rules.validate(&resource, &after, &existing)?;
-    if kind == ResourceType::Topic && world.image.topic(&resource.name).is_none() {
+    context.rules.validate(&resource, &after, &existing)?;
+    if kind == ResourceType::Topic && context.image.topic(&resource.name).is_none() {
         let text = format!("The topic '{}' does not exist.", resource.name);
-        return Err(Refusal::new(ResponseError::UnknownTopicOrPartition, text));
+        return Err(ApiError::new(ResponseError::UnknownTopicOrPartition, text));
     }
     // Broker settings are written even when unchanged: that is how clients request a reload of, for
     // example, a key store (KAFKA-14136).
@@ -129,15 +130,15 @@ fn alter_one(
 }
 
 /// Checks that the values are short enough for every client to read back.
-pub(super) fn check_values<'a>(mut values: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+pub(super) fn check_values<'a>(mut values: impl Iterator<Item = &'a str>) -> Result<(), ApiError> {
     if values.all(|value| value.len() <= LONGEST_TEXT) {
         return Ok(());
     }
     let text = format!("A config value must not be longer than {LONGEST_TEXT} bytes.");
-    Err(Refusal::new(ResponseError::InvalidConfig, text))
+    Err(ApiError::new(ResponseError::InvalidConfig, text))
 }
 
-fn check_name(world: &World<'_>, resource: &ConfigResource) -> Result<(), Refusal> {
+fn check_name(context: &DecisionContext<'_>, resource: &ConfigResource) -> Result<(), ApiError> {
     let name = resource.name.as_str();
     match resource.kind {
         _ if name.len() > LONGEST_TEXT => {
@@ -152,8 +153,8 @@ fn check_name(world: &World<'_>, resource: &ConfigResource) -> Result<(), Refusa
         }
         ResourceType::ClientMetrics if name.is_empty() => invalid("a subscription needs a name"),
         ResourceType::Broker if !name.is_empty() => match name.parse::<i32>() {
-            Ok(id) if id == world.broker.0 => Ok(()),
-            Ok(id) => invalid(format!("this is broker {}, not {id}", world.broker)),
+            Ok(id) if id == context.broker.0 => Ok(()),
+            Ok(id) => invalid(format!("this is broker {}, not {id}", context.broker)),
             Err(_) => invalid(format!("'{name}' is not a broker id")),
         },
         _ => Ok(()),
@@ -161,27 +162,29 @@ fn check_name(world: &World<'_>, resource: &ConfigResource) -> Result<(), Refusa
 }
 
 fn incremental(
-    world: &World<'_>,
+    context: &DecisionContext<'_>,
     kind: ResourceType,
     existing: &BTreeMap<String, String>,
     operations: &[(String, ConfigOperation)],
-) -> Result<Vec<(String, Option<String>)>, Refusal> {
+) -> Result<Vec<(String, Option<String>)>, ApiError> {
     operations
         .iter()
         .map(|(key, operation)| {
             let list = |verb: &str| {
-                if world.rules.is_list(kind, key) {
+                if context.rules.is_list(kind, key) {
                     let value = existing.get(key).cloned();
-                    return Ok(parts(value.or_else(|| world.rules.default_value(kind, key))));
+                    return Ok(split_list(
+                        value.or_else(|| context.rules.default_value(kind, key)),
+                    ));
                 }
                 let text = format!("cannot {verb}: {key} is not a list");
-                Err(Refusal::new(ResponseError::InvalidConfig, text))
+                Err(ApiError::new(ResponseError::InvalidConfig, text))
             };
             let value = match operation {
                 ConfigOperation::Set(value) => Some(value.clone()),
                 ConfigOperation::Delete => None,
-                ConfigOperation::Append(more) => Some(with(list("APPEND")?, more)),
-                ConfigOperation::Subtract(less) => Some(without(list("SUBTRACT")?, less)),
+                ConfigOperation::Append(more) => Some(list_append(list("APPEND")?, more)),
+                ConfigOperation::Subtract(less) => Some(list_subtract(list("SUBTRACT")?, less)),
             };
             Ok((key.clone(), value))
         })
@@ -189,7 +192,7 @@ fn incremental(
 }
 
 /// Appends the comma-separated items of `more` that the list does not contain yet.
-fn with(list: Vec<String>, more: &str) -> String {
+fn list_append(list: Vec<String>, more: &str) -> String {
     let mut known: BTreeSet<&str> = list.iter().map(String::as_str).collect();
     let new = more.split(',').filter(|member| known.insert(member));
     let new: Vec<&str> = new.collect();
@@ -198,7 +201,7 @@ fn with(list: Vec<String>, more: &str) -> String {
 
 /// Removes the comma-separated items of `less` from the list. Each mention in `less` removes one
 /// occurrence, earliest first.
-fn without(mut list: Vec<String>, less: &str) -> String {
+fn list_subtract(mut list: Vec<String>, less: &str) -> String {
     let mut named: BTreeMap<&str, usize> = BTreeMap::new();
     for member in less.split(',') {
         *named.entry(member).or_default() += 1;
@@ -213,7 +216,7 @@ fn without(mut list: Vec<String>, less: &str) -> String {
     list.join(",")
 }
 
-fn parts(value: Option<String>) -> Vec<String> {
+fn split_list(value: Option<String>) -> Vec<String> {
     let value = value.unwrap_or_default();
     value.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
@@ -222,7 +225,7 @@ fn parts(value: Option<String>) -> Vec<String> {
 /// unknown operations, as Kafka's `ConfigAdminManager` does before validating the settings.
 pub fn read_incremental<'a>(
     configs: impl Iterator<Item = (&'a str, i8, Option<&'a str>)>,
-) -> Result<ConfigAlteration, Refusal> {
+) -> Result<ConfigAlteration, ApiError> {
     let configs: Vec<_> = configs.collect();
     check_keys(configs.iter().map(|(key, op, value)| (*key, value.is_none() && *op != 1)))?;
     let operations = configs.into_iter().map(|(key, op, value)| {
@@ -232,7 +235,7 @@ pub fn read_incremental<'a>(
             1 => ConfigOperation::Delete,
             2 => ConfigOperation::Append(value),
             3 => ConfigOperation::Subtract(value),
-            _ => return Err(Refusal::bare(ResponseError::UnknownServerError)),
+            _ => return Err(ApiError::bare(ResponseError::UnknownServerError)),
         };
         Ok((key.to_owned(), operation))
     });
@@ -242,7 +245,7 @@ pub fn read_incremental<'a>(
 /// As [`read_incremental`], for the older request that replaces all settings.
 pub fn read_replace<'a>(
     configs: impl Iterator<Item = (&'a str, Option<&'a str>)>,
-) -> Result<ConfigAlteration, Refusal> {
+) -> Result<ConfigAlteration, ApiError> {
     let configs: Vec<_> = configs.collect();
     check_keys(configs.iter().map(|(key, value)| (*key, value.is_none())))?;
     let settings =
@@ -250,17 +253,17 @@ pub fn read_replace<'a>(
     Ok(ConfigAlteration::Replace(settings.collect()))
 }
 
-fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)>) -> Result<(), Refusal> {
+fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)>) -> Result<(), ApiError> {
     let mut seen = BTreeSet::new();
     let mut nulls = Vec::new();
-    let mut twice = false;
+    let mut duplicated = false;
     for (key, missing) in keys {
-        twice |= !seen.insert(key);
+        duplicated |= !seen.insert(key);
         if missing {
             nulls.push(key);
         }
     }
-    if twice {
+    if duplicated {
         return invalid("duplicate config key");
     }
     if !nulls.is_empty() {

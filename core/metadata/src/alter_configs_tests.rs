@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use ottla_wire::codec::LONGEST_TEXT;
 use uuid::Uuid;
 
-use super::super::testing::{FixedDice, cluster, world};
+use super::super::testing::{FixedRng, cluster, context};
 use super::super::*;
-use super::{with, without};
+use super::{list_append, list_subtract};
 
 fn image() -> MetadataImage {
     let topic = TopicRecord { name: "t".into(), topic_id: Uuid::from_u128(7) };
@@ -19,18 +19,18 @@ fn incremental(kind: i8, name: &str, ops: &[(&str, i8, Option<&str>)]) -> Resour
     ResourceAlteration { kind, name: name.to_owned(), alteration }
 }
 
-type Answers = Vec<Result<(), (i16, Option<String>)>>;
+type Results = Vec<Result<(), (i16, Option<String>)>>;
 
-fn run(image: &MetadataImage, resources: &[ResourceAlteration]) -> (MetadataImage, Answers) {
-    let decision = alter_configs(&world(image, &mut FixedDice::default()), resources, false);
-    let answers = decision.response.into_iter();
-    let answers = answers.map(|r| r.map_err(|e| (e.code.code(), e.message))).collect();
-    (image.apply(&decision.records).unwrap().0, answers)
+fn run(image: &MetadataImage, resources: &[ResourceAlteration]) -> (MetadataImage, Results) {
+    let decision = alter_configs(&context(image, &mut FixedRng::default()), resources, false);
+    let results = decision.response.into_iter();
+    let results = results.map(|r| r.map_err(|e| (e.code.code(), e.message))).collect();
+    (image.apply(&decision.records).unwrap().0, results)
 }
 
-fn assert_refused(request: ResourceAlteration, code: i16, message: &str) {
-    let (_, mut answers) = run(&image(), &[request]);
-    assert_eq!(answers.remove(0), Err((code, Some(message.to_owned()))));
+fn assert_rejected(request: ResourceAlteration, code: i16, message: &str) {
+    let (_, mut results) = run(&image(), &[request]);
+    assert_eq!(results.remove(0), Err((code, Some(message.to_owned()))));
 }
 
 fn settings(image: &MetadataImage) -> Vec<(String, String)> {
@@ -62,82 +62,82 @@ fn no_value_grows_beyond_what_clients_read() {
     let pairs: Vec<String> = (0..6_000).map(|n| format!("{n}:1")).collect();
     let (half, rest) = (pairs[..2_000].join(","), pairs[2_000..].join(","));
     let change = |op, value: &str| incremental(2, "t", &[(key, op, Some(value))]);
-    let (image, answers) = run(&image(), &[change(0, &half)]);
-    assert_eq!(answers, [Ok(())]);
-    let (image, answers) = run(&image, &[change(2, &pairs[1_000..3_000].join(","))]);
-    assert_eq!(answers, [Ok(())]);
+    let (image, results) = run(&image(), &[change(0, &half)]);
+    assert_eq!(results, [Ok(())]);
+    let (image, results) = run(&image, &[change(2, &pairs[1_000..3_000].join(","))]);
+    assert_eq!(results, [Ok(())]);
     assert_eq!(settings(&image)[0].1, pairs[..3_000].join(","));
     let long = "x".repeat(LONGEST_TEXT);
     for (op, value) in [(2, &rest), (2, &long), (0, &format!("{long}x"))] {
-        let (after, answers) = run(&image, &[change(op, value)]);
-        assert_eq!(answers[0].as_ref().map_err(|(code, _)| *code), Err(40));
+        let (after, results) = run(&image, &[change(op, value)]);
+        assert_eq!(results[0].as_ref().map_err(|(code, _)| *code), Err(40));
         assert_eq!(settings(&after), settings(&image));
     }
     let (image, _) = run(&image, &[change(3, &pairs[10..].join(","))]);
     assert_eq!(settings(&image)[0].1, pairs[..10].join(","));
     let group = "g".repeat(LONGEST_TEXT + 1);
-    let refused = run(&image, &[incremental(32, &group, &[("share.auto.offset.reset", 0, None)])]);
-    assert!(refused.1[0].is_err());
+    let rejected = run(&image, &[incremental(32, &group, &[("share.auto.offset.reset", 0, None)])]);
+    assert!(rejected.1[0].is_err());
 }
 
 #[test]
 fn members_leave_a_list_as_often_as_they_are_named() {
     let list = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
-    assert_eq!(without(list("a,b,a,c,a"), "a,a,d"), "b,c,a");
-    assert_eq!(with(list("a,b"), "c,a,c,d"), "a,b,c,d");
+    assert_eq!(list_subtract(list("a,b,a,c,a"), "a,a,d"), "b,c,a");
+    assert_eq!(list_append(list("a,b"), "c,a,c,d"), "a,b,c,d");
 }
 
 #[test]
 fn refusals_have_a_reason() {
     let op = |op, value| [("retention.ms", op, value)];
-    assert_refused(
+    assert_rejected(
         incremental(2, "t", &op(2, Some("1"))),
         40,
         "cannot APPEND: retention.ms is not a list",
     );
-    assert_refused(incremental(2, "t", &op(0, None)), 42, "configs without a value: retention.ms");
-    assert_refused(
+    assert_rejected(incremental(2, "t", &op(0, None)), 42, "configs without a value: retention.ms");
+    assert_rejected(
         incremental(2, "t", &[("retention.ms", 0, Some("1")), ("retention.ms", 0, Some("2"))]),
         42,
         "duplicate config key",
     );
     let set = op(0, Some("1"));
-    assert_refused(incremental(2, "nope", &set), 3, "The topic 'nope' does not exist.");
-    assert_refused(
+    assert_rejected(incremental(2, "nope", &set), 3, "The topic 'nope' does not exist.");
+    assert_rejected(
         incremental(2, "", &set),
         42,
         "topics have no default resource: specify a topic name",
     );
-    assert_refused(
+    assert_rejected(
         incremental(32, "", &set),
         42,
         "groups have no default resource: specify a group id",
     );
-    assert_refused(incremental(16, "", &set), 42, "a subscription needs a name");
-    assert_refused(incremental(4, "99", &set), 42, "this is broker 1, not 99");
-    assert_refused(incremental(4, "abc", &set), 42, "'abc' is not a broker id");
-    assert_refused(incremental(3, "x", &set), 42, "Unknown resource type 3");
-    assert_refused(incremental(8, "1", &set), 42, "Unknown resource type 8");
-    assert_refused(
+    assert_rejected(incremental(16, "", &set), 42, "a subscription needs a name");
+    assert_rejected(incremental(4, "99", &set), 42, "this is broker 1, not 99");
+    assert_rejected(incremental(4, "abc", &set), 42, "'abc' is not a broker id");
+    assert_rejected(incremental(3, "x", &set), 42, "Unknown resource type 3");
+    assert_rejected(incremental(8, "1", &set), 42, "Unknown resource type 8");
+    assert_rejected(
         incremental(2, "t", &op(0, Some("x"))),
         40,
         "Invalid value x for configuration retention.ms: expected a whole number",
     );
-    let (_, answers) = run(&image(), &[incremental(2, "t", &op(9, Some("1")))]);
-    assert_eq!(answers, [Err((-1, None))]);
+    let (_, results) = run(&image(), &[incremental(2, "t", &op(9, Some("1")))]);
+    assert_eq!(results, [Err((-1, None))]);
 }
 
 #[test]
 fn one_bad_resource_does_not_spoil_another() {
     let good = incremental(2, "t", &[("retention.ms", 0, Some("5"))]);
     let bad = incremental(2, "nope", &[("retention.ms", 0, Some("5"))]);
-    let (after, answers) = run(&image(), &[good.clone(), bad]);
-    assert!(answers[0].is_ok() && answers[1].is_err());
+    let (after, results) = run(&image(), &[good.clone(), bad]);
+    assert!(results[0].is_ok() && results[1].is_err());
     assert_eq!(settings(&after), [("retention.ms".to_owned(), "5".to_owned())]);
 
-    let (_, answers) = run(&image(), &[good.clone(), good]);
-    let twice = Err((42, Some("the resource appears twice in the request".to_owned())));
-    assert_eq!(answers, [twice.clone(), twice]);
+    let (_, results) = run(&image(), &[good.clone(), good]);
+    let duplicated = Err((42, Some("the resource appears twice in the request".to_owned())));
+    assert_eq!(results, [duplicated.clone(), duplicated]);
 }
 
 #[test]

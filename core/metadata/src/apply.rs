@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_wire::base::{BrokerId, TopicId, TopicName};
 
-use super::eligible;
+use super::elr;
 use super::image::{
     BrokerImage, ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage,
     collision_key,
@@ -146,7 +146,7 @@ impl MetadataImage {
     }
 
     fn register_broker(&mut self, r: &RegisterBrokerRecord) {
-        if r.is_farewell() {
+        if r.is_unregistration() {
             Arc::make_mut(&mut self.brokers).remove(&r.broker_id);
             return;
         }
@@ -207,7 +207,7 @@ impl MetadataImage {
         r: &PartitionRecord,
         delta: &mut ImageDelta,
     ) -> Result<(), ApplyError> {
-        let (isr, eligible) = eligible::split(&r.isr);
+        let (isr, elr) = elr::split(&r.isr);
         let partition = PartitionImage {
             leader: r.leader,
             leader_epoch: r.leader_epoch,
@@ -232,7 +232,7 @@ impl MetadataImage {
             return Err(ApplyError::UnknownPartition { name, partition: r.partition_id });
         }
         self.partition_count += added;
-        self.set_eligible((r.topic_id, r.partition_id), eligible);
+        self.set_elr((r.topic_id, r.partition_id), elr);
         delta.changed_partitions.entry(name).or_default().insert(r.partition_id);
         Ok(())
     }
@@ -253,19 +253,19 @@ impl MetadataImage {
             })?;
         merge(partition, r);
         if let Some(listed) = &r.isr {
-            self.set_eligible((r.topic_id, r.partition_id), eligible::split(listed).1);
+            self.set_elr((r.topic_id, r.partition_id), elr::split(listed).1);
         }
         delta.changed_partitions.entry(name).or_default().insert(r.partition_id);
         Ok(())
     }
 
-    fn set_eligible(&mut self, at: (TopicId, i32), eligible: &[BrokerId]) {
-        if eligible.is_empty() {
-            if self.eligible.contains_key(&at) {
-                Arc::make_mut(&mut self.eligible).remove(&at);
+    fn set_elr(&mut self, at: (TopicId, i32), elr: &[BrokerId]) {
+        if elr.is_empty() {
+            if self.elr.contains_key(&at) {
+                Arc::make_mut(&mut self.elr).remove(&at);
             }
         } else {
-            Arc::make_mut(&mut self.eligible).insert(at, eligible.to_vec());
+            Arc::make_mut(&mut self.elr).insert(at, elr.to_vec());
         }
     }
 
@@ -279,7 +279,7 @@ impl MetadataImage {
         let topic = self.topics_by_name.remove(&name).ok_or(unknown)?;
         self.partition_count -= topic.partitions.len();
         for index in (0..).take(topic.partitions.len()) {
-            self.set_eligible((topic_id, index), &[]);
+            self.set_elr((topic_id, index), &[]);
         }
         if let Some(key) = collision_key(&name) {
             let mut names = self.collisions.remove(key.as_str()).unwrap_or_default();
@@ -336,7 +336,7 @@ impl MetadataImage {
 /// change bumps the partition epoch.
 fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord) {
     if let Some(isr) = &r.isr {
-        partition.isr = eligible::split(isr).0.to_vec();
+        partition.isr = elr::split(isr).0.to_vec();
     }
     if let Some(leader) = r.leader {
         partition.leader = leader;

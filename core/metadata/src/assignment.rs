@@ -6,12 +6,12 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId};
 use uuid::Uuid;
 
-use super::Refusal;
+use super::ApiError;
 use super::image::MetadataImage;
 use super::record::PartitionRecord;
 
-fn invalid<T>(text: String) -> Result<T, Refusal> {
-    Err(Refusal::new(ResponseError::InvalidReplicaAssignment, text))
+fn invalid<T>(text: String) -> Result<T, ApiError> {
+    Err(ApiError::new(ResponseError::InvalidReplicaAssignment, text))
 }
 
 /// Validates a manual replica assignment; `replication_factor` is that of the preceding partitions.
@@ -19,7 +19,7 @@ pub(super) fn validate_manual(
     image: &MetadataImage,
     replicas: &[BrokerId],
     replication_factor: Option<usize>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     if replicas.is_empty() {
         return invalid("a partition needs at least one broker".into());
     }
@@ -54,7 +54,7 @@ pub(super) fn new_partition(
     topic_id: TopicId,
     partition_id: i32,
     replicas: Vec<BrokerId>,
-) -> Result<PartitionRecord, Refusal> {
+) -> Result<PartitionRecord, ApiError> {
     let active = |id: &BrokerId| image.broker(*id).is_some_and(|b| b.is_active());
     let isr: Vec<BrokerId> = replicas.iter().copied().filter(active).collect();
     let Some(leader) = isr.first().copied() else {

@@ -4,14 +4,14 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{BrokerId, TopicId};
 use uuid::Uuid;
 
+use super::api_error::ApiError;
 use super::image::{MetadataImage, PartitionImage, ResourceType};
-use super::leaders::{for_each_partition, without};
+use super::leaders::{for_each_partition, remove_from_isr};
 use super::names::is_internal_topic;
 use super::record::{
     BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord,
     RegisterBrokerRecord,
 };
-use super::refusal::Refusal;
 
 /// The `metadata.version` level whose record formats are written: 4.3-IV0.
 const METADATA_VERSION: i16 = 30;
@@ -48,24 +48,25 @@ pub fn register_broker(
     for_each_replica(image, broker, |topic, index, partition, directory| {
         let usable = directory.is_nil() || log_dirs.contains(&directory);
         let leads = partition.leader == broker;
-        let has_all =
-            partition.isr.contains(&broker) || image.eligible(topic, index).contains(&broker);
-        let may_lead = !partition.has_leader() && (has_all || image.lets_laggards_lead(topic));
+        let in_isr_or_elr =
+            partition.isr.contains(&broker) || image.elr(topic, index).contains(&broker);
+        let may_lead =
+            !partition.has_leader() && (in_isr_or_elr || image.unclean_election_enabled(topic));
         if !usable {
             // The replica's directory is gone and its data lost, so it must not have followers.
             let lost = [broker];
-            records.extend(without(image, (topic, index), partition, &lost, &lost));
+            records.extend(remove_from_isr(image, (topic, index), partition, &lost, &lost));
         } else if may_lead || (leads && unclean) {
             let mut record = PartitionChangeRecord::new(topic, index);
             record.leader = Some(broker);
             if may_lead {
                 // Drop fenced brokers from the ISR: they may come back with less data.
-                let is_there = |id: &&BrokerId| **id == broker || image.is_alive(**id);
-                let mut isr: Vec<_> = partition.isr.iter().filter(is_there).copied().collect();
+                let is_alive = |id: &&BrokerId| **id == broker || image.is_alive(**id);
+                let mut isr: Vec<_> = partition.isr.iter().filter(is_alive).copied().collect();
                 if !isr.contains(&broker) {
                     isr = vec![broker];
                 }
-                record.isr = image.in_sync_change((topic, index), partition, &isr, &[]);
+                record.isr = image.isr_and_elr_change((topic, index), partition, &isr, &[]);
             }
             records.push(MetadataRecord::PartitionChange(record));
         }
@@ -81,18 +82,18 @@ pub fn register_broker(
 pub fn unregister_broker(
     image: &MetadataImage,
     broker: BrokerId,
-) -> Result<Vec<MetadataRecord>, Refusal> {
+) -> Result<Vec<MetadataRecord>, ApiError> {
     let Some(known) = image.broker(broker) else {
         let text = format!("broker {broker} is not registered");
-        return Err(Refusal::new(ResponseError::BrokerIdNotRegistered, text));
+        return Err(ApiError::new(ResponseError::BrokerIdNotRegistered, text));
     };
     if !known.fenced {
         let text =
             format!("broker {broker} is still running: stop it first, or it will register again");
-        return Err(Refusal::new(ResponseError::InvalidRequest, text));
+        return Err(ApiError::new(ResponseError::InvalidRequest, text));
     }
-    let farewell = RegisterBrokerRecord::farewell(broker, known.epoch);
-    Ok(vec![MetadataRecord::RegisterBroker(farewell)])
+    let unregistration = RegisterBrokerRecord::unregistration(broker, known.epoch);
+    Ok(vec![MetadataRecord::RegisterBroker(unregistration)])
 }
 
 /// Handles log directory failures on `broker`; `usable` lists the remaining directories. Partitions
@@ -117,7 +118,7 @@ pub fn log_dirs_failed(
     for_each_replica(image, broker, |topic, index, partition, directory| {
         if !directory.is_nil() && !usable.contains(&directory) {
             let lost = [broker];
-            records.extend(without(image, (topic, index), partition, &lost, &lost));
+            records.extend(remove_from_isr(image, (topic, index), partition, &lost, &lost));
         }
     });
     records
@@ -126,37 +127,42 @@ pub fn log_dirs_failed(
 /// Gives up leadership and ISR membership for replicas in the temporarily unwritable directories
 /// `full`, where another live ISR member exists. The broker keeps its data and catches up later.
 #[must_use]
-pub fn step_back(image: &MetadataImage, broker: BrokerId, full: &[Uuid]) -> Vec<MetadataRecord> {
-    step_back_in(image, broker, full, |_| true)
+pub fn resign_in_dirs(
+    image: &MetadataImage,
+    broker: BrokerId,
+    full: &[Uuid],
+) -> Vec<MetadataRecord> {
+    resign_matching(image, broker, full, |_| true)
 }
 
 /// Like [`resign_in_dirs`], for directories that only reject client writes: internal topics are not
 /// affected.
 #[must_use]
-pub fn step_back_for_clients(
+pub fn resign_user_topics_in_dirs(
     image: &MetadataImage,
     broker: BrokerId,
     low: &[Uuid],
 ) -> Vec<MetadataRecord> {
-    let is_theirs = |id| image.topic_by_id(id).is_some_and(|topic| !is_internal_topic(&topic.name));
-    step_back_in(image, broker, low, is_theirs)
+    let is_user_topic =
+        |id| image.topic_by_id(id).is_some_and(|topic| !is_internal_topic(&topic.name));
+    resign_matching(image, broker, low, is_user_topic)
 }
 
-fn step_back_in(
+fn resign_matching(
     image: &MetadataImage,
     broker: BrokerId,
     dirs: &[Uuid],
-    concerns: impl Fn(TopicId) -> bool,
+    applies_to: impl Fn(TopicId) -> bool,
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for_each_replica(image, broker, |topic, index, partition, directory| {
-        let mut in_sync = partition.isr.iter().filter(|id| **id != broker);
+        let mut isr = partition.isr.iter().filter(|id| **id != broker);
         if dirs.contains(&directory)
-            && concerns(topic)
+            && applies_to(topic)
             && partition.isr.contains(&broker)
-            && in_sync.any(|id| image.is_alive(*id))
+            && isr.any(|id| image.is_alive(*id))
         {
-            records.extend(without(image, (topic, index), partition, &[broker], &[]));
+            records.extend(remove_from_isr(image, (topic, index), partition, &[broker], &[]));
         }
     });
     records

@@ -71,33 +71,33 @@ fn a_lost_directory_moves_leaders_and_its_return_brings_them_back() {
 #[test]
 fn others_lead_what_lies_on_a_full_disk_if_they_can() {
     let image = image();
-    assert!(step_back(&image, BrokerId(1), &[DIR_A]).is_empty());
-    let full = after(&image, &step_back(&image, BrokerId(1), &[DIR_A, DIR_B]));
+    assert!(resign_in_dirs(&image, BrokerId(1), &[DIR_A]).is_empty());
+    let full = after(&image, &resign_in_dirs(&image, BrokerId(1), &[DIR_A, DIR_B]));
     assert_eq!(leaders(&full), [(1, 0), (2, 1)]);
     assert_eq!(full.partition("t", 1).unwrap().isr, [BrokerId(2)]);
-    assert!(step_back(&full, BrokerId(1), &[DIR_B]).is_empty());
+    assert!(resign_in_dirs(&full, BrokerId(1), &[DIR_B]).is_empty());
 }
 
 #[test]
 fn a_broker_that_has_gone_can_be_forgotten() {
     let image = image();
-    let refused = unregister_broker(&image, BrokerId(2)).unwrap_err();
-    assert_eq!(refused.code, ResponseError::InvalidRequest);
-    let gone = after(&image, &super::super::brokers_gone(&image, &[BrokerId(2)]));
+    let rejected = unregister_broker(&image, BrokerId(2)).unwrap_err();
+    assert_eq!(rejected.code, ResponseError::InvalidRequest);
+    let gone = after(&image, &super::super::fence_brokers(&image, &[BrokerId(2)]));
     let records = unregister_broker(&gone, BrokerId(2)).unwrap();
     let kept = super::super::decode_records(&super::super::encode_records(&records)).unwrap();
     assert_eq!(kept, records);
     let forgotten = after(&gone, &kept);
     assert!(forgotten.broker(BrokerId(2)).is_none());
-    let refused = unregister_broker(&forgotten, BrokerId(2)).unwrap_err();
-    assert_eq!(refused.code, ResponseError::BrokerIdNotRegistered);
+    let rejected = unregister_broker(&forgotten, BrokerId(2)).unwrap_err();
+    assert_eq!(rejected.code, ResponseError::BrokerIdNotRegistered);
 }
 
 #[test]
 fn who_lacks_records_leads_only_where_settings_allow_it() {
     let image = image();
-    let only_one = after(&image, &super::super::brokers_gone(&image, &[BrokerId(2)]));
-    let nobody = after(&only_one, &super::super::brokers_gone(&only_one, &[BrokerId(1)]));
+    let only_one = after(&image, &super::super::fence_brokers(&image, &[BrokerId(2)]));
+    let nobody = after(&only_one, &super::super::fence_brokers(&only_one, &[BrokerId(1)]));
     let back = |image| after(image, &register_broker(image, second(), false, 1));
     assert_eq!(leaders(&back(&nobody))[1].0, -1);
     let allowed = MetadataRecord::Config(ConfigRecord {

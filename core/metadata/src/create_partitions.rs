@@ -9,35 +9,35 @@ use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::BrokerId;
 
-use super::Refusal;
+use super::ApiError;
 use super::assignment::{new_partition, validate_manual};
-use super::decision::{Decision, MAX_PARTITIONS_PER_REQUEST, World};
+use super::decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
 use super::placement::Placer;
 use super::record::MetadataRecord;
 
 /// Handles `request`; with validate-only, no records are produced.
 pub fn create_partitions(
-    world: &mut World<'_>,
+    context: &mut DecisionContext<'_>,
     request: &CreatePartitionsRequest,
 ) -> Decision<CreatePartitionsResponse> {
     let mut seen = BTreeSet::new();
-    let mut twice = BTreeSet::new();
+    let mut duplicated = BTreeSet::new();
     for topic in &request.topics {
         if !seen.insert(&*topic.name) {
-            twice.insert(&*topic.name);
+            duplicated.insert(&*topic.name);
         }
     }
     let mut records = Vec::new();
     let mut results = Vec::new();
-    for name in &twice {
-        let refusal =
-            Refusal::new(ResponseError::InvalidRequest, "the topic appears twice in the request");
-        results.push(answer(name, Err(refusal)));
+    for name in &duplicated {
+        let error =
+            ApiError::new(ResponseError::InvalidRequest, "the topic appears twice in the request");
+        results.push(topic_result(name, Err(error)));
     }
-    for topic in request.topics.iter().filter(|t| !twice.contains(&*t.name)) {
-        let room = MAX_PARTITIONS_PER_REQUEST - records.len();
-        let outcome = add(world, topic, room).map(|mut added| records.append(&mut added));
-        results.push(answer(&topic.name, outcome));
+    for topic in request.topics.iter().filter(|t| !duplicated.contains(&*t.name)) {
+        let max_new = MAX_PARTITIONS_PER_REQUEST - records.len();
+        let outcome = add(context, topic, max_new).map(|mut added| records.append(&mut added));
+        results.push(topic_result(&topic.name, outcome));
     }
     if request.validate_only {
         records.clear();
@@ -45,35 +45,35 @@ pub fn create_partitions(
     Decision { records, response: CreatePartitionsResponse::default().with_results(results) }
 }
 
-fn answer(name: &str, outcome: Result<(), Refusal>) -> CreatePartitionsTopicResult {
+fn topic_result(name: &str, outcome: Result<(), ApiError>) -> CreatePartitionsTopicResult {
     let result = CreatePartitionsTopicResult::default()
         .with_name(StrBytes::from_string(name.to_owned()).into());
     match outcome {
         Ok(()) => result,
-        Err(refusal) => result
-            .with_error_code(refusal.code.code())
-            .with_error_message(refusal.message.map(StrBytes::from_string)),
+        Err(error) => result
+            .with_error_code(error.code.code())
+            .with_error_message(error.message.map(StrBytes::from_string)),
     }
 }
 
 fn add(
-    world: &mut World<'_>,
+    context: &mut DecisionContext<'_>,
     request: &CreatePartitionsTopic,
-    room: usize,
-) -> Result<Vec<MetadataRecord>, Refusal> {
-    let unknown = || Refusal::bare(ResponseError::UnknownTopicOrPartition);
-    let topic = world.image.topic(&request.name).cloned().ok_or_else(unknown)?;
+    max_new: usize,
+) -> Result<Vec<MetadataRecord>, ApiError> {
+    let unknown = || ApiError::bare(ResponseError::UnknownTopicOrPartition);
+    let topic = context.image.topic(&request.name).cloned().ok_or_else(unknown)?;
     let existing = topic.partitions.len();
     let wanted = usize::try_from(request.count).unwrap_or(0);
     if wanted == existing {
         let text = format!("topic {} already has a partition count of {existing}", topic.name);
-        return Err(Refusal::new(ResponseError::InvalidPartitions, text));
+        return Err(ApiError::new(ResponseError::InvalidPartitions, text));
     }
     if wanted < existing {
         let (name, count) = (&topic.name, request.count);
         let text =
             format!("cannot reduce the partition count of {name} from {existing} to {count}");
-        return Err(Refusal::new(ResponseError::InvalidPartitions, text));
+        return Err(ApiError::new(ResponseError::InvalidPartitions, text));
     }
     let additional = wanted - existing;
     if let Some(assignments) = &request.assignments
@@ -81,39 +81,39 @@ fn add(
     {
         let given = assignments.len();
         let text = format!("new partitions: {additional}, but replica assignments: {given}");
-        return Err(Refusal::new(ResponseError::InvalidReplicaAssignment, text));
+        return Err(ApiError::new(ResponseError::InvalidReplicaAssignment, text));
     }
-    if additional > room {
+    if additional > max_new {
         let text = "too many partitions for one request";
-        return Err(Refusal::new(ResponseError::PolicyViolation, text));
+        return Err(ApiError::new(ResponseError::PolicyViolation, text));
     }
     let factor = topic.partitions.first().map_or(1, |p| p.replicas.len());
-    let replicas = replicas(world, request, factor, additional)?;
+    let replicas = replicas(context, request, factor, additional)?;
     let first = i32::try_from(existing).unwrap_or(i32::MAX);
     replicas
         .into_iter()
         .zip(first..)
-        .map(|(replicas, index)| new_partition(world.image, topic.id, index, replicas))
+        .map(|(replicas, index)| new_partition(context.image, topic.id, index, replicas))
         .map(|record| record.map(MetadataRecord::Partition))
         .collect()
 }
 
 fn replicas(
-    world: &mut World<'_>,
+    context: &mut DecisionContext<'_>,
     request: &CreatePartitionsTopic,
     factor: usize,
     additional: usize,
-) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+) -> Result<Vec<Vec<BrokerId>>, ApiError> {
     let Some(assignments) = &request.assignments else {
-        let mut placer = Placer::new(world.image, world.dice);
-        return (0..additional).map(|_| placer.place(factor, world.dice)).collect();
+        let mut placer = Placer::new(context.image, context.rng);
+        return (0..additional).map(|_| placer.place(factor, context.rng)).collect();
     };
     assignments
         .iter()
         .map(|assignment| {
             let replicas: Vec<BrokerId> =
                 assignment.broker_ids.iter().map(|id| BrokerId(id.0)).collect();
-            validate_manual(world.image, &replicas, Some(factor))?;
+            validate_manual(context.image, &replicas, Some(factor))?;
             Ok(replicas)
         })
         .collect()

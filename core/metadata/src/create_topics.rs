@@ -13,14 +13,14 @@ use ottla_wire::base::{BrokerId, TopicId};
 
 use super::alter_configs::check_values;
 use super::assignment::{new_partition, validate_manual};
-use super::decision::{Decision, MAX_PARTITIONS_PER_REQUEST, World};
+use super::decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
 use super::image::ConfigResource;
 use super::names::{CLUSTER_METADATA, validate_topic_name};
 use super::placement::Placer;
 use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
-use super::{Refusal, ResourceType};
+use super::{ApiError, ResourceType};
 
-struct Planned {
+struct PlannedTopic {
     id: TopicId,
     partitions: Vec<PartitionRecord>,
     replication_factor: usize,
@@ -29,33 +29,33 @@ struct Planned {
 
 /// Handles `request`; with validate-only, the response is the same but no records are produced.
 pub fn create_topics(
-    world: &mut World<'_>,
+    context: &mut DecisionContext<'_>,
     request: &CreateTopicsRequest,
 ) -> Decision<CreateTopicsResponse> {
     let mut seen = BTreeSet::new();
-    let mut twice = BTreeSet::new();
+    let mut duplicated = BTreeSet::new();
     for topic in &request.topics {
         if !seen.insert(&*topic.name) {
-            twice.insert(&*topic.name);
+            duplicated.insert(&*topic.name);
         }
     }
-    let excessive = total_partitions(world, request) > MAX_PARTITIONS_PER_REQUEST;
+    let excessive = total_partitions(context, request) > MAX_PARTITIONS_PER_REQUEST;
     let mut records = Vec::new();
     let mut results = Vec::new();
-    for topic in request.topics.iter().filter(|t| !twice.contains(&*t.name)) {
-        let planned = if excessive { Err(too_many_partitions()) } else { plan(world, topic) };
+    for topic in request.topics.iter().filter(|t| !duplicated.contains(&*t.name)) {
+        let planned = if excessive { Err(too_many_partitions()) } else { plan(context, topic) };
         results.push(match planned {
             Ok(planned) => {
-                let result = created(world, topic, &planned);
-                write_down(topic, planned, &mut records);
+                let result = success_result(context, topic, &planned);
+                push_records(topic, planned, &mut records);
                 result
             }
-            Err(refusal) => refused(&topic.name, &refusal),
+            Err(error) => error_result(&topic.name, &error),
         });
     }
     let duplicate =
-        Refusal::new(ResponseError::InvalidRequest, "the topic appears twice in the request");
-    results.extend(twice.into_iter().map(|name| refused(name, &duplicate)));
+        ApiError::new(ResponseError::InvalidRequest, "the topic appears twice in the request");
+    results.extend(duplicated.into_iter().map(|name| error_result(name, &duplicate)));
     if request.validate_only {
         records.clear();
     }
@@ -64,55 +64,58 @@ pub fn create_topics(
 
 /// The error for a request that exceeds [`MAX_PARTITIONS_PER_REQUEST`].
 #[must_use]
-pub fn too_many_partitions() -> Refusal {
+pub fn too_many_partitions() -> ApiError {
     let text = "too many partitions for one request";
-    Refusal::new(ResponseError::PolicyViolation, text)
+    ApiError::new(ResponseError::PolicyViolation, text)
 }
 
-fn total_partitions(world: &World<'_>, request: &CreateTopicsRequest) -> usize {
+fn total_partitions(context: &DecisionContext<'_>, request: &CreateTopicsRequest) -> usize {
     let count = |topic: &CreatableTopic| match topic.num_partitions {
         _ if !topic.assignments.is_empty() => topic.assignments.len(),
-        -1 => usize::try_from(world.defaults.partitions).unwrap_or(0),
+        -1 => usize::try_from(context.defaults.partitions).unwrap_or(0),
         n => usize::try_from(n).unwrap_or(0),
     };
     request.topics.iter().map(count).fold(0, usize::saturating_add)
 }
 
-fn plan(world: &mut World<'_>, topic: &CreatableTopic) -> Result<Planned, Refusal> {
+fn plan(
+    context: &mut DecisionContext<'_>,
+    topic: &CreatableTopic,
+) -> Result<PlannedTopic, ApiError> {
     let name: &str = &topic.name;
     if name == CLUSTER_METADATA {
         let text = format!("{name} is reserved for internal use");
-        return Err(Refusal::new(ResponseError::InvalidRequest, text));
+        return Err(ApiError::new(ResponseError::InvalidRequest, text));
     }
     validate_topic_name(name)?;
-    if world.image.topic(name).is_some() {
+    if context.image.topic(name).is_some() {
         let text = format!("Topic '{name}' already exists.");
-        return Err(Refusal::new(ResponseError::TopicAlreadyExists, text));
+        return Err(ApiError::new(ResponseError::TopicAlreadyExists, text));
     }
-    if let Some(other) = world.image.colliding_topic(name) {
+    if let Some(other) = context.image.colliding_topic(name) {
         let text = format!("Topic '{name}' collides with existing topic: {other}");
-        return Err(Refusal::new(ResponseError::InvalidTopicException, text));
+        return Err(ApiError::new(ResponseError::InvalidTopicException, text));
     }
-    let settings = settings(world, topic)?;
-    let id = world.dice.topic_id();
+    let settings = settings(context, topic)?;
+    let id = context.rng.topic_id();
     let partitions = if topic.assignments.is_empty() {
-        place(world, topic, id)?
+        place(context, topic, id)?
     } else {
-        assigned(world, topic, id)?
+        assigned(context, topic, id)?
     };
     let replication_factor = partitions.first().map_or(0, |p| p.replicas.len());
-    Ok(Planned { id, partitions, replication_factor, settings })
+    Ok(PlannedTopic { id, partitions, replication_factor, settings })
 }
 
 fn settings(
-    world: &World<'_>,
+    context: &DecisionContext<'_>,
     topic: &CreatableTopic,
-) -> Result<BTreeMap<String, String>, Refusal> {
+) -> Result<BTreeMap<String, String>, ApiError> {
     let nulls: Vec<&str> =
         topic.configs.iter().filter(|c| c.value.is_none()).map(|c| &*c.name).collect();
     if !nulls.is_empty() {
         let text = format!("configs without a value: {}", nulls.join(", "));
-        return Err(Refusal::new(ResponseError::InvalidConfig, text));
+        return Err(ApiError::new(ResponseError::InvalidConfig, text));
     }
     let settings: BTreeMap<String, String> = topic
         .configs
@@ -121,54 +124,54 @@ fn settings(
         .collect();
     check_values(settings.values().map(String::as_str))?;
     let resource = ConfigResource::topic(&topic.name);
-    world.rules.validate(&resource, &settings, &BTreeMap::new())?;
+    context.rules.validate(&resource, &settings, &BTreeMap::new())?;
     Ok(settings)
 }
 
 /// Creates the partitions of a topic whose replica placement is left to the controller.
 fn place(
-    world: &mut World<'_>,
+    context: &mut DecisionContext<'_>,
     topic: &CreatableTopic,
     id: TopicId,
-) -> Result<Vec<PartitionRecord>, Refusal> {
+) -> Result<Vec<PartitionRecord>, ApiError> {
     if topic.replication_factor < -1 || topic.replication_factor == 0 {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ResponseError::InvalidReplicationFactor,
             "replication factor must be at least 1 (-1: the default)",
         ));
     }
     if topic.num_partitions < -1 || topic.num_partitions == 0 {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ResponseError::InvalidPartitions,
             "partition count must be at least 1 (-1: the default)",
         ));
     }
     let count = match topic.num_partitions {
-        -1 => world.defaults.partitions,
+        -1 => context.defaults.partitions,
         n => n,
     };
     let replicas = match topic.replication_factor {
-        -1 => world.defaults.replication_factor,
+        -1 => context.defaults.replication_factor,
         n => n,
     };
-    let mut placer = Placer::new(world.image, world.dice);
+    let mut placer = Placer::new(context.image, context.rng);
     (0..count)
         .map(|index| {
-            let replicas = placer.place(usize::try_from(replicas).unwrap_or(0), world.dice)?;
-            new_partition(world.image, id, index, replicas)
+            let replicas = placer.place(usize::try_from(replicas).unwrap_or(0), context.rng)?;
+            new_partition(context.image, id, index, replicas)
         })
         .collect()
 }
 
 /// Creates the partitions of a topic with a manual replica assignment.
 fn assigned(
-    world: &World<'_>,
+    context: &DecisionContext<'_>,
     topic: &CreatableTopic,
     id: TopicId,
-) -> Result<Vec<PartitionRecord>, Refusal> {
+) -> Result<Vec<PartitionRecord>, ApiError> {
     let mixed = |what| {
         let text = format!("{what} must be -1 when replicas are assigned manually");
-        Err(Refusal::new(ResponseError::InvalidRequest, text))
+        Err(ApiError::new(ResponseError::InvalidRequest, text))
     };
     if topic.replication_factor != -1 {
         return mixed("the replication factor");
@@ -176,7 +179,7 @@ fn assigned(
     if topic.num_partitions != -1 {
         return mixed("the number of partitions");
     }
-    let invalid = |text| Err(Refusal::new(ResponseError::InvalidReplicaAssignment, text));
+    let invalid = |text| Err(ApiError::new(ResponseError::InvalidReplicaAssignment, text));
     let mut by_index = BTreeMap::new();
     let mut replication_factor = None;
     for assignment in &topic.assignments {
@@ -186,9 +189,9 @@ fn assigned(
         }
         let replicas: Vec<BrokerId> =
             assignment.broker_ids.iter().map(|id| BrokerId(id.0)).collect();
-        validate_manual(world.image, &replicas, replication_factor)?;
+        validate_manual(context.image, &replicas, replication_factor)?;
         replication_factor = Some(replicas.len());
-        by_index.insert(index, new_partition(world.image, id, index, replicas)?);
+        by_index.insert(index, new_partition(context.image, id, index, replicas)?);
     }
     let consecutive = by_index.keys().zip(0..).all(|(index, expected)| *index == expected);
     if !consecutive {
@@ -197,7 +200,7 @@ fn assigned(
     Ok(by_index.into_values().collect())
 }
 
-fn write_down(topic: &CreatableTopic, planned: Planned, records: &mut Vec<MetadataRecord>) {
+fn push_records(topic: &CreatableTopic, planned: PlannedTopic, records: &mut Vec<MetadataRecord>) {
     let name = topic.name.to_string();
     let topic = TopicRecord { name: name.as_str().into(), topic_id: planned.id };
     records.push(MetadataRecord::Topic(topic));
@@ -212,8 +215,12 @@ fn write_down(topic: &CreatableTopic, planned: Planned, records: &mut Vec<Metada
     records.extend(planned.partitions.into_iter().map(MetadataRecord::Partition));
 }
 
-fn created(world: &World<'_>, topic: &CreatableTopic, planned: &Planned) -> CreatableTopicResult {
-    let configs = world.rules.effective_topic_config(&planned.settings);
+fn success_result(
+    context: &DecisionContext<'_>,
+    topic: &CreatableTopic,
+    planned: &PlannedTopic,
+) -> CreatableTopicResult {
+    let configs = context.rules.effective_topic_config(&planned.settings);
     let configs = configs
         .into_iter()
         .map(|config| {
@@ -234,11 +241,11 @@ fn created(world: &World<'_>, topic: &CreatableTopic, planned: &Planned) -> Crea
         .with_configs(Some(configs))
 }
 
-fn refused(name: &str, refusal: &Refusal) -> CreatableTopicResult {
+fn error_result(name: &str, error: &ApiError) -> CreatableTopicResult {
     CreatableTopicResult::default()
         .with_name(StrBytes::from_string(name.to_owned()).into())
-        .with_error_code(refusal.code.code())
-        .with_error_message(refusal.message.clone().map(StrBytes::from_string))
+        .with_error_code(error.code.code())
+        .with_error_message(error.message.clone().map(StrBytes::from_string))
         .with_num_partitions(-1)
         .with_replication_factor(-1)
         .with_configs(Some(Vec::new()))

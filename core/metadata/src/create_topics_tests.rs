@@ -6,7 +6,7 @@ use kafka_protocol::messages::create_topics_request::{
 use kafka_protocol::messages::{BrokerId as WireBroker, CreateTopicsRequest};
 use kafka_protocol::protocol::StrBytes;
 
-use super::super::testing::{FixedDice, cluster, world};
+use super::super::testing::{FixedRng, cluster, context};
 use super::super::*;
 
 fn text(s: &str) -> StrBytes {
@@ -36,33 +36,33 @@ fn with_config(key: &str, value: Option<&str>) -> CreatableTopic {
 
 fn run(image: &MetadataImage, topics: Vec<CreatableTopic>) -> (MetadataImage, Vec<(i16, String)>) {
     let request = CreateTopicsRequest::default().with_topics(topics);
-    let decision = create_topics(&mut world(image, &mut FixedDice::default()), &request);
-    let answers = decision.response.topics.iter().map(|t| {
+    let decision = create_topics(&mut context(image, &mut FixedRng::default()), &request);
+    let results = decision.response.topics.iter().map(|t| {
         (t.error_code, t.error_message.as_ref().map(ToString::to_string).unwrap_or_default())
     });
-    (image.apply(&decision.records).unwrap().0, answers.collect())
+    (image.apply(&decision.records).unwrap().0, results.collect())
 }
 
 fn refusal(topic: CreatableTopic) -> (i16, String) {
-    let (_, mut answers) = run(&cluster(1), vec![topic]);
-    answers.remove(0)
+    let (_, mut results) = run(&cluster(1), vec![topic]);
+    results.remove(0)
 }
 
-fn assert_refused(topic: CreatableTopic, code: i16, message: &str) {
+fn assert_rejected(topic: CreatableTopic, code: i16, message: &str) {
     assert_eq!(refusal(topic), (code, message.to_owned()));
 }
 
 #[test]
 fn numbers_are_refused_with_a_reason() {
-    assert_refused(topic("t", 1, 2), 38, "replication factor 2 exceeds the broker count of 1");
+    assert_rejected(topic("t", 1, 2), 38, "replication factor 2 exceeds the broker count of 1");
     let factor = "replication factor must be at least 1 (-1: the default)";
-    assert_refused(topic("t", 1, 0), 38, factor);
-    assert_refused(topic("t", 1, -2), 38, factor);
-    assert_refused(topic("t", 0, 0), 38, factor);
+    assert_rejected(topic("t", 1, 0), 38, factor);
+    assert_rejected(topic("t", 1, -2), 38, factor);
+    assert_rejected(topic("t", 0, 0), 38, factor);
     let partitions = "partition count must be at least 1 (-1: the default)";
-    assert_refused(topic("t", 0, 1), 37, partitions);
-    assert_refused(topic("t", -2, 1), 37, partitions);
-    assert_refused(topic("t", 100_000, 1), 44, "too many partitions for one request");
+    assert_rejected(topic("t", 0, 1), 37, partitions);
+    assert_rejected(topic("t", -2, 1), 37, partitions);
+    assert_rejected(topic("t", 100_000, 1), 44, "too many partitions for one request");
 }
 
 #[test]
@@ -79,10 +79,10 @@ fn names_are_refused_with_a_reason() {
         (long.as_str(), format!("{invalid}'{long}' has more than 249 characters")),
     ];
     for (name, message) in cases {
-        assert_refused(topic(name, 1, 1), 17, &message);
+        assert_rejected(topic(name, 1, 1), 17, &message);
     }
     assert_eq!(refusal(topic(&long[..249], 1, 1)).0, 0);
-    assert_refused(
+    assert_rejected(
         topic("__cluster_metadata", 1, 1),
         42,
         "__cluster_metadata is reserved for internal use",
@@ -92,14 +92,14 @@ fn names_are_refused_with_a_reason() {
 #[test]
 fn existing_colliding_and_duplicate_names_are_refused() {
     let (image, _) = run(&cluster(1), vec![topic("a_b", 1, 1)]);
-    let (_, answers) = run(&image, vec![topic("a_b", 1, 1), topic("a.b", 1, 1)]);
-    assert_eq!(answers[0], (36, "Topic 'a_b' already exists.".to_owned()));
-    assert_eq!(answers[1], (17, "Topic 'a.b' collides with existing topic: a_b".to_owned()));
+    let (_, results) = run(&image, vec![topic("a_b", 1, 1), topic("a.b", 1, 1)]);
+    assert_eq!(results[0], (36, "Topic 'a_b' already exists.".to_owned()));
+    assert_eq!(results[1], (17, "Topic 'a.b' collides with existing topic: a_b".to_owned()));
 
-    let (image, answers) =
+    let (image, results) =
         run(&cluster(1), vec![topic("d", 2, 1), topic("d", 1, 1), topic("e", 1, 1)]);
-    assert_eq!(answers[0].0, 0);
-    assert_eq!(answers[1], (42, "the topic appears twice in the request".to_owned()));
+    assert_eq!(results[0].0, 0);
+    assert_eq!(results[1], (42, "the topic appears twice in the request".to_owned()));
     assert!(image.topic("d").is_none() && image.topic("e").is_some());
 
     // As in Kafka, two topics in one request that collide with each other are both created.
@@ -109,34 +109,38 @@ fn existing_colliding_and_duplicate_names_are_refused() {
 
 #[test]
 fn assignments_are_refused_with_a_reason() {
-    assert_refused(
+    assert_rejected(
         assigned(&[(0, &[1]), (2, &[1])]),
         39,
         "partitions must be numbered from 0, without gaps",
     );
-    assert_refused(assigned(&[(-1, &[1])]), 39, "partitions must be numbered from 0, without gaps");
-    assert_refused(
+    assert_rejected(
+        assigned(&[(-1, &[1])]),
+        39,
+        "partitions must be numbered from 0, without gaps",
+    );
+    assert_rejected(
         assigned(&[(0, &[1]), (0, &[1])]),
         39,
         "duplicate replica assignment for partition 0",
     );
-    assert_refused(assigned(&[(0, &[99])]), 39, "broker 99 is not registered");
-    assert_refused(assigned(&[(0, &[])]), 39, "a partition needs at least one broker");
-    assert_refused(
+    assert_rejected(assigned(&[(0, &[99])]), 39, "broker 99 is not registered");
+    assert_rejected(assigned(&[(0, &[])]), 39, "a partition needs at least one broker");
+    assert_rejected(
         assigned(&[(0, &[1, 1])]),
         39,
         "broker 1 appears twice in the replica assignment",
     );
     let mut both = assigned(&[(0, &[1])]);
     both.replication_factor = 1;
-    assert_refused(
+    assert_rejected(
         both,
         42,
         "the replication factor must be -1 when replicas are assigned manually",
     );
     let mut both = assigned(&[(0, &[1])]);
     both.num_partitions = 1;
-    assert_refused(
+    assert_rejected(
         both,
         42,
         "the number of partitions must be -1 when replicas are assigned manually",
@@ -145,8 +149,8 @@ fn assignments_are_refused_with_a_reason() {
 
 #[test]
 fn settings_are_refused_with_a_reason() {
-    assert_refused(with_config("retention.ms", None), 40, "configs without a value: retention.ms");
-    assert_refused(with_config("foo.bar", Some("1")), 40, "Unknown topic config name: foo.bar");
+    assert_rejected(with_config("retention.ms", None), 40, "configs without a value: retention.ms");
+    assert_rejected(with_config("foo.bar", Some("1")), 40, "Unknown topic config name: foo.bar");
 }
 
 #[test]
@@ -160,10 +164,13 @@ fn defaults_fill_in_and_validate_only_writes_nothing() {
 
     let request =
         CreateTopicsRequest::default().with_topics(vec![topic("t", 3, 1)]).with_validate_only(true);
-    let decision = create_topics(&mut world(&image, &mut FixedDice::default()), &request);
+    let decision = create_topics(&mut context(&image, &mut FixedRng::default()), &request);
     assert!(decision.records.is_empty());
-    let answer = &decision.response.topics[0];
-    assert_eq!((answer.error_code, answer.num_partitions, answer.replication_factor), (0, 3, 1));
+    let response = &decision.response.topics[0];
+    assert_eq!(
+        (response.error_code, response.num_partitions, response.replication_factor),
+        (0, 3, 1)
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use ottla_wire::base::BrokerId;
 
 use super::image::MetadataImage;
-use super::placement::Dice;
+use super::placement::RandomSource;
 use super::record::MetadataRecord;
 use super::rules::{ConfigRules, TopicDefaults};
 
@@ -11,7 +11,7 @@ use super::rules::{ConfigRules, TopicDefaults};
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 
 /// All inputs of a decision, apart from the request.
-pub struct World<'a> {
+pub struct DecisionContext<'a> {
     /// The image to which the decision's records will be applied.
     pub image: &'a MetadataImage,
     /// The broker that handles the request.
@@ -21,7 +21,7 @@ pub struct World<'a> {
     /// The defaults for values that a request omits.
     pub defaults: TopicDefaults,
     /// The source of topic ids and random numbers.
-    pub dice: &'a mut dyn Dice,
+    pub rng: &'a mut dyn RandomSource,
 }
 
 /// Records to write atomically, and the response to send once they are written.

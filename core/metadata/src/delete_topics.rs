@@ -9,79 +9,83 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::TopicId;
 use ottla_wire::codec::reason;
 
-use super::Refusal;
+use super::ApiError;
 use super::decision::Decision;
 use super::image::MetadataImage;
 use super::record::MetadataRecord;
 
 #[derive(Default)]
-struct Asked {
+struct Requested {
     names: BTreeSet<String>,
     ids: BTreeSet<TopicId>,
-    names_twice: BTreeSet<String>,
-    ids_twice: BTreeSet<TopicId>,
+    duplicate_names: BTreeSet<String>,
+    duplicate_ids: BTreeSet<TopicId>,
     results: Vec<DeletableTopicResult>,
 }
 
-impl Asked {
+impl Requested {
     fn name(&mut self, name: &str) {
-        if self.names_twice.contains(name) || !self.names.insert(name.to_owned()) {
+        if self.duplicate_names.contains(name) || !self.names.insert(name.to_owned()) {
             self.names.remove(name);
-            self.names_twice.insert(name.to_owned());
+            self.duplicate_names.insert(name.to_owned());
         }
     }
 
     fn id(&mut self, id: TopicId) {
-        if self.ids_twice.contains(&id) || !self.ids.insert(id) {
+        if self.duplicate_ids.contains(&id) || !self.ids.insert(id) {
             self.ids.remove(&id);
-            self.ids_twice.insert(id);
+            self.duplicate_ids.insert(id);
         }
     }
 
     fn invalid(&mut self, name: Option<&str>, id: TopicId, text: &str) {
-        let refusal = Refusal::new(ResponseError::InvalidRequest, text);
-        self.results.push(answer(name, id, Err(&refusal)));
+        let error = ApiError::new(ResponseError::InvalidRequest, text);
+        self.results.push(topic_result(name, id, Err(&error)));
     }
 }
 
-fn answer(name: Option<&str>, id: TopicId, outcome: Result<(), &Refusal>) -> DeletableTopicResult {
+fn topic_result(
+    name: Option<&str>,
+    id: TopicId,
+    outcome: Result<(), &ApiError>,
+) -> DeletableTopicResult {
     let result = DeletableTopicResult::default()
         .with_name(name.map(|n| StrBytes::from_string(n.to_owned()).into()))
         .with_topic_id(id);
     match outcome {
         Ok(()) => result,
-        Err(refusal) => result
-            .with_error_code(refusal.code.code())
-            .with_error_message(refusal.message.clone().map(StrBytes::from_string)),
+        Err(error) => result
+            .with_error_code(error.code.code())
+            .with_error_message(error.message.clone().map(StrBytes::from_string)),
     }
 }
 
-fn gather(request: &DeleteTopicsRequest) -> Asked {
-    let mut asked = Asked::default();
+fn gather(request: &DeleteTopicsRequest) -> Requested {
+    let mut requested = Requested::default();
     for name in &request.topic_names {
-        asked.name(name);
+        requested.name(name);
     }
     for topic in &request.topics {
         match (&topic.name, topic.topic_id.is_nil()) {
             (None, true) => {
-                asked.invalid(None, TopicId::nil(), "specify a topic name or a topic id");
+                requested.invalid(None, TopicId::nil(), "specify a topic name or a topic id");
             }
-            (None, false) => asked.id(topic.topic_id),
-            (Some(name), true) => asked.name(name),
-            (Some(name), false) => asked.invalid(
+            (None, false) => requested.id(topic.topic_id),
+            (Some(name), true) => requested.name(name),
+            (Some(name), false) => requested.invalid(
                 Some(name),
                 topic.topic_id,
                 "specify a topic name or a topic id, not both",
             ),
         }
     }
-    for name in asked.names_twice.clone() {
-        asked.invalid(Some(&name), TopicId::nil(), "the topic appears twice in the request");
+    for name in requested.duplicate_names.clone() {
+        requested.invalid(Some(&name), TopicId::nil(), "the topic appears twice in the request");
     }
-    for id in asked.ids_twice.clone() {
-        asked.invalid(None, id, "the topic id appears twice in the request");
+    for id in requested.duplicate_ids.clone() {
+        requested.invalid(None, id, "the topic id appears twice in the request");
     }
-    asked
+    requested
 }
 
 /// Handles `request`, producing a removal record for each topic that can be deleted.
@@ -90,32 +94,32 @@ pub fn delete_topics(
     image: &MetadataImage,
     request: &DeleteTopicsRequest,
 ) -> Decision<DeleteTopicsResponse> {
-    let mut asked = gather(request);
-    let mut doomed: BTreeMap<TopicId, String> = BTreeMap::new();
-    for id in std::mem::take(&mut asked.ids) {
+    let mut requested = gather(request);
+    let mut to_delete: BTreeMap<TopicId, String> = BTreeMap::new();
+    for id in std::mem::take(&mut requested.ids) {
         match image.topic_name(id) {
             Some(name) => {
-                doomed.insert(id, name.to_string());
+                to_delete.insert(id, name.to_string());
             }
             None => {
                 let code = ResponseError::UnknownTopicId;
-                let refusal = Refusal::new(code, reason(code));
-                asked.results.push(answer(None, id, Err(&refusal)));
+                let error = ApiError::new(code, reason(code));
+                requested.results.push(topic_result(None, id, Err(&error)));
             }
         }
     }
-    for name in std::mem::take(&mut asked.names) {
+    for name in std::mem::take(&mut requested.names) {
         let Some(topic) = image.topic(&name) else {
             let code = ResponseError::UnknownTopicOrPartition;
-            let refusal = Refusal::new(code, format!("topic {name} does not exist"));
-            asked.results.push(answer(Some(&name), TopicId::nil(), Err(&refusal)));
+            let error = ApiError::new(code, format!("topic {name} does not exist"));
+            requested.results.push(topic_result(Some(&name), TopicId::nil(), Err(&error)));
             continue;
         };
-        let supplied = doomed.insert(topic.id, name.clone()).is_some();
-        if supplied || asked.ids_twice.contains(&topic.id) {
-            doomed.remove(&topic.id);
-            asked.ids_twice.insert(topic.id);
-            asked.invalid(
+        let supplied = to_delete.insert(topic.id, name.clone()).is_some();
+        if supplied || requested.duplicate_ids.contains(&topic.id) {
+            to_delete.remove(&topic.id);
+            requested.duplicate_ids.insert(topic.id);
+            requested.invalid(
                 Some(&name),
                 topic.id,
                 "the topic appears in the request both by name and by id",
@@ -123,23 +127,26 @@ pub fn delete_topics(
         }
     }
     let mut records = Vec::new();
-    for (id, name) in doomed {
+    for (id, name) in to_delete {
         records.push(MetadataRecord::RemoveTopic { topic_id: id });
-        asked.results.push(answer(Some(&name), id, Ok(())));
+        requested.results.push(topic_result(Some(&name), id, Ok(())));
     }
-    Decision { records, response: DeleteTopicsResponse::default().with_responses(asked.results) }
+    Decision {
+        records,
+        response: DeleteTopicsResponse::default().with_responses(requested.results),
+    }
 }
 
 /// The response when `delete.topic.enable` is false: every topic in the request is rejected.
 #[must_use]
 pub fn deletion_disabled(request: &DeleteTopicsRequest, version: i16) -> DeleteTopicsResponse {
     // TOPIC_DELETION_DISABLED only exists from version 3 on (KIP-322).
-    let refusal = Refusal::bare(match version {
+    let error = ApiError::bare(match version {
         ..3 => ResponseError::InvalidRequest,
         _ => ResponseError::TopicDeletionDisabled,
     });
     let by_name = request.topic_names.iter().map(|name| (Some(&***name), TopicId::nil()));
     let by_state = request.topics.iter().map(|t| (t.name.as_deref().map(|n| &**n), t.topic_id));
-    let results = by_name.chain(by_state).map(|(name, id)| answer(name, id, Err(&refusal)));
+    let results = by_name.chain(by_state).map(|(name, id)| topic_result(name, id, Err(&error)));
     DeleteTopicsResponse::default().with_responses(results.collect())
 }

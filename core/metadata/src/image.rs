@@ -26,7 +26,7 @@ pub struct MetadataImage {
     pub(super) features: Arc<BTreeMap<String, i16>>,
     pub(super) quotas: Arc<BTreeMap<QuotaEntity, BTreeMap<String, f64>>>,
     pub(super) next_producer_id: ProducerId,
-    pub(super) eligible: Arc<BTreeMap<(TopicId, i32), Vec<BrokerId>>>,
+    pub(super) elr: Arc<BTreeMap<(TopicId, i32), Vec<BrokerId>>>,
 }
 
 /// The entity of a client quota: pairs of type and name, sorted by type. No name means the default.

@@ -6,13 +6,13 @@ use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
 use uuid::Uuid;
 
 use super::image::{MetadataImage, PartitionImage};
-use super::moves::finish_move;
+use super::reassignment::maybe_complete_reassignment;
 use super::record::{BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord};
 
 /// Fences brokers that are down or shutting down: moves their leaderships to other ISR members and
 /// removes them from the ISRs. The last ISR member stays, so that no data is lost when it returns.
 #[must_use]
-pub fn brokers_gone(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRecord> {
+pub fn fence_brokers(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRecord> {
     let fenced = gone.iter().filter_map(|id| image.broker(*id)).filter(|broker| !broker.fenced);
     let mut records: Vec<_> = fenced
         .map(|broker| {
@@ -29,7 +29,7 @@ pub fn brokers_gone(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRec
         return records;
     }
     for_each_partition(image, |topic, index, partition| {
-        records.extend(without(image, (topic, index), partition, gone, &[]));
+        records.extend(remove_from_isr(image, (topic, index), partition, gone, &[]));
     });
     records
 }
@@ -39,14 +39,14 @@ pub fn brokers_gone(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRec
 #[must_use]
 pub fn power_lost(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
-    if Bug::LossIgnored.is_planted() {
+    if Bug::PowerLossIgnored.is_planted() {
         return records;
     }
     for_each_partition(image, |topic, index, partition| {
-        let mut holders = partition.isr.iter().chain(image.eligible(topic, index));
+        let mut holders = partition.isr.iter().chain(image.elr(topic, index));
         if holders.any(|id| *id != broker) {
             let lost = [broker];
-            records.extend(without(image, (topic, index), partition, &lost, &lost));
+            records.extend(remove_from_isr(image, (topic, index), partition, &lost, &lost));
         }
     });
     records
@@ -63,10 +63,10 @@ pub fn logs_lost(
 ) -> Vec<MetadataRecord> {
     let mut records = power_lost(image, broker);
     for_each_partition(image, |topic, index, partition| {
-        let holders = || partition.isr.iter().chain(image.eligible(topic, index));
+        let holders = || partition.isr.iter().chain(image.elr(topic, index));
         let others: Vec<_> =
             partition.replicas.iter().copied().filter(|id| *id != broker).collect();
-        if !lay_in(partition, broker, gone)
+        if !was_in_dirs(partition, broker, gone)
             || others.is_empty()
             || holders().any(|id| *id != broker)
             || holders().count() == 0
@@ -74,17 +74,21 @@ pub fn logs_lost(
             return;
         }
         let next = others.iter().copied().find(|id| image.is_alive(*id));
-        let in_sync = next.map_or(others, |next| vec![next]);
+        let isr = next.map_or(others, |next| vec![next]);
         let mut record = PartitionChangeRecord::new(topic, index);
         record.leader = Some(next.unwrap_or(BrokerId(-1)));
-        record.isr = image.in_sync_change((topic, index), partition, &in_sync, &[broker]);
+        record.isr = image.isr_and_elr_change((topic, index), partition, &isr, &[broker]);
         records.push(MetadataRecord::PartitionChange(record));
     });
     records
 }
 
 /// Whether the broker's replica was in one of the directories `gone`; `None` matches all.
-fn lay_in(partition: &PartitionImage, broker: BrokerId, gone: Option<&BTreeSet<Uuid>>) -> bool {
+fn was_in_dirs(
+    partition: &PartitionImage,
+    broker: BrokerId,
+    gone: Option<&BTreeSet<Uuid>>,
+) -> bool {
     let at = partition.replicas.iter().position(|id| *id == broker);
     let directory = at.and_then(|at| partition.directories.get(at)).copied();
     gone.is_none_or(|gone| gone.contains(&directory.unwrap_or_default()))
@@ -92,14 +96,14 @@ fn lay_in(partition: &PartitionImage, broker: BrokerId, gone: Option<&BTreeSet<U
 
 /// Returns the partitions whose only replica is [lost](logs_lost).
 #[must_use]
-pub fn only_copies(
+pub fn sole_replicas_lost(
     image: &MetadataImage,
     broker: BrokerId,
     gone: Option<&BTreeSet<Uuid>>,
 ) -> Vec<TopicPartition> {
     let mut found = Vec::new();
     for_each_partition(image, |topic, index, partition| {
-        if partition.replicas == [broker] && lay_in(partition, broker, gone) {
+        if partition.replicas == [broker] && was_in_dirs(partition, broker, gone) {
             let topic = image.topic_by_id(topic);
             found.extend(topic.map(|topic| TopicPartition::new(&*topic.name, index)));
         }
@@ -110,7 +114,7 @@ pub fn only_copies(
 /// Moves leadership and ISR membership away from `broker` for partitions that have one of the
 /// `running` brokers in their ISR. It keeps the rest, whose other replicas may never return.
 #[must_use]
-pub fn hand_over(
+pub fn transfer_leadership(
     image: &MetadataImage,
     broker: BrokerId,
     running: &[BrokerId],
@@ -119,7 +123,7 @@ pub fn hand_over(
     let takes_over = |id: &BrokerId| *id != broker && running.contains(id) && image.is_alive(*id);
     for_each_partition(image, |topic, index, partition| {
         if partition.isr.iter().any(takes_over) {
-            records.extend(without(image, (topic, index), partition, &[broker], &[]));
+            records.extend(remove_from_isr(image, (topic, index), partition, &[broker], &[]));
         }
     });
     records
@@ -128,7 +132,7 @@ pub fn hand_over(
 /// Returns the partition change that removes the brokers `gone` from leadership and the ISR, and
 /// the brokers `lost`, which have lost data, from the ELR. The new leader comes from the ISR, or
 /// else the ELR. If there is none, the partition waits for the last complete replicas to return.
-pub(super) fn without(
+pub(super) fn remove_from_isr(
     image: &MetadataImage,
     (topic, index): (TopicId, i32),
     partition: &PartitionImage,
@@ -136,28 +140,28 @@ pub(super) fn without(
     lost: &[BrokerId],
 ) -> Option<MetadataRecord> {
     let mut record = PartitionChangeRecord::new(topic, index);
-    let eligible = image.eligible(topic, index);
+    let elr = image.elr(topic, index);
     let mut isr: Vec<_> = partition.isr.iter().copied().filter(|id| !gone.contains(id)).collect();
     if partition.has_leader() && gone.contains(&partition.leader) {
         let may_lead = |from: &[BrokerId]| {
-            let may = |id: &&BrokerId| from.contains(id) || Bug::LaggardLeads.is_planted();
+            let may = |id: &&BrokerId| from.contains(id) || Bug::OutOfSyncLeader.is_planted();
             let mut candidates = partition.replicas.iter().filter(may);
             candidates.find(|id| !gone.contains(id) && image.is_alive(**id)).copied()
         };
         let next = may_lead(&isr).or_else(|| {
-            let others = image.lets_laggards_lead(topic).then_some(&*partition.replicas);
-            let next = may_lead(eligible).or_else(|| may_lead(others?))?;
+            let others = image.unclean_election_enabled(topic).then_some(&*partition.replicas);
+            let next = may_lead(elr).or_else(|| may_lead(others?))?;
             isr = vec![next];
             Some(next)
         });
         record.leader = Some(next.unwrap_or(BrokerId(-1)));
     }
     if isr.is_empty() {
-        let holders = partition.isr.iter().chain(eligible).filter(|id| !lost.contains(id));
+        let holders = partition.isr.iter().chain(elr).filter(|id| !lost.contains(id));
         isr = holders.copied().collect();
     }
     if !isr.is_empty() {
-        record.isr = image.in_sync_change((topic, index), partition, &isr, lost);
+        record.isr = image.isr_and_elr_change((topic, index), partition, &isr, lost);
     }
     let changes = record.leader.is_some() || record.isr.is_some();
     changes.then_some(MetadataRecord::PartitionChange(record))
@@ -166,15 +170,15 @@ pub(super) fn without(
 /// Moves leadership back to the preferred replica wherever it is in the ISR. Also runs an unclean
 /// election for leaderless partitions whose settings allow it.
 #[must_use]
-pub fn prefer_leaders(image: &MetadataImage) -> Vec<MetadataRecord> {
+pub fn elect_preferred_leaders(image: &MetadataImage) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for_each_partition(image, |topic, index, partition| {
-        if !partition.has_leader() && image.lets_laggards_lead(topic) {
-            let mut there = partition.replicas.iter().filter(|id| image.is_alive(**id));
-            if let Some(next) = there.next().copied() {
+        if !partition.has_leader() && image.unclean_election_enabled(topic) {
+            let mut alive = partition.replicas.iter().filter(|id| image.is_alive(**id));
+            if let Some(next) = alive.next().copied() {
                 let mut record = PartitionChangeRecord::new(topic, index);
                 record.leader = Some(next);
-                record.isr = image.in_sync_change((topic, index), partition, &[next], &[]);
+                record.isr = image.isr_and_elr_change((topic, index), partition, &[next], &[]);
                 records.push(MetadataRecord::PartitionChange(record));
             }
             return;
@@ -192,7 +196,7 @@ pub fn prefer_leaders(image: &MetadataImage) -> Vec<MetadataRecord> {
 
 /// A partition leader's request to change the ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InSyncChange {
+pub struct IsrChange {
     /// The topic id.
     pub topic_id: TopicId,
     /// The partition's index.
@@ -211,10 +215,10 @@ pub struct InSyncChange {
 /// Applies the ISR changes that `leader` requests. Stale requests are ignored: the leader learns
 /// the current state from the metadata.
 #[must_use]
-pub fn change_in_sync(
+pub fn alter_isr(
     image: &MetadataImage,
     leader: BrokerId,
-    changes: &[InSyncChange],
+    changes: &[IsrChange],
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for change in changes {
@@ -223,24 +227,26 @@ pub fn change_in_sync(
             .and_then(|topic| topic.partitions.get(usize::try_from(change.partition).ok()?));
         let Some(partition) = found else { continue };
         let may_join = |id: &BrokerId| {
-            let is_the_same = image.broker(*id).map(|it| it.epoch) == change.joining_epoch;
+            let same_epoch = image.broker(*id).map(|it| it.epoch) == change.joining_epoch;
             partition.isr.contains(id)
-                || (partition.replicas.contains(id) && image.is_alive(*id) && is_the_same)
+                || (partition.replicas.contains(id) && image.is_alive(*id) && same_epoch)
         };
-        let holds = partition.leader == leader
+        let is_valid = partition.leader == leader
             && partition.leader_epoch == change.leader_epoch
             && partition.isr == change.from
             && change.to.contains(&leader)
             && change.to.iter().all(may_join);
-        if !holds {
+        if !is_valid {
             continue;
         }
         let at = (change.topic_id, change.partition);
-        records.extend(finish_move(image, at, partition, &change.to).or_else(|| {
-            let mut record = PartitionChangeRecord::new(at.0, at.1);
-            record.isr = Some(image.in_sync_change(at, partition, &change.to, &[])?);
-            Some(MetadataRecord::PartitionChange(record))
-        }));
+        records.extend(maybe_complete_reassignment(image, at, partition, &change.to).or_else(
+            || {
+                let mut record = PartitionChangeRecord::new(at.0, at.1);
+                record.isr = Some(image.isr_and_elr_change(at, partition, &change.to, &[])?);
+                Some(MetadataRecord::PartitionChange(record))
+            },
+        ));
     }
     records
 }

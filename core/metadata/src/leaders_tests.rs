@@ -21,7 +21,7 @@ fn after(image: &MetadataImage, records: &[MetadataRecord]) -> MetadataImage {
 }
 
 /// Brokers 1 to 3 each lead a partition with a full ISR of three; 3 also has a single-replica one.
-fn three() -> MetadataImage {
+fn three_brokers() -> MetadataImage {
     let partition =
         |index, replicas: &[i32]| MetadataRecord::Partition(placed(TOPIC, index, replicas));
     let records = [
@@ -37,25 +37,25 @@ fn three() -> MetadataImage {
     MetadataImage::default().apply(&records).unwrap().0
 }
 
-fn in_sync(image: &MetadataImage) -> Vec<Vec<i32>> {
+fn isrs(image: &MetadataImage) -> Vec<Vec<i32>> {
     let partitions = &image.topic("t").unwrap().partitions;
     partitions.iter().map(|p| p.isr.iter().map(|id| id.0).collect()).collect()
 }
 
 #[test]
 fn what_dead_brokers_led_goes_to_those_that_live() {
-    let image = three();
-    let one = after(&image, &brokers_gone(&image, &[BrokerId(3)]));
+    let image = three_brokers();
+    let one = after(&image, &fence_brokers(&image, &[BrokerId(3)]));
     assert_eq!(leaders(&one), [(1, 0), (2, 0), (1, 1), (-1, 1)]);
-    assert_eq!(in_sync(&one), [vec![1, 2], vec![2, 1], vec![1, 2], vec![3]]);
-    assert!(brokers_gone(&one, &[BrokerId(3)]).is_empty(), "fencing is idempotent");
+    assert_eq!(isrs(&one), [vec![1, 2], vec![2, 1], vec![1, 2], vec![3]]);
+    assert!(fence_brokers(&one, &[BrokerId(3)]).is_empty(), "fencing is idempotent");
 
-    let two = after(&image, &brokers_gone(&image, &[BrokerId(1), BrokerId(3)]));
+    let two = after(&image, &fence_brokers(&image, &[BrokerId(1), BrokerId(3)]));
     assert_eq!(leaders(&two), [(2, 1), (2, 0), (2, 1), (-1, 1)]);
 
     // The partition waits for its last ISR member, which then leads alone.
-    let none = after(&two, &brokers_gone(&two, &[BrokerId(2)]));
-    assert_eq!(in_sync(&none), [vec![2], vec![2], vec![2], vec![3]]);
+    let none = after(&two, &fence_brokers(&two, &[BrokerId(2)]));
+    assert_eq!(isrs(&none), [vec![2], vec![2], vec![2], vec![3]]);
     let first = RegisterBrokerRecord { broker_id: BrokerId(1), ..Default::default() };
     let first = after(&none, &register_broker(&none, first, true, 1));
     assert_eq!(leaders(&first), [(-1, 2), (-1, 1), (-1, 2), (-1, 1)]);
@@ -66,13 +66,13 @@ fn what_dead_brokers_led_goes_to_those_that_live() {
 
 #[test]
 fn when_all_have_gone_at_once_the_first_to_return_goes_on_alone() {
-    let image = three();
+    let image = three_brokers();
     let all = [BrokerId(1), BrokerId(2), BrokerId(3)];
-    let none = after(&image, &brokers_gone(&image, &all));
-    assert_eq!(in_sync(&none), in_sync(&image));
+    let none = after(&image, &fence_brokers(&image, &all));
+    assert_eq!(isrs(&none), isrs(&image));
     let first = RegisterBrokerRecord { broker_id: BrokerId(1), ..Default::default() };
     let first = after(&none, &register_broker(&none, first, true, 1));
-    assert_eq!(in_sync(&first), [vec![1], vec![1], vec![1], vec![3]]);
+    assert_eq!(isrs(&first), [vec![1], vec![1], vec![1], vec![3]]);
 }
 
 fn epoch_of(image: &MetadataImage, id: i32) -> Option<i64> {
@@ -81,11 +81,11 @@ fn epoch_of(image: &MetadataImage, id: i32) -> Option<i64> {
 
 #[test]
 fn only_the_leader_changes_who_is_in_sync_and_only_from_what_is_so() {
-    let image = three();
-    let image = after(&image, &brokers_gone(&image, &[BrokerId(3)]));
+    let image = three_brokers();
+    let image = after(&image, &fence_brokers(&image, &[BrokerId(3)]));
     let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
     let back = after(&image, &[broker(3, None)]);
-    let change = |from: &[i32], to: &[i32]| InSyncChange {
+    let change = |from: &[i32], to: &[i32]| IsrChange {
         topic_id: TOPIC,
         partition: 0,
         leader_epoch: LeaderEpoch(0),
@@ -94,41 +94,38 @@ fn only_the_leader_changes_who_is_in_sync_and_only_from_what_is_so() {
         joining_epoch: epoch_of(&back, 3),
     };
     let joins = change(&[1, 2], &[1, 2, 3]);
+    assert!(alter_isr(&image, BrokerId(1), std::slice::from_ref(&joins)).is_empty(), "3 is fenced");
     assert!(
-        change_in_sync(&image, BrokerId(1), std::slice::from_ref(&joins)).is_empty(),
-        "3 is fenced"
-    );
-    assert!(
-        change_in_sync(&back, BrokerId(2), std::slice::from_ref(&joins)).is_empty(),
+        alter_isr(&back, BrokerId(2), std::slice::from_ref(&joins)).is_empty(),
         "2 does not lead"
     );
     let stale = change(&[1, 2, 3], &[1, 2, 3]);
-    assert!(change_in_sync(&back, BrokerId(1), &[stale]).is_empty());
+    assert!(alter_isr(&back, BrokerId(1), &[stale]).is_empty());
     let again =
         RegisterBrokerRecord { broker_id: BrokerId(3), broker_epoch: 77, ..Default::default() };
     let again = after(&back, &[MetadataRecord::RegisterBroker(again)]);
     assert!(
-        change_in_sync(&again, BrokerId(1), std::slice::from_ref(&joins)).is_empty(),
+        alter_isr(&again, BrokerId(1), std::slice::from_ref(&joins)).is_empty(),
         "3 has restarted since it fetched"
     );
-    let joined = after(&back, &change_in_sync(&back, BrokerId(1), &[joins]));
-    assert_eq!((&in_sync(&joined)[0], leaders(&joined)[0]), (&vec![1, 2, 3], (1, 0)));
-    let left = change_in_sync(&joined, BrokerId(1), &[change(&[1, 2, 3], &[1, 3])]);
-    assert_eq!(in_sync(&after(&joined, &left))[0], [1, 3]);
+    let joined = after(&back, &alter_isr(&back, BrokerId(1), &[joins]));
+    assert_eq!((&isrs(&joined)[0], leaders(&joined)[0]), (&vec![1, 2, 3], (1, 0)));
+    let left = alter_isr(&joined, BrokerId(1), &[change(&[1, 2, 3], &[1, 3])]);
+    assert_eq!(isrs(&after(&joined, &left))[0], [1, 3]);
 }
 
 #[test]
 fn leaders_go_home_when_those_are_in_sync() {
-    let image = three();
-    let gone = after(&image, &brokers_gone(&image, &[BrokerId(3)]));
-    assert!(prefer_leaders(&gone).is_empty(), "3 is fenced");
+    let image = three_brokers();
+    let gone = after(&image, &fence_brokers(&image, &[BrokerId(3)]));
+    assert!(elect_preferred_leaders(&gone).is_empty(), "3 is fenced");
     let back = RegisterBrokerRecord { broker_id: BrokerId(3), ..Default::default() };
     let back = after(&gone, &register_broker(&gone, back, true, 1));
-    assert!(prefer_leaders(&back).is_empty(), "3 is not in the ISR");
+    assert!(elect_preferred_leaders(&back).is_empty(), "3 is not in the ISR");
     let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
     let (topic_id, partition, leader_epoch) = (TOPIC, 2, LeaderEpoch(1));
     let (from, to) = (ids(&[1, 2]), ids(&[1, 2, 3]));
-    let change = InSyncChange {
+    let change = IsrChange {
         topic_id,
         partition,
         leader_epoch,
@@ -136,50 +133,55 @@ fn leaders_go_home_when_those_are_in_sync() {
         to,
         joining_epoch: epoch_of(&back, 3),
     };
-    let synced = after(&back, &change_in_sync(&back, BrokerId(1), &[change]));
-    let home = after(&synced, &prefer_leaders(&synced));
+    let synced = after(&back, &alter_isr(&back, BrokerId(1), &[change]));
+    let home = after(&synced, &elect_preferred_leaders(&synced));
     assert_eq!(leaders(&home), [(1, 0), (2, 0), (3, 2), (3, 2)]);
 }
 
 /// With `min.insync.replicas=2`, a replica that leaves an ISR of two has all committed records.
 #[test]
 fn who_has_everything_may_lead_though_it_is_not_in_sync() {
-    let least = MetadataRecord::Config(ConfigRecord {
+    let min_isr = MetadataRecord::Config(ConfigRecord {
         resource_type: ResourceType::Topic.code(),
         resource_name: "t".to_owned(),
         name: "min.insync.replicas".to_owned(),
         value: Some("2".to_owned()),
     });
-    let image = after(&three(), &[least]);
-    let eligible = |image: &MetadataImage| -> Vec<i32> {
-        image.eligible(TOPIC, 0).iter().map(|id| id.0).collect()
-    };
-    let one = after(&image, &brokers_gone(&image, &[BrokerId(3)]));
-    assert_eq!((in_sync(&one)[0].clone(), eligible(&one)), (vec![1, 2], vec![]));
-    let two = after(&one, &brokers_gone(&one, &[BrokerId(2)]));
-    assert_eq!((in_sync(&two)[0].clone(), eligible(&two)), (vec![1], vec![2]));
+    let image = after(&three_brokers(), &[min_isr]);
+    let elr =
+        |image: &MetadataImage| -> Vec<i32> { image.elr(TOPIC, 0).iter().map(|id| id.0).collect() };
+    let one = after(&image, &fence_brokers(&image, &[BrokerId(3)]));
+    assert_eq!((isrs(&one)[0].clone(), elr(&one)), (vec![1, 2], vec![]));
+    let two = after(&one, &fence_brokers(&one, &[BrokerId(2)]));
+    assert_eq!((isrs(&two)[0].clone(), elr(&two)), (vec![1], vec![2]));
 
     // Broker 2 is back but not caught up when the leader dies; nothing was committed meanwhile.
     let back = RegisterBrokerRecord { broker_id: BrokerId(2), ..Default::default() };
     let back = after(&two, &register_broker(&two, back, false, 1));
-    let led = after(&back, &brokers_gone(&back, &[BrokerId(1)]));
+    let led = after(&back, &fence_brokers(&back, &[BrokerId(1)]));
     assert_eq!(leaders(&led)[0].0, 2);
-    assert_eq!((in_sync(&led)[0].clone(), eligible(&led)), (vec![2], vec![1]));
+    assert_eq!((isrs(&led)[0].clone(), elr(&led)), (vec![2], vec![1]));
 
     // The leader loses power: the ELR member has the records that the leader had not flushed.
-    let dark = after(&back, &power_lost(&back, BrokerId(1)));
-    assert_eq!(leaders(&dark)[0].0, 2);
-    assert_eq!((in_sync(&dark)[0].clone(), eligible(&dark)), (vec![2], vec![]));
+    let after_power_loss = after(&back, &power_lost(&back, BrokerId(1)));
+    assert_eq!(leaders(&after_power_loss)[0].0, 2);
+    assert_eq!((isrs(&after_power_loss)[0].clone(), elr(&after_power_loss)), (vec![2], vec![]));
     // A sole replica stays in the ISR.
-    assert_eq!(in_sync(&after(&dark, &power_lost(&dark, BrokerId(3))))[3], [3]);
+    assert_eq!(
+        isrs(&after(&after_power_loss, &power_lost(&after_power_loss, BrokerId(3))))[3],
+        [3]
+    );
 
     // If the last ISR member loses its disk, a replica that may lack the log tail is elected.
-    let emptied = after(&dark, &logs_lost(&dark, BrokerId(2), None));
-    assert_eq!((leaders(&emptied)[0].0, in_sync(&emptied)[0].clone()), (1, vec![1]));
-    assert_eq!(in_sync(&after(&dark, &logs_lost(&dark, BrokerId(3), None)))[3], [3]);
+    let emptied = after(&after_power_loss, &logs_lost(&after_power_loss, BrokerId(2), None));
+    assert_eq!((leaders(&emptied)[0].0, isrs(&emptied)[0].clone()), (1, vec![1]));
+    assert_eq!(
+        isrs(&after(&after_power_loss, &logs_lost(&after_power_loss, BrokerId(3), None)))[3],
+        [3]
+    );
 
     // The ELR is cleared once the ISR is large enough, and snapshots preserve both.
-    let change = |to: &[i32]| InSyncChange {
+    let change = |to: &[i32]| IsrChange {
         topic_id: TOPIC,
         partition: 0,
         leader_epoch: LeaderEpoch(0),
@@ -187,12 +189,12 @@ fn who_has_everything_may_lead_though_it_is_not_in_sync() {
         to: to.iter().copied().map(BrokerId).collect(),
         joining_epoch: epoch_of(&back, 2),
     };
-    let again = after(&back, &change_in_sync(&back, BrokerId(1), &[change(&[1, 2])]));
-    assert_eq!((in_sync(&again)[0].clone(), eligible(&again)), (vec![1, 2], vec![]));
+    let again = after(&back, &alter_isr(&back, BrokerId(1), &[change(&[1, 2])]));
+    assert_eq!((isrs(&again)[0].clone(), elr(&again)), (vec![1, 2], vec![]));
     for image in [&two, &led, &again] {
         let records = decode_records(&encode_records(&image.to_records())).expect("readable");
         let copy = MetadataImage::default().apply(&records).expect("whole").0;
-        assert_eq!(copy.eligible(TOPIC, 0), image.eligible(TOPIC, 0));
-        assert_eq!(in_sync(&copy), in_sync(image));
+        assert_eq!(copy.elr(TOPIC, 0), image.elr(TOPIC, 0));
+        assert_eq!(isrs(&copy), isrs(image));
     }
 }

@@ -5,6 +5,7 @@
 //! resulting decision is a list of records.
 
 mod alter_configs;
+mod api_error;
 mod apply;
 mod assignment;
 mod brokers;
@@ -13,36 +14,36 @@ mod create_partitions;
 mod create_topics;
 mod decision;
 mod delete_topics;
-mod eligible;
+mod elr;
 mod entry;
 mod image;
+mod import;
 mod leaders;
-mod moves;
 mod names;
 mod pipeline;
 mod placement;
+mod reassignment;
 mod record;
 mod record_codec;
-mod refusal;
 mod rules;
 mod shared_map;
 mod snapshot;
-mod take_in;
 mod view;
 
 pub use alter_configs::{
     ConfigAlteration, ConfigOperation, ResourceAlteration, alter_configs, read_incremental,
     read_replace,
 };
+pub use api_error::ApiError;
 pub use apply::{ApplyError, ImageDelta};
 pub use brokers::{
     PRODUCER_ID_BLOCK, allocate_producer_ids, assign_directories, log_dirs_failed, register_broker,
-    step_back, step_back_for_clients, unregister_broker,
+    resign_in_dirs, resign_user_topics_in_dirs, unregister_broker,
 };
 pub use codec::{CodecError, Reader, Writer};
 pub use create_partitions::create_partitions;
 pub use create_topics::{create_topics, too_many_partitions};
-pub use decision::{Decision, MAX_PARTITIONS_PER_REQUEST, World};
+pub use decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
 pub use delete_topics::{delete_topics, deletion_disabled};
 pub use entry::{
     EntryError, LogEntry, Membership, SnapshotContent, decode_entry, decode_snapshot, encode_entry,
@@ -52,25 +53,24 @@ pub use image::{
     BrokerImage, ConfigResource, MetadataImage, PartitionImage, QuotaEntity, ResourceType,
     TopicImage,
 };
+pub use import::{ImportedTopic, MetadataImport, import_metadata};
 pub use leaders::{
-    InSyncChange, brokers_gone, change_in_sync, hand_over, logs_lost, only_copies, power_lost,
-    prefer_leaders,
+    IsrChange, alter_isr, elect_preferred_leaders, fence_brokers, logs_lost, power_lost,
+    sole_replicas_lost, transfer_leadership,
 };
-pub use moves::{elect, reassign};
 pub use names::{
     CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, MAX_TOPIC_NAME, SHARE_GROUP_STATE,
     TRANSACTION_STATE, is_internal_topic, validate_topic_name,
 };
 pub use pipeline::{Pipeline, PipelineOutput};
-pub use placement::Dice;
+pub use placement::RandomSource;
+pub use reassignment::{elect_leader, reassign};
 pub use record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 pub use record_codec::{decode_records, encode_records};
-pub use refusal::Refusal;
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
-pub use take_in::{TakenIn, TakenTopic, take_in};
 pub use view::{ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, OPERATIONS_OMITTED, PartitionView};
 
 #[cfg(test)]

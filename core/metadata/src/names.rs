@@ -4,7 +4,7 @@ use std::fmt;
 
 use kafka_protocol::error::ResponseError;
 
-use super::Refusal;
+use super::ApiError;
 
 /// The maximum length of a topic name: `-` and a partition number must still fit in a file name.
 pub const MAX_TOPIC_NAME: usize = 249;
@@ -55,7 +55,7 @@ impl fmt::Display for InvalidTopicName {
 
 impl std::error::Error for InvalidTopicName {}
 
-impl From<InvalidTopicName> for Refusal {
+impl From<InvalidTopicName> for ApiError {
     fn from(error: InvalidTopicName) -> Self {
         Self::new(ResponseError::InvalidTopicException, error.to_string())
     }

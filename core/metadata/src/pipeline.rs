@@ -31,8 +31,8 @@ pub enum PipelineOutput<W> {
 #[derive(Debug)]
 pub struct Pipeline<W> {
     tip: Arc<MetadataImage>,
-    gathered: Vec<MetadataRecord>,
-    gathering: Vec<W>,
+    pending_records: Vec<MetadataRecord>,
+    pending_waiters: Vec<W>,
     in_flight: Option<Vec<W>>,
     committed: VecDeque<(Offset, Vec<W>)>,
     applied: Offset,
@@ -51,8 +51,8 @@ impl<W> Pipeline<W> {
         Self {
             applied,
             tip: image,
-            gathered: Vec::new(),
-            gathering: Vec::new(),
+            pending_records: Vec::new(),
+            pending_waiters: Vec::new(),
             in_flight: None,
             committed: VecDeque::new(),
             base: applied,
@@ -96,15 +96,15 @@ impl<W> Pipeline<W> {
             Ok((image, _)) => self.tip = Arc::new(image),
             Err(error) => return Err((error, waiter)),
         }
-        self.gathered.append(&mut records);
-        self.gathering.push(waiter);
+        self.pending_records.append(&mut records);
+        self.pending_waiters.push(waiter);
         self.propose(out);
         Ok(())
     }
 
     fn wait(&mut self, waiter: W, out: &mut Vec<PipelineOutput<W>>) {
-        if !self.gathering.is_empty() {
-            self.gathering.push(waiter);
+        if !self.pending_waiters.is_empty() {
+            self.pending_waiters.push(waiter);
         } else if let Some(in_flight) = &mut self.in_flight {
             in_flight.push(waiter);
         } else if let Some((_, last)) = self.committed.back_mut() {
@@ -115,9 +115,9 @@ impl<W> Pipeline<W> {
     }
 
     fn propose(&mut self, out: &mut Vec<PipelineOutput<W>>) {
-        if self.in_flight.is_none() && !self.gathering.is_empty() {
-            self.in_flight = Some(std::mem::take(&mut self.gathering));
-            out.push(PipelineOutput::Propose(std::mem::take(&mut self.gathered)));
+        if self.in_flight.is_none() && !self.pending_waiters.is_empty() {
+            self.in_flight = Some(std::mem::take(&mut self.pending_waiters));
+            out.push(PipelineOutput::Propose(std::mem::take(&mut self.pending_records)));
         }
     }
 
@@ -126,7 +126,7 @@ impl<W> Pipeline<W> {
         let waiters = self.in_flight.take().unwrap_or_default();
         self.committed.push_back((offset, waiters));
         self.base = self.base.max(offset);
-        self.take_newer();
+        self.maybe_adopt_newer();
         self.release(out);
         self.propose(out);
     }
@@ -134,12 +134,12 @@ impl<W> Pipeline<W> {
     /// Reports a committed entry, written by any node; `image` is the state after it.
     pub fn arrived(&mut self, image: &Arc<MetadataImage>) {
         self.newer = Some(Arc::clone(image));
-        self.take_newer();
+        self.maybe_adopt_newer();
     }
 
     /// Adopts the newer image as the tip, unless a local decision is pending.
-    fn take_newer(&mut self) {
-        if self.in_flight.is_some() || !self.gathering.is_empty() {
+    fn maybe_adopt_newer(&mut self) {
+        if self.in_flight.is_some() || !self.pending_waiters.is_empty() {
             return;
         }
         if let Some(image) = self.newer.take().filter(|image| image.offset() > self.base) {
@@ -153,10 +153,10 @@ impl<W> Pipeline<W> {
         self.base = image.offset();
         self.tip = image;
         self.newer = None;
-        self.gathered.clear();
+        self.pending_records.clear();
         let in_flight = self.in_flight.take().unwrap_or_default();
-        let gathering = std::mem::take(&mut self.gathering);
-        out.extend(in_flight.into_iter().chain(gathering).map(PipelineOutput::Fail));
+        let pending = std::mem::take(&mut self.pending_waiters);
+        out.extend(in_flight.into_iter().chain(pending).map(PipelineOutput::Fail));
     }
 
     /// Everything up to `offset` has been applied on this broker.

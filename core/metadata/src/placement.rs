@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::BrokerId;
 
-use super::Refusal;
+use super::ApiError;
 use super::image::MetadataImage;
 
 /// A source of randomness, injected so that tests are reproducible.
-pub trait Dice {
+pub trait RandomSource {
     /// Returns a random number in `0..n`, or 0 if `n` is 0.
     fn below(&mut self, n: usize) -> usize;
     /// Returns a new, unique topic id.
@@ -29,9 +29,9 @@ struct Ring {
 }
 
 impl Ring {
-    fn start(&mut self, dice: &mut dyn Dice) {
+    fn start(&mut self, rng: &mut dyn RandomSource) {
         self.brokers.sort();
-        self.offset = dice.below(self.brokers.len());
+        self.offset = rng.below(self.brokers.len());
     }
 
     fn next(&mut self, epoch: usize) -> Option<BrokerId> {
@@ -68,15 +68,15 @@ pub(super) struct Placer {
     offset: usize,
 }
 
-fn shuffle<T>(items: &mut [T], dice: &mut dyn Dice) {
+fn shuffle<T>(items: &mut [T], rng: &mut dyn RandomSource) {
     for i in (1..items.len()).rev() {
-        items.swap(i, dice.below(i + 1));
+        items.swap(i, rng.below(i + 1));
     }
 }
 
 impl Placer {
     /// Creates a placer over the brokers of `image` that are not in controlled shutdown.
-    pub(super) fn new(image: &MetadataImage, dice: &mut dyn Dice) -> Self {
+    pub(super) fn new(image: &MetadataImage, rng: &mut dyn RandomSource) -> Self {
         let mut by_name: BTreeMap<Option<String>, Rack> = BTreeMap::new();
         let (mut total, mut unfenced) = (0, 0);
         for broker in image.brokers().filter(|b| !b.in_controlled_shutdown) {
@@ -91,10 +91,10 @@ impl Placer {
         }
         let mut racks: Vec<Rack> = by_name.into_values().collect();
         for rack in &mut racks {
-            rack.fenced.start(dice);
-            rack.unfenced.start(dice);
+            rack.fenced.start(rng);
+            rack.unfenced.start(rng);
         }
-        let offset = dice.below(racks.len());
+        let offset = rng.below(racks.len());
         Self { racks, total, unfenced, epoch: 0, offset }
     }
 
@@ -114,15 +114,15 @@ impl Placer {
     pub(super) fn place(
         &mut self,
         replicas: usize,
-        dice: &mut dyn Dice,
-    ) -> Result<Vec<BrokerId>, Refusal> {
+        rng: &mut dyn RandomSource,
+    ) -> Result<Vec<BrokerId>, ApiError> {
         self.check(replicas)
-            .map_err(|why| Refusal::new(ResponseError::InvalidReplicationFactor, why))?;
+            .map_err(|why| ApiError::new(ResponseError::InvalidReplicationFactor, why))?;
         if self.epoch == self.unfenced && self.unfenced > 1 {
-            shuffle(&mut self.racks, dice);
+            shuffle(&mut self.racks, rng);
             for rack in &mut self.racks {
-                shuffle(&mut rack.unfenced.brokers, dice);
-                shuffle(&mut rack.fenced.brokers, dice);
+                shuffle(&mut rack.unfenced.brokers, rng);
+                shuffle(&mut rack.fenced.brokers, rng);
             }
             self.epoch = 0;
         }

@@ -75,14 +75,14 @@ impl RegisterBrokerRecord {
     /// Creates the record that unregisters a broker: an empty, fenced registration. On disk it is a
     /// separate record type, as in Kafka.
     #[must_use]
-    pub fn farewell(broker_id: BrokerId, broker_epoch: i64) -> Self {
+    pub fn unregistration(broker_id: BrokerId, broker_epoch: i64) -> Self {
         Self { broker_id, broker_epoch, fenced: true, ..Self::default() }
     }
 
     /// Whether this record unregisters the broker.
     #[must_use]
-    pub fn is_farewell(&self) -> bool {
-        *self == Self::farewell(self.broker_id, self.broker_epoch)
+    pub fn is_unregistration(&self) -> bool {
+        *self == Self::unregistration(self.broker_id, self.broker_epoch)
     }
 }
 

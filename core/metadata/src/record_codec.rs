@@ -11,7 +11,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId};
 use uuid::Uuid;
 
 use super::codec::{CodecError, Reader, Writer};
-use super::eligible;
+use super::elr;
 use super::record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
@@ -53,7 +53,7 @@ fn head(w: &mut Writer, api_key: u32, version: u32) {
 
 fn encode(record: &MetadataRecord, w: &mut Writer) {
     match record {
-        MetadataRecord::RegisterBroker(r) if r.is_farewell() => {
+        MetadataRecord::RegisterBroker(r) if r.is_unregistration() => {
             head(w, 1, 0);
             w.i32(r.broker_id.0);
             w.i64(r.broker_epoch);
@@ -133,7 +133,7 @@ fn decode_flat(api_key: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, Codec
     Ok(match api_key {
         1 => {
             let (broker, epoch) = (BrokerId(r.i32()?), r.i64()?);
-            MetadataRecord::RegisterBroker(RegisterBrokerRecord::farewell(broker, epoch))
+            MetadataRecord::RegisterBroker(RegisterBrokerRecord::unregistration(broker, epoch))
         }
         2 => {
             let name = r.string()?.into();
@@ -249,13 +249,13 @@ fn decode_register_broker(version: u32, r: &mut Reader<'_>) -> Result<MetadataRe
 }
 
 /// The record version to write: the ELR field requires version 2.
-fn version_with(eligible: &[BrokerId]) -> u32 {
-    if eligible.is_empty() { 1 } else { 2 }
+fn version_with(elr: &[BrokerId]) -> u32 {
+    if elr.is_empty() { 1 } else { 2 }
 }
 
 fn encode_partition(r: &PartitionRecord, w: &mut Writer) {
-    let (isr, eligible) = eligible::split(&r.isr);
-    head(w, 3, version_with(eligible));
+    let (isr, elr) = elr::split(&r.isr);
+    head(w, 3, version_with(elr));
     w.i32(r.partition_id);
     w.uuid(r.topic_id);
     brokers(w, &r.replicas);
@@ -270,8 +270,8 @@ fn encode_partition(r: &PartitionRecord, w: &mut Writer) {
     if r.leader_recovery_state != 0 {
         tags.push((0, field(|w| w.i8(r.leader_recovery_state))));
     }
-    if !eligible.is_empty() {
-        tags.push((1, field(|w| brokers(w, eligible))));
+    if !elr.is_empty() {
+        tags.push((1, field(|w| brokers(w, elr))));
     }
     w.tagged(tags);
 }
@@ -294,8 +294,8 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
         match tag {
             0 => record.leader_recovery_state = r.i8()?,
             1 => {
-                let eligible = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default();
-                record.isr = eligible::join(&record.isr, &eligible);
+                let elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default();
+                record.isr = elr::join(&record.isr, &elr);
             }
             _ => {}
         }
@@ -305,8 +305,8 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
 }
 
 fn encode_partition_change(r: &PartitionChangeRecord, w: &mut Writer) {
-    let (isr, eligible) = r.isr.as_deref().map(eligible::split).unwrap_or_default();
-    head(w, 5, version_with(eligible));
+    let (isr, elr) = r.isr.as_deref().map(elr::split).unwrap_or_default();
+    head(w, 5, version_with(elr));
     w.i32(r.partition_id);
     w.uuid(r.topic_id);
     let mut tags = Vec::new();
@@ -319,7 +319,7 @@ fn encode_partition_change(r: &PartitionChangeRecord, w: &mut Writer) {
     put(2, r.replicas.as_deref());
     put(3, r.removing_replicas.as_deref());
     put(4, r.adding_replicas.as_deref());
-    put(6, Some(eligible).filter(|ids| !ids.is_empty()));
+    put(6, Some(elr).filter(|ids| !ids.is_empty()));
     if let Some(leader) = r.leader {
         tags.push((1, field(|w| w.i32(leader.0))));
     }
@@ -345,8 +345,8 @@ fn decode_partition_change(r: &mut Reader<'_>) -> Result<MetadataRecord, CodecEr
             4 => record.adding_replicas = r.nullable_array(|r| r.i32().map(BrokerId))?,
             5 => record.leader_recovery_state = Some(r.i8()?).filter(|state| *state != -1),
             6 => {
-                let eligible = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default();
-                record.isr = record.isr.take().map(|isr| eligible::join(&isr, &eligible));
+                let elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default();
+                record.isr = record.isr.take().map(|isr| elr::join(&isr, &elr));
             }
             8 => record.directories = r.nullable_array(Reader::uuid)?,
             _ => {}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Refusal;
+use super::ApiError;
 use super::image::{ConfigResource, ResourceType};
 
 /// The config definitions that the controller needs.
@@ -14,7 +14,7 @@ pub trait ConfigRules {
         resource: &ConfigResource,
         settings: &BTreeMap<String, String>,
         existing: &BTreeMap<String, String>,
-    ) -> Result<(), Refusal>;
+    ) -> Result<(), ApiError>;
 
     /// Whether values can be appended to and subtracted from `key`.
     fn is_list(&self, kind: ResourceType, key: &str) -> bool;

@@ -2,7 +2,7 @@
 
 use ottla_wire::base::{BrokerId, ProducerId};
 
-use super::eligible;
+use super::elr;
 use super::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use super::record::{
     ClientQuotaRecord, ConfigRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord,
@@ -86,7 +86,7 @@ impl MetadataImage {
                 partition_id: index,
                 topic_id: topic.id,
                 replicas: partition.replicas.clone(),
-                isr: eligible::join(&partition.isr, self.eligible(topic.id, index)),
+                isr: elr::join(&partition.isr, self.elr(topic.id, index)),
                 removing_replicas: partition.removing_replicas.clone(),
                 adding_replicas: partition.adding_replicas.clone(),
                 leader: partition.leader,

@@ -10,9 +10,9 @@ use super::*;
 
 /// A deterministic RNG: topic ids count up, and random numbers are always 0.
 #[derive(Default)]
-pub(super) struct FixedDice(u128);
+pub(super) struct FixedRng(u128);
 
-impl Dice for FixedDice {
+impl RandomSource for FixedRng {
     fn below(&mut self, _n: usize) -> usize {
         0
     }
@@ -50,7 +50,7 @@ impl ConfigRules for FewRules {
         _resource: &ConfigResource,
         settings: &BTreeMap<String, String>,
         _existing: &BTreeMap<String, String>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         for (key, value) in settings {
             let error = match key.as_str() {
                 "cleanup.policy" => continue,
@@ -60,7 +60,7 @@ impl ConfigRules for FewRules {
                 ),
                 _ => format!("Unknown topic config name: {key}"),
             };
-            return Err(Refusal::new(ResponseError::InvalidConfig, error));
+            return Err(ApiError::new(ResponseError::InvalidConfig, error));
         }
         Ok(())
     }
@@ -101,12 +101,12 @@ pub(super) fn cluster(count: i32) -> MetadataImage {
     MetadataImage::default().apply(&brokers).unwrap().0
 }
 
-pub(super) fn world<'a>(image: &'a MetadataImage, dice: &'a mut FixedDice) -> World<'a> {
-    World {
+pub(super) fn context<'a>(image: &'a MetadataImage, rng: &'a mut FixedRng) -> DecisionContext<'a> {
+    DecisionContext {
         image,
         broker: BrokerId(1),
         rules: &FewRules,
         defaults: TopicDefaults { partitions: 1, replication_factor: 1 },
-        dice,
+        rng,
     }
 }

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::testing::{FixedDice, cluster, world};
+use super::testing::{FixedRng, cluster, context};
 use super::*;
 
 const ID: Uuid = Uuid::from_u128(7);
@@ -46,7 +46,7 @@ fn grow(topic: &str, count: i32, brokers: Option<&[&[i32]]>) -> (i16, Option<Str
         .with_assignments(assignments);
     let request = CreatePartitionsRequest::default().with_topics(vec![topic]);
     let image = image();
-    let decision = create_partitions(&mut world(&image, &mut FixedDice::default()), &request);
+    let decision = create_partitions(&mut context(&image, &mut FixedRng::default()), &request);
     let after = image.apply(&decision.records).unwrap().0;
     let result = &decision.response.results[0];
     if result.error_code == 0 {
@@ -82,11 +82,11 @@ fn growth_adds_partitions_at_the_end() {
     assert_eq!(grow("t", 4, Some(&[&[1]])), (0, None));
 }
 
-type Answer = (Option<String>, Uuid, i16, Option<String>);
+type TopicResult = (Option<String>, Uuid, i16, Option<String>);
 
-fn answers(request: &DeleteTopicsRequest) -> Vec<Answer> {
+fn delete_results(request: &DeleteTopicsRequest) -> Vec<TopicResult> {
     let decision = delete_topics(&image(), request);
-    let mut out: Vec<Answer> = decision
+    let mut out: Vec<TopicResult> = decision
         .response
         .responses
         .iter()
@@ -103,8 +103,8 @@ fn state(topic: Option<&str>, id: Uuid) -> DeleteTopicState {
     DeleteTopicState::default().with_name(topic.map(name)).with_topic_id(id)
 }
 
-fn by_state(states: Vec<DeleteTopicState>) -> Vec<Answer> {
-    answers(&DeleteTopicsRequest::default().with_topics(states))
+fn by_state(states: Vec<DeleteTopicState>) -> Vec<TopicResult> {
+    delete_results(&DeleteTopicsRequest::default().with_topics(states))
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn deletion_by_name_and_by_id() {
     let by_name = DeleteTopicsRequest::default().with_topic_names(vec![name("t"), name("nope")]);
     let unknown = "topic nope does not exist".to_owned();
     assert_eq!(
-        answers(&by_name),
+        delete_results(&by_name),
         [(Some("nope".into()), nil, 3, Some(unknown)), (Some("t".into()), ID, 0, None)]
     );
     assert_eq!(by_state(vec![state(None, ID)]), [(Some("t".into()), ID, 0, None)]);

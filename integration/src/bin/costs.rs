@@ -15,7 +15,7 @@ fn main() -> ExitCode {
     let only = words.iter().find(|word| word.parse::<usize>().is_err());
     let only = only.map_or("", String::as_str);
     let broker = OttlaOptions::default().set("auto.create.topics.enable", false).start();
-    println!("{}", Cost::head());
+    println!("{}", Cost::header());
     let mut beyond = 0;
     let measured = measure(&broker, Plan { elements, only, ends: false }, |cost| {
         println!("{cost}");

@@ -16,7 +16,7 @@ fn main() -> ExitCode {
         "footprint" => {
             let mut findings = prove::idle();
             findings.push(prove::binary_size());
-            findings.push(prove::crowd(2000, 2000));
+            findings.push(prove::memory_at_scale(2000, 2000));
             findings
         }
         "sendfile" => match prove::sendfile(bytes(200)) {

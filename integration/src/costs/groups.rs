@@ -20,14 +20,14 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::shapes::{Asked, frame};
+use super::shapes::{Elements, frame};
 
 fn group() -> GroupId {
     StrBytes::from_static_str("g").into()
 }
 
-pub(super) fn offset_commit(version: i16, asked: &Asked) -> Vec<u8> {
-    let topics = asked.map(|topic| {
+pub(super) fn offset_commit(version: i16, elements: &Elements) -> Vec<u8> {
+    let topics = elements.map(|topic| {
         OffsetCommitRequestTopic::default()
             .with_name(topic.topic())
             .with_partitions(topic.each(OffsetCommitRequestPartition::default()))
@@ -35,17 +35,17 @@ pub(super) fn offset_commit(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &OffsetCommitRequest::default().with_group_id(group()).with_topics(topics))
 }
 
-pub(super) fn offset_fetch(version: i16, asked: &Asked) -> Vec<u8> {
+pub(super) fn offset_fetch(version: i16, elements: &Elements) -> Vec<u8> {
     let request = OffsetFetchRequest::default();
     if version < 8 {
-        let topics = asked.map(|topic| {
+        let topics = elements.map(|topic| {
             OffsetFetchRequestTopic::default()
                 .with_name(topic.topic())
                 .with_partition_indexes(topic.each(0))
         });
         return frame(version, &request.with_group_id(group()).with_topics(Some(topics)));
     }
-    let topics = asked.map(|topic| {
+    let topics = elements.map(|topic| {
         OffsetFetchRequestTopics::default()
             .with_name(topic.topic())
             .with_partition_indexes(topic.each(0))
@@ -54,14 +54,14 @@ pub(super) fn offset_fetch(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &request.with_groups(vec![one]))
 }
 
-pub(super) fn find_coordinator(version: i16, asked: &Asked) -> Vec<u8> {
-    frame(version, &FindCoordinatorRequest::default().with_coordinator_keys(asked.texts()))
+pub(super) fn find_coordinator(version: i16, elements: &Elements) -> Vec<u8> {
+    frame(version, &FindCoordinatorRequest::default().with_coordinator_keys(elements.texts()))
 }
 
 /// A JoinGroup that is rejected for its session timeout, since a successful join would wait for
 /// other members.
-pub(super) fn join(version: i16, asked: &Asked) -> Vec<u8> {
-    let protocols = asked.map(|topic| {
+pub(super) fn join(version: i16, elements: &Elements) -> Vec<u8> {
+    let protocols = elements.map(|topic| {
         JoinGroupRequestProtocol::default().with_name(topic.text()).with_metadata(Bytes::new())
     });
     let request = JoinGroupRequest::default()
@@ -71,34 +71,34 @@ pub(super) fn join(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &request)
 }
 
-pub(super) fn leave(version: i16, asked: &Asked) -> Vec<u8> {
-    let members = asked.map(|topic| MemberIdentity::default().with_member_id(topic.text()));
+pub(super) fn leave(version: i16, elements: &Elements) -> Vec<u8> {
+    let members = elements.map(|topic| MemberIdentity::default().with_member_id(topic.text()));
     frame(version, &LeaveGroupRequest::default().with_group_id(group()).with_members(members))
 }
 
-pub(super) fn sync(version: i16, asked: &Asked) -> Vec<u8> {
+pub(super) fn sync(version: i16, elements: &Elements) -> Vec<u8> {
     let assignments =
-        asked.map(|topic| SyncGroupRequestAssignment::default().with_member_id(topic.text()));
+        elements.map(|topic| SyncGroupRequestAssignment::default().with_member_id(topic.text()));
     let request = SyncGroupRequest::default().with_group_id(group());
     frame(version, &request.with_assignments(assignments))
 }
 
-pub(super) fn describe(version: i16, asked: &Asked) -> Vec<u8> {
-    let groups = asked.map(|topic| topic.text().into());
+pub(super) fn describe(version: i16, elements: &Elements) -> Vec<u8> {
+    let groups = elements.map(|topic| topic.text().into());
     frame(version, &DescribeGroupsRequest::default().with_groups(groups))
 }
 
-pub(super) fn list(version: i16, asked: &Asked) -> Vec<u8> {
-    frame(version, &ListGroupsRequest::default().with_states_filter(asked.texts()))
+pub(super) fn list(version: i16, elements: &Elements) -> Vec<u8> {
+    frame(version, &ListGroupsRequest::default().with_states_filter(elements.texts()))
 }
 
-pub(super) fn delete(version: i16, asked: &Asked) -> Vec<u8> {
-    let groups = asked.map(|topic| topic.text().into());
+pub(super) fn delete(version: i16, elements: &Elements) -> Vec<u8> {
+    let groups = elements.map(|topic| topic.text().into());
     frame(version, &DeleteGroupsRequest::default().with_groups_names(groups))
 }
 
-pub(super) fn offset_delete(version: i16, asked: &Asked) -> Vec<u8> {
-    let topics = asked.map(|topic| {
+pub(super) fn offset_delete(version: i16, elements: &Elements) -> Vec<u8> {
+    let topics = elements.map(|topic| {
         OffsetDeleteRequestTopic::default()
             .with_name(topic.topic())
             .with_partitions(topic.each(OffsetDeleteRequestPartition::default()))

@@ -18,7 +18,7 @@ use ottla_wire::codec::api::{Api, TABLE};
 
 use self::neighbour::Neighbour;
 pub use self::shapes::Form;
-use self::shapes::{Asked, SHAPES, Shape, Topic};
+use self::shapes::{Elements, SHAPES, Shape, Topic};
 use crate::OttlaProcess;
 use crate::raw::RawClient;
 use crate::wait::poll_until;
@@ -26,12 +26,12 @@ use crate::wait::poll_until;
 /// The larger request has this many times the elements of the smaller one.
 const STEP: usize = 4;
 /// Below this CPU time, growth cannot be measured reliably.
-const SOME_WORK: Duration = Duration::from_millis(20);
+const MIN_WORK: Duration = Duration::from_millis(20);
 /// How much faster than the request size the work may grow. This allows for noise; quadratic work
 /// grows faster by [`STEP`].
-const GROWTH: f64 = 2.5;
+const MAX_GROWTH: f64 = 2.5;
 /// How long to wait for the broker to become idle before measuring it anyway.
-const PATIENCE: Duration = Duration::from_millis(200);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often each request is sent; the cheapest run counts.
 const TRIES: usize = 3;
 
@@ -43,7 +43,7 @@ pub struct Cost {
     /// The kind of elements that the request consists of.
     pub form: Form,
     /// The size of the larger request, in bytes.
-    pub asked: u64,
+    pub request_bytes: u64,
     /// Response bytes per additional request byte.
     pub answered: f64,
     /// CPU time per byte of the larger request, in microseconds.
@@ -61,12 +61,12 @@ impl Cost {
     /// Whether the response size and the work stay within their bounds.
     #[must_use]
     pub fn passes(&self) -> bool {
-        self.answered <= self.bound && self.growth.is_none_or(|growth| growth <= GROWTH)
+        self.answered <= self.bound && self.growth.is_none_or(|growth| growth <= MAX_GROWTH)
     }
 
     /// The table header.
     #[must_use]
-    pub fn head() -> String {
+    pub fn header() -> String {
         format!(
             "{:<28} {:<10} {:>9} {:>13} {:>9} {:>7} {:>10}",
             "request", "made of", "bytes", "answer / byte", "us / byte", "growth", "neighbour"
@@ -82,7 +82,7 @@ impl fmt::Display for Cost {
             "{:<28} {:<10} {:>9} {:>13.1} {:>9.3} {growth:>7} {:>7} ms{}",
             self.request,
             self.form.to_string(),
-            self.asked,
+            self.request_bytes,
             self.answered,
             self.work,
             self.waited.as_millis(),
@@ -145,8 +145,8 @@ fn prepare(broker: &OttlaProcess) -> io::Result<Topic> {
 /// late.
 fn work_done(broker: &OttlaProcess) -> Duration {
     let mut last = [Duration::ZERO; 2];
-    let rests = poll_until(PATIENCE, || {
-        let now = broker.processor_time();
+    let rests = poll_until(IDLE_TIMEOUT, || {
+        let now = broker.cpu_time();
         let same = last == [now; 2];
         last = [last[1], now];
         same.then_some(now)
@@ -163,8 +163,8 @@ struct Row<'a> {
 }
 
 /// The measured cost of one request.
-struct Spent {
-    asked: u64,
+struct Sample {
+    request_bytes: u64,
     answered: u64,
     work: Duration,
 }
@@ -176,29 +176,29 @@ impl Row<'_> {
         elements: usize,
         neighbour: &Neighbour,
     ) -> io::Result<Cost> {
-        neighbour.longest();
+        neighbour.take_max_latency();
         let small = self.cheapest(broker, elements)?;
         let large = self.cheapest(broker, elements * STEP)?;
         let grown = |large: u64, small: u64| large.saturating_sub(small) as f64;
-        let asked = grown(large.asked, small.asked).max(1.0);
-        let times = large.asked as f64 / small.asked.max(1) as f64;
+        let asked = grown(large.request_bytes, small.request_bytes).max(1.0);
+        let times = large.request_bytes as f64 / small.request_bytes.max(1) as f64;
         let growth = large.work.as_secs_f64() / small.work.as_secs_f64().max(1e-6) / times;
         Ok(Cost {
             request: format!("{} {}", self.api.name, self.version),
             form: self.form,
-            asked: large.asked,
+            request_bytes: large.request_bytes,
             answered: grown(large.answered, small.answered) / asked,
-            work: large.work.as_secs_f64() * 1e6 / large.asked as f64,
-            growth: (large.work >= SOME_WORK).then_some(growth),
-            waited: neighbour.longest(),
+            work: large.work.as_secs_f64() * 1e6 / large.request_bytes as f64,
+            growth: (large.work >= MIN_WORK).then_some(growth),
+            waited: neighbour.take_max_latency(),
             bound: self.shape.bound,
         })
     }
 
-    fn cheapest(&self, broker: &OttlaProcess, elements: usize) -> io::Result<Spent> {
-        let asked = Asked::of(self.form, elements, self.topic);
-        let frame = (self.shape.frame)(self.version, &asked);
-        let mut best: Option<Spent> = None;
+    fn cheapest(&self, broker: &OttlaProcess, elements: usize) -> io::Result<Sample> {
+        let request_bytes = Elements::of(self.form, elements, self.topic);
+        let frame = (self.shape.frame)(self.version, &request_bytes);
+        let mut best: Option<Sample> = None;
         for _ in 0..TRIES {
             let mut client = RawClient::connect(broker.port())?;
             let before = work_done(broker);
@@ -206,8 +206,8 @@ impl Row<'_> {
             let answer = client.receive_frame()?;
             let work = work_done(broker).saturating_sub(before);
             if best.as_ref().is_none_or(|best| work < best.work) {
-                let (asked, answered) = (frame.len() as u64, answer.len() as u64);
-                best = Some(Spent { asked, answered, work });
+                let (request_bytes, answered) = (frame.len() as u64, answer.len() as u64);
+                best = Some(Sample { request_bytes, answered, work });
             }
         }
         best.ok_or_else(|| io::ErrorKind::Other.into())

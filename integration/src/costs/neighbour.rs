@@ -33,7 +33,7 @@ impl Neighbour {
         let ask = move || {
             while !own.over.load(Ordering::Relaxed) {
                 let asked = Instant::now();
-                let answer = client.ask(0, &ApiVersionsRequest::default());
+                let answer = client.call(0, &ApiVersionsRequest::default());
                 let waited = match answer {
                     Ok(_) => asked.elapsed(),
                     Err(_) => Duration::MAX,
@@ -47,7 +47,7 @@ impl Neighbour {
     }
 
     /// Returns the highest latency since the previous call.
-    pub(super) fn longest(&self) -> Duration {
+    pub(super) fn take_max_latency(&self) -> Duration {
         Duration::from_micros(self.shared.longest_us.swap(0, Ordering::Relaxed))
     }
 }

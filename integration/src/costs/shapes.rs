@@ -58,9 +58,9 @@ impl Topic {
 
 /// The elements that a request lists.
 #[derive(Debug)]
-pub(super) struct Asked(pub(super) Vec<Topic>);
+pub(super) struct Elements(pub(super) Vec<Topic>);
 
-impl Asked {
+impl Elements {
     pub(super) fn of(form: Form, elements: usize, known: &Topic) -> Self {
         Self(match form {
             Form::Repeated => vec![known.clone(); elements],
@@ -90,7 +90,7 @@ fn unknown(number: usize) -> Topic {
 pub(super) struct Shape {
     pub(super) key: ApiKey,
     /// Encodes the frame, without its length prefix.
-    pub(super) frame: fn(i16, &Asked) -> Vec<u8>,
+    pub(super) frame: fn(i16, &Elements) -> Vec<u8>,
     pub(super) partitions: bool,
     /// The first version that can list multiple elements.
     pub(super) since: i16,
@@ -111,11 +111,11 @@ impl Shape {
 /// The default bound on response bytes per additional request byte.
 const BOUND: f64 = 20.0;
 
-const fn names(key: ApiKey, frame: fn(i16, &Asked) -> Vec<u8>) -> Shape {
+const fn names(key: ApiKey, frame: fn(i16, &Elements) -> Vec<u8>) -> Shape {
     Shape { key, frame, partitions: false, since: 0, bound: BOUND }
 }
 
-const fn partitions(key: ApiKey, frame: fn(i16, &Asked) -> Vec<u8>) -> Shape {
+const fn partitions(key: ApiKey, frame: fn(i16, &Elements) -> Vec<u8>) -> Shape {
     Shape { partitions: true, ..names(key, frame) }
 }
 
@@ -181,6 +181,6 @@ pub(super) fn create(client: &mut RawClient, name: &str) -> io::Result<TopicId> 
         .with_num_partitions(1)
         .with_replication_factor(1);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
-    let created = client.ask(7, &request)?.topics.into_iter().next();
+    let created = client.call(7, &request)?.topics.into_iter().next();
     created.map(|topic| topic.topic_id).ok_or_else(|| io::ErrorKind::InvalidData.into())
 }

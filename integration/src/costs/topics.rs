@@ -33,7 +33,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchBuilder, Compression};
 
-use super::shapes::{Asked, frame};
+use super::shapes::{Elements, frame};
 use crate::raw::{batch, now_ms};
 
 /// Kafka's resource type codes for settings.
@@ -41,24 +41,24 @@ const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
 
-pub(super) fn produce(version: i16, asked: &Asked) -> Vec<u8> {
-    with_records(version, asked, &batch(None, &[Bytes::from_static(b"v")]))
+pub(super) fn produce(version: i16, elements: &Elements) -> Vec<u8> {
+    with_records(version, elements, &batch(None, &[Bytes::from_static(b"v")]))
 }
 
 /// A compressed batch of many records, all with timestamps too far in the future.
-pub(super) fn produce_late(version: i16, asked: &Asked) -> Vec<u8> {
+pub(super) fn produce_late(version: i16, elements: &Elements) -> Vec<u8> {
     let mut late = BatchBuilder::new();
     for _ in 0..2_000 {
         late.push(now_ms() + 86_400_000, None, None, &[]);
     }
     // Use gzip, since zstd requires version 7.
     let records = late.build(Offset::ZERO, LeaderEpoch::NONE, Compression::Gzip);
-    with_records(version, asked, &records)
+    with_records(version, elements, &records)
 }
 
-fn with_records(version: i16, asked: &Asked, records: &Bytes) -> Vec<u8> {
+fn with_records(version: i16, elements: &Elements, records: &Bytes) -> Vec<u8> {
     let partition = PartitionProduceData::default().with_records(Some(records.clone()));
-    let topics = asked.map(|topic| {
+    let topics = elements.map(|topic| {
         let data = TopicProduceData::default().with_partition_data(topic.each(partition.clone()));
         if version >= 13 { data.with_topic_id(topic.id) } else { data.with_name(topic.topic()) }
     });
@@ -66,18 +66,18 @@ fn with_records(version: i16, asked: &Asked, records: &Bytes) -> Vec<u8> {
     frame(version, &request.with_topic_data(topics))
 }
 
-pub(super) fn fetch(version: i16, asked: &Asked) -> Vec<u8> {
+pub(super) fn fetch(version: i16, elements: &Elements) -> Vec<u8> {
     let partition = FetchPartition::default().with_partition_max_bytes(1);
-    let topics = asked.map(|topic| {
+    let topics = elements.map(|topic| {
         let data = FetchTopic::default().with_partitions(topic.each(partition.clone()));
         if version >= 13 { data.with_topic_id(topic.id) } else { data.with_topic(topic.topic()) }
     });
     frame(version, &FetchRequest::default().with_max_bytes(1).with_topics(topics))
 }
 
-pub(super) fn list_offsets(version: i16, asked: &Asked) -> Vec<u8> {
+pub(super) fn list_offsets(version: i16, elements: &Elements) -> Vec<u8> {
     let partition = ListOffsetsPartition::default().with_timestamp(1);
-    let topics = asked.map(|topic| {
+    let topics = elements.map(|topic| {
         ListOffsetsTopic::default()
             .with_name(topic.topic())
             .with_partitions(topic.each(partition.clone()))
@@ -85,8 +85,9 @@ pub(super) fn list_offsets(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &ListOffsetsRequest::default().with_topics(topics))
 }
 
-pub(super) fn metadata(version: i16, asked: &Asked) -> Vec<u8> {
-    let topics = asked.map(|topic| MetadataRequestTopic::default().with_name(Some(topic.topic())));
+pub(super) fn metadata(version: i16, elements: &Elements) -> Vec<u8> {
+    let topics =
+        elements.map(|topic| MetadataRequestTopic::default().with_name(Some(topic.topic())));
     let request = MetadataRequest::default().with_topics(Some(topics));
     // Before version 4 the broker's setting decides, and it runs with auto-creation disabled.
     let request =
@@ -94,8 +95,8 @@ pub(super) fn metadata(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &request)
 }
 
-pub(super) fn create_topics(version: i16, asked: &Asked) -> Vec<u8> {
-    let topics = asked.map(|topic| {
+pub(super) fn create_topics(version: i16, elements: &Elements) -> Vec<u8> {
+    let topics = elements.map(|topic| {
         CreatableTopic::default()
             .with_name(topic.topic())
             .with_num_partitions(1)
@@ -104,22 +105,22 @@ pub(super) fn create_topics(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &CreateTopicsRequest::default().with_topics(topics).with_validate_only(true))
 }
 
-pub(super) fn delete_topics(version: i16, asked: &Asked) -> Vec<u8> {
+pub(super) fn delete_topics(version: i16, elements: &Elements) -> Vec<u8> {
     // Name the existing topic by both id and name, so that the deletion is rejected.
     let by_state = |topic: &super::shapes::Topic| {
         DeleteTopicState::default().with_name(Some(topic.topic())).with_topic_id(topic.id)
     };
     let request = DeleteTopicsRequest::default();
     if version >= 6 {
-        return frame(version, &request.with_topics(asked.map(by_state)));
+        return frame(version, &request.with_topics(elements.map(by_state)));
     }
     // Alter the names, so that the only existing topic is not deleted.
     let name = |topic: &super::shapes::Topic| StrBytes::from_string(format!("{}?", topic.name));
-    frame(version, &request.with_topic_names(asked.map(|topic| name(topic).into())))
+    frame(version, &request.with_topic_names(elements.map(|topic| name(topic).into())))
 }
 
-pub(super) fn delete_records(version: i16, asked: &Asked) -> Vec<u8> {
-    let topics = asked.map(|topic| {
+pub(super) fn delete_records(version: i16, elements: &Elements) -> Vec<u8> {
+    let topics = elements.map(|topic| {
         DeleteRecordsTopic::default()
             .with_name(topic.topic())
             .with_partitions(topic.each(DeleteRecordsPartition::default()))
@@ -127,8 +128,8 @@ pub(super) fn delete_records(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &DeleteRecordsRequest::default().with_topics(topics).with_timeout_ms(5_000))
 }
 
-pub(super) fn epoch_ends(version: i16, asked: &Asked) -> Vec<u8> {
-    let topics = asked.map(|topic| {
+pub(super) fn epoch_ends(version: i16, elements: &Elements) -> Vec<u8> {
+    let topics = elements.map(|topic| {
         OffsetForLeaderTopic::default()
             .with_topic(topic.topic())
             .with_partitions(topic.each(OffsetForLeaderPartition::default()))
@@ -136,16 +137,16 @@ pub(super) fn epoch_ends(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &OffsetForLeaderEpochRequest::default().with_topics(topics))
 }
 
-pub(super) fn describe_brokers(version: i16, asked: &Asked) -> Vec<u8> {
-    describe(version, BROKER, asked)
+pub(super) fn describe_brokers(version: i16, elements: &Elements) -> Vec<u8> {
+    describe(version, BROKER, elements)
 }
 
-pub(super) fn describe_groups(version: i16, asked: &Asked) -> Vec<u8> {
-    describe(version, GROUP, asked)
+pub(super) fn describe_groups(version: i16, elements: &Elements) -> Vec<u8> {
+    describe(version, GROUP, elements)
 }
 
-fn describe(version: i16, kind: i8, asked: &Asked) -> Vec<u8> {
-    let resources = asked.map(|topic| {
+fn describe(version: i16, kind: i8, elements: &Elements) -> Vec<u8> {
+    let resources = elements.map(|topic| {
         // The known element stands for broker 1; the unknown ones already have numeric names.
         let own = kind == BROKER && topic.name == "t";
         let name = if own { StrBytes::from_static_str("1") } else { topic.text() };
@@ -160,20 +161,20 @@ fn describe(version: i16, kind: i8, asked: &Asked) -> Vec<u8> {
     frame(version, &if documented { request.with_include_documentation(true) } else { request })
 }
 
-pub(super) fn alter_configs(version: i16, asked: &Asked) -> Vec<u8> {
-    let resources = asked.map(|topic| {
+pub(super) fn alter_configs(version: i16, elements: &Elements) -> Vec<u8> {
+    let resources = elements.map(|topic| {
         AlterConfigsResource::default().with_resource_type(TOPIC).with_resource_name(topic.text())
     });
     let request = AlterConfigsRequest::default().with_resources(resources);
     frame(version, &request.with_validate_only(true))
 }
 
-pub(super) fn change_configs(version: i16, asked: &Asked) -> Vec<u8> {
+pub(super) fn change_configs(version: i16, elements: &Elements) -> Vec<u8> {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str("cleanup.policy"))
         .with_config_operation(2)
         .with_value(Some(StrBytes::from_static_str("compact")));
-    let resources = asked.map(|topic| {
+    let resources = elements.map(|topic| {
         ChangedResource::default()
             .with_resource_type(TOPIC)
             .with_resource_name(topic.text())
@@ -183,15 +184,15 @@ pub(super) fn change_configs(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &request.with_validate_only(true))
 }
 
-pub(super) fn log_dirs(version: i16, asked: &Asked) -> Vec<u8> {
-    let topics = asked.map(|topic| {
+pub(super) fn log_dirs(version: i16, elements: &Elements) -> Vec<u8> {
+    let topics = elements.map(|topic| {
         DescribableLogDirTopic::default().with_topic(topic.topic()).with_partitions(topic.each(0))
     });
     frame(version, &DescribeLogDirsRequest::default().with_topics(Some(topics)))
 }
 
-pub(super) fn create_partitions(version: i16, asked: &Asked) -> Vec<u8> {
-    let topics = asked.map(|topic| {
+pub(super) fn create_partitions(version: i16, elements: &Elements) -> Vec<u8> {
+    let topics = elements.map(|topic| {
         CreatePartitionsTopic::default()
             .with_name(topic.topic())
             .with_count(2)
@@ -201,19 +202,19 @@ pub(super) fn create_partitions(version: i16, asked: &Asked) -> Vec<u8> {
     frame(version, &request.with_validate_only(true))
 }
 
-pub(super) fn producers(version: i16, asked: &Asked) -> Vec<u8> {
-    let topics = asked.map(|topic| {
+pub(super) fn producers(version: i16, elements: &Elements) -> Vec<u8> {
+    let topics = elements.map(|topic| {
         ProducersTopic::default().with_name(topic.topic()).with_partition_indexes(topic.each(0))
     });
     frame(version, &DescribeProducersRequest::default().with_topics(topics))
 }
 
-pub(super) fn config_resources(version: i16, asked: &Asked) -> Vec<u8> {
-    let types = asked.map(|topic| if topic.name == "t" { TOPIC } else { GROUP });
+pub(super) fn config_resources(version: i16, elements: &Elements) -> Vec<u8> {
+    let types = elements.map(|topic| if topic.name == "t" { TOPIC } else { GROUP });
     frame(version, &ListConfigResourcesRequest::default().with_resource_types(types))
 }
 
-pub(super) fn describe_topics(version: i16, asked: &Asked) -> Vec<u8> {
-    let topics = asked.map(|topic| TopicRequest::default().with_name(topic.topic()));
+pub(super) fn describe_topics(version: i16, elements: &Elements) -> Vec<u8> {
+    let topics = elements.map(|topic| TopicRequest::default().with_name(topic.topic()));
     frame(version, &DescribeTopicPartitionsRequest::default().with_topics(topics))
 }

@@ -38,7 +38,7 @@ pub fn idle() -> Vec<Finding> {
 
 /// Measures resident memory with `partitions` partitions of one record each and `connections` idle
 /// connections.
-pub fn crowd(partitions: i32, connections: usize) -> Finding {
+pub fn memory_at_scale(partitions: i32, connections: usize) -> Finding {
     raise_file_limit();
     let broker = OttlaOptions::default().start();
     let mut client = RawClient::connect(broker.port()).expect("a connection");
@@ -48,18 +48,18 @@ pub fn crowd(partitions: i32, connections: usize) -> Finding {
         client.send_batch("crowd", partition, 1, records).expect("it is sent");
         assert_eq!(client.produced().expect("an answer").error, 0, "partition {partition}");
     }
-    let idle: Vec<TcpStream> = (0..connections).map(|_| greeted(broker.port())).collect();
+    let idle: Vec<TcpStream> = (0..connections).map(|_| idle_connection(broker.port())).collect();
     let what = format!("resident with {partitions} partitions, {} connections", idle.len());
     Finding::new(what, mebibytes(broker.resident_bytes()), Limit::Below(200.0), "MiB")
 }
 
 /// Opens a connection that sends ApiVersions, as every client does, and then stays idle.
-fn greeted(port: u16) -> TcpStream {
+fn idle_connection(port: u16) -> TcpStream {
     let mut client = RawClient::connect(port).expect("a connection");
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("crowd"))
         .with_client_software_version(StrBytes::from_static_str("1"));
-    assert_eq!(client.ask(3, &request).expect("an answer").error_code, 0);
+    assert_eq!(client.call(3, &request).expect("an answer").error_code, 0);
     client.into_stream()
 }
 

@@ -8,7 +8,7 @@ mod sendfile;
 
 use std::fmt;
 
-pub use footprint::{binary_size, crowd, idle};
+pub use footprint::{binary_size, idle, memory_at_scale};
 pub use recovery::recovery;
 pub use sendfile::sendfile;
 

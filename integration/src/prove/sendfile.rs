@@ -36,9 +36,9 @@ pub fn sendfile(bytes: u64) -> Result<Finding, Missing> {
     let read = kcat.args(["-f", "%S\n"]).output().expect("kcat runs");
     assert!(read.status.success(), "kcat could not read");
     strace.signal(Signal::INT);
-    strace.wait_end(Duration::from_secs(30));
+    strace.wait_for_exit(Duration::from_secs(30));
 
-    let sent = sent_uncopied(dir.path());
+    let sent = zero_copy_bytes(dir.path());
     #[expect(clippy::cast_precision_loss, reason = "a share, far below 2^52 bytes")]
     let share = sent.min(log) as f64 / log as f64 * 100.0;
     let what = format!("log bytes sent by sendfile or splice, of {log} that a consumer read");
@@ -72,14 +72,14 @@ fn attach(broker: &OttlaProcess, dir: &Path) -> ChildProcess {
     let child = ChildProcess::start("strace", &mut command, &dir.join("strace.log"));
     let mut strace = child.expect("strace runs");
     wait_for("strace to attach", Duration::from_secs(30), || {
-        assert!(strace.ended().is_none(), "strace ended: {}", strace.output());
+        assert!(strace.exit_status().is_none(), "strace ended: {}", strace.output());
         strace.output().contains("attached").then_some(())
     });
     strace
 }
 
 /// The bytes sent zero-copy from files to sockets, according to the traces in `dir`.
-fn sent_uncopied(dir: &Path) -> u64 {
+fn zero_copy_bytes(dir: &Path) -> u64 {
     let files = fs::read_dir(dir).into_iter().flatten().flatten().map(|file| file.path());
     let traces = files.filter(|path| path.file_stem().is_some_and(|name| name == "trace"));
     let texts: Vec<String> = traces.filter_map(|path| fs::read_to_string(path).ok()).collect();

@@ -35,7 +35,7 @@ struct Started {
     dir: TempDir,
     child: ChildProcess,
     /// The contents of the broker's port file.
-    told: String,
+    port_file: String,
 }
 
 impl Started {
@@ -47,11 +47,11 @@ impl Started {
         command.envs(environment.iter().map(|(key, value)| (key, value)));
         let log = dir.path().join("log");
         let mut child = ChildProcess::start("ottla", &mut command, &log).expect("it runs");
-        let told = wait_for("the port file", LIMIT, || match child.ended() {
+        let port_file = wait_for("the port file", LIMIT, || match child.exit_status() {
             Some(status) => panic!("ended with {status}: {}", child.output()),
             None => fs::read_to_string(dir.path().join("port")).ok(),
         });
-        Self { dir, child, told }
+        Self { dir, child, port_file }
     }
 
     fn run(&self, words: &str) -> Output {
@@ -97,7 +97,7 @@ fn a_compose_file_of_confluent_starts_a_broker() {
         &[],
     );
     let lines = format!("PLAINTEXT broker:{inner}\nPLAINTEXT_HOST localhost:{outer}\n");
-    assert_eq!(broker.told, lines);
+    assert_eq!(broker.port_file, lines);
     let said = format!("PLAINTEXT_HOST://localhost:{outer} (listening on *:{outer})");
     assert!(broker.child.output().contains(&said), "{}", broker.child.output());
     broker.serves(&format!("localhost:{outer}"));

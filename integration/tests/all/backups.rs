@@ -8,7 +8,9 @@ use ottla_integration::{OttlaCluster, OttlaOptions};
 use rustix::process::Signal;
 
 use crate::cluster::{LINES, assert_has, replicated, send};
-use crate::cluster_faults::{TOPIC, cluster_id, filled, said, wait_for_line};
+use crate::cluster_faults::{
+    TOPIC, cluster_id, cluster_with_records, command_output, wait_for_line,
+};
 
 /// Replaces the directory `to` with a copy of `from`.
 fn copy(from: &Path, to: &Path) {
@@ -19,14 +21,14 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn quorum_leader(cluster: &OttlaCluster) -> u64 {
-    let table = said("metadata-quorum describe --status", &cluster.bootstrap());
+    let table = command_output("metadata-quorum describe --status", &cluster.bootstrap());
     let leader = table.lines().find_map(|line| line.strip_prefix("LeaderId:")?.trim().parse().ok());
     leader.expect("a leader")
 }
 
 #[test]
 fn the_leader_of_the_quorum_takes_nothing_back_with_its_snapshot() {
-    let mut cluster = filled(&replicated().set("num.partitions", 3));
+    let mut cluster = cluster_with_records(&replicated().set("num.partitions", 3));
     let (id, kept) = (quorum_leader(&cluster), tempfile::tempdir().expect("a directory"));
     let (data, backup) = (cluster.node(id).data_dir(), kept.path().join("backup"));
     cluster.node(id).signal(Signal::STOP);
@@ -34,29 +36,32 @@ fn the_leader_of_the_quorum_takes_nothing_back_with_its_snapshot() {
     cluster.node(id).signal(Signal::CONT);
     send(&mut cluster, TOPIC, LINES, |_| {});
     send(&mut cluster, "late", 0, |_| {});
-    cluster.wait_in_sync(TOPIC, 3);
+    cluster.wait_for_isr(TOPIC, 3);
 
     cluster.node(id).kill();
     copy(&backup, &data);
     cluster.node(id).start_again();
     for topic in [TOPIC, "late"] {
-        cluster.wait_in_sync(topic, 3);
+        cluster.wait_for_isr(topic, 3);
     }
     assert_has(&cluster, TOPIC, 0..2 * LINES);
-    assert!(said("topics", &cluster.node(id).bootstrap()).contains("late"));
+    assert!(command_output("topics", &cluster.node(id).bootstrap()).contains("late"));
 }
 
 /// The other brokers did not see the restored broker go down, so it is still in the ISR.
 #[test]
 fn a_backup_put_back_while_all_are_down_takes_nothing_back() {
-    let mut cluster = filled(&replicated().set("num.partitions", 3));
+    let mut cluster = cluster_with_records(&replicated().set("num.partitions", 3));
     let kept = tempfile::tempdir().expect("a directory");
     let (data, backup) = (cluster.node(1).data_dir(), kept.path().join("backup"));
     cluster.node(1).stop();
     copy(&data, &backup);
     cluster.node(1).start_again();
-    cluster.wait_in_sync(TOPIC, 3);
-    said("leader-election --election-type preferred --all-topic-partitions", &cluster.bootstrap());
+    cluster.wait_for_isr(TOPIC, 3);
+    command_output(
+        "leader-election --election-type preferred --all-topic-partitions",
+        &cluster.bootstrap(),
+    );
     send(&mut cluster, TOPIC, LINES, |_| {});
 
     (1..=3).for_each(|id| cluster.node(id).signal(Signal::STOP));
@@ -64,13 +69,13 @@ fn a_backup_put_back_while_all_are_down_takes_nothing_back() {
     copy(&backup, &data);
     cluster.start_again(&[1, 2, 3]);
     wait_for_line("the data here is an older copy", || cluster.node(1).log());
-    cluster.wait_in_sync(TOPIC, 3);
+    cluster.wait_for_isr(TOPIC, 3);
     assert_has(&cluster, TOPIC, 0..2 * LINES);
 }
 
 #[test]
 fn the_data_of_a_former_cluster_with_the_same_settings_is_kept_out() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     let kept = tempfile::tempdir().expect("a directory");
     let (data, former) = (cluster.node(2).data_dir(), kept.path().join("former"));
     (1..=3).for_each(|id| cluster.node(id).kill());
@@ -93,20 +98,20 @@ fn the_data_of_a_former_cluster_with_the_same_settings_is_kept_out() {
 #[test]
 fn partitions_whose_only_replica_is_gone_are_named() {
     let options = OttlaOptions::default().set("offsets.topic.replication.factor", 1);
-    let mut cluster = OttlaCluster::alone(&options);
+    let mut cluster = OttlaCluster::start_single(&options);
     let bootstrap = cluster.node(1).bootstrap();
     // Create the offsets topic while there is only one broker, so that it is placed there.
-    said("topics --create --topic first", &bootstrap);
-    said("groups g --reset-offsets --topic first --to-earliest --execute", &bootstrap);
+    command_output("topics --create --topic first", &bootstrap);
+    command_output("groups g --reset-offsets --topic first --to-earliest --execute", &bootstrap);
     cluster.join(&options, false);
-    said("topics --create --topic only --replica-assignment 2", &bootstrap);
+    command_output("topics --create --topic only --replica-assignment 2", &bootstrap);
     send(&mut cluster, "only", 0, |_| {});
-    said("groups g --reset-offsets --topic only --to-latest --execute", &bootstrap);
+    command_output("groups g --reset-offsets --topic only --to-latest --execute", &bootstrap);
 
     cluster.node(2).stop();
     std::fs::remove_dir_all(cluster.node(2).data_dir()).expect("its data");
     cluster.node(2).start_again();
     wait_for_line("correct log.dirs partitions=\"only-0\"", || cluster.node(2).log());
     let ahead = format!("has committed offset {LINES} of only-0, which ends at 0");
-    wait_for_line(&ahead, || said("doctor", &bootstrap));
+    wait_for_line(&ahead, || command_output("doctor", &bootstrap));
 }

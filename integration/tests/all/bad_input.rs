@@ -17,11 +17,11 @@ fn address(broker: &OttlaProcess) -> SocketAddr {
     broker.bootstrap().parse().expect("an address")
 }
 
-fn hello(client: &mut BareClient) {
+fn assert_responds(client: &mut BareClient) {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("raw"))
         .with_client_software_version(StrBytes::from_static_str("1"));
-    let response = client.ask(3, &request).expect("an answer");
+    let response = client.call(3, &request).expect("an answer");
     assert_eq!(response.error_code, 0);
 }
 
@@ -33,7 +33,7 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
 }
 
 /// Request bodies that are each malformed in one way, to be sent with well-formed headers.
-fn absurd_bodies() -> Vec<(i16, i16, Vec<u8>)> {
+fn malformed_bodies() -> Vec<(i16, i16, Vec<u8>)> {
     let huge = i32::MAX.to_be_bytes();
     let huge_compact = [0xff, 0xff, 0xff, 0xff, 0x0f];
     let mut bodies = Vec::new();
@@ -58,7 +58,7 @@ fn bad_requests_close_their_own_connection_only() {
     let broker = OttlaOptions::default().start();
     let address = address(&broker);
     let mut good = BareClient::connect(address).expect("a connection");
-    hello(&mut good);
+    assert_responds(&mut good);
 
     let mut bad: Vec<Vec<u8>> = vec![
         i32::MAX.to_be_bytes().to_vec(),
@@ -76,7 +76,7 @@ fn bad_requests_close_their_own_connection_only() {
         framed(&[0, 3, 0, 1, 0, 0, 0, 1, 0x7f, 0xff, b'x']).to_vec(),
         framed(&[0, 3, 0, 1, 0, 0, 0, 1, 0, 2, 0xff, 0xfe]).to_vec(),
     ];
-    for (key, version, body) in absurd_bodies() {
+    for (key, version, body) in malformed_bodies() {
         let mut frame = [key.to_be_bytes(), version.to_be_bytes()].concat();
         frame.extend_from_slice(&[0, 0, 0, 1, 0xff, 0xff]);
         frame.extend_from_slice(&body);
@@ -88,7 +88,7 @@ fn bad_requests_close_their_own_connection_only() {
         client.stream().shutdown(std::net::Shutdown::Write).expect("no more");
         // An error response is acceptable too, as long as the broker keeps serving.
         while client.receive().is_ok() {}
-        hello(&mut BareClient::connect(address).expect("a connection"));
+        assert_responds(&mut BareClient::connect(address).expect("a connection"));
         assert!(!bytes.is_empty(), "case {index}");
     }
     for seed in 1..200 {
@@ -98,7 +98,7 @@ fn bad_requests_close_their_own_connection_only() {
         client.stream().shutdown(std::net::Shutdown::Write).expect("no more");
         while client.receive().is_ok() {}
     }
-    hello(&mut good);
+    assert_responds(&mut good);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn truncated_frames_hold_nothing_and_disturb_nobody() {
         client.send(&frame[..length]).expect("it is sent");
         drop(client);
     }
-    hello(&mut BareClient::connect(address).expect("a connection"));
+    assert_responds(&mut BareClient::connect(address).expect("a connection"));
 }
 
 #[test]
@@ -162,10 +162,10 @@ fn idle_connections_are_closed_and_limits_hold() {
     let at = address(&limited);
     let mut five: Vec<BareClient> =
         (0..5).map(|_| BareClient::connect(at).expect("a connection")).collect();
-    five.iter_mut().for_each(hello);
+    five.iter_mut().for_each(assert_responds);
     let mut sixth = BareClient::connect(at).expect("the backlog takes it");
     assert!(sixth.is_closed());
-    five.iter_mut().for_each(hello);
+    five.iter_mut().for_each(assert_responds);
 
     let broker = OttlaOptions::default()
         .set("connections.max.idle.ms", 2_000)
@@ -174,11 +174,11 @@ fn idle_connections_are_closed_and_limits_hold() {
     let address = address(&broker);
     let mut idle: Vec<BareClient> =
         (0..5).map(|_| BareClient::connect(address).expect("a connection")).collect();
-    idle.iter_mut().for_each(hello);
+    idle.iter_mut().for_each(assert_responds);
     assert!(idle.iter_mut().all(BareClient::is_closed));
     wait_for("room for a new connection", LIMIT, || {
         let mut client = BareClient::connect(address).ok()?;
         let request = MetadataRequest::default().with_topics(None);
-        client.ask(4, &request).ok().map(drop)
+        client.call(4, &request).ok().map(drop)
     });
 }

@@ -140,7 +140,7 @@ fn ctrl_c_ends_a_run_with_what_there_is() {
             .is_some()
     );
     run.signal(Signal::INT);
-    let status = run.wait_end(Duration::from_secs(30));
+    let status = run.wait_for_exit(Duration::from_secs(30));
     assert_eq!(status.code(), Some(130), "{}", run.output());
     let result: Value = serde_json::from_str(run.output().trim()).expect("a line of JSON");
     assert_eq!(result["interrupted"], true, "{result}");

@@ -84,20 +84,20 @@ fn a_client_goes_on_while_brokers_die_and_come_back() {
     let mut cluster = OttlaCluster::start(3, &options);
     let topic = "orders";
     send(&mut cluster, topic, 0, |_| {});
-    cluster.wait_in_sync(topic, 3);
+    cluster.wait_for_isr(topic, 3);
 
     // Kill the leader of a partition.
     let leader = cluster.partitions(topic)[0].0;
     send(&mut cluster, topic, LINES, |cluster| cluster.node(leader).kill());
-    cluster.wait_in_sync(topic, 2);
+    cluster.wait_for_isr(topic, 2);
     assert_ne!(cluster.partitions(topic)[0].0, leader);
     cluster.node(leader).start_again();
-    cluster.wait_in_sync(topic, 3);
+    cluster.wait_for_isr(topic, 3);
 
     // Rolling restart, with clean shutdowns.
     for (phase, id) in (2..).zip(1..=3) {
         send(&mut cluster, topic, phase * LINES, |cluster| cluster.node(id).restart());
-        cluster.wait_in_sync(topic, 3);
+        cluster.wait_for_isr(topic, 3);
     }
 
     assert_has(&cluster, topic, 0..5 * LINES);
@@ -133,7 +133,7 @@ fn a_topic_whose_end_went_with_the_power_takes_new_records() {
     }
     cluster.start_again(&[1, 2, 3]);
     // The former quorum leader briefly gives up its partitions.
-    cluster.wait_in_sync(topic, 3);
+    cluster.wait_for_isr(topic, 3);
     let lost = || cluster.partitions(topic).iter().any(|it| it.1.len() < 3).then_some(());
     assert!(poll_until(2 * lag, lost).is_none(), "a replica fell behind: there is nothing to get");
     send(&mut cluster, topic, LINES, |_| {});
@@ -152,11 +152,11 @@ fn a_voter_without_its_disk_decides_nothing_alone() {
     let lost = cluster.node(2).data_dir();
     std::fs::remove_dir_all(&lost).expect("its data");
     cluster.start_late(&[2, 3], &[1], Duration::from_secs(4));
-    cluster.wait_in_sync(topic, 3);
+    cluster.wait_for_isr(topic, 3);
     assert_has(&cluster, topic, 0..LINES);
     // The broker also restarts normally after it has recovered.
     cluster.node(2).restart();
-    cluster.wait_in_sync(topic, 3);
+    cluster.wait_for_isr(topic, 3);
 }
 
 /// Two voters that lost their disks are a majority of three, but must wait for the one with the
@@ -166,13 +166,13 @@ fn voters_without_their_disks_begin_no_other_cluster() {
     let mut cluster = OttlaCluster::start(3, &replicated());
     let topic = "kept";
     send(&mut cluster, topic, 0, |_| {});
-    cluster.wait_in_sync(topic, 3);
+    cluster.wait_for_isr(topic, 3);
     (1..=3).for_each(|id| cluster.node(id).kill());
     for id in 2..=3 {
         std::fs::remove_dir_all(cluster.node(id).data_dir()).expect("its data");
     }
     cluster.start_late(&[2, 3], &[1], Duration::from_secs(3));
-    cluster.wait_in_sync(topic, 3);
+    cluster.wait_for_isr(topic, 3);
     assert_has(&cluster, topic, 0..LINES);
 }
 
@@ -243,7 +243,7 @@ pub(crate) fn ottla(words: &[&str]) -> String {
 #[test]
 fn a_single_broker_grows_into_a_cluster_and_outlives_itself() {
     let options = OttlaOptions::default().set("num.partitions", 2);
-    let mut cluster = OttlaCluster::alone(&options);
+    let mut cluster = OttlaCluster::start_single(&options);
     let topic = "old";
     send(&mut cluster, topic, 0, |_| {});
     for votes in [true, true, false] {
@@ -266,16 +266,16 @@ fn a_single_broker_grows_into_a_cluster_and_outlives_itself() {
     let plan = plan.path().display().to_string();
     let moves = ["reassign-partitions", "--bootstrap-server", &bootstrap];
     ottla(&[&moves[..], &["--execute", "--reassignment-json-file", &plan]].concat());
-    cluster.wait_in_sync(topic, 3);
+    cluster.wait_for_isr(topic, 3);
     let verified = ottla(&[&moves[..], &["--verify", "--reassignment-json-file", &plan]].concat());
     assert_eq!(verified.matches("is completed.").count(), 2, "{verified}");
     cluster.node(1).kill();
-    cluster.wait_in_sync(topic, 2);
+    cluster.wait_for_isr(topic, 2);
 
     // The other nodes find each other after a restart, although their settings name only the first.
     (2..=4).for_each(|id| cluster.node(id).kill());
     cluster.start_again(&[2, 3, 4]);
-    cluster.wait_in_sync(topic, 2);
+    cluster.wait_for_isr(topic, 2);
     send(&mut cluster, topic, LINES, |_| {});
     assert_has(&cluster, topic, 0..2 * LINES);
 }
@@ -285,7 +285,7 @@ fn the_addresses_of_all_controllers_form_a_cluster() {
     let mut cluster = OttlaCluster::start_by_addresses(3, &replicated());
     let topic = "found";
     send(&mut cluster, topic, 0, |_| {});
-    cluster.wait_in_sync(topic, 3);
+    cluster.wait_for_isr(topic, 3);
     let bootstrap = cluster.bootstrap();
     let quorum = ["metadata-quorum", "--bootstrap-server", &bootstrap, "describe", "--replication"];
     let all_vote = || (ottla(&quorum).matches("Follower").count() == 2).then_some(());
@@ -295,7 +295,7 @@ fn the_addresses_of_all_controllers_form_a_cluster() {
     cluster.node(1).kill();
     std::fs::remove_dir_all(cluster.node(1).data_dir()).expect("its data");
     send(&mut cluster, topic, LINES, |cluster| cluster.node(1).start_again());
-    cluster.wait_in_sync(topic, 3);
+    cluster.wait_for_isr(topic, 3);
     assert_has(&cluster, topic, 0..2 * LINES);
 }
 
@@ -306,7 +306,7 @@ fn consumers_read_in_their_own_rack() {
     let options = OttlaOptions::default()
         .set("replica.selector.class", selector)
         .set("default.replication.factor", 2);
-    let mut cluster = OttlaCluster::alone(&options.clone().set("broker.rack", "a"));
+    let mut cluster = OttlaCluster::start_single(&options.clone().set("broker.rack", "a"));
     cluster.join(&options.set("broker.rack", "b"), true);
     let topic = "near";
     let bootstrap = cluster.bootstrap();

@@ -22,15 +22,15 @@ const ANY_PORT: &str = "PLAINTEXT://127.0.0.1:0";
 const VOTERS: &str = "controller.quorum.voters";
 
 /// Starts three brokers that all replicate a topic with some records.
-pub(crate) fn filled(options: &OttlaOptions) -> OttlaCluster {
+pub(crate) fn cluster_with_records(options: &OttlaOptions) -> OttlaCluster {
     let mut cluster = OttlaCluster::start(3, options);
     send(&mut cluster, TOPIC, 0, |_| {});
-    cluster.wait_in_sync(TOPIC, 3);
+    cluster.wait_for_isr(TOPIC, 3);
     cluster
 }
 
 #[track_caller]
-fn assert_goes_on(cluster: &mut OttlaCluster) {
+fn assert_still_serves(cluster: &mut OttlaCluster) {
     send(cluster, TOPIC, LINES, |_| {});
     assert_has(cluster, TOPIC, 0..2 * LINES);
 }
@@ -41,7 +41,7 @@ pub(crate) fn wait_for_line(text: &str, mut log: impl FnMut() -> String) {
 }
 
 /// Runs an `ottla` command and returns its stdout and stderr, whatever the exit code.
-pub(crate) fn said(words: &str, bootstrap: &str) -> String {
+pub(crate) fn command_output(words: &str, bootstrap: &str) -> String {
     let mut command = Command::new(binary::ottla());
     command.args(words.split(' ')).args(["--bootstrap-server", bootstrap]);
     let output = command.output().expect("it runs");
@@ -55,38 +55,38 @@ pub(crate) fn cluster_id(data: &Path) -> String {
 
 #[test]
 fn a_second_node_with_one_id_is_refused() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     let dir = tempfile::tempdir().expect("a directory");
     let elsewhere = "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
     let mut twin = cluster.node(2).options().clone().set("listeners", elsewhere).spawn(dir.path());
-    assert!(!twin.wait_end(LIMIT).success());
+    assert!(!twin.wait_for_exit(LIMIT).success());
     wait_for_line("another node with this id runs", || twin.output());
-    assert_goes_on(&mut cluster);
-    cluster.wait_in_sync(TOPIC, 3);
+    assert_still_serves(&mut cluster);
+    cluster.wait_for_isr(TOPIC, 3);
 }
 
 /// Otherwise leaders would count the old process's fetches as progress of its replacement.
 #[test]
 fn a_paused_node_whose_id_was_taken_counts_for_nothing_and_ends() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     cluster.join(&replicated(), false);
     let bootstrap = cluster.node(1).bootstrap();
     let create = ["topics", "--create", "--topic", "all", "--replica-assignment", "1:2:3:4"];
     ottla(&[&create[..], &["--bootstrap-server", &bootstrap]].concat());
     cluster.node(4).signal(Signal::STOP);
-    wait_for_line("brokers down: 4", || said("top --once", &bootstrap));
+    wait_for_line("brokers down: 4", || command_output("top --once", &bootstrap));
     let mut second = cluster.node(4).options().clone().set("listeners", ANY_PORT).start();
 
     let stale = ReplicaState::default().with_replica_id(4.into()).with_replica_epoch(0);
     let mut client = RawClient::connect(cluster.node(1).port()).expect("it listens");
-    let answer = client.ask(15, &FetchRequest::default().with_replica_state(stale));
+    let answer = client.call(15, &FetchRequest::default().with_replica_state(stale));
     assert_eq!(answer.expect("an answer").error_code, ResponseError::StaleBrokerEpoch.code());
 
     cluster.node(4).signal(Signal::CONT);
     wait_for("the end of the first", LIMIT, || (!cluster.node(4).is_alive()).then_some(()));
     wait_for_line("another node with this id has taken its place", || cluster.node(4).log());
     send(&mut cluster, "all", 0, |_| {});
-    cluster.wait_in_sync("all", 4);
+    cluster.wait_for_isr("all", 4);
     assert!(second.is_alive(), "{}", second.log());
     ottla(&["replica-verification", "--once", "--bootstrap-server", &bootstrap]);
 }
@@ -111,14 +111,16 @@ fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
     let ids = dirs.each_ref().map(|dir| cluster_id(&dir.path().join("data")));
     assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
     let third = cluster.node(3).bootstrap();
-    assert_eq!(said("topics", &third), format!("{TOPIC}\n"));
+    assert_eq!(command_output("topics", &third), format!("{TOPIC}\n"));
 
     // The cluster keeps the value that the single broker was bootstrapped with.
     let unused = "min.insync.replicas=2";
     wait_for_line(&format!("{unused} (set "), || first.output());
-    wait_for_line(&format!("{unused} has no effect"), || said("doctor", &third));
-    said(&format!("configs --alter --broker-defaults --add-config {unused}"), &third);
-    wait_for("the cure", LIMIT, || (!said("doctor", &third).contains(unused)).then_some(()));
+    wait_for_line(&format!("{unused} has no effect"), || command_output("doctor", &third));
+    command_output(&format!("configs --alter --broker-defaults --add-config {unused}"), &third);
+    wait_for("the cure", LIMIT, || {
+        (!command_output("doctor", &third).contains(unused)).then_some(())
+    });
 }
 
 #[test]
@@ -140,7 +142,7 @@ fn voters_that_have_only_waited_take_the_cluster_id_that_is_set_later() {
 
 #[test]
 fn a_node_that_stays_a_cluster_of_its_own_says_so() {
-    let mut cluster = OttlaCluster::alone(&OttlaOptions::default());
+    let mut cluster = OttlaCluster::start_single(&OttlaOptions::default());
     let mut single = OttlaOptions::default().set("node.id", 7).start();
     single.stop();
     let options = cluster.node(1).options().clone().set("node.id", 7).data_dir(single.data_dir());
@@ -152,7 +154,7 @@ fn a_node_that_stays_a_cluster_of_its_own_says_so() {
 /// bootstrapped.
 #[test]
 fn a_first_node_that_lost_its_disk_and_began_anew_is_told_by_the_others() {
-    let mut cluster = OttlaCluster::alone(&OttlaOptions::default());
+    let mut cluster = OttlaCluster::start_single(&OttlaOptions::default());
     cluster.join(&OttlaOptions::default(), false);
     cluster.node(1).kill();
     std::fs::remove_dir_all(cluster.node(1).data_dir()).expect("its data");
@@ -162,13 +164,13 @@ fn a_first_node_that_lost_its_disk_and_began_anew_is_told_by_the_others() {
 
 #[test]
 fn forgetting_the_broker_with_the_only_copy_brings_a_warning() {
-    let mut cluster = OttlaCluster::alone(&OttlaOptions::default());
+    let mut cluster = OttlaCluster::start_single(&OttlaOptions::default());
     cluster.join(&OttlaOptions::default(), false);
     let bootstrap = cluster.node(1).bootstrap();
-    said("topics --create --topic only --replica-assignment 2", &bootstrap);
+    command_output("topics --create --topic only --replica-assignment 2", &bootstrap);
     cluster.node(2).kill();
-    wait_for_line("it has no leader", || said("doctor", &bootstrap));
-    let forgotten = said("cluster unregister --id 2", &bootstrap);
+    wait_for_line("it has no leader", || command_output("doctor", &bootstrap));
+    let forgotten = command_output("cluster unregister --id 2", &bootstrap);
     assert!(
         forgotten.contains("the only complete copy of 1 offline partition, such as only-0"),
         "{forgotten}"
@@ -177,59 +179,62 @@ fn forgetting_the_broker_with_the_only_copy_brings_a_warning() {
 
 #[test]
 fn balance_says_when_no_broker_can_stand_in_for_a_forgotten_one() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     let bootstrap = cluster.node(1).bootstrap();
     cluster.node(3).stop();
-    said("cluster unregister --id 3", &bootstrap);
-    wait_for_line("an unregistered one in 1 partition", || said("cluster balance", &bootstrap));
+    command_output("cluster unregister --id 3", &bootstrap);
+    wait_for_line("an unregistered one in 1 partition", || {
+        command_output("cluster balance", &bootstrap)
+    });
 }
 
 #[test]
 fn no_voter_is_removed_if_the_rest_would_have_no_majority() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     let bootstrap = cluster.node(1).bootstrap();
     cluster.node(3).kill();
-    wait_for_line("controller 3: votes", || said("doctor", &bootstrap));
-    let remove = |id: u8| said(&format!("metadata-quorum remove-controller -i {id}"), &bootstrap);
+    wait_for_line("controller 3: votes", || command_output("doctor", &bootstrap));
+    let remove =
+        |id: u8| command_output(&format!("metadata-quorum remove-controller -i {id}"), &bootstrap);
     let refused = remove(2);
     assert!(refused.contains("2 voters would have no majority (down: 3)"), "{refused}");
     assert!(remove(3).starts_with("Removed"));
-    assert_goes_on(&mut cluster);
+    assert_still_serves(&mut cluster);
 }
 
 #[test]
 fn a_node_of_another_cluster_is_kept_out() {
     let mut other = OttlaCluster::start(3, &replicated());
     (1..=3).for_each(|id| other.node(id).kill());
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     cluster.node(3).kill();
     let dir = tempfile::tempdir().expect("a directory");
     let options = cluster.node(3).options().clone().data_dir(other.node(3).data_dir());
     let stranger = options.spawn(dir.path());
     wait_for_line("belongs to another cluster", || stranger.output());
     wait_for_line("belongs to another cluster", || cluster.node(1).log() + &cluster.node(2).log());
-    cluster.wait_in_sync(TOPIC, 2);
-    assert_goes_on(&mut cluster);
+    cluster.wait_for_isr(TOPIC, 2);
+    assert_still_serves(&mut cluster);
 }
 
 /// The metadata defines the voters: a node whose settings list only itself must not bootstrap its
 /// own cluster.
 #[test]
 fn a_voter_list_that_differs_splits_nothing() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     cluster.node(3).stop();
     let data = cluster.node(3).data_dir();
     let options = cluster.node(3).options().clone().data_dir(data);
     let own = options.get(VOTERS).and_then(|all| all.rsplit(',').next()).expect("a voter");
     let mistaken = options.clone().set(VOTERS, own).start();
     wait_for_line("controller.quorum.voters differs", || mistaken.log());
-    assert_goes_on(&mut cluster);
-    cluster.wait_in_sync(TOPIC, 3);
+    assert_still_serves(&mut cluster);
+    cluster.wait_for_isr(TOPIC, 3);
 }
 
 #[test]
 fn a_voter_that_moved_in_its_own_file_alone_holds_nobody_up() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     (1..=3).for_each(|id| cluster.node(id).kill());
     // The first voter is the first to stand for election.
     let (data, dir) = (cluster.node(1).data_dir(), tempfile::tempdir().expect("a directory"));
@@ -238,26 +243,26 @@ fn a_voter_that_moved_in_its_own_file_alone_holds_nobody_up() {
     let _moved = elsewhere.spawn(dir.path());
     cluster.start_again(&[2, 3]);
     wait_for_line("cannot be reached voter=1@", || cluster.node(2).log() + &cluster.node(3).log());
-    assert_goes_on(&mut cluster);
+    assert_still_serves(&mut cluster);
 }
 
 /// The leader has deleted all records that the node had, and the metadata it lacks is in a
 /// snapshot.
 #[test]
 fn a_node_that_was_away_for_long_catches_up() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     cluster.node(3).stop();
-    assert_goes_on(&mut cluster);
+    assert_still_serves(&mut cluster);
     let (bootstrap, end) = (cluster.node(1).bootstrap(), (2 * LINES).to_string());
     ottla(&["trim", TOPIC, "--offset", &end, "--yes", "--bootstrap-server", &bootstrap]);
     let mut client = RawClient::connect(cluster.node(1).port()).expect("it listens");
     for change in 0..2_200 {
         let value = (1_000_000_000 + change).to_string();
-        assert_eq!(client.set_for_topic(TOPIC, "retention.ms", &value).expect("an answer"), 0);
+        assert_eq!(client.set_topic_config(TOPIC, "retention.ms", &value).expect("an answer"), 0);
     }
     send(&mut cluster, TOPIC, 2 * LINES, |_| {});
     cluster.node(3).start_again();
-    cluster.wait_in_sync(TOPIC, 3);
+    cluster.wait_for_isr(TOPIC, 3);
     wait_for_line("begun anew: the leader has nothing before", || cluster.node(3).log());
     ottla(&["replica-verification", "--once", "--bootstrap-server", &bootstrap]);
     assert_has(&cluster, TOPIC, 2 * LINES..3 * LINES);
@@ -265,7 +270,7 @@ fn a_node_that_was_away_for_long_catches_up() {
 
 #[test]
 fn peers_that_send_garbage_or_promise_huge_frames_hold_nobody_up() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     let voters = cluster.node(1).options().get(VOTERS).expect("voters").to_owned();
     let id = cluster_id(&cluster.node(1).data_dir());
     let mut open = Vec::new();
@@ -274,7 +279,7 @@ fn peers_that_send_garbage_or_promise_huge_frames_hold_nobody_up() {
         let nonsense = EnvelopeRequest::default()
             .with_request_principal(Some(id.clone().into()))
             .with_request_data(vec![0xff; 100].into());
-        assert_ne!(peer.ask(0, &nonsense).expect("an answer").error_code, 0);
+        assert_ne!(peer.call(0, &nonsense).expect("an answer").error_code, 0);
         peer.send_frame(&[0xff; 100]).expect("sent");
         assert!(peer.receive_frame().is_err(), "the connection is closed");
         for _ in 0..8 {
@@ -288,7 +293,7 @@ fn peers_that_send_garbage_or_promise_huge_frames_hold_nobody_up() {
     // Kill a leader to check that the quorum can still commit.
     let leader = cluster.partitions(TOPIC)[0].0;
     cluster.node(leader).kill();
-    assert_goes_on(&mut cluster);
+    assert_still_serves(&mut cluster);
 }
 
 /// Pauses the partition leader until another is elected, and returns the paused broker's id.
@@ -302,21 +307,21 @@ fn pause_leader(cluster: &mut OttlaCluster) -> u64 {
 
 #[test]
 fn a_paused_leader_that_wakes_acknowledges_nothing() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     let paused = pause_leader(&mut cluster);
     let mut client = RawClient::connect(cluster.node(paused).port()).expect("the kernel listens");
     client.send_batch(TOPIC, 0, -1, batch(None, &[Bytes::from("late")])).expect("sent");
     send(&mut cluster, TOPIC, LINES, |cluster| cluster.node(paused).signal(Signal::CONT));
     assert_ne!(client.produced().expect("an answer").error, 0);
     wait_for_line("took this broker for dead", || cluster.node(paused).log());
-    cluster.wait_in_sync(TOPIC, 3);
+    cluster.wait_for_isr(TOPIC, 3);
     assert_has(&cluster, TOPIC, 0..2 * LINES);
     ottla(&["replica-verification", "--once", "--bootstrap-server", &cluster.bootstrap()]);
 }
 
 #[test]
 fn a_silent_broker_keeps_its_partitions_for_the_session_that_was_set() {
-    let mut cluster = filled(&replicated().set("broker.session.timeout.ms", 9_000));
+    let mut cluster = cluster_with_records(&replicated().set("broker.session.timeout.ms", 9_000));
     let begun = Instant::now();
     pause_leader(&mut cluster);
     assert!(begun.elapsed() > Duration::from_secs(7), "after {:?}", begun.elapsed());
@@ -325,29 +330,29 @@ fn a_silent_broker_keeps_its_partitions_for_the_session_that_was_set() {
 /// The surviving node was the quorum leader and has not learned otherwise.
 #[test]
 fn commands_name_dead_brokers_and_a_lost_quorum() {
-    let mut cluster = filled(&replicated().set("num.partitions", 3));
+    let mut cluster = cluster_with_records(&replicated().set("num.partitions", 3));
     let status = "metadata-quorum describe --status";
     let leader: u64 = wait_for("a leader", LIMIT, || {
-        let table = said(status, &cluster.bootstrap());
+        let table = command_output(status, &cluster.bootstrap());
         table.lines().find_map(|line| line.strip_prefix("LeaderId:")?.trim().parse().ok())
     });
     let (left, first) = (cluster.node(leader).bootstrap(), leader % 3 + 1);
     cluster.node(first).kill();
     let down = format!("brokers down: {first} · 3 under-replicated");
-    wait_for_line(&down, || said("top --once", &left));
+    wait_for_line(&down, || command_output("top --once", &left));
     wait_for_line(&format!("broker {first} is down"), || {
-        said("replica-verification --once", &left)
+        command_output("replica-verification --once", &left)
     });
-    wait_for_line(&format!("controller {first}: votes"), || said("doctor", &left));
+    wait_for_line(&format!("controller {first}: votes"), || command_output("doctor", &left));
     cluster.node(first % 3 + 1).kill();
-    wait_for_line("most voters of the metadata quorum do not", || said(status, &left));
-    wait_for_line("most of the metadata quorum's voters", || said("doctor", &left));
-    wait_for_line("no quorum", || said("top --once", &left));
+    wait_for_line("most voters of the metadata quorum do not", || command_output(status, &left));
+    wait_for_line("most of the metadata quorum's voters", || command_output("doctor", &left));
+    wait_for_line("no quorum", || command_output("top --once", &left));
 }
 
 #[test]
 fn a_node_with_a_new_disk_that_is_killed_while_it_joins_gets_everything() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     (2..=3).for_each(|id| cluster.node(id).kill());
     let data = cluster.node(3).data_dir();
     std::fs::remove_dir_all(&data).expect("its data");
@@ -358,15 +363,15 @@ fn a_node_with_a_new_disk_that_is_killed_while_it_joins_gets_everything() {
     assert!(poll_until(LIMIT, || mark.exists().then_some(())).is_some(), "{}", joining.output());
     joining.kill();
     cluster.start_again(&[2, 3]);
-    cluster.wait_in_sync(TOPIC, 3);
-    assert_goes_on(&mut cluster);
+    cluster.wait_for_isr(TOPIC, 3);
+    assert_still_serves(&mut cluster);
     assert!(data.join(format!("{TOPIC}-0")).is_dir(), "{}", cluster.node(3).log());
     assert!(!mark.exists());
 }
 
 #[test]
 fn a_node_with_a_new_disk_does_not_join_without_its_other_directory() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     cluster.node(3).kill();
     let dir = tempfile::tempdir().expect("a directory");
     let (new, broken) = (dir.path().join("new"), dir.path().join("broken"));
@@ -377,12 +382,12 @@ fn a_node_with_a_new_disk_does_not_join_without_its_other_directory() {
     wait_for_line("needs all of its log directories", || joining.output());
     drop(joining);
     cluster.node(3).start_again();
-    assert_goes_on(&mut cluster);
+    assert_still_serves(&mut cluster);
 }
 
 #[test]
 fn librdkafka_hears_of_new_leaders_before_the_old_one_leaves_the_list() {
-    let mut cluster = filled(&replicated());
+    let mut cluster = cluster_with_records(&replicated());
     let address = cluster.node(1).bootstrap();
     let listed = |words: &[&str]| {
         let mut kcat = tools::kcat().expect("kcat is there");

@@ -33,7 +33,7 @@ fn no_request_costs_much_more_than_it_is_long() {
         again.iter().any(|again| (&again.request, again.form) == (&cost.request, cost.form))
     });
     let beyond: Vec<String> = seen.iter().map(ToString::to_string).collect();
-    assert!(beyond.is_empty(), "{}\n{}", Cost::head(), beyond.join("\n"));
+    assert!(beyond.is_empty(), "{}\n{}", Cost::header(), beyond.join("\n"));
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn the_log_says_once_why_a_topic_is_not_created() {
     };
     let mut ask = |name| {
         let request = MetadataRequest::default().with_topics(Some(vec![topic(name)]));
-        client.ask(9, &request).expect("an answer").topics[0].error_code
+        client.call(9, &request).expect("an answer").topics[0].error_code
     };
     for _ in 0..5 {
         assert_eq!(ask("orders"), 3);
@@ -73,8 +73,8 @@ fn no_client_writes_lines_of_its_own_into_the_log() {
         .with_protocols(vec![Default::default()]);
     // Retry, since joins fail until the coordinators are loaded.
     let log = wait_for("the group in the log", Duration::from_secs(30), || {
-        client.ask(3, &find).expect("an answer");
-        client.ask(3, &join).expect("an answer");
+        client.call(3, &find).expect("an answer");
+        client.call(3, &join).expect("an answer");
         Some(broker.log()).filter(|log| log.contains("disk on fire"))
     });
     assert!(!log.contains('\u{1b}') && !log.contains("\n2026-01-01"), "{log}");

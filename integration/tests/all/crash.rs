@@ -22,12 +22,12 @@ const VALUE_BYTES: usize = 600;
 const IN_FLIGHT: usize = 5;
 /// Kafka's error code for an already appended batch whose offset is no longer known.
 const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// State shared between the producers and the test.
 struct Load {
     port: u16,
-    over: AtomicBool,
+    stopped: AtomicBool,
     /// The number of acknowledged batches, across all producers.
     acknowledged: AtomicU64,
 }
@@ -38,7 +38,7 @@ struct Writer {
     acks: i16,
     producer: Producer,
     /// The first record number of each batch that is sent but not acknowledged.
-    open: VecDeque<u64>,
+    in_flight: VecDeque<u64>,
     next: u64,
     /// All records below this number are acknowledged.
     acknowledged: u64,
@@ -58,7 +58,7 @@ fn number(value: &[u8]) -> u64 {
 impl Writer {
     /// Produces until the test stops the load, reconnecting as needed.
     fn run(&mut self, load: &Load) {
-        while !load.over.load(Ordering::Relaxed) {
+        while !load.stopped.load(Ordering::Relaxed) {
             let Ok(mut client) = RawClient::connect(load.port) else {
                 std::thread::park_timeout(Duration::from_millis(2));
                 continue;
@@ -67,8 +67,8 @@ impl Writer {
             let _ = self.serve(&mut client, load);
         }
         let started = Instant::now();
-        while !self.open.is_empty() {
-            assert!(started.elapsed() < PATIENCE, "the last batches are not acknowledged");
+        while !self.in_flight.is_empty() {
+            assert!(started.elapsed() < TIMEOUT, "the last batches are not acknowledged");
             if let Ok(mut client) = RawClient::connect(load.port) {
                 let _ = self.drain(&mut client, load);
             }
@@ -77,10 +77,10 @@ impl Writer {
 
     fn serve(&mut self, client: &mut RawClient, load: &Load) -> io::Result<()> {
         self.resend(client)?;
-        while !load.over.load(Ordering::Relaxed) {
-            while self.open.len() < IN_FLIGHT {
+        while !load.stopped.load(Ordering::Relaxed) {
+            while self.in_flight.len() < IN_FLIGHT {
                 // Track the batch before sending: it may arrive even if the send fails.
-                self.open.push_back(self.next);
+                self.in_flight.push_back(self.next);
                 self.next += BATCH;
                 self.send(client, self.next - BATCH)?;
             }
@@ -91,14 +91,14 @@ impl Writer {
 
     fn drain(&mut self, client: &mut RawClient, load: &Load) -> io::Result<()> {
         self.resend(client)?;
-        while !self.open.is_empty() {
+        while !self.in_flight.is_empty() {
             self.take_one(client, load)?;
         }
         Ok(())
     }
 
     fn resend(&mut self, client: &mut RawClient) -> io::Result<()> {
-        let open: Vec<u64> = self.open.iter().copied().collect();
+        let open: Vec<u64> = self.in_flight.iter().copied().collect();
         open.into_iter().try_for_each(|first| self.send(client, first))
     }
 
@@ -111,7 +111,7 @@ impl Writer {
 
     fn take_one(&mut self, client: &mut RawClient, load: &Load) -> io::Result<()> {
         let answer = client.produced()?;
-        let first = self.open.front().copied().expect("an answer has a batch");
+        let first = self.in_flight.front().copied().expect("an answer has a batch");
         match answer.error {
             0 => {
                 let offset = u64::try_from(answer.offset).expect("an offset");
@@ -123,7 +123,7 @@ impl Writer {
             3 | 6 => return Err(io::ErrorKind::NotConnected.into()),
             code => panic!("partition {}: batch {first} refused with {code}", self.partition),
         }
-        self.open.pop_front();
+        self.in_flight.pop_front();
         self.acknowledged = first + BATCH;
         load.acknowledged.fetch_add(1, Ordering::Relaxed);
         Ok(())
@@ -161,13 +161,13 @@ fn a_hundred_kills_lose_and_double_nothing() {
     let mut broker = start();
     let mut client = RawClient::connect(broker.port()).expect("a connection");
     assert_eq!(client.create_topic("crash", PARTITIONS).expect("an answer"), 0);
-    let load = Load { port: broker.port(), over: false.into(), acknowledged: AtomicU64::new(0) };
+    let load = Load { port: broker.port(), stopped: false.into(), acknowledged: AtomicU64::new(0) };
     let mut writers: Vec<Writer> = (0..PARTITIONS)
         .map(|partition| Writer {
             partition,
             acks: if partition % 2 == 0 { 1 } else { -1 },
             producer: client.init_producer().expect("a producer id"),
-            open: VecDeque::new(),
+            in_flight: VecDeque::new(),
             next: 0,
             acknowledged: 0,
         })
@@ -175,13 +175,13 @@ fn a_hundred_kills_lose_and_double_nothing() {
     drop(client);
 
     std::thread::scope(|scope| {
-        let _over = Over(&load);
+        let _over = StopOnDrop(&load);
         let producers: Vec<_> =
             writers.iter_mut().map(|writer| scope.spawn(|| writer.run(&load))).collect();
         for kill in 0..KILLS {
             // Vary the point in the load at which the kill happens.
             let goal = load.acknowledged.load(Ordering::Relaxed) + 20 + kill * 7 % 40;
-            wait_for("acknowledgements after a restart", PATIENCE, || {
+            wait_for("acknowledgements after a restart", TIMEOUT, || {
                 assert!(producers.iter().all(|p| !p.is_finished()), "a producer gave up");
                 (load.acknowledged.load(Ordering::Relaxed) >= goal).then_some(())
             });
@@ -198,10 +198,10 @@ fn a_hundred_kills_lose_and_double_nothing() {
 }
 
 /// Stops the load on drop, so that the producer threads end even if the test fails.
-struct Over<'a>(&'a Load);
+struct StopOnDrop<'a>(&'a Load);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.over.store(true, Ordering::Relaxed);
+        self.0.stopped.store(true, Ordering::Relaxed);
     }
 }

@@ -62,7 +62,7 @@ impl Data {
     }
 
     /// Returns a copy of the data for a test to corrupt.
-    fn again(&self) -> Self {
+    fn duplicate(&self) -> Self {
         let root = tempfile::tempdir().expect("a directory");
         for name in ["a", "b"] {
             copy(&self.path(name), root.path());
@@ -109,7 +109,7 @@ impl Data {
     /// Asserts that startup fails with this line, `doctor` reports the same, and nothing changes on
     /// disk.
     #[track_caller]
-    fn refuses(&self, names: &str, more: &str, expected: &str) {
+    fn assert_start_fails(&self, names: &str, more: &str, expected: &str) {
         let before = entries(self.root.path());
         let settings = format!(
             "--override listeners=PLAINTEXT://127.0.0.1:0 --override log.dirs={}{more}",
@@ -127,36 +127,44 @@ impl Data {
     }
 }
 
-const WHOLE: [&str; 4] = ["t:0:2", "t:1:2", "t:2:2", "t:3:2"];
+const INTACT: [&str; 4] = ["t:0:2", "t:1:2", "t:2:2", "t:3:2"];
 
 #[test]
 fn a_start_that_would_hide_data_is_refused_and_changes_nothing() {
     let whole = Data::new();
     let remove = |path: PathBuf| fs::remove_dir_all(path).expect("removed");
 
-    let data = whole.again();
-    data.refuses("a", "", "log.dirs does not name b, which holds ");
-    data.refuses("b", "", "there is no metadata log that knows the topics of ");
-    data.refuses("a,b", " --override node.id=7", "a belongs to node 1, but node.id is 7");
-    data.refuses("a/t-0", "", "a/t-0 is new, but a holds data");
+    let data = whole.duplicate();
+    data.assert_start_fails("a", "", "log.dirs does not name b, which holds ");
+    data.assert_start_fails("b", "", "there is no metadata log that knows the topics of ");
+    data.assert_start_fails(
+        "a,b",
+        " --override node.id=7",
+        "a belongs to node 1, but node.id is 7",
+    );
+    data.assert_start_fails("a/t-0", "", "a/t-0 is new, but a holds data");
     std::os::unix::fs::symlink(data.path("a"), data.path("link")).expect("a link");
-    data.refuses("a,b,link", "", "log.dirs names one directory twice, as a and as link");
+    data.assert_start_fails("a,b,link", "", "log.dirs names one directory twice, as a and as link");
     fs::remove_file(data.path("link")).expect("removed");
     copy(&data.path("a/t-0"), &data.path("b/t-0"));
-    data.refuses("a,b", "", "partition t-0 lies in a and in b; the metadata names a");
+    data.assert_start_fails("a,b", "", "partition t-0 lies in a and in b; the metadata names a");
     fs::rename(data.path("b/t-0"), data.path("b/copied-0")).expect("renamed");
-    data.refuses("a,b", "", "the metadata in a does not know the topics of 1 partition (copied-0)");
+    data.assert_start_fails(
+        "a,b",
+        "",
+        "the metadata in a does not know the topics of 1 partition (copied-0)",
+    );
     remove(data.path("b/copied-0"));
     remove(data.path("b"));
-    data.refuses("a,b", "", "b, which held ");
+    data.assert_start_fails("a,b", "", "b, which held ");
 
-    let data = whole.again();
+    let data = whole.duplicate();
     remove(data.path("b/t-1"));
-    data.refuses("a,b", "", "b has lost 1 partition (t-1)");
+    data.assert_start_fails("a,b", "", "b has lost 1 partition (t-1)");
     remove(data.path("a/__cluster_metadata-0"));
-    data.refuses("a,b", "", "there is no metadata log that knows the topics of ");
+    data.assert_start_fails("a,b", "", "there is no metadata log that knows the topics of ");
 
-    let data = whole.again();
+    let data = whole.duplicate();
     let log = data.path("a/__cluster_metadata-0/00000000000000000000.log");
     let mut bytes = fs::read(&log).expect("the metadata log");
     let middle = bytes.len() / 2;
@@ -164,11 +172,11 @@ fn a_start_that_would_hide_data_is_refused_and_changes_nothing() {
     fs::write(&log, bytes).expect("written");
     let expected =
         "the metadata log is damaged: a/__cluster_metadata-0/00000000000000000000.log at";
-    data.refuses("a,b", "", expected);
+    data.assert_start_fails("a,b", "", expected);
     // Apply the remedy that the error suggests.
     let take_in = [("ottla.unknown.logs", "take-in")];
-    assert_eq!(data.counts("a,b", &take_in), WHOLE);
-    assert_eq!(data.counts("a,b", &[]), WHOLE);
+    assert_eq!(data.counts("a,b", &take_in), INTACT);
+    assert_eq!(data.counts("a,b", &[]), INTACT);
 }
 
 #[test]
@@ -178,8 +186,8 @@ fn the_order_of_directories_means_nothing_and_foreign_files_stay() {
     fs::create_dir(data.path("a/lost+found")).expect("a directory");
     fs::create_dir(data.path("a/backup-2024")).expect("a directory");
     fs::write(data.path("a/backup-2024/notes"), "mine").expect("a file");
-    assert_eq!(data.counts("new,b,a", &[]), WHOLE);
-    assert_eq!(data.counts("b,a", &[]), WHOLE);
+    assert_eq!(data.counts("new,b,a", &[]), INTACT);
+    assert_eq!(data.counts("b,a", &[]), INTACT);
     assert_eq!(fs::read_to_string(data.path("a/backup-2024/notes")).expect("still there"), "mine");
 }
 
@@ -187,8 +195,8 @@ fn the_order_of_directories_means_nothing_and_foreign_files_stay() {
 fn topics_come_back_from_their_logs_when_the_metadata_is_gone() {
     let data = Data::new();
     fs::remove_dir_all(data.path("a/__cluster_metadata-0")).expect("removed");
-    assert_eq!(data.counts("a,b", &[("ottla.unknown.logs", "take-in")]), WHOLE);
-    assert_eq!(data.counts("a,b", &[]), WHOLE);
+    assert_eq!(data.counts("a,b", &[("ottla.unknown.logs", "take-in")]), INTACT);
+    assert_eq!(data.counts("a,b", &[]), INTACT);
 }
 
 #[test]

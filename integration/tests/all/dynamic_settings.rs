@@ -27,7 +27,7 @@ fn start(data: &Path) -> OttlaOptions {
 /// Returns a connection on which the broker has responded, or `None` if it rejects connections.
 fn connect(broker: &OttlaProcess) -> Option<RawClient> {
     let mut client = RawClient::connect(broker.port()).ok()?;
-    client.ask(0, &ApiVersionsRequest::default()).ok().map(|_| client)
+    client.call(0, &ApiVersionsRequest::default()).ok().map(|_| client)
 }
 
 #[test]

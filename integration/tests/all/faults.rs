@@ -178,7 +178,7 @@ fn every_kind_of_actor_may_panic_under_load() {
         let load = Load::start(broker.address);
         load.until_all_progress("the load to begin");
         fault::panic_next("partition load-0", moment);
-        wait_for("the fault to strike", LIMIT, || fault::all_struck().then_some(()));
+        wait_for("the fault to strike", LIMIT, || fault::all_triggered().then_some(()));
         load.until_all_progress("partition 0 to come back");
         let seen = load.finish();
         for healthy in &seen[1..] {
@@ -198,7 +198,7 @@ fn every_kind_of_actor_may_panic_under_load() {
                 if let Ok(mut client) = BareClient::connect(broker.address) {
                     let _may_fail = try_create(&mut client, &topic);
                 }
-                fault::all_struck().then_some(())
+                fault::all_triggered().then_some(())
             });
             load.until_all_progress(name);
         }
@@ -231,7 +231,7 @@ fn try_create(client: &mut BareClient, topic: &str) -> Option<i16> {
         .with_num_partitions(1)
         .with_replication_factor(1);
     let request = CreateTopicsRequest::default().with_timeout_ms(5_000).with_topics(vec![topic]);
-    let response = client.ask(7, &request).ok()?;
+    let response = client.call(7, &request).ok()?;
     response.topics.first().map(|topic| topic.error_code)
 }
 
@@ -243,7 +243,7 @@ fn group_survives(address: SocketAddr) {
         fault::panic_next("groups", moment);
         wait_for("groups to be struck", LIMIT, || {
             committed(&mut client);
-            fault::all_struck().then_some(())
+            fault::all_triggered().then_some(())
         });
     }
     let offset = wait_for("the coordinator to come back", LIMIT, || committed(&mut client));
@@ -257,7 +257,7 @@ fn commit(client: &mut BareClient, offset: i64) -> Option<()> {
         OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     };
     let find = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str("survivor"));
-    if client.ask(2, &find).ok()?.error_code != 0 {
+    if client.call(2, &find).ok()?.error_code != 0 {
         return None;
     }
     let partition = OffsetCommitRequestPartition::default()
@@ -270,7 +270,7 @@ fn commit(client: &mut BareClient, offset: i64) -> Option<()> {
         .with_group_id(GroupId(StrBytes::from_static_str("survivor")))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
-    let response = client.ask(2, &request).ok()?;
+    let response = client.call(2, &request).ok()?;
     let code = response.topics.first()?.partitions.first()?.error_code;
     (code == 0).then_some(())
 }
@@ -285,7 +285,7 @@ fn committed(client: &mut BareClient) -> Option<i64> {
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(StrBytes::from_static_str("survivor")))
         .with_topics(Some(vec![topic]));
-    let response = client.ask(2, &request).ok()?;
+    let response = client.call(2, &request).ok()?;
     let partition = response.topics.first()?.partitions.first()?;
     (response.error_code == 0 && partition.error_code == 0).then_some(partition.committed_offset)
 }

@@ -29,7 +29,7 @@ fn numbers(broker: &OttlaProcess, topic: &str, count: u32) {
     assert!(found.iter().copied().eq(1..=count), "{topic} has {found:?}");
 }
 
-fn is_whole(broker: &OttlaProcess) {
+fn assert_intact(broker: &OttlaProcess) {
     numbers(broker, "plain", 600);
     numbers(broker, "packed", 200);
     let group = tool(broker, "consumer-groups --describe --group readers");
@@ -45,7 +45,7 @@ fn is_whole(broker: &OttlaProcess) {
     assert!(settings.contains("retention.ms=-1"), "{settings}");
 }
 
-fn opens_whole(state: &str) {
+fn assert_opens_intact(state: &str) {
     let dir = tempfile::tempdir().expect("a directory");
     let archive = binary::workspace_dir().join("integration/fixtures/format-1.tar.gz");
     let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(dir.path()).status();
@@ -54,10 +54,10 @@ fn opens_whole(state: &str) {
     // The group has been empty since the fixture was made, so keep its offsets from expiring.
     let options = OttlaOptions::default().set("offsets.retention.minutes", i32::MAX);
     let mut broker = options.data_dir(data).start();
-    is_whole(&broker);
+    assert_intact(&broker);
     // Check again with the data as this release has written it.
     broker.restart();
-    is_whole(&broker);
+    assert_intact(&broker);
     broker.stop();
     let said = broker.log();
     assert!(!said.contains("ERROR") && !said.contains("aside"), "{said}");
@@ -65,10 +65,10 @@ fn opens_whole(state: &str) {
 
 #[test]
 fn what_a_stopped_broker_left_opens_whole() {
-    opens_whole("stopped");
+    assert_opens_intact("stopped");
 }
 
 #[test]
 fn what_a_killed_broker_left_opens_whole() {
-    opens_whole("killed");
+    assert_opens_intact("killed");
 }

@@ -33,11 +33,11 @@ fn probe(java: &Java, bootstrap: &str) -> String {
     let output = java.program("GroupProbe").arg(bootstrap).output().expect("java runs");
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
-    without_texts(&String::from_utf8(output.stdout).expect("text"))
+    without_error_messages(&String::from_utf8(output.stdout).expect("text"))
 }
 
 /// Blanks error messages: their wording differs between the brokers, but their presence must match.
-fn without_texts(answers: &str) -> String {
+fn without_error_messages(answers: &str) -> String {
     let (first, rest) = answers.split_once("errorMessage='").unwrap_or((answers, ""));
     let mut out = first.to_owned();
     for part in rest.split("errorMessage='").filter(|part| !part.is_empty()) {

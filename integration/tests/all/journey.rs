@@ -17,7 +17,7 @@ const RECORDS: u64 = 100_000;
 const MODES: [(&str, bool); 4] = [("1", false), ("0", false), ("all", false), ("all", true)];
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 /// A timeout far above what a step takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The timestamp of record 0; record n is n milliseconds later. It is an hour ago, well within
 /// retention.
@@ -53,7 +53,7 @@ pub(crate) fn run(name: &str, command: impl Fn() -> Command) {
 fn produces_and_reads_back(main: &mut ClientProgram) {
     for codec in CODECS {
         let topic = format!("codec-{codec}");
-        main.ask(&json!({"do": "create", "topic": topic, "partitions": 3}));
+        main.call(&json!({"do": "create", "topic": topic, "partitions": 3}));
         for ((acks, idempotence), first) in MODES.into_iter().zip((0..).step_by(RECORDS as usize)) {
             produce(main, &topic, codec, (acks, idempotence), first, RECORDS);
         }
@@ -66,7 +66,7 @@ fn produces_and_reads_back(main: &mut ClientProgram) {
                 break;
             }
             // Records sent with acks=0 may still be in flight.
-            assert!(started.elapsed() < PATIENCE, "{topic}: wanted {wanted} records: {found}");
+            assert!(started.elapsed() < TIMEOUT, "{topic}: wanted {wanted} records: {found}");
         }
     }
 }
@@ -79,7 +79,7 @@ fn produce(
     first: u64,
     count: u64,
 ) {
-    let events = main.ask(&json!({
+    let events = main.call(&json!({
         "do": "produce", "topic": topic, "codec": codec, "acks": acks, "idempotence": idempotence,
         "first": first, "count": count, "timestamp": base_time(),
     }));
@@ -88,7 +88,7 @@ fn produce(
 }
 
 fn read(main: &mut ClientProgram, topic: &str, from: Value) -> Value {
-    main.ask(&json!({"do": "read", "topic": topic, "from": from})).pop().expect("a last event")
+    main.call(&json!({"do": "read", "topic": topic, "from": from})).pop().expect("a last event")
 }
 
 /// A group member and the state that it has reported.
@@ -99,7 +99,7 @@ pub(crate) struct Member {
     /// The member's committed offset, per partition.
     committed: BTreeMap<String, u64>,
     /// The first offset delivered since the member's last assignment, per partition.
-    entered: BTreeMap<u64, u64>,
+    first_offsets: BTreeMap<u64, u64>,
     assigned: bool,
     paused: bool,
 }
@@ -112,14 +112,14 @@ impl Member {
         group: &str,
         pause_after: Option<u64>,
     ) -> Self {
-        program.tell(&json!({
+        program.send(&json!({
             "do": "member", "topic": topic, "group": group, "pause_after": pause_after,
         }));
         Self {
             program,
             delivered: BTreeSet::new(),
             committed: BTreeMap::new(),
-            entered: BTreeMap::new(),
+            first_offsets: BTreeMap::new(),
             assigned: false,
             paused: false,
         }
@@ -131,11 +131,11 @@ impl Member {
     }
 
     /// Processes the events that the member has reported so far.
-    fn listen(&mut self) {
+    fn poll_events(&mut self) {
         while let Some(event) = self.program.next_event(Duration::ZERO) {
             match event["event"].as_str() {
                 Some("assigned") => {
-                    self.entered.clear();
+                    self.first_offsets.clear();
                     let partitions = event["partitions"].as_array();
                     self.assigned = partitions.is_some_and(|list| !list.is_empty());
                 }
@@ -154,15 +154,15 @@ impl Member {
     fn take(&mut self, event: &Value) {
         for record in event["records"].as_array().into_iter().flatten() {
             let number = |at: usize| record[at].as_u64().expect("a number");
-            self.entered.entry(number(0)).or_insert(number(1));
+            self.first_offsets.entry(number(0)).or_insert(number(1));
             self.delivered.insert(number(2));
         }
     }
 
     fn leave(mut self) -> Self {
-        self.program.tell(&json!({"do": "stop"}));
+        self.program.send(&json!({"do": "stop"}));
         let started = Instant::now();
-        while started.elapsed() < PATIENCE {
+        while started.elapsed() < TIMEOUT {
             match self.program.next_event(Duration::from_millis(100)) {
                 Some(event) if event["event"] == "done" => return self,
                 Some(event) if event["event"] == "error" => panic!("leaving failed: {event}"),
@@ -176,15 +176,19 @@ impl Member {
 
 /// Processes the events of `members` until `done` holds.
 #[track_caller]
-pub(crate) fn listen_until(what: &str, members: &mut [Member], done: impl Fn(&[Member]) -> bool) {
+pub(crate) fn poll_members_until(
+    what: &str,
+    members: &mut [Member],
+    done: impl Fn(&[Member]) -> bool,
+) {
     let started = Instant::now();
     loop {
-        members.iter_mut().for_each(Member::listen);
+        members.iter_mut().for_each(Member::poll_events);
         if done(members) {
             return;
         }
         let counts: Vec<usize> = members.iter().map(|m| m.delivered.len()).collect();
-        assert!(started.elapsed() < PATIENCE, "waited for {what}; members have {counts:?}");
+        assert!(started.elapsed() < TIMEOUT, "waited for {what}; members have {counts:?}");
         std::thread::park_timeout(Duration::from_millis(5));
     }
 }
@@ -200,27 +204,27 @@ fn group_survives_a_killed_member(
     main: &mut ClientProgram,
     start: &impl Fn(&str) -> ClientProgram,
 ) -> Vec<Member> {
-    main.ask(&json!({"do": "create", "topic": "grouped", "partitions": 6}));
+    main.call(&json!({"do": "create", "topic": "grouped", "partitions": 6}));
     let mut members = vec![
         Member::join(start("victim"), "grouped", "group", Some(3000)),
         Member::join(start("member-1"), "grouped", "group", None),
         Member::join(start("member-2"), "grouped", "group", None),
     ];
-    listen_until("three members with partitions", &mut members, |all| {
+    poll_members_until("three members with partitions", &mut members, |all| {
         all.iter().all(|member| member.assigned)
     });
     for (codec, first) in CODECS.into_iter().zip((0..).step_by(20_000)) {
         produce(main, "grouped", codec, ("all", false), first, 20_000);
     }
-    listen_until("the victim in the middle", &mut members, |all| all[0].paused);
+    poll_members_until("the victim in the middle", &mut members, |all| all[0].paused);
     let mut victim = members.remove(0);
     victim.program.kill();
     for member in &mut members {
-        member.listen();
-        member.entered.clear();
+        member.poll_events();
+        member.first_offsets.clear();
     }
     let all: BTreeSet<u64> = (0..RECORDS).collect();
-    listen_until("every record at least once", &mut members, |members| {
+    poll_members_until("every record at least once", &mut members, |members| {
         let mut seen = union(members);
         seen.extend(&victim.delivered);
         // Records that the victim received but did not commit must be redelivered to the others.
@@ -230,7 +234,7 @@ fn group_survives_a_killed_member(
     for (partition, &offset) in &victim.committed {
         let partition: u64 = partition.parse().expect("a partition");
         for member in &members {
-            if let Some(&first) = member.entered.get(&partition) {
+            if let Some(&first) = member.first_offsets.get(&partition) {
                 assert!(
                     first >= offset,
                     "partition {partition}: {first} was committed to {offset}"
@@ -255,7 +259,7 @@ fn members_outlive_a_restart(
 ) {
     broker.restart();
     produce(main, "grouped", "none", ("all", true), RECORDS, 1000);
-    listen_until("records after the restart", members, |members| {
+    poll_members_until("records after the restart", members, |members| {
         union(members).range(RECORDS..).count() == 1000
     });
 }
@@ -269,7 +273,7 @@ fn resumes_at_the_commit(
     members.into_iter().for_each(|member| drop(member.leave()));
     produce(main, "grouped", "lz4", ("all", false), RECORDS + 1000, 1000);
     let mut late = [Member::join(start("late"), "grouped", "group", None)];
-    listen_until("the last thousand", &mut late, |late| late[0].delivered.len() >= 1000);
+    poll_members_until("the last thousand", &mut late, |late| late[0].delivered.len() >= 1000);
     let [late] = late;
     let got = late.leave().delivered;
     assert_eq!(got, (RECORDS + 1000..RECORDS + 2000).collect(), "resumed elsewhere");

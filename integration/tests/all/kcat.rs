@@ -13,7 +13,7 @@ const RECORDS: usize = 100_000;
 const MODES: [(&str, bool); 4] = [("1", false), ("0", false), ("all", false), ("all", true)];
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 /// A timeout far above what a step takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Kcat {
     bootstrap: String,
@@ -62,11 +62,11 @@ impl Kcat {
 }
 
 fn numbers(line: &str) -> [usize; 3] {
-    whole(line).expect("three numbers")
+    try_numbers(line).expect("three numbers")
 }
 
 /// Parses the three numbers of a line; `None` if the line is truncated.
-fn whole(line: &str) -> Option<[usize; 3]> {
+fn try_numbers(line: &str) -> Option<[usize; 3]> {
     let words: Result<Vec<usize>, _> = line.split(' ').map(str::parse).collect();
     words.ok()?.try_into().ok()
 }
@@ -92,7 +92,7 @@ fn kcat_produces_with_each_codec_and_acks() {
             kcat.produce(&topic, &more, first, RECORDS);
         }
         let wanted = RECORDS * MODES.len();
-        wait_for("records sent with acks=0", PATIENCE, || {
+        wait_for("records sent with acks=0", TIMEOUT, || {
             let read = kcat.read(&topic, "beginning");
             let mut ids: Vec<usize> = read.into_iter().map(|[_, _, id]| id).collect();
             ids.sort_unstable();
@@ -129,7 +129,7 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
     let kcat = Kcat { bootstrap: broker.bootstrap() };
     kcat.produce("grouped", &["-z", "zstd"], 0, RECORDS);
 
-    let mut victim = Reaped(kcat.member("grouped"));
+    let mut victim = KillOnDrop(kcat.member("grouped"));
     let mut others: Vec<Reader> = (0..2).map(|_| Reader::new(kcat.member("grouped"))).collect();
     let stdout = victim.0.stdout.take().expect("its output is a pipe");
     let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
@@ -140,11 +140,11 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
         // The send fails only if the receiver has timed out.
         _ = sender.send((few, lines));
     });
-    let (mut few, lines) = receiver.recv_timeout(PATIENCE).expect("the first member reads");
+    let (mut few, lines) = receiver.recv_timeout(TIMEOUT).expect("the first member reads");
     assert_eq!(few.len(), 1000);
     drop(victim);
     // Collect what the victim printed before it died; the last line may be truncated.
-    few.extend(lines.filter_map(|line| whole(&line)));
+    few.extend(lines.filter_map(|line| try_numbers(&line)));
     few.pop();
 
     let missing_of = |others: &mut [Reader], from: usize, to: usize| {
@@ -156,13 +156,13 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
     };
     // librdkafka commits a record once it is handed to kcat, so the one about to be printed may be
     // lost.
-    wait_for("the rest of the records", PATIENCE, || {
+    wait_for("the rest of the records", TIMEOUT, || {
         (missing_of(&mut others, 0, RECORDS) <= 2).then_some(())
     });
 
     broker.restart();
     kcat.produce("grouped", &["-z", "lz4"], RECORDS, 1000);
-    wait_for("records after the restart", PATIENCE, || {
+    wait_for("records after the restart", TIMEOUT, || {
         (missing_of(&mut others, RECORDS, RECORDS + 1000) == 0).then_some(())
     });
     drop(others);
@@ -210,9 +210,9 @@ fn kcat_reads_old_records_that_are_on_disk_only() {
 }
 
 /// A process that is killed when dropped.
-struct Reaped(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Reaped {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -221,7 +221,7 @@ impl Drop for Reaped {
 
 /// A group member whose output lines are read as they arrive.
 struct Reader {
-    _child: Reaped,
+    _child: KillOnDrop,
     lines: std::sync::mpsc::Receiver<[usize; 3]>,
     seen: Vec<[usize; 3]>,
 }
@@ -233,13 +233,13 @@ impl Reader {
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                 // kcat may be killed in the middle of its last line.
-                let Some(numbers) = whole(&line) else { return };
+                let Some(numbers) = try_numbers(&line) else { return };
                 if sender.send(numbers).is_err() {
                     return;
                 }
             }
         });
-        Self { _child: Reaped(child), lines, seen: Vec::new() }
+        Self { _child: KillOnDrop(child), lines, seen: Vec::new() }
     }
 
     fn listen(&mut self) {

@@ -11,7 +11,7 @@ const PAGES: [&str; 2] = ["README.md", "docs/start.md"];
 /// The broker address used in the tours.
 const ADDRESS: &str = "localhost:9092";
 /// The name of the context that points commands at the test's broker.
-const TOLD: &str = "tour";
+const CONTEXT: &str = "tour";
 /// The commands that the tours must demonstrate.
 const SHOWN: [&str; 7] =
     ["topics --create", "produce", "consume", "groups", "get-offsets", "cat ", "dump-log"];
@@ -56,7 +56,7 @@ fn normalised(text: &str) -> String {
 }
 
 /// The output of a command run by a shell in `dir`, where `ottla` is the binary under test.
-fn shown(command: &str, dir: &Path) -> String {
+fn shell_output(command: &str, dir: &Path) -> String {
     let here = std::env::var("PATH").unwrap_or_default();
     let output = Command::new("bash")
         .args(["-c", &format!("exec 2>&1; {command}")])
@@ -80,15 +80,15 @@ fn the_tours_show_what_people_do() {
 
 #[test]
 fn the_tour_of_the_readme_is_true() {
-    is_true(PAGES[0]);
+    check_tour(PAGES[0]);
 }
 
 #[test]
 fn the_tour_of_the_manual_is_true() {
-    is_true(PAGES[1]);
+    check_tour(PAGES[1]);
 }
 
-fn is_true(page: &str) {
+fn check_tour(page: &str) {
     let steps = tour(page);
     let dir = tempfile::tempdir().expect("a temporary directory");
     std::fs::create_dir(dir.path().join("bin")).expect("a directory");
@@ -103,16 +103,20 @@ fn is_true(page: &str) {
                 .start();
             // The port differs from the one on the page, so point commands at it with a context.
             let at = started.bootstrap();
-            let told = format!("ottla context add {TOLD} --bootstrap-server {at}");
-            let said = format!("Saved context {TOLD} ({at}).\nCommands now talk to {TOLD}.\n");
-            assert_eq!(shown(&format!("{told} && ottla context use {TOLD}"), dir.path()), said);
+            let told = format!("ottla context add {CONTEXT} --bootstrap-server {at}");
+            let said =
+                format!("Saved context {CONTEXT} ({at}).\nCommands now talk to {CONTEXT}.\n");
+            assert_eq!(
+                shell_output(&format!("{told} && ottla context use {CONTEXT}"), dir.path()),
+                said
+            );
             broker = Some(started);
             continue;
         }
         let broker = broker.as_ref().expect("the tour begins with the broker");
-        let found = shown(&command.replace(ADDRESS, &broker.bootstrap()), dir.path());
+        let found = shell_output(&command.replace(ADDRESS, &broker.bootstrap()), dir.path());
         let found = found.replace(&broker.bootstrap(), ADDRESS);
-        let found = found.replace(&format!(" on {TOLD} ({ADDRESS})"), "");
+        let found = found.replace(&format!(" on {CONTEXT} ({ADDRESS})"), "");
         assert_eq!(normalised(&found), normalised(prints), "{page}: $ {command}");
     }
 }

@@ -12,7 +12,7 @@ use ottla_integration::raw::{self, Producer, RawClient};
 use ottla_integration::{OttlaOptions, OttlaProcess, binary, wait_for};
 use serde_json::json;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "orders";
 /// The record size in bytes, and the number of records per batch.
 const VALUE: usize = 10_000;
@@ -114,8 +114,8 @@ fn a_replica_changes_its_disk_under_load_and_a_kill() {
     let (port, there, back) = (broker.port(), plan(root, to), plan(root, from));
     let longest = std::thread::scope(|scope| {
         let writer = scope.spawn(|| produce(port, producer, &over, &stored));
-        let _over = Over(&over);
-        wait_for("records", PATIENCE, || {
+        let _over = StopOnDrop(&over);
+        wait_for("records", TIMEOUT, || {
             assert!(!writer.is_finished(), "the producer gave up");
             (stored.load(Ordering::Relaxed) >= BEFORE).then_some(())
         });
@@ -127,7 +127,7 @@ fn a_replica_changes_its_disk_under_load_and_a_kill() {
             said.contains("Reassignment of replica orders-0-1 is still in progress."),
             "{said}"
         );
-        wait_for("a copy on its way", PATIENCE, || {
+        wait_for("a copy on its way", TIMEOUT, || {
             let names = found(root, to);
             names.iter().any(|name| name.ends_with("-future")).then_some(())
         });
@@ -139,15 +139,15 @@ fn a_replica_changes_its_disk_under_load_and_a_kill() {
         reassign(&broker, &there, &fast);
         let done = "Reassignment of replica orders-0-1 completed successfully.";
         let verified = || reassign(&broker, &there, &["--verify"]).contains(done).then_some(());
-        wait_for("the copy to go on and take the log's place", PATIENCE, verified);
+        wait_for("the copy to go on and take the log's place", TIMEOUT, verified);
         assert_eq!((found(root, from), found(root, to)), (vec![], vec!["orders-0".to_owned()]));
 
         // Move the replica back, without a throttle or a crash.
         let acknowledged = stored.load(Ordering::Relaxed);
         reassign(&broker, &back, &["--execute"]);
         let verified = || reassign(&broker, &back, &["--verify"]).contains(done).then_some(());
-        wait_for("the way back", PATIENCE, verified);
-        wait_for("more records", PATIENCE, || {
+        wait_for("the way back", TIMEOUT, verified);
+        wait_for("more records", TIMEOUT, || {
             (stored.load(Ordering::Relaxed) > acknowledged + 5 * BATCH).then_some(())
         });
         over.store(true, Ordering::Relaxed);
@@ -176,9 +176,9 @@ fn a_replica_changes_its_disk_under_load_and_a_kill() {
 }
 
 /// Stops the producer on drop, even if the test fails.
-struct Over<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

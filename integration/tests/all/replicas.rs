@@ -41,7 +41,7 @@ fn followers_begin_segments_where_their_leader_did() {
         });
     }
     cluster.node(late).start_again();
-    cluster.wait_in_sync(TOPIC, 3);
+    cluster.wait_for_isr(TOPIC, 3);
     let [one, two, three] = [1, 2, 3].map(|id| segments(&cluster.node(id).data_dir()));
     assert!(
         one.len() > 3 && one == two && two == three,
@@ -56,7 +56,7 @@ fn several_fetchers_make_copies_that_both_verifiers_accept() {
     let options = replicated().set("num.partitions", 12).set("num.replica.fetchers", 3);
     let mut cluster = OttlaCluster::start(3, &options);
     send(&mut cluster, TOPIC, 0, |cluster| cluster.node(2).crash());
-    cluster.wait_in_sync(TOPIC, 3);
+    cluster.wait_for_isr(TOPIC, 3);
     assert_has(&cluster, TOPIC, 0..LINES);
     let mut ours = Command::new(binary::ottla());
     ours.arg("replica-verification");
@@ -75,7 +75,7 @@ fn several_fetchers_make_copies_that_both_verifiers_accept() {
 fn a_replica_with_other_bytes_is_named() {
     let mut cluster = OttlaCluster::start(3, &replicated());
     send(&mut cluster, TOPIC, 0, |_| {});
-    cluster.wait_in_sync(TOPIC, 3);
+    cluster.wait_for_isr(TOPIC, 3);
     let words = [
         "replica-verification",
         "--topic",

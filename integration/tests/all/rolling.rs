@@ -8,13 +8,13 @@ use ottla_integration::tools::{self, Go, Java, Node, Python, or_skip};
 use ottla_integration::{ClientProgram, OttlaCluster, OttlaOptions, binary};
 use serde_json::json;
 
-use crate::journey::{Member, listen_until, union};
+use crate::journey::{Member, poll_members_until, union};
 
 /// The records that each library produces: about a thousand per second, for as long as the restarts
 /// take.
 const RECORDS: u64 = 15_000;
 /// A timeout far above what the whole test takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A producer and a consumer of one library, with their own topic.
 struct Pair {
@@ -89,29 +89,29 @@ fn clients_of_all_libraries_go_through_a_rolling_restart() {
         pairs.push(Pair { name, producer: start("producer", producer), member: [member] });
     }
     for Pair { name, member, .. } in &mut pairs {
-        listen_until(&format!("a place for {name}"), member, |all| all[0].is_assigned());
+        poll_members_until(&format!("a place for {name}"), member, |all| all[0].is_assigned());
     }
     for Pair { name, producer, .. } in &mut pairs {
-        producer.tell(&json!({
+        producer.send(&json!({
             "do": "produce", "topic": name, "codec": "none", "acks": "all", "idempotence": true,
             "count": RECORDS, "slowly": true,
         }));
     }
     // Once records flow, each library knows all brokers, not only its bootstrap broker.
     for Pair { name, member, .. } in &mut pairs {
-        listen_until(&format!("records of {name}"), member, |all| !union(all).is_empty());
+        poll_members_until(&format!("records of {name}"), member, |all| !union(all).is_empty());
     }
     for id in 1..=3 {
         cluster.node(id).restart();
-        cluster.wait_in_sync("__consumer_offsets", 3);
+        cluster.wait_for_isr("__consumer_offsets", 3);
         for Pair { name, .. } in &pairs {
-            cluster.wait_in_sync(name, 3);
+            cluster.wait_for_isr(name, 3);
         }
     }
     let begun = Instant::now();
     let wanted = usize::try_from(RECORDS).expect("fits");
     for Pair { name, producer, member } in &mut pairs {
-        let left = PATIENCE.saturating_sub(begun.elapsed());
+        let left = TIMEOUT.saturating_sub(begun.elapsed());
         let told = producer.next_event(left).expect("the producer ends");
         assert_eq!(told["acked"], RECORDS, "{name}: {told}");
         let mut stored = stored(&bootstrap, name);
@@ -123,6 +123,6 @@ fn clients_of_all_libraries_go_through_a_rolling_restart() {
             (0..RECORDS).filter(|id| stored.binary_search(id).is_err()).collect();
         assert!(missing.is_empty(), "{name}: acknowledged and lost: {missing:?}");
         assert_eq!(stored.len(), missing.len() + wanted, "{name}: records were written twice");
-        listen_until(name, member, |all| union(all).len() == wanted);
+        poll_members_until(name, member, |all| union(all).len() == wanted);
     }
 }

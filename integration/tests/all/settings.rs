@@ -97,14 +97,14 @@ fn start_on(file: &Path, dir: &Path) -> String {
         command.arg("--override").arg(format!("{address}=PLAINTEXT://127.0.0.1:0"));
     }
     let mut child = ChildProcess::start("ottla", &mut command, &log).expect("the binary runs");
-    let ports = poll_until(LIMIT, || match child.ended() {
+    let ports = poll_until(LIMIT, || match child.exit_status() {
         Some(status) => panic!("ended with {status}: {}", child.output()),
         None => fs::read_to_string(&port_file).ok(),
     });
     let ports = ports.expect("a port file");
     assert!(ports.starts_with("PLAINTEXT 127.0.0.1:"), "{ports}");
     child.signal(Signal::TERM);
-    let ended = poll_until(LIMIT, || child.ended());
+    let ended = poll_until(LIMIT, || child.exit_status());
     assert_eq!(ended.and_then(|status| status.code()), Some(0), "{}", child.output());
     child.output()
 }
@@ -133,12 +133,12 @@ fn nothing_but_start_makes_a_data_directory_below_the_current_one() {
     command.arg("start").arg("--port-file").arg(&port_file).current_dir(dir.path());
     command.arg("--override").arg("listeners=PLAINTEXT://127.0.0.1:0");
     let mut child = ChildProcess::start("ottla", &mut command, &log).expect("the binary runs");
-    let ready = poll_until(LIMIT, || match child.ended() {
+    let ready = poll_until(LIMIT, || match child.exit_status() {
         Some(status) => panic!("ended with {status}: {}", child.output()),
         None => port_file.exists().then_some(()),
     });
     assert!(ready.is_some() && dir.path().join("data/meta.properties").exists());
     child.signal(Signal::TERM);
-    let ended = poll_until(LIMIT, || child.ended());
+    let ended = poll_until(LIMIT, || child.exit_status());
     assert_eq!(ended.and_then(|status| status.code()), Some(0), "{}", child.output());
 }

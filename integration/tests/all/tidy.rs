@@ -8,7 +8,7 @@ const MAX_COLUMNS: usize = 100;
 const MAX_BLOB_BYTES: u64 = 256 * 1024;
 
 /// The module layers of `ottla-core`, lowest first. A module may use only itself and lower layers.
-const CORE_STEPS: &[&[&str]] = &[
+const CORE_LAYERS: &[&[&str]] = &[
     &["base"],
     &["record", "wire"],
     &["partition", "group", "transaction", "controller", "client"],
@@ -104,8 +104,8 @@ fn no_large_file_is_committed() {
     fail_on(problems);
 }
 
-fn core_step(room: &str) -> Option<usize> {
-    CORE_STEPS.iter().position(|step| step.contains(&room))
+fn core_layer(room: &str) -> Option<usize> {
+    CORE_LAYERS.iter().position(|step| step.contains(&room))
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn core_rooms_use_only_what_stands_before_them() {
         let Some(room) = path.strip_prefix("core/src/").and_then(|p| p.split('/').next()) else {
             continue;
         };
-        let Some(own_step) = core_step(room) else { continue };
+        let Some(own_step) = core_layer(room) else { continue };
         if path.contains("test") {
             continue;
         }
@@ -124,7 +124,7 @@ fn core_rooms_use_only_what_stands_before_them() {
             for used in code.split("crate::").skip(1) {
                 let name: String =
                     used.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                let climbs = core_step(&name)
+                let climbs = core_layer(&name)
                     .is_some_and(|step| step > own_step || step == own_step && name != room);
                 if climbs {
                     problems.push(format!("{path}:{}: {room} must not use {name}", index + 1));

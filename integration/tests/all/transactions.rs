@@ -13,11 +13,11 @@ use serde_json::json;
 const AT_ONCE: Duration = Duration::from_secs(30);
 
 /// Asserts that starting a transaction fails with a client error that contains `words`.
-fn is_refused(name: &str, command: Command, words: &str) {
+fn assert_rejected(name: &str, command: Command, words: &str) {
     let broker = Broker::start(&[]);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut client = ClientProgram::start(name, command, &broker.bootstrap(), dir.path());
-    let answer = client.ask_within(&json!({"do": "transact"}), AT_ONCE);
+    let answer = client.call_within(&json!({"do": "transact"}), AT_ONCE);
     let refused = answer.last().and_then(|event| event["refused"].as_str()).unwrap_or_default();
     assert!(refused.contains(words), "{name} says only: {refused:?}");
 }
@@ -25,14 +25,18 @@ fn is_refused(name: &str, command: Command, words: &str) {
 #[test]
 fn java_client_shows_the_reason() {
     if let Some(java) = or_skip(Java::fetch()) {
-        is_refused("java", java.program("Client"), "this broker has no transactions");
+        assert_rejected("java", java.program("Client"), "this broker has no transactions");
     }
 }
 
 #[test]
 fn librdkafka_shows_the_reason() {
     if let Some(python) = or_skip(Python::fetch()) {
-        is_refused("confluent", python.program("confluent.py"), "this broker has no transactions");
+        assert_rejected(
+            "confluent",
+            python.program("confluent.py"),
+            "this broker has no transactions",
+        );
     }
 }
 
@@ -43,7 +47,7 @@ fn librdkafka_and_the_log_tell_that_the_new_group_protocol_is_refused() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let program = python.program("confluent.py");
     let mut client = ClientProgram::start("confluent", program, &broker.bootstrap(), dir.path());
-    let answer = client.ask_within(&json!({"do": "new_protocol"}), AT_ONCE);
+    let answer = client.call_within(&json!({"do": "new_protocol"}), AT_ONCE);
     let refused = answer.last().and_then(|event| event["refused"].as_str()).unwrap_or_default();
     assert!(refused.contains("ConsumerGroupHeartbeat"), "{refused:?}");
     assert!(broker.log().contains("does not support group.protocol=consumer"), "{}", broker.log());
@@ -53,10 +57,10 @@ fn librdkafka_and_the_log_tell_that_the_new_group_protocol_is_refused() {
 #[test]
 fn clients_without_texts_give_up_at_once() {
     if let Some(python) = or_skip(Python::fetch()) {
-        is_refused("kafka-python", python.program("kafkapython.py"), "UnsupportedVersion");
-        is_refused("aiokafka", python.program("aio.py"), "UnsupportedVersion");
+        assert_rejected("kafka-python", python.program("kafkapython.py"), "UnsupportedVersion");
+        assert_rejected("aiokafka", python.program("aio.py"), "UnsupportedVersion");
     }
     if let Some(node) = or_skip(Node::fetch()) {
-        is_refused("kafkajs", node.program("kafkajs.js"), "Failed to find group coordinator");
+        assert_rejected("kafkajs", node.program("kafkajs.js"), "Failed to find group coordinator");
     }
 }

@@ -33,8 +33,9 @@ pub(crate) fn page() -> String {
     let broker = sorted(definitions().collect());
     let topic = sorted(topic_definitions().iter().collect());
     let changes = |one: &Definition| one.update != Update::ReadOnly;
-    let mut idle: Vec<&Definition> = broker.iter().copied().filter(|one| is_idle(one)).collect();
-    idle.extend(topic.iter().filter(|one| is_idle(one)));
+    let mut idle: Vec<&Definition> =
+        broker.iter().copied().filter(|one| has_no_effect(one)).collect();
+    idle.extend(topic.iter().filter(|one| has_no_effect(one)));
     let mut names: Vec<String> = idle.iter().map(|one| format!("`{}`", one.name)).collect();
     names.sort_unstable();
     names.dedup();
@@ -62,7 +63,7 @@ fn sorted(mut all: Vec<&'static Definition>) -> Vec<&'static Definition> {
     all
 }
 
-fn is_idle(one: &Definition) -> bool {
+fn has_no_effect(one: &Definition) -> bool {
     matches!(one.standing, Standing::Noted(_)) && !IN_CLUSTERS.contains(&one.name)
 }
 

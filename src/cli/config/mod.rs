@@ -90,7 +90,7 @@ fn row(settings: &Settings, key: &str) -> Row {
 
 /// Formats the rows. On a terminal, settings without effect are marked; for scripts, each line ends
 /// with the layer.
-fn text(rows: &[Row], all: bool, for_person: bool) -> String {
+fn text(rows: &[Row], all: bool, is_terminal: bool) -> String {
     let mut out = String::new();
     for row in rows {
         let value = row.value.as_deref().unwrap_or("null");
@@ -99,12 +99,12 @@ fn text(rows: &[Row], all: bool, for_person: bool) -> String {
             let kind = definition.kind.name().to_lowercase();
             let update = definition.update.name();
             out.push_str(&format!("# {kind}, {}; {update}\n", definition.allowed()));
-            if let Standing::Noted(said) | Standing::Old(said) = definition.standing {
-                out.push_str(&format!("# {said}\n"));
+            if let Standing::Noted(note) | Standing::Old(note) = definition.standing {
+                out.push_str(&format!("# {note}\n"));
             }
         }
         let is_idle = row.definition.is_none_or(|it| matches!(it.standing, Standing::Noted(_)));
-        let mark = if for_person && is_idle { " no effect" } else { "" };
+        let mark = if is_terminal && is_idle { " no effect" } else { "" };
         out.push_str(&format!("{}={value}\t({}){mark}\n", row.key, row.layer.name()));
         if all {
             out.push('\n');
@@ -133,8 +133,8 @@ fn json_row(row: &Row, all: bool) -> String {
         fields.push(format!("\"update\":{}", quoted(definition.update.name())));
         fields.push(format!("\"honoured\":{}", definition.standing == Standing::Honoured));
         fields.push(format!("\"documentation\":{}", quoted(definition.doc)));
-        if let Standing::Noted(said) | Standing::Old(said) = definition.standing {
-            fields.push(format!("\"note\":{}", quoted(said)));
+        if let Standing::Noted(note) | Standing::Old(note) = definition.standing {
+            fields.push(format!("\"note\":{}", quoted(note)));
         }
     }
     format!("  {{{}}}", fields.join(","))

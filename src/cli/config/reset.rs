@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ottla_broker::broker::{Broker, Manner};
+use ottla_broker::broker::{Broker, StartOptions};
 use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
 use ottla_metadata::{
@@ -22,16 +22,16 @@ pub(crate) fn run(settings: Settings, keys: &[String]) -> Result<(), Failure> {
 }
 
 async fn reset(settings: Settings, keys: &[String]) -> Result<String, Failure> {
-    let manner = Manner { inside: true, ..Manner::default() };
-    let broker = Broker::start_as(Arc::new(settings), Arc::new(RealDisk), manner)
+    let options = StartOptions { in_process_only: true, ..StartOptions::default() };
+    let broker = Broker::start_with_options(Arc::new(settings), Arc::new(RealDisk), options)
         .await
-        .map_err(|error| Failure::Start { error, beside: Vec::new() })?;
-    let outcome = take_back(&broker, keys).await;
+        .map_err(|error| Failure::Start { error, hints: Vec::new() })?;
+    let outcome = remove_overrides(&broker, keys).await;
     broker.stop().await;
     outcome
 }
 
-async fn take_back(broker: &Broker, keys: &[String]) -> Result<String, Failure> {
+async fn remove_overrides(broker: &Broker, keys: &[String]) -> Result<String, Failure> {
     let node = broker.node();
     let image = node.image.load_full();
     let own = ConfigResource::broker(node.broker_id);
@@ -61,9 +61,9 @@ async fn take_back(broker: &Broker, keys: &[String]) -> Result<String, Failure> 
         }
     }
     if !resources.is_empty() {
-        let answers = node.controller.alter_configs(resources, false).await;
-        let answers = answers.map_err(|error| Failure::Reset(error.to_string()))?;
-        if let Some(refusal) = answers.into_iter().find_map(Result::err) {
+        let results = node.controller.alter_configs(resources, false).await;
+        let results = results.map_err(|error| Failure::Reset(error.to_string()))?;
+        if let Some(refusal) = results.into_iter().find_map(Result::err) {
             return Err(Failure::Reset(refusal.to_string()));
         }
     }

@@ -60,7 +60,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
             let report = outcome.map_err(Failure::Bench)?;
             let json = || report.json().to_string();
             line(&if as_json || options.json { json() } else { engines_text(&report) })?;
-            Ok(if report.is_sound() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            Ok(if report.is_valid() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
         Kind::Paths(options) => {
             let outcome = actix::System::new().block_on(paths(options, &Engines));
@@ -70,18 +70,18 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
             } else {
                 print(&paths.table)?;
             }
-            Ok(if paths.sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            Ok(if paths.valid { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
         Kind::Compare(options) => {
             let outcome = actix::System::new().block_on(compare(options));
             let comparison = outcome.map_err(Failure::Bench)?;
-            let Comparison { table, page, sound, interrupted } = comparison;
+            let Comparison { table, page, valid, interrupted } = comparison;
             let (lines, page) = (page.with_extension("jsonl"), page.display().to_string());
             let lines = lines.display().to_string();
             let result =
-                json!({"page": page, "lines": lines, "sound": sound, "interrupted": interrupted});
+                json!({"page": page, "lines": lines, "sound": valid, "interrupted": interrupted});
             arguments.output.print(&format!("{table}\nwrote {page}\n"), &result)?;
-            Ok(match (interrupted, sound) {
+            Ok(match (interrupted, valid) {
                 (true, _) => ExitCode::from(INTERRUPTED),
                 (false, true) => ExitCode::SUCCESS,
                 (false, false) => ExitCode::FAILURE,
@@ -115,7 +115,7 @@ fn run_one(bench: &Bench) -> Result<ExitCode, Failure> {
         std::fs::write(path, report.svg())
             .map_err(|source| Failure::Write { what: path.display().to_string(), source })?;
     }
-    Ok(match (report.was_interrupted(), report.is_sound()) {
+    Ok(match (report.was_interrupted(), report.is_valid()) {
         (true, _) => ExitCode::from(INTERRUPTED),
         (false, true) => ExitCode::SUCCESS,
         (false, false) => ExitCode::FAILURE,

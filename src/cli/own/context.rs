@@ -1,6 +1,6 @@
 //! `ottla context`: named clusters, one of which is the default for all commands.
 
-use ottla_tools::kit::check_form;
+use ottla_tools::kit::check_address;
 use ottla_tools::kit::contexts::{Context, Contexts};
 
 use crate::cli::failure::Failure;
@@ -56,12 +56,16 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let done = match &arguments.action {
         Action::Add { name, address, bootstrap_server, command_config, protected } => {
             let address = address.as_deref().or(bootstrap_server.as_deref()).unwrap_or_default();
-            address.split(',').map(str::trim).try_for_each(check_form).map_err(Failure::Context)?;
+            address
+                .split(',')
+                .map(str::trim)
+                .try_for_each(check_address)
+                .map_err(Failure::Context)?;
             // Updating the addresses must not drop the protection.
             let protected = *protected || contexts.all.get(name).is_some_and(|it| it.protected);
             let context = Context {
                 bootstrap_server: address.to_owned(),
-                command_config: command_config.as_deref().map(whole).transpose()?,
+                command_config: command_config.as_deref().map(absolute_path).transpose()?,
                 protected,
             };
             contexts.all.insert(name.clone(), context);
@@ -71,12 +75,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
             )
         }
         Action::Use { name } => {
-            known(&contexts, name)?;
+            require_context(&contexts, name)?;
             contexts.current = Some(name.clone());
             format!("Switched to context {name}.")
         }
         Action::Remove { name } => {
-            known(&contexts, name)?;
+            require_context(&contexts, name)?;
             contexts.all.remove(name);
             contexts.current = contexts.current.filter(|current| current != name);
             format!("Removed context {name}.")
@@ -90,13 +94,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// Makes the path absolute, because commands that use the context run in other directories.
-fn whole(path: &str) -> Result<String, Failure> {
+fn absolute_path(path: &str) -> Result<String, Failure> {
     let whole = std::path::absolute(path);
     let whole = whole.map_err(|error| Failure::Context(format!("cannot use '{path}': {error}")))?;
     Ok(whole.display().to_string())
 }
 
-fn known(contexts: &Contexts, name: &str) -> Result<(), Failure> {
+fn require_context(contexts: &Contexts, name: &str) -> Result<(), Failure> {
     match contexts.all.contains_key(name) {
         true => Ok(()),
         false => Err(Failure::Context(format!("there is no context '{name}'"))),

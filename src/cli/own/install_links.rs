@@ -25,9 +25,9 @@ pub(crate) struct Arguments {
 
 /// The outcome for one link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Done {
-    Made,
-    There,
+enum LinkOutcome {
+    Created,
+    AlreadyLinked,
     Replaced,
     Kept,
 }
@@ -48,9 +48,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool, Failure> {
             let path = dir.join(&name);
             let done = link(&program, &path, arguments.force);
             let done = done.map_err(|source| cannot(&path, source))?;
-            taken |= done == Done::Kept;
-            text.push_str(&format!("{}: {}\n", path.display(), said(done)));
-            rows.push(json!({"link": path.display().to_string(), "state": said(done)}));
+            taken |= done == LinkOutcome::Kept;
+            text.push_str(&format!("{}: {}\n", path.display(), label(done)));
+            rows.push(json!({"link": path.display().to_string(), "state": label(done)}));
         }
     }
     arguments.output.print(&text, &rows.into())?;
@@ -62,36 +62,38 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool, Failure> {
     Ok(!taken)
 }
 
-fn said(done: Done) -> &'static str {
+fn label(done: LinkOutcome) -> &'static str {
     match done {
-        Done::Made => "linked",
-        Done::There => "already linked",
-        Done::Replaced => "replaced",
-        Done::Kept => "kept",
+        LinkOutcome::Created => "linked",
+        LinkOutcome::AlreadyLinked => "already linked",
+        LinkOutcome::Replaced => "replaced",
+        LinkOutcome::Kept => "kept",
     }
 }
 
-fn link(program: &Path, path: &Path, force: bool) -> io::Result<Done> {
+fn link(program: &Path, path: &Path, force: bool) -> io::Result<LinkOutcome> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            symlink(program, path).map(|()| Done::Made)
+            symlink(program, path).map(|()| LinkOutcome::Created)
         }
         Err(error) => Err(error),
-        Ok(_) if fs::read_link(path).is_ok_and(|to| to == program) => Ok(Done::There),
-        Ok(_) if !force && !is_left_over(path) => Ok(Done::Kept),
+        Ok(_) if fs::read_link(path).is_ok_and(|to| to == program) => {
+            Ok(LinkOutcome::AlreadyLinked)
+        }
+        Ok(_) if !force && !is_stale_link(path) => Ok(LinkOutcome::Kept),
         Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
         Ok(_) => {
             // Create the link under a temporary name and rename it, so that the name always exists.
             let mut fresh = path.as_os_str().to_owned();
             fresh.push(format!(".{}", std::process::id()));
             symlink(program, &fresh)?;
-            fs::rename(&fresh, path).map(|()| Done::Replaced)
+            fs::rename(&fresh, path).map(|()| LinkOutcome::Replaced)
         }
     }
 }
 
 /// Whether `path` is a dangling link to an `ottla` binary that was moved or removed.
-fn is_left_over(path: &Path) -> bool {
+fn is_stale_link(path: &Path) -> bool {
     let ours =
         fs::read_link(path).is_ok_and(|to| to.file_name().is_some_and(|name| name == "ottla"));
     let dangling = fs::metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
@@ -107,12 +109,12 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let (program, path) = (dir.path().join("ottla"), dir.path().join("kafka-topics.sh"));
         let link = |force| link(&program, &path, force).expect("a link");
-        assert_eq!(link(false), Done::Made);
-        assert_eq!(link(false), Done::There);
+        assert_eq!(link(false), LinkOutcome::Created);
+        assert_eq!(link(false), LinkOutcome::AlreadyLinked);
         fs::remove_file(&path).expect("removed");
         fs::write(&path, "#!/bin/sh").expect("written");
-        assert_eq!(link(false), Done::Kept);
-        assert_eq!(link(true), Done::Replaced);
+        assert_eq!(link(false), LinkOutcome::Kept);
+        assert_eq!(link(true), LinkOutcome::Replaced);
         assert_eq!(fs::read_link(&path).expect("a link"), program);
     }
 
@@ -126,14 +128,14 @@ mod tests {
             symlink(to, &path).expect("a link");
             link(&program, &path, false).expect("a link")
         };
-        assert_eq!(link_over(&old), Done::Replaced);
+        assert_eq!(link_over(&old), LinkOutcome::Replaced);
         assert_eq!(fs::read_link(&path).expect("a link"), program);
         // Also dangling, but it never pointed to ottla.
-        assert_eq!(link_over(&dir.path().join("kafka/bin/kafka-topics.sh")), Done::Kept);
+        assert_eq!(link_over(&dir.path().join("kafka/bin/kafka-topics.sh")), LinkOutcome::Kept);
         // A working link is the user's choice.
         fs::create_dir(dir.path().join("old")).expect("a directory");
         fs::write(&old, "").expect("a file");
-        assert_eq!(link_over(&old), Done::Kept);
+        assert_eq!(link_over(&old), LinkOutcome::Kept);
         assert_eq!(fs::read_link(&path).expect("a link"), old);
     }
 }

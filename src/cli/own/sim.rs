@@ -16,7 +16,7 @@ use crate::cli::output::Output;
 
 /// The maximum number of seeds run in parallel. After a run finds a violation, no further seeds are
 /// started.
-const AT_ONCE: usize = 64;
+const MAX_PARALLEL: usize = 64;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -46,11 +46,11 @@ pub(crate) struct Arguments {
 }
 
 /// More than a year in one run is assumed to be a typo.
-const MOST_MINUTES: f64 = 525_600.0;
+const MAX_MINUTES: f64 = 525_600.0;
 
 fn minutes(text: &str) -> Result<f64, String> {
-    let minutes = text.parse().ok().filter(|minutes| *minutes > 0.0 && *minutes <= MOST_MINUTES);
-    minutes.ok_or_else(|| format!("expected a number above 0 and at most {MOST_MINUTES}"))
+    let minutes = text.parse().ok().filter(|minutes| *minutes > 0.0 && *minutes <= MAX_MINUTES);
+    minutes.ok_or_else(|| format!("expected a number above 0 and at most {MAX_MINUTES}"))
 }
 
 /// Parses the broker count. The limit is the largest useful number of voters.
@@ -125,7 +125,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     // Do not minimise the run if its log is being read: the report must match the log.
     let shown = match arguments.log {
         Some(_) => broken,
-        None => ottla_sim::shorten(broken, &options),
+        None => ottla_sim::minimize(broken, &options),
     };
     arguments.output.print(&failure(&shown, arguments), &result(false, Some(&shown)))?;
     Ok(ExitCode::FAILURE)
@@ -140,7 +140,7 @@ fn all(seeds: &Range<u64>, options: &Options) -> (Option<Outcome>, Option<Outcom
         false => ProgressBar::hidden(),
     };
     let next = AtomicU64::new(seeds.start);
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(AT_ONCE);
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_PARALLEL);
     let found = parking_lot::Mutex::new((None, None::<Outcome>));
     let work = || {
         while found.lock().1.is_none() {

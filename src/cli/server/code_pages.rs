@@ -9,7 +9,7 @@ use rustix::mm::{Advice, madvise};
 /// Unmaps the executable's code pages. Code still in use is faulted back in from the page cache, 64
 /// KiB at a time. The code for the command line, the settings and log recovery, which is most of
 /// it, is not. This saves a mostly idle broker about half of its memory.
-pub(crate) fn give_back() {
+pub(crate) fn release() {
     if let Err(error) = unmap_code() {
         // Only the reported memory usage depends on this.
         tracing::debug!(%error, "cannot unmap the code pages");

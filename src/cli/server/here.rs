@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
 
 /// The result of looking for the local broker.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct LocalBroker {
     /// The settings that result from the command line.
     pub(crate) settings: Settings,
     /// The data directories, as absolute paths.
@@ -38,13 +38,13 @@ pub(crate) struct Found {
 
 impl Arguments {
     /// Finds the process that has the data directory open.
-    pub(crate) fn find(&self) -> Result<Found, Failure> {
+    pub(crate) fn find(&self) -> Result<LocalBroker, Failure> {
         let settings = self.settings.with_data(self.data.as_deref()).load()?.settings;
         let dirs = directories(&settings);
         let mut holder = Holder::Nobody;
         for dir in &dirs {
             holder = Holder::of(dir).map_err(|error| {
-                Failure::Here(format!(
+                Failure::LocalBroker(format!(
                     "cannot determine which process uses {}: {error}",
                     dir.display()
                 ))
@@ -53,13 +53,13 @@ impl Arguments {
                 break;
             }
         }
-        Ok(Found { settings, dirs, holder })
+        Ok(LocalBroker { settings, dirs, holder })
     }
 }
 
-impl Found {
+impl LocalBroker {
     /// Returns the data directories as text for messages.
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn dirs_text(&self) -> String {
         listed(&self.dirs)
     }
 
@@ -69,14 +69,14 @@ impl Found {
     }
 
     /// Reports that no broker uses the directories, and lists other running brokers.
-    pub(crate) fn nobody(&self) -> ExitCode {
+    pub(crate) fn report_not_running(&self) -> ExitCode {
         let there = match self.dirs.iter().any(|dir| dir.exists()) {
-            true => format!("no broker uses {}", self.place()),
-            false => format!("{} does not exist", self.place()),
+            true => format!("no broker uses {}", self.dirs_text()),
+            false => format!("{} does not exist", self.dirs_text()),
         };
         eprintln!("Not running: {there}");
         for broker in Process::ids().filter_map(Process::of).filter(|it| it.arguments().is_some()) {
-            let (pid, dirs) = (broker.pid, broker.data());
+            let (pid, dirs) = (broker.pid, broker.data_dirs());
             match dirs.first() {
                 Some(dir) => {
                     eprintln!(
@@ -93,8 +93,8 @@ impl Found {
     }
 
     /// Returns an error if the directory is held by a process that is not a manageable broker.
-    pub(crate) fn stranger(&self) -> Option<Failure> {
-        let place = self.place();
+    pub(crate) fn foreign_holder_error(&self) -> Option<Failure> {
+        let place = self.dirs_text();
         let text = match &self.holder {
             Holder::Nobody | Holder::Broker(_) => return None,
             Holder::Other(pid, name) => {
@@ -107,7 +107,7 @@ impl Found {
                 )
             }
         };
-        Some(Failure::Here(text))
+        Some(Failure::LocalBroker(text))
     }
 }
 

@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use ottla_tools::kit::absolute;
 
-use super::here::{self, Found};
+use super::here::{self, LocalBroker};
 use super::process::{Holder, Process};
 use super::server_start;
 use crate::cli::failure::Failure;
 
 /// The number of existing lines that `--follow` prints first.
-const LAST: usize = 10;
+const FOLLOW_LINES: usize = 10;
 /// How often to poll for new lines.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of bytes read at a time when scanning a file backwards for line starts.
 const CHUNK: u64 = 64 << 10;
 
@@ -48,7 +48,7 @@ enum Source {
 }
 
 impl Source {
-    fn of(found: &Found) -> Self {
+    fn of(found: &LocalBroker) -> Self {
         let Holder::Broker(broker) = &found.holder else {
             // No broker is running: use the files that the last one left.
             let set = found.settings.ottla_log_dir.as_ref().map(PathBuf::from);
@@ -57,26 +57,26 @@ impl Source {
                 Some(_) => Self::Daily(dir),
                 None => Self::Elsewhere(format!(
                     "no broker uses {}, and {} contains no log; see {ADVICE}",
-                    found.place(),
+                    found.dirs_text(),
                     absolute(dir).display()
                 )),
             };
         };
-        let there = broker.surroundings();
+        let there = broker.process_env();
         let beside = broker.arguments().and_then(|arguments| arguments.beside);
         let settings = broker.settings().ok();
         let set = settings.and_then(|loaded| loaded.settings.ottla_log_dir);
         let dir = set.map(|dir| there.dir.join(dir)).or(beside);
         match dir.filter(|dir| newest(dir).is_some()) {
             Some(dir) => Self::Daily(dir),
-            None => Self::printed(broker),
+            None => Self::of_stdout(broker),
         }
     }
 
     /// Resolves where a broker's stdout is redirected to.
-    fn printed(broker: &Process) -> Self {
+    fn of_stdout(broker: &Process) -> Self {
         let pid = broker.pid;
-        let Ok(to) = fs::read_link(broker.about("fd/1")) else {
+        let Ok(to) = fs::read_link(broker.proc_path("fd/1")) else {
             let why = format!("cannot read the stdout of process {pid}: try sudo, or {ADVICE}");
             return Self::Elsewhere(why);
         };
@@ -84,7 +84,7 @@ impl Source {
             return Self::File(to);
         }
         let to = to.display().to_string();
-        let where_to = if broker.surroundings().variable("JOURNAL_STREAM").is_some() {
+        let where_to = if broker.process_env().variable("JOURNAL_STREAM").is_some() {
             format!("the journal: {}", journal(broker))
         } else if to.starts_with("/dev/") {
             to
@@ -110,7 +110,7 @@ const ADVICE: &str = "`journalctl -u ottla` for a service, `docker logs` for a c
 
 /// Returns the command that prints the broker's journal.
 fn journal(broker: &Process) -> String {
-    let groups = fs::read_to_string(broker.about("cgroup")).unwrap_or_default();
+    let groups = fs::read_to_string(broker.proc_path("cgroup")).unwrap_or_default();
     let last = groups.lines().filter_map(|line| line.rsplit('/').next());
     match last.filter_map(|name| name.strip_suffix(".service")).next() {
         Some(unit) => format!("journalctl -u {unit}"),
@@ -131,14 +131,14 @@ fn newest(dir: &Path) -> Option<PathBuf> {
 /// Prints the log.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let found = arguments.place.find()?;
-    if let Some(stranger) = found.stranger() {
+    if let Some(stranger) = found.foreign_holder_error() {
         return Err(stranger);
     }
     let source = Source::of(&found);
     if let Source::Elsewhere(place) = &source {
-        return Err(Failure::Here(format!("there is no log file: {place}")));
+        return Err(Failure::LocalBroker(format!("there is no log file: {place}")));
     }
-    let lines = arguments.lines.or(arguments.follow.then_some(LAST));
+    let lines = arguments.lines.or(arguments.follow.then_some(FOLLOW_LINES));
     match show(&source, lines, arguments.follow) {
         // The reader has closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -177,7 +177,7 @@ fn show(source: &Source, lines: Option<usize>, follow: bool) -> io::Result<()> {
                 if file.metadata()?.len() < file.stream_position()? {
                     file.rewind()?;
                 }
-                std::thread::park_timeout(LOOK);
+                std::thread::park_timeout(POLL_INTERVAL);
             }
         }
     }

@@ -19,9 +19,9 @@ use rustix::process::{
 };
 
 use super::{server_start, start};
-use crate::cli::called::Call;
+use crate::cli::called::Invocation;
 use crate::cli::failure::Failure;
-use crate::cli::settings::Surroundings;
+use crate::cli::settings::ProcessEnv;
 
 /// The file that a process keeps locked while it has a data directory open.
 const LOCK: &str = ".lock";
@@ -110,31 +110,31 @@ impl Process {
     }
 
     /// Returns the path of one of the process's files in `/proc`.
-    pub(crate) fn about(&self, name: &str) -> PathBuf {
+    pub(crate) fn proc_path(&self, name: &str) -> PathBuf {
         Self::dir_of(self.pid).join(name)
     }
 
     /// Returns the id of the owning user.
     pub(crate) fn user(&self) -> Option<u32> {
-        Some(fs::metadata(self.about("")).ok()?.uid())
+        Some(fs::metadata(self.proc_path("")).ok()?.uid())
     }
 
     /// Returns how the process was invoked.
-    pub(crate) fn call(&self) -> Call {
-        Call::of(self.words.iter().map(OsString::from))
+    pub(crate) fn invocation(&self) -> Invocation {
+        Invocation::of(self.words.iter().map(OsString::from))
     }
 
     /// Returns the broker's start arguments, or `None` if the process is not a broker.
     pub(crate) fn arguments(&self) -> Option<start::Arguments> {
-        arguments(&self.call(), &self.surroundings())
+        arguments(&self.invocation(), &self.process_env())
     }
 
     /// Returns the process's environment and working directory.
-    pub(crate) fn surroundings(&self) -> Surroundings {
-        let environment = words(&fs::read(self.about("environ")).unwrap_or_default());
+    pub(crate) fn process_env(&self) -> ProcessEnv {
+        let environment = words(&fs::read(self.proc_path("environ")).unwrap_or_default());
         let pairs = environment.iter().filter_map(|pair| pair.split_once('='));
-        Surroundings {
-            dir: fs::read_link(self.about("cwd")).unwrap_or_default(),
+        ProcessEnv {
+            dir: fs::read_link(self.proc_path("cwd")).unwrap_or_default(),
             environment: pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         }
     }
@@ -145,20 +145,20 @@ impl Process {
     /// Fails if the settings can no longer be read, or the process is not a broker.
     pub(crate) fn settings(&self) -> Result<Loaded, Failure> {
         let Some(arguments) = self.arguments() else {
-            return Err(Failure::Here(format!("process {} is not a broker", self.pid)));
+            return Err(Failure::LocalBroker(format!("process {} is not a broker", self.pid)));
         };
-        arguments.load(&self.surroundings())
+        arguments.load(&self.process_env())
     }
 
     /// Returns the targets of the process's file descriptors; empty for another user's process.
-    fn open(&self) -> impl Iterator<Item = PathBuf> {
-        let open = fs::read_dir(self.about("fd")).into_iter().flatten().flatten();
+    fn open_files(&self) -> impl Iterator<Item = PathBuf> {
+        let open = fs::read_dir(self.proc_path("fd")).into_iter().flatten().flatten();
         open.filter_map(|entry| fs::read_link(entry.path()).ok())
     }
 
     /// Returns the directories that the process has locked; empty for another user's process.
-    pub(crate) fn data(&self) -> Vec<PathBuf> {
-        let locks = self.open().filter(|path| path.file_name() == Some(OsStr::new(LOCK)));
+    pub(crate) fn data_dirs(&self) -> Vec<PathBuf> {
+        let locks = self.open_files().filter(|path| path.file_name() == Some(OsStr::new(LOCK)));
         let mut dirs: Vec<PathBuf> = locks.filter_map(|it| Some(it.parent()?.to_owned())).collect();
         dirs.sort();
         dirs
@@ -166,9 +166,9 @@ impl Process {
 
     /// Returns the ports that the process listens on; empty for another user's process.
     pub(crate) fn ports(&self) -> Vec<u16> {
-        let sockets = self.open().map(|path| path.to_string_lossy().into_owned());
+        let sockets = self.open_files().map(|path| path.to_string_lossy().into_owned());
         let sockets: BTreeSet<String> = sockets.collect();
-        let tables = ["net/tcp", "net/tcp6"].map(|name| fs::read_to_string(self.about(name)));
+        let tables = ["net/tcp", "net/tcp6"].map(|name| fs::read_to_string(self.proc_path(name)));
         let lines: Vec<String> = tables.into_iter().flatten().collect();
         let found = lines.iter().flat_map(|table| table.lines()).filter_map(listening);
         let own = found.filter(|(inode, _)| sockets.contains(&format!("socket:[{inode}]")));
@@ -190,7 +190,7 @@ impl Process {
     }
 
     /// Waits up to `limit` for the process to exit, and returns whether it did.
-    pub(crate) fn ended_within(&self, limit: Duration) -> io::Result<bool> {
+    pub(crate) fn wait_for_exit(&self, limit: Duration) -> io::Result<bool> {
         let limit = Timespec::try_from(limit).map_err(io::Error::other)?;
         let mut ended = [PollFd::new(&self.handle, PollFlags::IN)];
         Ok(poll(&mut ended, Some(&limit))? > 0)
@@ -199,12 +199,12 @@ impl Process {
 
 /// Parses the broker's start arguments from an invocation, or returns `None` if it does not run a
 /// broker.
-fn arguments(call: &Call, there: &Surroundings) -> Option<start::Arguments> {
+fn arguments(call: &Invocation, there: &ProcessEnv) -> Option<start::Arguments> {
     match call.name.as_str() {
-        "server-start" => server_start::arguments(&call.words, there),
+        "server-start" => server_start::arguments(&call.args, there),
         "start" => {
             let command = start::Arguments::augment_args(clap::Command::new("start"));
-            let matches = command.no_binary_name(true).try_get_matches_from(&call.words).ok()?;
+            let matches = command.no_binary_name(true).try_get_matches_from(&call.args).ok()?;
             start::Arguments::from_arg_matches(&matches).ok()
         }
         _ => None,
@@ -239,8 +239,8 @@ mod tests {
     use super::*;
 
     fn runs(line: &str) -> bool {
-        let call = Call::of(line.split(' ').map(OsString::from));
-        arguments(&call, &Surroundings::own()).is_some()
+        let call = Invocation::of(line.split(' ').map(OsString::from));
+        arguments(&call, &ProcessEnv::current()).is_some()
     }
 
     #[test]

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ottla_tools::kit::{Given, Kind, Out, Spec, Stop, Tool};
+use ottla_tools::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool};
 
 use super::start;
-use crate::cli::settings::Surroundings;
+use crate::cli::settings::ProcessEnv;
 
 /// The flag that makes the background broker detach from the terminal.
 const DETACHED: &str = "detached";
@@ -18,12 +18,12 @@ const DETACHED: &str = "detached";
 pub(crate) const CONSOLE: &str = "kafkaServer.out";
 
 /// How long `-daemon` waits for the broker to open its logs before returning anyway.
-const LONGEST: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same wait for a broker that needs other voters. Setting and port errors have surfaced by
 /// then.
-const AMONG_OTHERS: Duration = Duration::from_secs(1);
+const CLUSTER_START_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to poll the starting broker.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(crate) const TOOL: Tool = Tool {
     name: "server-start",
@@ -34,7 +34,7 @@ pub(crate) const TOOL: Tool = Tool {
 
 fn spec() -> Spec {
     Spec::joptsimple()
-        .words(1)
+        .max_positionals(1)
         .example("-daemon server.properties --override node.id=2")
         .flag("daemon", "Run in the background, with console output in LOG_DIR/kafkaServer.out.")
         .value("override", Kind::Text, "key=value", "Override a setting of the file.")
@@ -44,12 +44,12 @@ fn spec() -> Spec {
             "file",
             "Write the listener address to this file once the broker is ready.",
         )
-        .ours()
+        .ottla_only()
         .flag(DETACHED, "Detach from the terminal; used by -daemon.")
-        .ours()
+        .ottla_only()
 }
 
-fn run(given: &Given, _: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, _: &mut Out) -> Result<(), Stop> {
     let [file] = given.positional() else {
         return match given.positional() {
             [] => Err(given.usage("the path of server.properties is missing")),
@@ -64,26 +64,31 @@ fn run(given: &Given, _: &mut Out) -> Result<(), Stop> {
         rustix::process::setsid()
             .map_err(|error| Stop::error(format!("cannot detach from the terminal: {error}")))?;
     }
-    let beside = is_detached.then(own_log_dir);
-    start::run(&told(given, file, beside)?, Instant::now())
+    let background_log_dir = is_detached.then(own_log_dir);
+    start::run(&start_arguments(given, file, background_log_dir)?, Instant::now())
         .map_err(|failure| Stop::error(format!("ottla: {failure}")))
 }
 
 /// Builds the broker's start arguments.
-fn told(given: &Given, file: &str, beside: Option<PathBuf>) -> Result<start::Arguments, Stop> {
+fn start_arguments(
+    given: &ParsedArgs,
+    file: &str,
+    background_log_dir: Option<PathBuf>,
+) -> Result<start::Arguments, Stop> {
     let overrides = given.values("override").into_iter().map(str::to_owned).collect();
     let port_file = given.value("port-file")?.map(PathBuf::from);
-    Ok(start::Arguments::new(PathBuf::from(file), overrides, port_file, beside))
+    Ok(start::Arguments::new(PathBuf::from(file), overrides, port_file, background_log_dir))
 }
 
 /// Parses the start arguments of another process from its command line and environment. Returns
 /// `None` if it does not run a broker.
-pub(crate) fn arguments(words: &[String], there: &Surroundings) -> Option<start::Arguments> {
-    let given = TOOL.given("server-start", words).ok()?;
+pub(crate) fn arguments(words: &[String], there: &ProcessEnv) -> Option<start::Arguments> {
+    let given = TOOL.parse("server-start", words).ok()?;
     let [file] = given.positional() else { return None };
-    let beside = || there.dir.join(log_dir(there.variable("LOG_DIR").map(OsString::from)));
-    let beside = given.has(DETACHED).then(beside);
-    (!given.has("daemon")).then(|| told(&given, file, beside).ok()).flatten()
+    let background_log_dir =
+        || there.dir.join(log_dir(there.variable("LOG_DIR").map(OsString::from)));
+    let background_log_dir = given.has(DETACHED).then(background_log_dir);
+    (!given.has("daemon")).then(|| start_arguments(&given, file, background_log_dir).ok()).flatten()
 }
 
 /// Returns a background broker's log directory, given the LOG_DIR variable.
@@ -97,7 +102,7 @@ pub(crate) fn own_log_dir() -> PathBuf {
 }
 
 /// Re-executes this program detached from the terminal, and waits until it is ready or has exited.
-fn daemon(given: &Given, file: &str) -> Result<(), Stop> {
+fn daemon(given: &ParsedArgs, file: &str) -> Result<(), Stop> {
     let failed = |what: &str, error: std::io::Error| Stop::error(format!("cannot {what}: {error}"));
     let program =
         std::env::current_exe().map_err(|error| failed("locate the ottla binary", error))?;
@@ -108,7 +113,7 @@ fn daemon(given: &Given, file: &str) -> Result<(), Stop> {
     // Append, to keep the output of an earlier broker, which may still be running.
     let open = OpenOptions::new().create(true).append(true).open(&console);
     let out = open.map_err(|error| failed(&format!("write {}", console.display()), error))?;
-    let said_before = out.metadata().map_or(0, |file| file.len());
+    let previous_len = out.metadata().map_or(0, |file| file.len());
     let err = out.try_clone().map_err(|error| failed("redirect stderr", error))?;
     let overrides: Vec<String> = given.values("override").into_iter().map(str::to_owned).collect();
     let mut command = Command::new(program);
@@ -117,53 +122,53 @@ fn daemon(given: &Given, file: &str) -> Result<(), Stop> {
         command.args(["--override", value]);
     }
     // A broker in a cluster waits for the others, which may be started after it.
-    let is_alone = stands_alone(file, overrides);
+    let is_alone = is_standalone(file, overrides);
     // The broker writes the port file once it is ready.
     let own = dir.join(format!(".started-{}", std::process::id()));
-    let told = given.value("port-file")?.map(PathBuf::from);
-    let ready = told.clone().or_else(|| is_alone.then(|| own.clone()));
+    let port_file = given.value("port-file")?.map(PathBuf::from);
+    let ready = port_file.clone().or_else(|| is_alone.then(|| own.clone()));
     if let Some(ready) = &ready {
         command.arg("--port-file").arg(ready);
     }
     command.stdin(Stdio::null()).stdout(out).stderr(err);
-    let of_ready = || ready.as_deref().and_then(identity);
+    let of_ready = || ready.as_deref().and_then(inode);
     let before = of_ready();
     let broker = command.spawn().map_err(|error| failed("start the broker", error))?;
-    let longest = if is_alone { LONGEST } else { AMONG_OTHERS };
-    let ended = wait(broker, longest, || of_ready() != before);
-    if told.is_none() {
+    let timeout = if is_alone { START_TIMEOUT } else { CLUSTER_START_TIMEOUT };
+    let ended = wait(broker, timeout, || of_ready() != before);
+    if port_file.is_none() {
         // The file does not exist if the broker has exited.
         drop(fs::remove_file(&own));
     }
     let Some(code) = ended else { return Ok(()) };
-    let said = last_line(&console, said_before);
-    Err(Stop::Said(format!("{said}\n(see {})", console.display()), code))
+    let said = last_line(&console, previous_len);
+    Err(Stop::Message(format!("{said}\n(see {})", console.display()), code))
 }
 
 /// Whether a broker with these settings can serve without other nodes.
-fn stands_alone(file: &str, overrides: Vec<String>) -> bool {
+fn is_standalone(file: &str, overrides: Vec<String>) -> bool {
     let settings = crate::cli::settings::Arguments::new(PathBuf::from(file), overrides).load();
     let quorum = settings.ok().and_then(|loaded| loaded.settings.quorum);
     quorum.is_none_or(|quorum| quorum.voters.len() == 1)
 }
 
 /// Waits until the broker is ready or the timeout expires. Returns the exit code if it exited.
-fn wait(mut broker: Child, longest: Duration, serves: impl Fn() -> bool) -> Option<u8> {
+fn wait(mut broker: Child, timeout: Duration, serves: impl Fn() -> bool) -> Option<u8> {
     let begun = Instant::now();
-    while begun.elapsed() < longest {
+    while begun.elapsed() < timeout {
         if let Ok(Some(status)) = broker.try_wait() {
             return Some(status.code().and_then(|code| code.try_into().ok()).unwrap_or(1));
         }
         if serves() {
             return None;
         }
-        std::thread::park_timeout(LOOK);
+        std::thread::park_timeout(POLL_INTERVAL);
     }
     None
 }
 
 /// Returns the inode that `path` currently refers to.
-fn identity(path: &Path) -> Option<u64> {
+fn inode(path: &Path) -> Option<u64> {
     fs::metadata(path).map(|file| file.ino()).ok()
 }
 

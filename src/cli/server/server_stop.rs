@@ -1,6 +1,6 @@
 //! `kafka-server-stop`: stops this user's brokers that `kafka-server-start` started.
 
-use ottla_tools::kit::{Given, Kind, Out, Spec, Stop, Tool};
+use ottla_tools::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool};
 use rustix::process::{Signal, geteuid};
 
 use super::process::Process;
@@ -15,12 +15,12 @@ pub(crate) const TOOL: Tool = Tool {
 fn spec() -> Spec {
     Spec::joptsimple()
         .example("--node-id 2")
-        .without_words()
+        .allow_no_args()
         .value("node-id", Kind::Text, "id", "Only the broker with this node.id.")
         .value("process-role", Kind::Text, "roles", "Only brokers with these process.roles.")
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let (role, id) = (given.value("process-role")?, given.value("node-id")?);
     if role.is_some() && id.is_some() {
         out.line("Warning: --process-role has no effect beside --node-id")?;
@@ -31,7 +31,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         out.line("No kafka server to stop")?;
         return Err(Stop::Exit(1));
     }
-    let (mut stopped, mut untold) = (false, None);
+    let (mut stopped, mut unreadable) = (false, None);
     for broker in brokers {
         let meant = match (id, role) {
             (None, None) => Ok(true),
@@ -48,11 +48,11 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             Ok(false) => {}
             // This may not be the targeted broker, so it must not keep the others from being
             // stopped.
-            Err(error) => untold = Some(error),
+            Err(error) => unreadable = Some(error),
         }
     }
     // Several brokers may have the same role.
-    untold.filter(|_| !stopped || id.is_none()).map_or(Ok(()), Err)
+    unreadable.filter(|_| !stopped || id.is_none()).map_or(Ok(()), Err)
 }
 
 /// Returns the signal named by the SIGNAL variable, as in Kafka's script.
@@ -72,7 +72,7 @@ fn signal() -> Result<Signal, Stop> {
 fn broker(pid: i32) -> Option<Process> {
     let process = Process::of(pid)?;
     let is_own = process.user()? == geteuid().as_raw();
-    let is_meant = process.call().name == "server-start" && process.arguments().is_some();
+    let is_meant = process.invocation().name == "server-start" && process.arguments().is_some();
     (is_own && is_meant).then_some(process)
 }
 

@@ -18,7 +18,7 @@ use super::here;
 use super::process::{Holder, Process};
 use crate::cli::failure::Failure;
 use crate::cli::logging;
-use crate::cli::settings::Surroundings;
+use crate::cli::settings::ProcessEnv;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -55,11 +55,13 @@ impl Arguments {
 
     /// Loads all settings layers as a process with this environment would. --port and --data are
     /// shorthands for settings.
-    pub(crate) fn load(&self, there: &Surroundings) -> Result<Loaded, Failure> {
+    pub(crate) fn load(&self, there: &ProcessEnv) -> Result<Loaded, Failure> {
         let mut settings = self.settings.with_data(self.data.as_deref());
         let load = |settings: &crate::cli::settings::Arguments, port| {
             settings.load_in(there).map_err(|failure| match failure {
-                Failure::Settings(error) => Failure::Settings(self.by_own_name(error, port)),
+                Failure::Settings(error) => {
+                    Failure::Settings(self.attribute_to_option(error, port))
+                }
                 other => other,
             })
         };
@@ -91,7 +93,7 @@ impl Arguments {
     }
 
     /// Attributes the error to the option (--port or --data) that set the offending key.
-    fn by_own_name(&self, mut error: LoadError, port: Option<u16>) -> LoadError {
+    fn attribute_to_option(&self, mut error: LoadError, port: Option<u16>) -> LoadError {
         let name = |one: &mut LoadError| {
             if let Some(option) = one.error.key().and_then(|key| self.option(key, port)) {
                 one.place = Some(option.to_owned());
@@ -119,7 +121,7 @@ impl Arguments {
 
 /// Starts a broker and runs until it is told to stop.
 pub(crate) fn run(arguments: &Arguments, begun: Instant) -> Result<(), Failure> {
-    let Loaded { settings, notices } = arguments.load(&Surroundings::own())?;
+    let Loaded { settings, notices } = arguments.load(&ProcessEnv::current())?;
     logging::start(&settings, arguments.beside.clone())?;
     for notice in &notices {
         if notice.not_needed().is_none() {
@@ -140,21 +142,21 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
     let data = listed(&here::directories(&settings));
     let is_new = !settings.log_dirs.iter().any(|dir| dir.join("meta.properties").exists());
     let is_relative = settings.log_dirs.iter().any(|dir| dir.is_relative());
-    let unnamed = unnamed(&settings);
+    let unnamed = unadvertised(&settings);
     let mut starting = pin!(Engine::start(settings.clone()));
     let engine = tokio::select! {
         started = &mut starting => started.map_err(|error| {
             let is_about_data = matches!(error, StartError::LogDir(_)) && is_relative;
             let place = is_about_data.then(|| format!("data directory: {data}"));
-            let beside = [in_the_way(&error), place, arguments.blame(&error, &settings)];
-            Failure::Start { error, beside: beside.into_iter().flatten().collect() }
+            let beside = [conflicting_process(&error), place, arguments.blame(&error, &settings)];
+            Failure::Start { error, hints: beside.into_iter().flatten().collect() }
         })?,
         name = signals.next() => {
             // Let a nearly started broker close its logs. Otherwise exit at once: the other voters
             // may never come, and recovery restarts at the next start. Nothing has been served yet,
             // so nothing is lost.
-            let patience = if waits_for_others { Duration::ZERO } else { ALMOST_READY };
-            if let Ok(Ok(engine)) = timeout(patience, starting).await {
+            let grace = if waits_for_others { Duration::ZERO } else { STARTUP_GRACE };
+            if let Ok(Ok(engine)) = timeout(grace, starting).await {
                 engine.stop().await;
             }
             tracing::info!("{name}: stopped before startup completed");
@@ -182,24 +184,24 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
         env!("CARGO_PKG_VERSION"),
         begun.elapsed().as_millis()
     );
-    logging::serves(true);
+    logging::set_serving(true);
     // Write the port file last: a process that waits for it may read the log immediately.
     if let Some(path) = &arguments.port_file {
         write_port_file(path, engine.listeners())?;
     }
-    super::code_pages::give_back();
+    super::code_pages::release();
     tokio::select! {
-        () = signals.first_then_end_at_interrupt() => {}
-        () = engine.lost() => logging::serves(false),
+        () = signals.wait_for_shutdown() => {}
+        () = engine.lost() => logging::set_serving(false),
     }
     let lost = engine.why_lost();
     engine.stop().await;
     tracing::info!("stopped");
-    lost.map_or(Ok(()), |why| Err(Failure::Lost { why: why.to_string() }))
+    lost.map_or(Ok(()), |why| Err(Failure::Fatal { why: why.to_string() }))
 }
 
 /// Identifies the process that holds the data directory, or the other broker that holds the port.
-fn in_the_way(error: &StartError) -> Option<String> {
+fn conflicting_process(error: &StartError) -> Option<String> {
     let (pid, program) = match error {
         StartError::Listen { listener, source } if source.kind() == ErrorKind::AddrInUse => {
             let port = listener.rsplit(':').next()?.parse().ok()?;
@@ -217,7 +219,7 @@ fn in_the_way(error: &StartError) -> Option<String> {
 }
 
 /// Returns the listeners that have no advertised host.
-fn unnamed(settings: &Settings) -> BTreeSet<String> {
+fn unadvertised(settings: &Settings) -> BTreeSet<String> {
     let all = settings.advertised_listeners.iter().filter(|one| one.host.is_empty());
     all.map(|one| one.name.clone()).collect()
 }
@@ -262,7 +264,7 @@ fn write_port_file(path: &Path, listeners: &[std::sync::Arc<Listener>]) -> Resul
 }
 
 /// How long a startup that is interrupted by a signal may take to finish.
-const ALMOST_READY: Duration = Duration::from_secs(1);
+const STARTUP_GRACE: Duration = Duration::from_secs(1);
 
 const INTERRUPT: &str = "SIGINT";
 
@@ -292,9 +294,9 @@ impl Signals {
     }
 
     /// Returns at the first signal. From then on, the next Ctrl-C exits the process.
-    async fn first_then_end_at_interrupt(mut self) {
+    async fn wait_for_shutdown(mut self) {
         let name = self.next().await;
-        logging::serves(false);
+        logging::set_serving(false);
         let again = if name == INTERRUPT { " again" } else { "" };
         tracing::info!("stopping ({name}); press Ctrl-C{again} to exit immediately");
         actix::spawn(async move {

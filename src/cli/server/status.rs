@@ -25,24 +25,24 @@ pub(crate) struct Arguments {
 /// Prints whether the broker is running.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let found = arguments.place.find()?;
-    if let Some(stranger) = found.stranger() {
+    if let Some(stranger) = found.foreign_holder_error() {
         return Err(stranger);
     }
     let broker = match &found.holder {
         Holder::Broker(broker) => Some(broker),
         _ => None,
     };
-    let running = |it| format!("Running: {}, data in {}\n", told(it), found.place());
+    let running = |it| format!("Running: {}, data in {}\n", describe(it), found.dirs_text());
     let (pid, ports) = (broker.map(|it| it.pid), broker.map(Process::ports));
     let result = json!({
         "running": broker.is_some(), "process": pid, "ports": ports, "data": found.paths()
     });
     arguments.output.print(&broker.map(running).unwrap_or_default(), &result)?;
-    Ok(if broker.is_some() { ExitCode::SUCCESS } else { found.nobody() })
+    Ok(if broker.is_some() { ExitCode::SUCCESS } else { found.report_not_running() })
 }
 
 /// Describes the broker's process and listening ports.
-fn told(broker: &Process) -> String {
+fn describe(broker: &Process) -> String {
     let ports: Vec<String> = broker.ports().iter().map(u16::to_string).collect();
     match &ports[..] {
         // The broker is still recovering its logs, or belongs to another user.

@@ -12,9 +12,9 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 
 /// How long to wait before printing a progress message.
-const SILENCE: Duration = Duration::from_secs(2);
+const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 /// How long a broker may take to close its logs.
-const PATIENCE: Duration = Duration::from_secs(120);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
 /// Stops the broker that has the data directory open, and no other process.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let found = arguments.place.find()?;
-    if let Some(stranger) = found.stranger() {
+    if let Some(stranger) = found.foreign_holder_error() {
         return Err(stranger);
     }
     let report = |text: &str, pid: Option<_>| {
@@ -38,25 +38,25 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     };
     let Holder::Broker(broker) = &found.holder else {
         report("", None)?;
-        return Ok(found.nobody());
+        return Ok(found.report_not_running());
     };
     let pid = broker.pid;
-    let cannot = |error| Failure::Here(format!("cannot stop process {pid}: {error}"));
+    let cannot = |error| Failure::LocalBroker(format!("cannot stop process {pid}: {error}"));
     broker.send(Signal::TERM).map_err(cannot)?;
-    if !ended(broker).map_err(cannot)? {
-        let seconds = PATIENCE.as_secs();
-        return Err(Failure::Here(format!(
+    if !wait_for_exit(broker).map_err(cannot)? {
+        let seconds = STOP_TIMEOUT.as_secs();
+        return Err(Failure::LocalBroker(format!(
             "process {pid} is still running {seconds} s after SIGTERM: see `ottla logs`"
         )));
     }
-    report(&format!("Stopped: process {pid}, data in {}\n", found.place()), Some(pid))?;
+    report(&format!("Stopped: process {pid}, data in {}\n", found.dirs_text()), Some(pid))?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn ended(broker: &Process) -> std::io::Result<bool> {
-    if broker.ended_within(SILENCE)? {
+fn wait_for_exit(broker: &Process) -> std::io::Result<bool> {
+    if broker.wait_for_exit(PROGRESS_DELAY)? {
         return Ok(true);
     }
     eprintln!("waiting for process {} to close its logs", broker.pid);
-    broker.ended_within(PATIENCE.saturating_sub(SILENCE))
+    broker.wait_for_exit(STOP_TIMEOUT.saturating_sub(PROGRESS_DELAY))
 }

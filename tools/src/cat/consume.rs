@@ -10,7 +10,7 @@ use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::record::TimestampType;
 
 use super::json::envelope;
-use super::list::{client_words, metadata, response_words};
+use super::list::{broker_error_text, client_error_text, metadata};
 use super::options::{Options, Start};
 use super::settings::fatal;
 use super::text::{Format, Message};
@@ -73,7 +73,7 @@ impl Printer {
             let written = self.format.write(&message, &mut text);
             out.write_all(&text)?;
             if let Err(error) = written {
-                complain(
+                report_error(
                     &format!(
                         "{} [{}] at offset {}: {error}",
                         record.topic, record.partition, record.offset.0
@@ -90,8 +90,8 @@ impl Printer {
 }
 
 /// Reports an error, which is fatal unless `-E` is given.
-fn complain(text: &str, options: &Options) -> Result<(), Stop> {
-    if options.go_on {
+fn report_error(text: &str, options: &Options) -> Result<(), Stop> {
+    if options.continue_on_error {
         eprintln!("% ERROR: {text}");
         return Ok(());
     }
@@ -123,15 +123,15 @@ async fn partitions(
     topic: &str,
     options: &Options,
 ) -> Result<BTreeMap<TopicPartition, i32>, Stop> {
-    let answer = metadata(admin, Some(&[topic]), options.timeout).await.map_err(|error| {
-        let words = client_words(&error);
+    let response = metadata(admin, Some(&[topic]), options.timeout).await.map_err(|error| {
+        let words = client_error_text(&error);
         fatal(&format!("cannot fetch metadata for {topic}: {words}"))
     })?;
-    let Some(found) = answer.topics.first() else {
+    let Some(found) = response.topics.first() else {
         return Err(fatal(&format!("there is no topic {topic}")));
     };
     if let Some(error) = kafka_protocol::error::ResponseError::try_from_code(found.error_code) {
-        return Err(fatal(&format!("Topic {topic} error: {}", response_words(error))));
+        return Err(fatal(&format!("Topic {topic} error: {}", broker_error_text(error))));
     }
     let all = found.partitions.iter().map(|partition| {
         (TopicPartition::new(topic, partition.partition_index), partition.leader_id.0)
@@ -153,13 +153,13 @@ async fn partitions(
 
 /// The consumption state of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct End {
+struct PartitionState {
     /// The highest known end offset.
     known: i64,
     /// The next offset to be read.
     next: Option<i64>,
     /// Whether the end of the partition has been reported since the last message.
-    said: bool,
+    end_reported: bool,
     /// Whether printing has stopped for this partition.
     stopped: bool,
 }
@@ -168,7 +168,7 @@ pub(super) struct Reading<'a> {
     options: &'a Options,
     printer: Printer,
     leaders: BTreeMap<TopicPartition, i32>,
-    ends: BTreeMap<TopicPartition, End>,
+    ends: BTreeMap<TopicPartition, PartitionState>,
     count: u64,
 }
 
@@ -183,7 +183,7 @@ impl<'a> Reading<'a> {
     }
 
     async fn run(&mut self, consumer: &Consumer, out: &mut Out) -> Result<(), Stop> {
-        self.begin(consumer).await?;
+        self.seek_to_start(consumer).await?;
         while !self.at_ends(consumer)? {
             let records = self.poll(consumer).await?;
             if self.take_all(&records, consumer, out)? {
@@ -197,7 +197,9 @@ impl<'a> Reading<'a> {
     pub(super) async fn poll(&self, consumer: &Consumer) -> Result<Vec<ConsumerRecord>, Stop> {
         match consumer.poll(POLL).await {
             Ok(records) => Ok(records),
-            Err(error) => complain(&words(&error), self.options).map(|()| Vec::new()),
+            Err(error) => {
+                report_error(&consumer_error_text(&error), self.options).map(|()| Vec::new())
+            }
         }
     }
 
@@ -218,7 +220,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Updates the tracked partitions to match the group assignment.
-    pub(super) async fn follow(&mut self, consumer: &Consumer) -> Result<(), Stop> {
+    pub(super) async fn sync_assignment(&mut self, consumer: &Consumer) -> Result<(), Stop> {
         let assigned = consumer.assignment();
         self.ends.retain(|partition, _| assigned.contains(partition));
         for partition in assigned {
@@ -227,16 +229,16 @@ impl<'a> Reading<'a> {
             }
             // A partition that has been revoked again has no position.
             let next = consumer.position(&partition).await.ok().map(|offset| offset.0);
-            let end = End { known: i64::MAX, next, said: false, stopped: false };
+            let end = PartitionState { known: i64::MAX, next, end_reported: false, stopped: false };
             self.ends.insert(partition, end);
         }
         Ok(())
     }
 
     /// Assigns the partitions and seeks to the start offsets.
-    async fn begin(&mut self, consumer: &Consumer) -> Result<(), Stop> {
+    async fn seek_to_start(&mut self, consumer: &Consumer) -> Result<(), Stop> {
         let all: Vec<TopicPartition> = self.leaders.keys().cloned().collect();
-        let failed = |error: ConsumerError| fatal(&words(&error));
+        let failed = |error: ConsumerError| fatal(&consumer_error_text(&error));
         let ends = consumer.end_offsets(&all).await.map_err(failed)?;
         consumer.assign(&all);
         match (self.options.start_ts, self.options.start) {
@@ -268,7 +270,8 @@ impl<'a> Reading<'a> {
         for partition in all {
             let known = ends.get(&partition).map_or(0, |end| end.0);
             let next = consumer.position(&partition).await.map_err(failed)?.0;
-            let end = End { known, next: Some(next), said: false, stopped: false };
+            let end =
+                PartitionState { known, next: Some(next), end_reported: false, stopped: false };
             self.ends.insert(partition, end);
         }
         Ok(())
@@ -287,13 +290,13 @@ impl<'a> Reading<'a> {
             return Ok(false);
         }
         end.next = Some(record.offset.0.saturating_add(1));
-        end.said = false;
+        end.end_reported = false;
         if self.options.stop_ts.is_some_and(|stop| record.timestamp >= stop) {
             end.stopped = true;
             let last = self.ends.values().all(|end| end.stopped);
             // A paused partition is not fetched. This cannot fail: the partition is assigned.
             _ = consumer.pause(std::slice::from_ref(&partition));
-            self.say(&format!(
+            self.notice(&format!(
                 "Reached stop timestamp for topic {} [{}] at offset {}{}",
                 record.topic,
                 record.partition,
@@ -314,7 +317,9 @@ impl<'a> Reading<'a> {
         for partition in partitions {
             let lag = consumer.lag(&partition);
             let Some(end) = self.ends.get_mut(&partition) else { continue };
-            let Some(next) = end.next.filter(|_| !end.said && !end.stopped) else { continue };
+            let Some(next) = end.next.filter(|_| !end.end_reported && !end.stopped) else {
+                continue;
+            };
             if let Some(lag) = lag {
                 // In a group, the end offset is unknown until the first fetch response.
                 let known = Some(end.known).filter(|known| *known < i64::MAX).unwrap_or(next);
@@ -325,11 +330,11 @@ impl<'a> Reading<'a> {
             if next < end.known && !passed {
                 continue;
             }
-            end.said = true;
+            end.end_reported = true;
             let at = if passed { next } else { end.known.max(next) };
             end.stopped = self.options.exit_at_end;
             let last = self.options.exit_at_end && self.ends.values().all(|end| end.stopped);
-            self.say(&format!(
+            self.notice(&format!(
                 "Reached end of topic {} [{}] at offset {at}{}",
                 partition.topic,
                 partition.partition,
@@ -343,7 +348,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Prints a notice to stderr, unless `-q` is given.
-    pub(super) fn say(&self, text: &str) {
+    pub(super) fn notice(&self, text: &str) {
         if self.options.verbosity > 0 {
             eprintln!("% {text}");
         }
@@ -351,13 +356,13 @@ impl<'a> Reading<'a> {
 }
 
 /// Formats a consumer error as kcat does.
-pub(super) fn words(error: &ConsumerError) -> String {
+pub(super) fn consumer_error_text(error: &ConsumerError) -> String {
     match error {
         ConsumerError::Fetch(error) => format!("Consumer error: {error}"),
         ConsumerError::Topic { topic, error } => {
-            format!("Topic {topic} error: {}", response_words(*error))
+            format!("Topic {topic} error: {}", broker_error_text(*error))
         }
-        ConsumerError::Client(error) => format!("Consumer error: {}", client_words(error)),
+        ConsumerError::Client(error) => format!("Consumer error: {}", client_error_text(error)),
         other => format!("Consumer error: {other}"),
     }
 }

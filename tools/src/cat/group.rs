@@ -9,7 +9,7 @@ use ottla_client::{Consumer, ConsumerConfig, Partitions, SeekTo};
 use ottla_wire::base::Offset;
 use parking_lot::Mutex;
 
-use super::consume::{Printer, Reading, words};
+use super::consume::{Printer, Reading, consumer_error_text};
 use super::options::{Options, Start};
 use super::settings::fatal;
 use crate::kit::{Out, Stop, interrupted};
@@ -78,12 +78,12 @@ pub(super) async fn join(
     let listener = Listener { start: options.start, changes: Arc::clone(&changes) };
     subscribe(options, &consumer, listener)?;
     let mut reading = Reading::new(options, printer, BTreeMap::new());
-    reading.say("Waiting for group rebalance");
+    reading.notice("Waiting for group rebalance");
     let read = async {
         loop {
             let records = reading.poll(&consumer).await?;
             report(options, &consumer, &reading, &changes);
-            reading.follow(&consumer).await?;
+            reading.sync_assignment(&consumer).await?;
             if reading.take_all(&records, &consumer, out)? || reading.at_ends(&consumer)? {
                 return Ok(());
             }
@@ -97,7 +97,7 @@ pub(super) async fn join(
     let member = member(&consumer);
     consumer.close().await;
     if options.verbosity > 0 {
-        say(options, &member, &changes);
+        print_changes(options, &member, &changes);
     }
     read
 }
@@ -105,7 +105,7 @@ pub(super) async fn join(
 /// Subscribes to the named topics. An argument that starts with `^` is a regular expression.
 fn subscribe(options: &Options, consumer: &Consumer, listener: Listener) -> Result<(), Stop> {
     let patterns = options.words.iter().any(|word| word.starts_with('^'));
-    let failed = |error| fatal(&words(&error));
+    let failed = |error| fatal(&consumer_error_text(&error));
     if !patterns {
         let names: Vec<&str> = options.words.iter().map(String::as_str).collect();
         return consumer.subscribe_with(&names, listener).map_err(failed);
@@ -127,11 +127,11 @@ fn report(options: &Options, consumer: &Consumer, reading: &Reading<'_>, changes
     let member = member(consumer);
     for change in std::mem::take(&mut *changes.lock()) {
         let group = &options.group;
-        reading.say(&format!("Group {group} rebalanced (memberid {member}): {change}"));
+        reading.notice(&format!("Group {group} rebalanced (memberid {member}): {change}"));
     }
 }
 
-fn say(options: &Options, member: &str, changes: &Changes) {
+fn print_changes(options: &Options, member: &str, changes: &Changes) {
     for change in std::mem::take(&mut *changes.lock()) {
         eprintln!("% Group {} rebalanced (memberid {member}): {change}", options.group);
     }

@@ -7,7 +7,7 @@ use super::text::Message;
 pub(super) struct Json {
     out: Vec<u8>,
     /// Whether the next key or value needs a comma before it.
-    follows: bool,
+    needs_comma: bool,
 }
 
 impl Json {
@@ -17,30 +17,30 @@ impl Json {
     }
 
     fn separate(&mut self) {
-        if self.follows {
+        if self.needs_comma {
             self.out.push(b',');
         }
-        self.follows = true;
+        self.needs_comma = true;
     }
 
     /// Begins an object or an array.
     pub(super) fn open(&mut self, bracket: u8) {
         self.separate();
         self.out.push(bracket);
-        self.follows = false;
+        self.needs_comma = false;
     }
 
     /// Ends an object or an array.
     pub(super) fn close(&mut self, bracket: u8) {
         self.out.push(bracket);
-        self.follows = true;
+        self.needs_comma = true;
     }
 
     /// Writes a key. Its value must follow.
     pub(super) fn key(&mut self, name: &str) {
         self.string(name.as_bytes());
         self.out.push(b':');
-        self.follows = false;
+        self.needs_comma = false;
     }
 
     /// Writes a number.

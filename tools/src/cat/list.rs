@@ -20,7 +20,7 @@ use super::settings::fatal;
 use crate::kit::{Out, Stop};
 
 /// Returns librdkafka's text for a broker error.
-pub(super) fn response_words(error: ResponseError) -> String {
+pub(super) fn broker_error_text(error: ResponseError) -> String {
     let text = match error {
         ResponseError::UnknownTopicOrPartition => "Unknown topic or partition",
         ResponseError::LeaderNotAvailable => "Leader not available",
@@ -43,9 +43,9 @@ pub(super) fn response_words(error: ResponseError) -> String {
 }
 
 /// Returns librdkafka's text for a request that got no response.
-pub(super) fn client_words(error: &ClientError) -> String {
+pub(super) fn client_error_text(error: &ClientError) -> String {
     match error {
-        ClientError::Refused(error) => response_words(*error),
+        ClientError::Refused(error) => broker_error_text(*error),
         ClientError::TimedOut => "Local: Timed out".to_owned(),
         ClientError::Connect { .. } => format!("Local: Broker transport failure ({error})"),
         ClientError::Disconnected | ClientError::NotKnown => {
@@ -68,9 +68,9 @@ pub(super) async fn metadata(
     });
     let request =
         MetadataRequest::default().with_topics(asked).with_allow_auto_topic_creation(false);
-    let answer = admin.ask(Route::Any, request);
-    let answer = tokio::time::timeout(Duration::from_secs(timeout), answer).await;
-    answer.unwrap_or(Err(ClientError::Connect {
+    let response = admin.ask(Route::Any, request);
+    let response = tokio::time::timeout(Duration::from_secs(timeout), response).await;
+    response.unwrap_or(Err(ClientError::Connect {
         address: String::new(),
         kind: std::io::ErrorKind::TimedOut,
     }))
@@ -86,9 +86,9 @@ pub(super) async fn list(
     let admin = Admin::start(config)?;
     let topic = options.topic.as_deref();
     let asked = topic.map(|topic| vec![topic]);
-    let answer = metadata(&admin, asked.as_deref(), options.timeout).await;
-    let answer = answer.map_err(|error| {
-        let words = client_words(&error);
+    let response = metadata(&admin, asked.as_deref(), options.timeout).await;
+    let response = response.map_err(|error| {
+        let words = client_error_text(&error);
         let hint = match error {
             ClientError::Refused(_) => "",
             _ => "; check the address, or wait longer with -m 30",
@@ -96,17 +96,17 @@ pub(super) async fn list(
         fatal(&format!("Failed to acquire metadata: {words}{hint}"))
     })?;
     if options.json {
-        out.write_all(&as_json(&answer, topic, &from))?;
+        out.write_all(&as_json(&response, topic, &from))?;
         return Ok(());
     }
-    out.write_all(as_text(&answer, topic, &from).as_bytes())?;
+    out.write_all(as_text(&response, topic, &from).as_bytes())?;
     Ok(())
 }
 
 /// Names the responding broker as kcat does: the only broker, or the one at the bootstrap address,
 /// or else that address itself.
-fn origin(answer: &MetadataResponse, from: &str) -> (i32, String) {
-    let broker = match answer.brokers.as_slice() {
+fn origin(response: &MetadataResponse, from: &str) -> (i32, String) {
+    let broker = match response.brokers.as_slice() {
         [only] => Some(only),
         brokers => brokers.iter().find(|broker| address(broker) == from),
     };
@@ -128,24 +128,24 @@ fn name(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_ref().map_or("", |name| name.as_str())
 }
 
-fn as_text(answer: &MetadataResponse, topic: Option<&str>, from: &str) -> String {
-    let (id, broker) = origin(answer, from);
+fn as_text(response: &MetadataResponse, topic: Option<&str>, from: &str) -> String {
+    let (id, broker) = origin(response, from);
     let mut text = format!(
         "Metadata for {} (from broker {id}: {broker}):\n {} brokers:\n",
         topic.unwrap_or("all topics"),
-        answer.brokers.len()
+        response.brokers.len()
     );
-    for broker in &answer.brokers {
+    for broker in &response.brokers {
         let id = broker.node_id;
-        let controller = if answer.controller_id == id { " (controller)" } else { "" };
+        let controller = if response.controller_id == id { " (controller)" } else { "" };
         text.push_str(&format!("  broker {} at {}{controller}\n", id.0, address(broker)));
     }
-    text.push_str(&format!(" {} topics:\n", answer.topics.len()));
-    for topic in &answer.topics {
+    text.push_str(&format!(" {} topics:\n", response.topics.len()));
+    for topic in &response.topics {
         let count = topic.partitions.len();
         text.push_str(&format!("  topic \"{}\" with {count} partitions:", name(topic)));
         if let Some(error) = error(topic.error_code) {
-            text.push_str(&format!(" {}", response_words(error)));
+            text.push_str(&format!(" {}", broker_error_text(error)));
             if error == ResponseError::LeaderNotAvailable {
                 text.push_str(" (try again)");
             }
@@ -163,7 +163,7 @@ fn partition_text(partition: &MetadataResponsePartition) -> String {
         ids.iter().map(|id| id.0.to_string()).collect::<Vec<_>>().join(",")
     };
     let error = error(partition.error_code);
-    let error = error.map_or(String::new(), |error| format!(", {}", response_words(error)));
+    let error = error.map_or(String::new(), |error| format!(", {}", broker_error_text(error)));
     format!(
         "    partition {}, leader {}, replicas: {}, isrs: {}{error}\n",
         partition.partition_index,
@@ -173,12 +173,12 @@ fn partition_text(partition: &MetadataResponsePartition) -> String {
     )
 }
 
-fn as_json(answer: &MetadataResponse, topic: Option<&str>, from: &str) -> Vec<u8> {
+fn as_json(response: &MetadataResponse, topic: Option<&str>, from: &str) -> Vec<u8> {
     let mut json = Json::default();
     json.open(b'{');
     json.key("originating_broker");
     json.open(b'{');
-    let (id, broker) = origin(answer, from);
+    let (id, broker) = origin(response, from);
     json.integer("id", i64::from(id));
     json.text("name", &broker);
     json.close(b'}');
@@ -186,10 +186,10 @@ fn as_json(answer: &MetadataResponse, topic: Option<&str>, from: &str) -> Vec<u8
     json.open(b'{');
     json.text("topic", topic.unwrap_or("*"));
     json.close(b'}');
-    json.integer("controllerid", i64::from(answer.controller_id.0));
+    json.integer("controllerid", i64::from(response.controller_id.0));
     json.key("brokers");
     json.open(b'[');
-    for broker in &answer.brokers {
+    for broker in &response.brokers {
         json.open(b'{');
         json.integer("id", i64::from(broker.node_id.0));
         json.text("name", &address(broker));
@@ -198,11 +198,11 @@ fn as_json(answer: &MetadataResponse, topic: Option<&str>, from: &str) -> Vec<u8
     json.close(b']');
     json.key("topics");
     json.open(b'[');
-    for topic in &answer.topics {
+    for topic in &response.topics {
         json.open(b'{');
         json.text("topic", name(topic));
         if let Some(error) = error(topic.error_code) {
-            json.text("error", &response_words(error));
+            json.text("error", &broker_error_text(error));
         }
         json.key("partitions");
         json.open(b'[');
@@ -221,7 +221,7 @@ fn partition_json(partition: &MetadataResponsePartition, json: &mut Json) {
     json.open(b'{');
     json.integer("partition", i64::from(partition.partition_index));
     if let Some(error) = error(partition.error_code) {
-        json.text("error", &response_words(error));
+        json.text("error", &broker_error_text(error));
     }
     json.integer("leader", i64::from(partition.leader_id.0));
     for (name, ids) in [("replicas", &partition.replica_nodes), ("isrs", &partition.isr_nodes)] {
@@ -255,15 +255,15 @@ mod tests {
             .with_node_id(1.into())
             .with_host(StrBytes::from_static_str("h"))
             .with_port(9092);
-        let answer = MetadataResponse::default()
+        let response = MetadataResponse::default()
             .with_brokers(vec![broker])
             .with_controller_id(1.into())
             .with_topics(vec![topic]);
         let wanted = "Metadata for all topics (from broker 1: h:9092/1):\n 1 brokers:\n  \
                       broker 1 at h:9092 (controller)\n 1 topics:\n  topic \"t\" with 1 \
                       partitions:\n    partition 0, leader 1, replicas: 1,2, isrs: 1\n";
-        assert_eq!(as_text(&answer, None, "h:9092"), wanted);
-        let json = as_json(&answer, Some("t"), "h:9092");
+        assert_eq!(as_text(&response, None, "h:9092"), wanted);
+        let json = as_json(&response, Some("t"), "h:9092");
         let wanted = concat!(
             r#"{"originating_broker":{"id":1,"name":"h:9092/1"},"query":{"topic":"t"},"#,
             r#""controllerid":1,"brokers":[{"id":1,"name":"h:9092"}],"topics":[{"topic":"t","#,

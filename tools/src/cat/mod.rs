@@ -15,10 +15,10 @@ use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use options::{Ends, Mode, Options};
+use options::{EarlyExit, Mode, Options};
 use ottla_client::{ClientConfig, ConsumerConfig};
 
-use super::kit::{Out, Properties, Stop, block_on, contexts, note};
+use super::kit::{Out, Properties, Stop, block_on, contexts, remember_cluster};
 use crate::clients::{consuming, producing};
 
 const USAGE: &str = "Usage: ottla cat <options> [file1 file2 .. | topic1 topic2 ..]
@@ -92,21 +92,21 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 fn start(words: &[String], out: &mut Out) -> Result<(), Stop> {
     let mut options = match options::parse(words) {
         Ok(options) => options,
-        Err(Ends::Help) => {
+        Err(EarlyExit::Help) => {
             out.write_all(USAGE.as_bytes())?;
             return Ok(());
         }
-        Err(Ends::List) => {
+        Err(EarlyExit::List) => {
             out.write_all(settings::list().as_bytes())?;
             return Ok(());
         }
-        Err(Ends::Version) => {
+        Err(EarlyExit::Version) => {
             out.line(concat!("ottla ", env!("CARGO_PKG_VERSION"), ", as kcat 1.7"))?;
             return Ok(());
         }
-        Err(Ends::Unknown(word)) => return Err(usage(&format!("unknown argument: {word}"))),
-        Err(Ends::Fatal(text)) => return Err(settings::fatal(&text)),
-        Err(Ends::Plain(text)) => return Err(Stop::error(format!("% {text}"))),
+        Err(EarlyExit::Unknown(word)) => return Err(usage(&format!("unknown argument: {word}"))),
+        Err(EarlyExit::Fatal(text)) => return Err(settings::fatal(&text)),
+        Err(EarlyExit::Plain(text)) => return Err(Stop::error(format!("% {text}"))),
     };
     let mut properties = settings::properties(&options)?;
     if options.dump {
@@ -116,10 +116,10 @@ fn start(words: &[String], out: &mut Out) -> Result<(), Stop> {
     if properties.get("bootstrap.servers").is_none() {
         from_context(options.context.as_deref(), &mut properties)?;
     }
-    name_alone(&mut options);
+    apply_topic_shorthand(&mut options);
     // As with kcat, producing requires an explicit address.
-    let usual =
-        (options.mode.is_some() && options.mode != Some(Mode::Produce)).then_some(contexts::USUAL);
+    let usual = (options.mode.is_some() && options.mode != Some(Mode::Produce))
+        .then_some(contexts::DEFAULT_ADDRESS);
     let Some(brokers) = properties.get("bootstrap.servers").or(usual).map(str::to_owned) else {
         return Err(usage("-b <broker,..> missing"));
     };
@@ -131,8 +131,8 @@ fn start(words: &[String], out: &mut Out) -> Result<(), Stop> {
 /// Adds kcat's `% ERROR:` prefix to messages from code shared with the other commands.
 fn as_kcat(stop: Stop) -> Stop {
     match stop {
-        Stop::Said(message, code) if !message.starts_with('%') => {
-            Stop::Said(format!("% ERROR: {message}"), code)
+        Stop::Message(message, code) if !message.starts_with('%') => {
+            Stop::Message(format!("% ERROR: {message}"), code)
         }
         other => other,
     }
@@ -168,7 +168,7 @@ fn work(
 /// Adds the context's address and the settings of its properties file. Explicit settings take
 /// precedence.
 fn from_context(named: Option<&str>, properties: &mut Properties) -> Result<(), Stop> {
-    let Some((_, context)) = contexts::chosen(named).map_err(Stop::error)? else {
+    let Some((_, context)) = contexts::resolve(named).map_err(Stop::error)? else {
         return Ok(());
     };
     let mut all = context.properties()?;
@@ -184,7 +184,7 @@ fn usage(text: &str) -> Stop {
 
 /// Treats a lone argument without a mode as a topic to read to its end. kcat gives this form no
 /// meaning.
-fn name_alone(options: &mut Options) {
+fn apply_topic_shorthand(options: &mut Options) {
     if let ([topic], None, None) = (&options.words[..], options.mode, &options.topic) {
         options.topic = Some(topic.clone());
         options.words.clear();
@@ -255,6 +255,6 @@ fn client(brokers: &str, properties: &Properties) -> Result<ClientConfig, Stop> 
     properties.client(&mut config)?;
     config.auto_create_topics = true;
     config.api_timeout = config.api_timeout.max(Duration::from_secs(1));
-    note(&config);
+    remember_cluster(&config);
     Ok(config)
 }

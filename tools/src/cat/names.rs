@@ -5,9 +5,9 @@ use self::Kind::{Acks, Flag, Float, Integer, Text, Word};
 /// A setting under one of its names.
 pub(super) struct Name {
     /// The name that `-X` accepts.
-    pub(super) theirs: &'static str,
+    pub(super) rdkafka_name: &'static str,
     /// The name in Kafka's Java clients.
-    pub(super) ours: &'static str,
+    pub(super) kafka_name: &'static str,
     /// librdkafka's canonical name, which error messages use.
     proper: &'static str,
     kind: Kind,
@@ -35,13 +35,18 @@ const RESETS: Kind =
 const ISOLATION: Kind = Word(&["read_uncommitted", "read_committed"]);
 const PROTOCOLS: Kind = Word(&["plaintext", "ssl", "sasl_plaintext", "sasl_ssl"]);
 
-const fn name(theirs: &'static str, ours: &'static str, proper: &'static str, kind: Kind) -> Name {
-    Name { theirs, ours, proper, kind }
+const fn name(
+    rdkafka_name: &'static str,
+    kafka_name: &'static str,
+    proper: &'static str,
+    kind: Kind,
+) -> Name {
+    Name { rdkafka_name, kafka_name, proper, kind }
 }
 
 /// A setting that has the same name in all clients.
 const fn same(name: &'static str, kind: Kind) -> Name {
-    Name { theirs: name, ours: name, proper: name, kind }
+    Name { rdkafka_name: name, kafka_name: name, proper: name, kind }
 }
 
 /// The supported settings, with the ranges of librdkafka 2.

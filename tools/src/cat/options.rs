@@ -55,7 +55,7 @@ pub(super) struct Options {
     pub(super) start_ts: Option<i64>,
     pub(super) stop_ts: Option<i64>,
     pub(super) exit_at_end: bool,
-    pub(super) go_on: bool,
+    pub(super) continue_on_error: bool,
     pub(super) format: Option<String>,
     pub(super) json: bool,
     pub(super) key_pack: Option<String>,
@@ -85,7 +85,7 @@ pub(super) struct Options {
 
 /// A reason to stop parsing the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Ends {
+pub(super) enum EarlyExit {
     /// `-h`
     Help,
     /// `-V`
@@ -100,13 +100,13 @@ pub(super) enum Ends {
     Plain(String),
 }
 
-impl From<TextError> for Ends {
+impl From<TextError> for EarlyExit {
     fn from(error: TextError) -> Self {
         Self::Fatal(error.to_string())
     }
 }
 
-impl fmt::Display for Ends {
+impl fmt::Display for EarlyExit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Help | Self::Version | Self::List => Ok(()),
@@ -124,7 +124,7 @@ const WITH_VALUE: &str = "GtpbzoDKkHdFXcfsrm";
 const FLAGS: &str = "PCLQeEOqvTuZlVhJ";
 
 /// Parses the arguments after the command name.
-pub(super) fn parse(words: &[String]) -> Result<Options, Ends> {
+pub(super) fn parse(words: &[String]) -> Result<Options, EarlyExit> {
     let mut options =
         Options { delimiter: b"\n".to_vec(), timeout: 5, verbosity: 1, ..Options::default() };
     let mut words = words.iter();
@@ -134,7 +134,7 @@ pub(super) fn parse(words: &[String]) -> Result<Options, Ends> {
             break;
         }
         if word == "--help" {
-            return Err(Ends::Help);
+            return Err(EarlyExit::Help);
         }
         if word == "--output=json"
             || word == "--output" && words.next().is_some_and(|it| it == "json")
@@ -145,7 +145,7 @@ pub(super) fn parse(words: &[String]) -> Result<Options, Ends> {
         let (name, attached) = word.split_once('=').map_or((&**word, None), |(a, b)| (a, Some(b)));
         if matches!(name, "--bootstrap-server" | "--context") {
             let value = attached.or_else(|| words.next().map(String::as_str));
-            let value = value.ok_or_else(|| Ends::Unknown(word.clone()))?;
+            let value = value.ok_or_else(|| EarlyExit::Unknown(word.clone()))?;
             match name {
                 "--context" => options.context = Some(value.to_owned()),
                 _ => options.value('b', value)?,
@@ -162,12 +162,12 @@ pub(super) fn parse(words: &[String]) -> Result<Options, Ends> {
                 continue;
             }
             if !WITH_VALUE.contains(letter) {
-                return Err(Ends::Unknown(word.clone()));
+                return Err(EarlyExit::Unknown(word.clone()));
             }
             let after = letters.get(at + letter.len_utf8()..).filter(|after| !after.is_empty());
             let value = match after {
                 Some(value) => value,
-                None => words.next().ok_or_else(|| Ends::Unknown(word.clone()))?,
+                None => words.next().ok_or_else(|| EarlyExit::Unknown(word.clone()))?,
             };
             options.value(letter, value)?;
             break;
@@ -177,14 +177,14 @@ pub(super) fn parse(words: &[String]) -> Result<Options, Ends> {
 }
 
 impl Options {
-    fn flag(&mut self, letter: char) -> Result<(), Ends> {
+    fn flag(&mut self, letter: char) -> Result<(), EarlyExit> {
         match letter {
             'P' => self.mode = Some(Mode::Produce),
             'C' => self.mode = Some(Mode::Consume),
             'L' => self.mode = Some(Mode::List),
             'Q' => self.mode = Some(Mode::Query),
             'e' => self.exit_at_end = true,
-            'E' => self.go_on = true,
+            'E' => self.continue_on_error = true,
             'J' => self.json = true,
             'l' => self.lines_of_file = true,
             'q' => self.verbosity = 0,
@@ -192,15 +192,15 @@ impl Options {
             'T' => self.tee = true,
             'u' => self.unbuffered = true,
             'Z' => self.null = true,
-            'V' => return Err(Ends::Version),
-            'h' => return Err(Ends::Help),
+            'V' => return Err(EarlyExit::Version),
+            'h' => return Err(EarlyExit::Help),
             // -O has no effect in kcat 1.7 either.
             _ => {}
         }
         Ok(())
     }
 
-    fn value(&mut self, letter: char, value: &str) -> Result<(), Ends> {
+    fn value(&mut self, letter: char, value: &str) -> Result<(), EarlyExit> {
         match letter {
             'G' => {
                 self.mode = Some(Mode::Group);
@@ -231,18 +231,18 @@ impl Options {
             }
             'X' => match value.split_once('=') {
                 Some((name, value)) => self.property(name, value),
-                None if value == "list" => return Err(Ends::List),
+                None if value == "list" => return Err(EarlyExit::List),
                 None if value == "dump" => self.dump = true,
                 None => {
-                    return Err(Ends::Plain(format!(
+                    return Err(EarlyExit::Plain(format!(
                         "-X takes name=value, not {value}; -X list prints the names"
                     )));
                 }
             },
             'd' => {
-                return Err(Ends::Fatal("-d: set RUST_LOG instead".to_owned()));
+                return Err(EarlyExit::Fatal("-d: set RUST_LOG instead".to_owned()));
             }
-            _ => return Err(Ends::Fatal(NO_AVRO.to_owned())),
+            _ => return Err(EarlyExit::Fatal(NO_AVRO.to_owned())),
         }
         Ok(())
     }
@@ -271,7 +271,7 @@ impl Options {
         });
     }
 
-    fn pack(&mut self, value: &str) -> Result<(), Ends> {
+    fn pack(&mut self, value: &str) -> Result<(), EarlyExit> {
         let (key, payload) = match (value.strip_prefix("key="), value.strip_prefix("value=")) {
             (Some(key), _) => (Some(key), None),
             (None, Some(payload)) => (None, Some(payload)),
@@ -279,7 +279,7 @@ impl Options {
         };
         for (what, pack) in [("key", key), ("value", payload)] {
             match pack {
-                Some("avro") => return Err(Ends::Fatal(NO_AVRO.to_owned())),
+                Some("avro") => return Err(EarlyExit::Fatal(NO_AVRO.to_owned())),
                 Some(pack) => check_pack(what, pack)?,
                 None => {}
             }
@@ -300,8 +300,8 @@ fn number(text: &str) -> (i64, bool) {
     (if text.starts_with('-') { value.saturating_neg() } else { value }, !digits.is_empty())
 }
 
-fn query(text: &str) -> Result<Query, Ends> {
-    let wrong = || Ends::Fatal("-Q takes -t topic:partition:time".to_owned());
+fn query(text: &str) -> Result<Query, EarlyExit> {
+    let wrong = || EarlyExit::Fatal("-Q takes -t topic:partition:time".to_owned());
     let mut parts = text.splitn(3, ':');
     let (Some(topic), Some(partition), Some(timestamp)) =
         (parts.next(), parts.next(), parts.next())
@@ -315,13 +315,13 @@ fn query(text: &str) -> Result<Query, Ends> {
     Ok(Query { topic: topic.to_owned(), partition, timestamp })
 }
 
-fn header(text: &str) -> Result<(String, Option<String>), Ends> {
+fn header(text: &str) -> Result<(String, Option<String>), EarlyExit> {
     let (name, value) = match text.split_once('=') {
         Some((name, value)) => (name, Some(value.to_owned())),
         None => (text, None),
     };
     if name.is_empty() {
-        return Err(Ends::Fatal("-H takes name=value, or a name alone".to_owned()));
+        return Err(EarlyExit::Fatal("-H takes name=value, or a name alone".to_owned()));
     }
     Ok((name.to_owned(), value))
 }

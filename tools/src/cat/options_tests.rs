@@ -1,8 +1,8 @@
 //! Tests of parsing kcat's command line.
 
-use super::{Ends, Mode, Options, Query, Start, parse};
+use super::{EarlyExit, Mode, Options, Query, Start, parse};
 
-fn parsed(line: &str) -> Result<Options, Ends> {
+fn parsed(line: &str) -> Result<Options, EarlyExit> {
     parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
 }
 
@@ -61,5 +61,5 @@ fn what_is_wrong_is_said_as_kcat_says_it() {
     assert_eq!(fatal("-s z"), "-s: unknown format letter 'z' (key)");
     assert_eq!(fatal("-Q -t a:1"), "-Q takes -t topic:partition:time");
     assert_eq!(fatal("-H =1"), "-H takes name=value, or a name alone");
-    assert_eq!(parsed("-h"), Err(Ends::Help));
+    assert_eq!(parsed("-h"), Err(EarlyExit::Help));
 }

@@ -12,7 +12,7 @@ use ottla_client::{ClientConfig, NewRecord, ProduceError, Producer, ProducerConf
 use ottla_wire::record::Header;
 use tokio::sync::mpsc;
 
-use super::list::{metadata, response_words};
+use super::list::{broker_error_text, metadata};
 use super::options::Options;
 use super::settings::{fatal, reason};
 use crate::kit::{Out, Stop};
@@ -20,7 +20,7 @@ use crate::kit::{Out, Stop};
 /// The read buffer size.
 const BUFFER: usize = 128 << 10;
 /// The number of chunks read ahead of the producer.
-const AHEAD: usize = 4;
+const READ_AHEAD: usize = 4;
 
 /// The source of the messages.
 enum Input {
@@ -31,7 +31,7 @@ enum Input {
 }
 
 /// Builds a record from the bytes between two delimiters.
-struct Maker {
+struct RecordBuilder {
     topic: String,
     partition: Option<i32>,
     key_delimiter: Option<Vec<u8>>,
@@ -40,7 +40,7 @@ struct Maker {
     null: bool,
 }
 
-impl Maker {
+impl RecordBuilder {
     fn new(options: &Options) -> Self {
         let header = |(name, value): &(String, Option<String>)| Header {
             key: Bytes::copy_from_slice(name.as_bytes()),
@@ -93,11 +93,11 @@ fn find(hay: &[u8], needle: &[u8], from: usize) -> Option<usize> {
 }
 
 /// The messages from one read, and the error that ended the input after them, if any.
-type Piece = (Vec<Bytes>, Option<String>);
+type Chunk = (Vec<Bytes>, Option<String>);
 
 /// Reads `input` on a thread of its own.
-fn read(mut input: Box<dyn Read + Send>, delimiter: Vec<u8>, most: usize) -> mpsc::Receiver<Piece> {
-    let (to, pieces) = mpsc::channel(AHEAD);
+fn read(mut input: Box<dyn Read + Send>, delimiter: Vec<u8>, most: usize) -> mpsc::Receiver<Chunk> {
+    let (to, chunks) = mpsc::channel(READ_AHEAD);
     // The thread ends with the input or with the process.
     std::thread::spawn(move || {
         let mut buffer = vec![0; BUFFER];
@@ -135,7 +135,7 @@ fn read(mut input: Box<dyn Read + Send>, delimiter: Vec<u8>, most: usize) -> mps
             }
         }
     });
-    pieces
+    chunks
 }
 
 /// Produces all input and reports every message that fails.
@@ -157,13 +157,13 @@ pub(super) async fn produce(
         verbose: options.verbosity > 0,
         most,
     };
-    let maker = Maker::new(options);
+    let builder = RecordBuilder::new(options);
     let sent = match input {
-        Input::Files(paths) => sender.send_files(&paths, &maker).await,
+        Input::Files(paths) => sender.send_files(&paths, &builder).await,
         Input::Stream(stream) => {
-            let pieces = read(stream, options.delimiter.clone(), most);
+            let chunks = read(stream, options.delimiter.clone(), most);
             tokio::select! {
-                sent = sender.send_stream(pieces, &maker, options, out) => sent,
+                sent = sender.send_stream(chunks, &builder, options, out) => sent,
                 // On an interrupt, kcat flushes what it has and exits normally.
                 () = crate::kit::interrupted() => Ok(()),
             }
@@ -181,10 +181,10 @@ async fn lacks_partition(options: &Options, client: ClientConfig) -> Result<bool
         return Ok(false);
     };
     let admin = Admin::start(client)?;
-    let answer = metadata(&admin, Some(&[topic]), options.timeout).await;
+    let response = metadata(&admin, Some(&[topic]), options.timeout).await;
     admin.close().await;
     // Leave it to the producer to report an unresponsive broker.
-    let found = answer.ok().and_then(|answer| answer.topics.into_iter().next());
+    let found = response.ok().and_then(|response| response.topics.into_iter().next());
     let found = found.filter(|found| found.error_code == 0 && !found.partitions.is_empty());
     let lacks = found.map(|found| !found.partitions.iter().any(|p| p.partition_index == partition));
     Ok(lacks.unwrap_or(false))
@@ -219,18 +219,18 @@ struct Sender {
 impl Sender {
     async fn send_stream(
         &self,
-        mut pieces: mpsc::Receiver<Piece>,
-        maker: &Maker,
+        mut chunks: mpsc::Receiver<Chunk>,
+        builder: &RecordBuilder,
         options: &Options,
         out: &mut Out,
     ) -> Result<(), Stop> {
         let mut count = 0;
-        while let Some((messages, error)) = pieces.recv().await {
+        while let Some((messages, error)) = chunks.recv().await {
             for text in messages {
                 if options.tee {
                     out.write_all(&text)?;
                 }
-                self.send(maker.message(text)).await?;
+                self.send(builder.message(text)).await?;
                 count += 1;
                 if options.count == Some(count) {
                     return Ok(());
@@ -246,15 +246,15 @@ impl Sender {
         Ok(())
     }
 
-    async fn send_files(&self, paths: &[String], maker: &Maker) -> Result<(), Stop> {
+    async fn send_files(&self, paths: &[String], builder: &RecordBuilder) -> Result<(), Stop> {
         let mut bad = 0;
         for path in paths {
             match std::fs::read(path) {
                 Ok(bytes) if bytes.is_empty() => {}
-                Ok(bytes) => self.send(maker.record(None, Some(Bytes::from(bytes)))).await?,
+                Ok(bytes) => self.send(builder.record(None, Some(Bytes::from(bytes)))).await?,
                 Err(error) => {
                     bad += 1;
-                    self.say(&format!("Failed to open {path}: {}", reason(&error)));
+                    self.notice(&format!("Failed to open {path}: {}", reason(&error)));
                 }
             }
         }
@@ -262,7 +262,7 @@ impl Sender {
             return Err(Stop::Exit(1));
         }
         if bad > 0 {
-            self.say(&format!("Failed to produce from {bad}/{} files", paths.len()));
+            self.notice(&format!("Failed to produce from {bad}/{} files", paths.len()));
         }
         Ok(())
     }
@@ -270,7 +270,7 @@ impl Sender {
     async fn send(&self, record: NewRecord) -> Result<(), Stop> {
         if self.nowhere {
             self.failed.fetch_add(1, Ordering::Relaxed);
-            self.say("Delivery failed for message: Local: Unknown partition");
+            self.notice("Delivery failed for message: Local: Unknown partition");
             return Ok(());
         }
         let (failed, verbose) = (Arc::clone(&self.failed), self.verbose);
@@ -278,11 +278,14 @@ impl Sender {
         let report = move |error: &ProduceError| {
             failed.fetch_add(1, Ordering::Relaxed);
             if verbose {
-                eprintln!("% Delivery failed for message: {}", words(error));
+                eprintln!("% Delivery failed for message: {}", produce_error_text(error));
             }
         };
         let too_large = |error: ProduceError| {
-            fatal(&format!("Failed to produce message ({size} bytes): {}", words(&error)))
+            fatal(&format!(
+                "Failed to produce message ({size} bytes): {}",
+                produce_error_text(&error)
+            ))
         };
         if record.weight() > self.most {
             let error = ProduceError::TooLarge { size, limit: self.most };
@@ -304,7 +307,7 @@ impl Sender {
         }
     }
 
-    fn say(&self, text: &str) {
+    fn notice(&self, text: &str) {
         if self.verbose {
             eprintln!("% {text}");
         }
@@ -312,7 +315,7 @@ impl Sender {
 }
 
 /// Returns librdkafka's text for a failed delivery.
-fn words(error: &ProduceError) -> String {
+fn produce_error_text(error: &ProduceError) -> String {
     match error {
         ProduceError::TooLarge { .. } => "Broker: Message size too large".to_owned(),
         // The producer has already waited for the whole message timeout.
@@ -320,7 +323,7 @@ fn words(error: &ProduceError) -> String {
         ProduceError::BufferFull => "Local: Queue full".to_owned(),
         ProduceError::TimedOut(None) => "Local: Message timed out".to_owned(),
         ProduceError::TimedOut(Some(error)) | ProduceError::Refused(error) => {
-            response_words(*error)
+            broker_error_text(*error)
         }
         ProduceError::Closed => "Local: Purged in queue".to_owned(),
     }
@@ -330,14 +333,14 @@ fn words(error: &ProduceError) -> String {
 mod tests {
     use super::*;
 
-    fn maker(change: impl FnOnce(&mut Options)) -> Maker {
+    fn maker(change: impl FnOnce(&mut Options)) -> RecordBuilder {
         let mut options = Options { topic: Some("t".to_owned()), ..Options::default() };
         change(&mut options);
-        Maker::new(&options)
+        RecordBuilder::new(&options)
     }
 
-    fn parts(maker: &Maker, text: &'static str) -> (Option<String>, Option<String>) {
-        let record = maker.message(Bytes::from_static(text.as_bytes()));
+    fn parts(builder: &RecordBuilder, text: &'static str) -> (Option<String>, Option<String>) {
+        let record = builder.message(Bytes::from_static(text.as_bytes()));
         let text = |field: Option<Bytes>| field.map(|b| String::from_utf8_lossy(&b).into_owned());
         (text(record.key), text(record.value))
     }
@@ -367,9 +370,9 @@ mod tests {
     #[test]
     fn input_is_cut_at_the_delimiter() {
         let cut = |text: &'static [u8], delimiter: &[u8], most| {
-            let mut pieces = read(Box::new(text), delimiter.to_vec(), most);
+            let mut chunks = read(Box::new(text), delimiter.to_vec(), most);
             let (mut found, mut failed) = (Vec::new(), None);
-            while let Some((messages, error)) = pieces.blocking_recv() {
+            while let Some((messages, error)) = chunks.blocking_recv() {
                 found.extend(messages);
                 failed = failed.or(error);
             }

@@ -9,7 +9,7 @@ use ottla_client::{ClientConfig, ClientError};
 use ottla_wire::base::TopicPartition;
 
 use super::json::Json;
-use super::list::{client_words, error, metadata, response_words};
+use super::list::{broker_error_text, client_error_text, error, metadata};
 use super::options::{Options, Query};
 use super::settings::fatal;
 use crate::kit::{Out, Stop};
@@ -41,9 +41,9 @@ pub(super) async fn query(
             Err(ClientError::Refused(ResponseError::UnknownTopicOrPartition)) => {
                 (query.timestamp, Some(unknown(&admin, &query.topic, options.timeout).await))
             }
-            Err(ClientError::Refused(error)) => (query.timestamp, Some(response_words(error))),
+            Err(ClientError::Refused(error)) => (query.timestamp, Some(broker_error_text(error))),
             Err(error) => {
-                let words = client_words(&error);
+                let words = client_error_text(&error);
                 return Err(fatal(&format!("offsets_for_times failed: {words}")));
             }
         };
@@ -74,20 +74,20 @@ async fn offset(admin: &Admin, query: &Query, timeout: u64) -> Result<i64, Clien
         -2 => OffsetSpec::Earliest,
         timestamp => OffsetSpec::At(timestamp),
     };
-    let answer = admin.offset(&partition, spec);
-    let answer = tokio::time::timeout(Duration::from_secs(timeout), answer).await;
-    let offset = answer.unwrap_or(Err(ClientError::TimedOut))?;
+    let response = admin.offset(&partition, spec);
+    let response = tokio::time::timeout(Duration::from_secs(timeout), response).await;
+    let offset = response.unwrap_or(Err(ClientError::TimedOut))?;
     Ok(offset.map_or(-1, |(offset, _)| offset.0))
 }
 
 /// Returns the error text for a missing partition: the broker's error if the whole topic is
 /// missing.
 async fn unknown(admin: &Admin, topic: &str, timeout: u64) -> String {
-    let answer = metadata(admin, Some(&[topic]), timeout).await;
-    let refused = |answer: kafka_protocol::messages::MetadataResponse| {
-        answer.topics.first().and_then(|topic| error(topic.error_code))
+    let response = metadata(admin, Some(&[topic]), timeout).await;
+    let refused = |response: kafka_protocol::messages::MetadataResponse| {
+        response.topics.first().and_then(|topic| error(topic.error_code))
     };
-    answer.ok().and_then(refused).map_or_else(|| UNKNOWN.to_owned(), response_words)
+    response.ok().and_then(refused).map_or_else(|| UNKNOWN.to_owned(), broker_error_text)
 }
 
 fn as_json(found: &[Found<'_>]) -> Vec<u8> {

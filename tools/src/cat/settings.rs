@@ -39,7 +39,7 @@ pub(super) fn properties(options: &Options) -> Result<Properties, Stop> {
 pub(super) fn list() -> String {
     let mut text = format!("{:<40} {}\n", "Property", "In Kafka's clients");
     for name in NAMES {
-        text.push_str(&format!("{:<40} {}\n", name.theirs, name.ours));
+        text.push_str(&format!("{:<40} {}\n", name.rdkafka_name, name.kafka_name));
     }
     text
 }
@@ -47,7 +47,7 @@ pub(super) fn list() -> String {
 /// Lists the settings made by the command line, its files and this command's defaults.
 pub(super) fn dump(properties: &Properties) -> String {
     let mut lines = String::from("# Global config\n");
-    for name in BTreeSet::from_iter(NAMES.iter().map(|name| name.ours)) {
+    for name in BTreeSet::from_iter(NAMES.iter().map(|name| name.kafka_name)) {
         if let Some(value) = properties.get(name) {
             lines.push_str(&format!("{name} = {value}\n"));
         }
@@ -68,11 +68,11 @@ pub(super) fn reason(error: &std::io::Error) -> String {
 
 fn set(properties: &mut Properties, name: &str, value: &str) -> Result<(), String> {
     let plain = name.strip_prefix("topic.").unwrap_or(name);
-    let Some(known) = NAMES.iter().find(|known| known.theirs == plain) else {
+    let Some(known) = NAMES.iter().find(|known| known.rdkafka_name == plain) else {
         return Err(format!("unknown setting {name}; -X list prints the supported ones"));
     };
     if let Some(value) = known.value(value)? {
-        properties.set(known.ours, &value);
+        properties.set(known.kafka_name, &value);
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use ottla_client::{ClientConfig, ConsumerConfig, IsolationLevel, MembershipConfi
 use crate::kit::{Properties, Stop};
 
 /// Kafka consumer properties that are accepted but have no effect here.
-const UNDERSTOOD: [&str; 5] = [
+const IGNORED: [&str; 5] = [
     "bootstrap.servers",
     "key.deserializer",
     "value.deserializer",
@@ -21,7 +21,7 @@ pub(crate) fn configure(
     client: ClientConfig,
     properties: &Properties,
 ) -> Result<ConsumerConfig, Stop> {
-    for key in UNDERSTOOD {
+    for key in IGNORED {
         let _ = properties.get(key);
     }
     let mut config = ConsumerConfig { client, ..ConsumerConfig::new("") };

@@ -10,18 +10,18 @@ use ottla_client::admin::ResourceKind;
 use ottla_metadata::is_internal_topic;
 use ottla_wire::base::TopicPartition;
 
-use crate::kafka::reassign_partitions::begin;
-use crate::kit::{Given, Out, Stop, counted, left, widest};
+use crate::kafka::reassign_partitions::start_reassignments;
+use crate::kit::{Out, ParsedArgs, Stop, counted, left, widest};
 use crate::reassignment::log_dir_moves::Dirs;
 use crate::reassignment::placement_file::{PlacementFile, print_plan};
 use crate::reassignment::spread::{Cluster, Placement, moves};
 use crate::reassignment::throttles;
 
 /// How often to poll for completion of the reassignments.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Prints the reassignment plan, and starts it if `--execute` is given.
-pub(crate) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(crate) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let rate = given.number::<i64>("throttle")?;
     if rate.is_some_and(|rate| rate < 1) {
         return Err(Stop::error("--throttle must be at least 1 byte per second"));
@@ -65,8 +65,8 @@ pub(crate) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
     if targets.is_empty() || !given.has("execute") {
         print_plan(given, [&current, &proposed], false, out)?;
     }
-    let is_forgotten = |id: &i32| !cluster.brokers.contains_key(id);
-    let stranded = whole.values().filter(|replicas| replicas.iter().any(is_forgotten)).count();
+    let is_unregistered = |id: &i32| !cluster.brokers.contains_key(id);
+    let stranded = whole.values().filter(|replicas| replicas.iter().any(is_unregistered)).count();
     if stranded > 0 {
         eprintln!(
             "WARN no broker is available to replace an unregistered broker in {}: add a broker",
@@ -105,7 +105,7 @@ pub(crate) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
         throttles::set(admin, (&before, &targets), rate, out).await?;
     }
     // Adding missing replicas changes the replication factor, so that must be allowed.
-    let begun = begin(admin, &targets, false, out).await;
+    let begun = start_reassignments(admin, &targets, false, out).await;
     print_plan(given, [&current, &proposed], begun.is_ok(), out)?;
     if rate.is_none() {
         begun?;
@@ -114,7 +114,7 @@ pub(crate) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
     out.line("Waiting for the reassignments to complete before removing the throttle")?;
     // Some reassignments may have started even if others were rejected.
     while admin.all_reassignments().await?.iter().any(|it| targets.contains_key(&it.partition)) {
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let topics = targets.keys().map(|at| at.topic.to_string()).collect();
     throttles::clear(admin, &topics, out).await?;
@@ -125,7 +125,7 @@ pub(crate) async fn run(admin: &Admin, given: &Given, out: &mut Out) -> Result<(
 /// single broker has grown into a cluster) and, with `--replication-factor`, all other topics too.
 async fn replicas(
     admin: &Admin,
-    given: &Given,
+    given: &ParsedArgs,
     cluster: &Cluster,
     placement: &Placement,
 ) -> Result<BTreeMap<TopicPartition, usize>, Stop> {

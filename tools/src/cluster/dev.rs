@@ -9,22 +9,22 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
-use crate::kit::{Given, Kind, Out, Spec, Stop, block_on, interrupted};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, block_on, interrupted};
 
 /// The maximum number of brokers; each is a voter, and more voters are not useful.
-const MOST: u16 = 5;
+const MAX_BROKERS: u16 = 5;
 /// The offset from a broker's port to its controller port.
-const CONTROLLERS: u16 = 100;
+const CONTROLLER_PORT_OFFSET: u16 = 100;
 /// How often to check that all brokers are still running.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before a broker that exited is restarted: long enough to observe the effect on
 /// clients.
-const AWAY: Duration = Duration::from_secs(5);
+const RESTART_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) fn spec() -> Spec {
     Spec::argparse4j()
         .examples(&["3", "5 --port 19092"])
-        .words(1)
+        .max_positionals(1)
         .value(
             "port",
             Kind::Integer,
@@ -36,18 +36,19 @@ pub(crate) fn spec() -> Spec {
         .default("dev-cluster")
 }
 
-pub(crate) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let count = given.positional().first().map_or(Some(3), |word| word.parse().ok());
-    let count = count.filter(|count| (1..=MOST).contains(count));
-    let count = count.ok_or_else(|| given.usage(&format!("1 to {MOST} brokers can be started")))?;
+    let count = count.filter(|count| (1..=MAX_BROKERS).contains(count));
+    let count =
+        count.ok_or_else(|| given.usage(&format!("1 to {MAX_BROKERS} brokers can be started")))?;
     let port = given.number::<u16>("port")?.unwrap_or(9092);
-    if port.checked_add(CONTROLLERS + count).is_none() {
+    if port.checked_add(CONTROLLER_PORT_OFFSET + count).is_none() {
         return Err(given.usage(&format!("--port {port} is too high for {count} brokers")));
     }
     let dir = PathBuf::from(given.value("data")?.unwrap_or("dev-cluster"));
     // With fewer brokers than before, the started ones would wait for the missing voters.
     let has_data = |id: &u16| dir.join(id.to_string()).join("meta.properties").exists();
-    if let Some(before) = (count + 1..=MOST).rfind(has_data) {
+    if let Some(before) = (count + 1..=MAX_BROKERS).rfind(has_data) {
         let dir = dir.display();
         let why = format!(
             "{dir} holds the data of {before} brokers: start that many, or use a different --data"
@@ -57,7 +58,7 @@ pub(crate) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     let cannot = |error| Stop::error(format!("cannot write {}: {error}", dir.display()));
     fs::create_dir_all(&dir).map_err(cannot)?;
     let mut brokers: Vec<_> =
-        (1..=count).map(|id| Broker { id, count, port, dir: dir.clone(), runs: None }).collect();
+        (1..=count).map(|id| Broker { id, count, port, dir: dir.clone(), child: None }).collect();
     block_on(async {
         let watched = tokio::select! {
             watched = watch(&mut brokers, out) => watched,
@@ -65,7 +66,7 @@ pub(crate) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         };
         // Signal all brokers before waiting for any: each waits a while for the others during
         // shutdown.
-        brokers.iter().for_each(Broker::ask_to_stop);
+        brokers.iter().for_each(Broker::terminate);
         brokers.iter_mut().for_each(Broker::wait);
         watched
     })
@@ -75,19 +76,19 @@ async fn watch(brokers: &mut [Broker], out: &mut Out) -> Result<(), Stop> {
     for broker in &mut *brokers {
         broker.start()?;
     }
-    while !brokers.iter().all(Broker::serves) {
+    while !brokers.iter().all(Broker::is_ready) {
         for broker in &mut *brokers {
-            if let Some(status) = broker.ended()? {
+            if let Some(status) = broker.take_exit_status()? {
                 return Err(Stop::error(broker.failure(status)));
             }
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     let addresses: Vec<_> = brokers.iter().map(Broker::address).collect();
     let dir = brokers.first().map(|broker| broker.dir.display().to_string()).unwrap_or_default();
     out.line(format!("--bootstrap-server {}", addresses.join(",")))?;
     for broker in &*brokers {
-        out.line(format!("broker {}: process {}", broker.id, broker.process()))?;
+        out.line(format!("broker {}: process {}", broker.id, broker.pid()))?;
     }
     out.line(format!(
         "data and logs in {dir}; Ctrl-C stops the cluster; a killed broker is restarted"
@@ -96,19 +97,19 @@ async fn watch(brokers: &mut [Broker], out: &mut Out) -> Result<(), Stop> {
     let mut back: Vec<(u16, Instant)> = Vec::new();
     loop {
         for broker in &mut *brokers {
-            if let Some(status) = broker.ended()? {
-                let seconds = AWAY.as_secs();
+            if let Some(status) = broker.take_exit_status()? {
+                let seconds = RESTART_DELAY.as_secs();
                 out.line(format!("broker {}: {status}, restarting in {seconds} s", broker.id))?;
-                back.push((broker.id, Instant::now() + AWAY));
+                back.push((broker.id, Instant::now() + RESTART_DELAY));
             }
             if back.iter().any(|(id, at)| *id == broker.id && *at <= Instant::now()) {
                 back.retain(|(id, _)| *id != broker.id);
                 broker.start()?;
-                out.line(format!("broker {}: process {}", broker.id, broker.process()))?;
+                out.line(format!("broker {}: process {}", broker.id, broker.pid()))?;
             }
             out.flush()?;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -118,7 +119,7 @@ struct Broker {
     count: u16,
     port: u16,
     dir: PathBuf,
-    runs: Option<Child>,
+    child: Option<Child>,
 }
 
 impl Broker {
@@ -132,7 +133,8 @@ impl Broker {
 
     fn start(&mut self) -> Result<(), Stop> {
         let failed = |error| Stop::error(format!("cannot start broker {}: {error}", self.id));
-        let controller = |id: u16| format!("localhost:{}", self.port + CONTROLLERS + id - 1);
+        let controller =
+            |id: u16| format!("localhost:{}", self.port + CONTROLLER_PORT_OFFSET + id - 1);
         let voters: Vec<_> =
             (1..=self.count).map(|id| format!("{id}@{}", controller(id))).collect();
         let (own, replicas) = (controller(self.id), self.count.min(3));
@@ -166,24 +168,24 @@ impl Broker {
             command.args(["--override", &setting]);
         }
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
-        self.runs = Some(command.spawn().map_err(failed)?);
+        self.child = Some(command.spawn().map_err(failed)?);
         Ok(())
     }
 
-    fn serves(&self) -> bool {
+    fn is_ready(&self) -> bool {
         self.file("port").exists()
     }
 
-    fn process(&self) -> u32 {
-        self.runs.as_ref().map_or(0, Child::id)
+    fn pid(&self) -> u32 {
+        self.child.as_ref().map_or(0, Child::id)
     }
 
     /// Returns the exit status if the process has exited. Each exit is reported once.
-    fn ended(&mut self) -> Result<Option<ExitStatus>, Stop> {
-        let Some(child) = &mut self.runs else { return Ok(None) };
+    fn take_exit_status(&mut self) -> Result<Option<ExitStatus>, Stop> {
+        let Some(child) = &mut self.child else { return Ok(None) };
         let status = child.try_wait().map_err(|error| Stop::error(error.to_string()))?;
         if status.is_some() {
-            self.runs = None;
+            self.child = None;
         }
         Ok(status)
     }
@@ -195,14 +197,14 @@ impl Broker {
         format!("broker {} exited ({status}): {last}\nsee {}", self.id, log.display())
     }
 
-    fn ask_to_stop(&self) {
-        let pid = self.runs.as_ref().and_then(|child| i32::try_from(child.id()).ok());
+    fn terminate(&self) {
+        let pid = self.child.as_ref().and_then(|child| i32::try_from(child.id()).ok());
         // An error means that the process has already exited.
         _ = pid.and_then(Pid::from_raw).map(|pid| kill_process(pid, Signal::TERM));
     }
 
     fn wait(&mut self) {
-        let Some(mut child) = self.runs.take() else { return };
+        let Some(mut child) = self.child.take() else { return };
         // An error means that the process has already exited.
         _ = child.wait();
         remove(&self.file("port"));

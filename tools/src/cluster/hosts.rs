@@ -13,12 +13,12 @@ use ottla_client::{Admin, ClientConfig};
 use ottla_config::read_text;
 use serde_json::json;
 
-use crate::kit::{Given, Kind, Out, Spec, Stop, block_on};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, block_on};
 
 /// How long to wait for all brokers to become ready.
-const PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to poll for readiness.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The broker port, unless the host's line overrides it.
 const PORT: u16 = 9092;
 /// Options that keep ssh from prompting or waiting long.
@@ -55,7 +55,7 @@ struct Host {
     port: u16,
     /// Whether other entries use the same machine. If so, the directory name includes the broker
     /// id.
-    shares: bool,
+    shares_machine: bool,
     settings: Vec<(String, String)>,
 }
 
@@ -76,7 +76,7 @@ fn read(text: &str) -> Result<Vec<Host>, String> {
             id: hosts.len() + 1,
             name: name.to_owned(),
             port: PORT,
-            shares: false,
+            shares_machine: false,
             settings: Vec::new(),
         };
         for word in words {
@@ -98,7 +98,7 @@ fn read(text: &str) -> Result<Vec<Host>, String> {
     }
     let names: Vec<String> = hosts.iter().map(|host: &Host| host.name.clone()).collect();
     for host in &mut hosts {
-        host.shares = names.iter().filter(|name| **name == host.name).count() > 1;
+        host.shares_machine = names.iter().filter(|name| **name == host.name).count() > 1;
     }
     match hosts.is_empty() {
         true => Err("the file lists no hosts".to_owned()),
@@ -151,13 +151,13 @@ fn quoted(text: &str) -> String {
 }
 
 /// The command that reaches the hosts, and the installation directory on them.
-struct Reach {
+struct Remote {
     ssh: Vec<String>,
     directory: String,
 }
 
-impl Reach {
-    fn of(given: &Given) -> Result<Self, Stop> {
+impl Remote {
+    fn of(given: &ParsedArgs) -> Result<Self, Stop> {
         let ssh = given.value("ssh")?.unwrap_or("ssh");
         let mut ssh: Vec<String> = ssh.split_whitespace().map(str::to_owned).collect();
         if ssh == ["ssh"] {
@@ -170,7 +170,7 @@ impl Reach {
     /// Runs a script in the host's installation directory with `input` on stdin. Returns its
     /// stdout, or an error message.
     fn run(&self, host: &Host, script: &str, input: &[u8]) -> Result<String, String> {
-        let own = if host.shares { format!("-{}", host.id) } else { String::new() };
+        let own = if host.shares_machine { format!("-{}", host.id) } else { String::new() };
         let directory = quoted(&format!("{}{own}", self.directory));
         let script = format!("mkdir -p {directory} && cd {directory} && {{ {script}\n}}");
         let Some((program, options)) = self.ssh.split_first() else {
@@ -247,12 +247,12 @@ impl Reach {
 }
 
 /// Runs `command` on all hosts in parallel and prints one line per host.
-pub(crate) fn run(command: &str, given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn run(command: &str, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let path = given.value("hosts")?.unwrap_or_default();
     let text = read_text(Path::new(path))
         .map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
     let hosts = read(&text).map_err(|why| Stop::error(format!("{path}: {why}")))?;
-    let reach = Reach::of(given)?;
+    let reach = Remote::of(given)?;
     let results: Vec<Result<String, String>> = thread::scope(|scope| {
         let started: Vec<_> = hosts
             .iter()
@@ -301,18 +301,18 @@ async fn wait(addresses: &str, count: usize) -> Result<(), Stop> {
     let begun = Instant::now();
     let admin = Admin::start(ClientConfig::new(addresses))?;
     loop {
-        let found = tokio::time::timeout(PATIENCE, admin.describe_cluster()).await;
+        let found = tokio::time::timeout(START_TIMEOUT, admin.describe_cluster()).await;
         let brokers = found.ok().and_then(Result::ok).map_or(0, |cluster| cluster.brokers.len());
         if brokers == count {
             return Ok(());
         }
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > START_TIMEOUT {
             let text = format!(
                 "only {brokers} of {count} brokers are ready; see ottla.log on the other hosts"
             );
             return Err(Stop::error(text));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -8,7 +8,7 @@ use ottla_client::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_client::{Admin, ClientConfig, ClientError};
 use serde_json::{Value, json};
 
-use super::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, left, widest};
+use super::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, left, widest};
 
 /// The command.
 pub const TOOL: Tool = Tool {
@@ -29,14 +29,14 @@ fn spec() -> Spec {
     let balance = connection()
         .examples(&["--replication-factor 3", "--execute --throttle 50000000"])
         .flag("execute", "Start the reassignment. Without this option, only the plan is shown.")
-        .ours()
+        .ottla_only()
         .value(
             "replication-factor",
             Kind::Text,
             "count",
             "Add replicas to partitions that have fewer than this many.",
         )
-        .ours()
+        .ottla_only()
         .value(
             "throttle",
             Kind::Long,
@@ -44,7 +44,7 @@ fn spec() -> Spec {
             "With --execute: limit replication traffic from and to each broker, and wait for \
              completion.",
         )
-        .ours()
+        .ottla_only()
         .yes();
     Spec::argparse4j()
         .example("cluster-id --bootstrap-server localhost:9092")
@@ -73,7 +73,7 @@ fn connection() -> Spec {
         .output()
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let Some((command, given)) = given.command() else { return Ok(()) };
     if command == "dev" {
         return dev::run(given, out);
@@ -82,7 +82,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         return hosts::run(command, given, out);
     }
     let config = client(given, out)?;
-    given.refuse_controllers()?;
+    given.reject_bootstrap_controller()?;
     block_on(async {
         let admin = Admin::start(config)?;
         match command {
@@ -93,7 +93,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             "balance" => balance::run(&admin, given, out).await,
             "unregister" => {
                 let id = given.number("id")?.unwrap_or_default();
-                if given.is_own() {
+                if given.is_native() {
                     warn_of_offline(&admin, id).await?;
                 }
                 given.confirm_change(&admin, &format!("Unregister broker {id}")).await?;
@@ -104,7 +104,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-fn client(given: &Given, out: &mut Out) -> Result<ClientConfig, Stop> {
+fn client(given: &ParsedArgs, out: &mut Out) -> Result<ClientConfig, Stop> {
     given.renamed(&[("config", "command-config")], out)?;
     given.client(if given.has("config") { "config" } else { "command-config" })
 }
@@ -130,7 +130,7 @@ async fn warn_of_offline(admin: &Admin, id: i32) -> Result<(), Stop> {
     Ok(())
 }
 
-async fn unregister(admin: &Admin, given: &Given, id: i32, out: &mut Out) -> Result<(), Stop> {
+async fn unregister(admin: &Admin, given: &ParsedArgs, id: i32, out: &mut Out) -> Result<(), Stop> {
     match admin.unregister_broker(id).await {
         Err(ClientError::Unsupported { .. }) => {
             out.error("The brokers are too old to support unregistering a broker.")
@@ -143,7 +143,7 @@ async fn unregister(admin: &Admin, given: &Given, id: i32, out: &mut Out) -> Res
     }
 }
 
-async fn list_endpoints(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+async fn list_endpoints(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let output = given.output()?;
     let cluster = admin.describe_cluster_with(given.has("include-fenced-brokers")).await?;
     let shown: Vec<Value> = cluster

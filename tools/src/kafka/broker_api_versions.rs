@@ -6,7 +6,7 @@ use ottla_client::messages::ApiVersionsResponse;
 use ottla_client::{Admin, ClientError};
 use serde_json::{Value, json};
 
-use crate::kit::{Given, Out, Spec, Stop, Tool, block_on};
+use crate::kit::{Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The command.
 pub const TOOL: Tool = Tool {
@@ -26,16 +26,16 @@ fn spec() -> Spec {
         .output()
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["bootstrap-server"])?;
     let output = given.output()?;
     let config = given.client("command-config")?;
-    let asked = config.bootstrap.clone();
+    let bootstrap = config.bootstrap.clone();
     block_on(async {
         let admin = Admin::start(config)?;
         let cluster = admin.describe_cluster().await.map_err(|error| match error {
             ClientError::Connect { .. } | ClientError::TimedOut => {
-                Stop::error(format!("no broker is reachable at {}", asked.join(", ")))
+                Stop::error(format!("no broker is reachable at {}", bootstrap.join(", ")))
             }
             other => other.into(),
         })?;

@@ -12,7 +12,9 @@ use parking_lot::Mutex;
 use crate::clients::consuming;
 use crate::clients::producing::{now_ms, number};
 use crate::kit::times::date;
-use crate::kit::{Given, Kind, Out, Progress, Properties, Spec, Stop, Tool, block_on, interrupted};
+use crate::kit::{
+    Kind, Out, ParsedArgs, Progress, Properties, Spec, Stop, Tool, block_on, interrupted,
+};
 
 /// `ottla consumer-perf-test`, `kafka-consumer-perf-test`.
 /// The command.
@@ -71,7 +73,7 @@ struct Run {
 }
 
 impl Run {
-    fn new(given: &Given, out: &mut Out) -> Result<Self, Stop> {
+    fn new(given: &ParsedArgs, out: &mut Out) -> Result<Self, Stop> {
         given.require(&["bootstrap-server"])?;
         given.require_one(&["topic", "include"])?;
         given.require_one(&["num-records", "messages"])?;
@@ -100,7 +102,7 @@ impl Run {
     }
 }
 
-fn consumer(given: &Given) -> Result<ConsumerConfig, Stop> {
+fn consumer(given: &ParsedArgs) -> Result<ConsumerConfig, Stop> {
     let mut properties = given.properties("command-config")?;
     if let Some(path) = given.value("consumer.config")? {
         properties.extend(Properties::file(path)?);
@@ -126,7 +128,7 @@ fn consumer(given: &Given) -> Result<ConsumerConfig, Stop> {
 
 /// The time spent waiting for a partition assignment.
 #[derive(Debug)]
-struct Joining {
+struct RebalanceTimes {
     begun_ms: i64,
     held: usize,
     total_ms: i64,
@@ -134,7 +136,7 @@ struct Joining {
 }
 
 /// Measures the time spent waiting for a partition assignment.
-struct Listener(Arc<Mutex<Joining>>);
+struct Listener(Arc<Mutex<RebalanceTimes>>);
 
 impl RebalanceListener for Listener {
     fn assigned<'a>(
@@ -168,13 +170,13 @@ impl RebalanceListener for Listener {
 
 /// The totals consumed up to a point in time.
 #[derive(Clone, Copy, Debug, Default)]
-struct Read {
+struct Consumed {
     records: i64,
     bytes: u64,
     at_ms: i64,
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let run = Run::new(given, out)?;
     if run.header {
         let times = if run.detailed { "time, threadId" } else { "start.time, end.time" };
@@ -186,7 +188,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     }
     block_on(async {
         let begun_ms = now_ms();
-        let joining = Joining { begun_ms, held: 0, total_ms: 0, round_ms: 0 };
+        let joining = RebalanceTimes { begun_ms, held: 0, total_ms: 0, round_ms: 0 };
         let joining = Arc::new(Mutex::new(joining));
         let consumer = Consumer::start(run.consumer.clone())?;
         let listener = Listener(Arc::clone(&joining));
@@ -222,11 +224,11 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
 async fn consume(
     run: &Run,
     consumer: &Consumer,
-    joining: &Mutex<Joining>,
+    joining: &Mutex<RebalanceTimes>,
     begun_ms: i64,
     out: &mut Out,
-) -> Result<Read, Stop> {
-    let mut read = Read { at_ms: begun_ms, ..Read::default() };
+) -> Result<Consumed, Stop> {
+    let mut read = Consumed { at_ms: begun_ms, ..Consumed::default() };
     let mut reported = read;
     let mut last_ms = begun_ms;
     // The detailed statistics already show the progress.
@@ -269,7 +271,7 @@ fn size(record: &ConsumerRecord) -> u64 {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "figures of one run, printed with few digits")]
-fn summary(dates: &str, begun_ms: i64, end_ms: i64, joined_ms: i64, read: Read) -> String {
+fn summary(dates: &str, begun_ms: i64, end_ms: i64, joined_ms: i64, read: Consumed) -> String {
     let (elapsed, fetching) = (end_ms - begun_ms, end_ms - begun_ms - joined_ms);
     let (mib, records) = (read.bytes as f64 / MIB, read.records as f64);
     let rate = |amount: f64, ms: i64| number(amount / (ms as f64 / 1000.0), 4);
@@ -287,7 +289,7 @@ fn summary(dates: &str, begun_ms: i64, end_ms: i64, joined_ms: i64, read: Read) 
 }
 
 #[expect(clippy::cast_precision_loss, reason = "figures of one run, printed with few digits")]
-fn progress(dates: &str, joined_ms: i64, before: Read, now: Read) -> String {
+fn progress(dates: &str, joined_ms: i64, before: Consumed, now: Consumed) -> String {
     let elapsed = now.at_ms - before.at_ms;
     let fetching = elapsed - joined_ms;
     let mib = (now.bytes - before.bytes) as f64 / MIB;
@@ -325,11 +327,11 @@ mod tests {
 
     #[test]
     fn lines_are_kafkas() {
-        let read = Read { records: 100, bytes: 1 << 20, at_ms: 3000 };
+        let read = Consumed { records: 100, bytes: 1 << 20, at_ms: 3000 };
         let wanted = "1970-01-01 00:00:01:000, 1970-01-01 00:00:03:000, 1.0000, 0.5000, 100, \
                       50.0000, 1000, 1000, 1.0000, 100.0000";
         assert_eq!(summary(JAVA, 1000, 3000, 1000, read), wanted);
-        let before = Read { at_ms: 1000, ..Read::default() };
+        let before = Consumed { at_ms: 1000, ..Consumed::default() };
         let wanted = "1970-01-01 00:00:03:000, 0, 1.0000, 0.5000, 100, 50.0000, 2000, 0, 0.0000, \
                       0.0000";
         assert_eq!(progress(JAVA, 2000, before, read), wanted);

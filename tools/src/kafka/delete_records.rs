@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::kit::java::{hash_order, partition_hash};
 use crate::kit::{
-    Given, JsonFile, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, exception,
+    JsonFile, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, exception,
 };
 
 /// The command.
@@ -20,7 +20,7 @@ pub const TOOL: Tool = Tool {
 };
 
 fn spec() -> Spec {
-    Spec { instead: Some("trim TOPIC --offset N"), ..Spec::joptsimple() }
+    Spec { suggested_command: Some("trim TOPIC --offset N"), ..Spec::joptsimple() }
         .example("--offset-json-file old.json --bootstrap-server localhost:9092")
         .bootstrap()
         .required()
@@ -38,7 +38,7 @@ fn spec() -> Spec {
         .output()
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["bootstrap-server", "offset-json-file"])?;
     let path = given.value("offset-json-file")?.unwrap_or_default();
     let output = given.output()?;
@@ -97,7 +97,7 @@ fn read(file: &JsonFile) -> Result<BTreeMap<TopicPartition, Offset>, Stop> {
             topic.as_str().ok_or_else(|| format!("a topic must be a string, not {topic}"))?;
         let index = field(entry, "partition")?;
         let wide = number(index, "partition")?;
-        let index = i32::try_from(wide).map_err(|_| wrong("partition", index))?;
+        let index = i32::try_from(wide).map_err(|_| not_a_number("partition", index))?;
         let offset = number(field(entry, "offset")?, "offset")?;
         let partition = TopicPartition::new(topic, index);
         match before.insert(partition.clone(), Offset(offset)) {
@@ -117,10 +117,10 @@ fn field<'a>(entry: &'a Map<String, Value>, name: &str) -> Result<&'a Value, Str
 }
 
 fn number(value: &Value, what: &str) -> Result<i64, String> {
-    value.as_i64().ok_or_else(|| wrong(what, value))
+    value.as_i64().ok_or_else(|| not_a_number(what, value))
 }
 
-fn wrong(what: &str, value: &Value) -> String {
+fn not_a_number(what: &str, value: &Value) -> String {
     format!("{what} must be a number, not {value}")
 }
 

@@ -12,7 +12,7 @@ use ottla_wire::record::Header;
 use serde_json::{Value, json};
 
 use crate::clients::producing::{configure, start};
-use crate::kit::{Given, Kind, Out, Properties, Spec, Stop, Tool, block_on};
+use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on};
 
 /// `ottla e2e-latency`, `kafka-e2e-latency`.
 /// The command.
@@ -29,14 +29,14 @@ const WRONG_ACKS: &str = "--producer-acks must be 1 or all: unacknowledged write
 const POSITIONS: &str =
     "bootstrap-server topic num-records producer-acks record-size [command-config]";
 /// How long to wait for each record to arrive.
-const POLL: Duration = Duration::from_secs(60);
+const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn spec() -> Spec {
     let size = |spec: Spec, name, described, about: &'static str| {
         spec.value(name, Kind::Integer, described, about).optional().default("0")
     };
     let spec = Spec::joptsimple()
-        .words(6)
+        .max_positionals(6)
         .example(
             "--topic t --num-records 10000 --producer-acks all --record-size 100 \
              --bootstrap-server localhost:9092",
@@ -80,7 +80,7 @@ struct Run {
 }
 
 impl Run {
-    fn new(given: &Given) -> Result<Self, Stop> {
+    fn new(given: &ParsedArgs) -> Result<Self, Stop> {
         if !given.positional().is_empty() {
             return Self::positional(given.positional());
         }
@@ -183,7 +183,7 @@ fn acks(text: &str) -> Option<Acks> {
     }
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let run = Run::new(given)?;
     block_on(async {
         let mut client = ClientConfig::new(&run.brokers);
@@ -243,7 +243,7 @@ async fn measure(
             Err(error) => Err(error),
         };
         sent.map_err(Stop::error)?;
-        let found = consumer.poll(POLL).await.map_err(Stop::error)?;
+        let found = consumer.poll(POLL_TIMEOUT).await.map_err(Stop::error)?;
         let elapsed = begun.elapsed();
         check(&record, &found).map_err(Stop::error)?;
         if number % 1000 == 0 {
@@ -263,7 +263,7 @@ fn check(sent: &NewRecord, found: &[ConsumerRecord]) -> Result<(), String> {
         None => "null".to_owned(),
     };
     let Some(first) = found.first() else {
-        return Err(format!("the record was not received within {POLL:?}"));
+        return Err(format!("the record was not received within {POLL_TIMEOUT:?}"));
     };
     for (what, sent, found) in
         [("value", &sent.value, &first.value), ("key", &sent.key, &first.key)]
@@ -310,7 +310,7 @@ mod tests {
 
     fn parsed(line: &str) -> Result<Run, Stop> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        Run::new(&TOOL.given("e2e-latency", &words)?)
+        Run::new(&TOOL.parse("e2e-latency", &words)?)
     }
 
     #[test]

@@ -8,7 +8,7 @@ use ottla_wire::base::TopicPartition;
 use serde_json::json;
 
 use super::topics::filter::Filter;
-use crate::kit::{Given, Kind, Out, Spec, Stop, Tool, block_on, exception};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, exception};
 
 /// The command.
 /// The command.
@@ -50,7 +50,7 @@ fn spec() -> Spec {
         .output()
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["bootstrap-server"])?;
     let servers = given.value("bootstrap-server")?.unwrap_or_default();
     let valid =
@@ -64,7 +64,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-async fn list(given: &Given, out: &mut Out) -> Result<(), Stop> {
+async fn list(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let by_pattern = given.value("topic-partitions")?;
     if by_pattern.is_some() && (given.has("topic") || given.has("partitions")) {
         return Err(Stop::error("--topic-partitions excludes --topic and --partitions"));

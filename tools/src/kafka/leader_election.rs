@@ -3,7 +3,7 @@
 use ottla_wire::base::TopicPartition;
 use serde_json::{Value, json};
 
-use crate::kit::{Given, JsonFile, Kind, Out, Spec, Stop, Tool, block_on, exception};
+use crate::kit::{JsonFile, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, exception};
 
 /// The command.
 /// The command.
@@ -15,7 +15,7 @@ pub const TOOL: Tool = Tool {
 };
 
 /// The options that select partitions. Exactly one must be given.
-const WHICH: [&str; 3] = ["topic", "all-topic-partitions", "path-to-json-file"];
+const SELECTORS: [&str; 3] = ["topic", "all-topic-partitions", "path-to-json-file"];
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -45,9 +45,9 @@ fn spec() -> Spec {
         .output()
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["bootstrap-server", "election-type"])?;
-    if WHICH.iter().filter(|name| given.has(name)).count() != 1 {
+    if SELECTORS.iter().filter(|name| given.has(name)).count() != 1 {
         let text = "select the partitions with exactly one of: topic, all-topic-partitions, \
              path-to-json-file";
         return Err(Stop::error(text));
@@ -61,7 +61,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         "UNCLEAN" => true,
         _ => return Err(given.usage("--election-type must be preferred or unclean")),
     };
-    let (partitions, output) = (which(given)?, given.output()?);
+    let (partitions, output) = (selected_partitions(given)?, given.output()?);
     block_on(async {
         let config = if given.has("admin.config") { "admin.config" } else { "command-config" };
         let admin = given.admin(config)?;
@@ -105,7 +105,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
 }
 
 /// Returns the selected partitions, or `None` for all.
-fn which(given: &Given) -> Result<Option<Vec<TopicPartition>>, Stop> {
+fn selected_partitions(given: &ParsedArgs) -> Result<Option<Vec<TopicPartition>>, Stop> {
     if let Some(topic) = given.value("topic")? {
         let partition = given.number("partition")?.unwrap_or_default();
         return Ok(Some(vec![TopicPartition::new(topic, partition)]));

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::kit::java::{hash_order, partition_hash, string_hash};
 use crate::kit::{
-    Given, Kind, Out, Output, Spec, Stop, Tool, block_on, exception, left, times, widest,
+    Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, exception, left, times, widest,
 };
 
 /// The command.
@@ -37,8 +37,8 @@ fn spec() -> Spec {
         .output()
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
-    if !given.is_own() {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    if !given.is_native() {
         given.require(&["bootstrap-server", "describe"])?;
     }
     let output = given.output()?;
@@ -51,26 +51,26 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             id.parse::<i32>()
                 .map_err(|_| Stop::error(format!("--broker-list: '{id}' is not a broker id")))
         });
-        let asked: BTreeSet<i32> = brokers.collect::<Result<_, _>>()?;
+        let requested: BTreeSet<i32> = brokers.collect::<Result<_, _>>()?;
         let brokers = admin.describe_cluster().await?.brokers;
         let known: BTreeSet<i32> = brokers.iter().map(|broker| broker.broker_id.0).collect();
-        let unknown: BTreeSet<i32> = asked.difference(&known).copied().collect();
+        let unknown: BTreeSet<i32> = requested.difference(&known).copied().collect();
         if !unknown.is_empty() {
             let (unknown, known) = (listed(&unknown), listed(&known));
             return Err(Stop::error(format!(
                 "ERROR: no broker {unknown}; the cluster has {known}"
             )));
         }
-        let chosen = if asked.is_empty() { known } else { asked };
-        let talks = given.has("describe") && output == Output::Table;
-        if talks {
+        let chosen = if requested.is_empty() { known } else { requested };
+        let verbose = given.has("describe") && output == Output::Table;
+        if verbose {
             out.line("Querying brokers for log directories information")?;
         }
         let mut found = Vec::new();
         for broker in in_order(&chosen) {
             found.push((broker, admin.describe_log_dirs(broker).await?));
         }
-        if talks {
+        if verbose {
             let from = listed(&chosen);
             out.line(format!("Received log directory information from brokers {from}"))?;
         }
@@ -106,17 +106,17 @@ async fn sizes(
 ) -> Result<BTreeMap<String, Size>, Stop> {
     let mut sizes: BTreeMap<String, Size> = BTreeMap::new();
     let replicas = brokers.iter().flat_map(|(_, dirs)| dirs).flat_map(|dir| &dir.replicas);
-    let mut asked = BTreeMap::new();
+    let mut requested = BTreeMap::new();
     for replica in replicas {
         let at = &replica.partition;
         if wanted.is_empty() || wanted.contains(&*at.topic) {
             let size = sizes.entry(at.topic.to_string()).or_default();
             size.bytes += replica.size;
             size.partitions.insert(at.partition);
-            asked.insert(at.clone(), OffsetSpec::At(0));
+            requested.insert(at.clone(), OffsetSpec::At(0));
         }
     }
-    for (at, first) in admin.offsets(&asked).await? {
+    for (at, first) in admin.offsets(&requested).await? {
         // For a partition without a leader, only the size is known.
         let first = first.ok().flatten().map(|first| first.timestamp);
         if let Some(size) = sizes.get_mut(&*at.topic) {
@@ -145,12 +145,17 @@ fn print(sizes: &BTreeMap<String, Size>, output: Output, out: &mut Out) -> Resul
     rows.iter().try_for_each(|(topic, size)| {
         let oldest =
             size.oldest.map_or("-".to_owned(), |ms| times::date("yyyy-MM-dd HH:mm:ss", ms));
-        out.line(line(topic, &size.partitions.len().to_string(), &shown(size.bytes), &oldest))
+        out.line(line(
+            topic,
+            &size.partitions.len().to_string(),
+            &format_bytes(size.bytes),
+            &oldest,
+        ))
     })
 }
 
 /// Formats a byte count with a unit.
-fn shown(bytes: i64) -> String {
+fn format_bytes(bytes: i64) -> String {
     let units =
         [(1_000_000_000_000, "TB"), (1_000_000_000, "GB"), (1_000_000, "MB"), (1_000, "kB")];
     match units.into_iter().find(|(unit, _)| bytes >= *unit) {
@@ -272,7 +277,7 @@ mod tests {
 
     #[test]
     fn sizes_are_short() {
-        let all = [0, 999, 1_000, 1_990_000, 3_000_000_000_000].map(shown);
+        let all = [0, 999, 1_000, 1_990_000, 3_000_000_000_000].map(format_bytes);
         assert_eq!(all, ["0 B", "999 B", "1.0 kB", "1.9 MB", "3.0 TB"]);
     }
 

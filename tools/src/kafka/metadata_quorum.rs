@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::kit::{
-    Given, Kind, NO_QUORUM, Out, Properties, Spec, Stop, Tool, block_on, is_without_quorum, left,
-    widest,
+    Kind, NO_QUORUM, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on, is_without_quorum,
+    left, widest,
 };
 
 /// The command.
@@ -54,9 +54,9 @@ fn spec() -> Spec {
         .command("remove-controller", "Remove a voter from the quorum", remove.output())
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
-    let Some((command, asked)) = given.command() else { return Ok(()) };
-    given.refuse_controllers()?;
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    let Some((command, subcommand)) = given.command() else { return Ok(()) };
+    given.reject_bootstrap_controller()?;
     let config = match command {
         // The file is the new controller's own config, so most of its keys are not client settings.
         "add-controller" => given.client_with(&given.properties("command-config")?)?,
@@ -64,15 +64,19 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     };
     block_on(async {
         match command {
-            "add-controller" => add(given, asked, config, out).await,
-            "remove-controller" => remove(asked, config, out).await,
-            _ => describe(asked, config, out).await,
+            "add-controller" => add(given, subcommand, config, out).await,
+            "remove-controller" => remove(subcommand, config, out).await,
+            _ => describe(subcommand, config, out).await,
         }
     })
 }
 
-async fn describe(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<(), Stop> {
-    if asked.has("status") == asked.has("replication") {
+async fn describe(
+    subcommand: &ParsedArgs,
+    config: ClientConfig,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    if subcommand.has("status") == subcommand.has("replication") {
         return Err(Stop::error("describe needs exactly one of --status and --replication"));
     }
     let admin = Admin::start(config)?;
@@ -83,9 +87,9 @@ async fn describe(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<
         })?;
     let partition = quorum.topics.first().and_then(|topic| topic.partitions.first());
     let partition = partition.ok_or_else(|| Stop::error("the DescribeQuorum response is empty"))?;
-    let output = asked.output()?;
-    if asked.has("replication") {
-        let rows = rows(partition, asked.has("human-readable"));
+    let output = subcommand.output()?;
+    if subcommand.has("replication") {
+        let rows = rows(partition, subcommand.has("human-readable"));
         if output.print(&objects(&rows), out)? {
             return Ok(());
         }
@@ -161,7 +165,7 @@ fn nodes(quorum: &DescribeQuorumResponse, states: &[ReplicaState]) -> String {
 }
 
 /// Builds the table for `--replication`.
-fn rows(partition: &PartitionData, is_for_people: bool) -> Vec<String> {
+fn rows(partition: &PartitionData, human_readable: bool) -> Vec<String> {
     let leader = partition.leader_id;
     let voters = partition
         .current_voters
@@ -170,7 +174,7 @@ fn rows(partition: &PartitionData, is_for_people: bool) -> Vec<String> {
     let all = voters.chain(partition.observers.iter().map(|state| (state, "Observer")));
     let end = partition.current_voters.iter().find(|state| state.replica_id == leader);
     let end = end.map_or(0, |state| state.log_end_offset);
-    let time = |ms: i64| match is_for_people {
+    let time = |ms: i64| match human_readable {
         true if ms >= 0 => format!("{} ms ago", (wall_ms() - ms).max(0)),
         _ => ms.to_string(),
     };
@@ -211,8 +215,8 @@ fn wall_ms() -> i64 {
 
 /// Adds the node whose properties file `--command-config` names as a voter.
 async fn add(
-    given: &Given,
-    asked: &Given,
+    given: &ParsedArgs,
+    subcommand: &ParsedArgs,
     config: ClientConfig,
     out: &mut Out,
 ) -> Result<(), Stop> {
@@ -232,18 +236,20 @@ async fn add(
     let dirs = ["metadata.log.dir", "log.dirs", "log.dir"];
     let dir = dirs.iter().find_map(|key| settings.get(key)).ok_or_else(|| missing("log.dirs"))?;
     let directory = directory_id(dir.split(',').next().unwrap_or_default().trim())?;
-    if !asked.has("dry-run") {
+    if !subcommand.has("dry-run") {
         Admin::start(config)?.add_voter(id, directory).await??;
     }
     let name = settings.get("controller.listener.names").unwrap_or("CONTROLLER").to_owned() + "://";
     let listeners = settings.get("listeners").unwrap_or_default().split(',').map(str::trim);
     let endpoints: Vec<_> = listeners.filter(|one| one.starts_with(&name)).collect();
-    let (verb, endpoints) =
-        (if asked.has("dry-run") { "DRY RUN of adding" } else { "Added" }, endpoints.join(","));
+    let (verb, endpoints) = (
+        if subcommand.has("dry-run") { "DRY RUN of adding" } else { "Added" },
+        endpoints.join(","),
+    );
     let directory = base64_uuid(directory);
     let done =
         format!("{verb} controller {id} with directory id {directory} and endpoints: {endpoints}");
-    asked.report(&json!({"added": id, "executed": !asked.has("dry-run")}), &done, out)
+    subcommand.report(&json!({"added": id, "executed": !subcommand.has("dry-run")}), &done, out)
 }
 
 /// Reads the directory id from a log directory's `meta.properties`.
@@ -258,19 +264,19 @@ fn read_uuid(text: &str) -> Option<Uuid> {
     ottla_log::storage::parse_base64_uuid(text)
 }
 
-async fn remove(asked: &Given, config: ClientConfig, out: &mut Out) -> Result<(), Stop> {
-    let id: i32 = asked.number("controller-id")?.unwrap_or_default();
-    let text = asked.value("controller-directory-id")?.unwrap_or_default();
+async fn remove(subcommand: &ParsedArgs, config: ClientConfig, out: &mut Out) -> Result<(), Stop> {
+    let id: i32 = subcommand.number("controller-id")?.unwrap_or_default();
+    let text = subcommand.value("controller-directory-id")?.unwrap_or_default();
     let directory = match text {
         "" => Uuid::nil(),
         text => read_uuid(text).ok_or_else(|| {
             Stop::error(format!("--controller-directory-id: '{text}' is not a directory id"))
         })?,
     };
-    if !asked.has("dry-run") {
+    if !subcommand.has("dry-run") {
         Admin::start(config)?.remove_voter(id, directory).await??;
     }
-    let verb = if asked.has("dry-run") { "DRY RUN of removing " } else { "Removed " };
+    let verb = if subcommand.has("dry-run") { "DRY RUN of removing " } else { "Removed " };
     let done = format!("{verb} KRaft controller {id} with directory id {}", base64_uuid(directory));
-    asked.report(&json!({"removed": id, "executed": !asked.has("dry-run")}), &done, out)
+    subcommand.report(&json!({"removed": id, "executed": !subcommand.has("dry-run")}), &done, out)
 }

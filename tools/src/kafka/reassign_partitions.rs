@@ -9,7 +9,7 @@ use ottla_client::admin::{Reassignment, TopicDescription};
 use ottla_wire::base::TopicPartition;
 use serde_json::json;
 
-use crate::kit::{Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, exception};
+use crate::kit::{Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, exception};
 use crate::reassignment::log_dir_moves::{self, Dirs, Progress};
 use crate::reassignment::placement_file::{PlacementFile, print_plan, topics_to_move};
 use crate::reassignment::spread::{Cluster, Placement};
@@ -83,13 +83,13 @@ fn spec() -> Spec {
         .output()
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
-    let asked: Vec<&str> = ACTIONS.into_iter().filter(|name| given.has(name)).collect();
-    let [action] = asked.as_slice() else {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    let requested: Vec<&str> = ACTIONS.into_iter().filter(|name| given.has(name)).collect();
+    let [action] = requested.as_slice() else {
         let all = ACTIONS.map(|name| format!("--{name}")).join(", ");
         return Err(given.usage(&format!("specify exactly one action: {all}")));
     };
-    given.refuse_controllers()?;
+    given.reject_bootstrap_controller()?;
     given.require(&["bootstrap-server"])?;
     match *action {
         "generate" => given.require(&["topics-to-move-json-file", "broker-list"])?,
@@ -109,7 +109,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
 }
 
 /// Returns how long to wait for replicas that do not exist on their brokers yet.
-fn patience(given: &Given) -> Result<Duration, Stop> {
+fn timeout(given: &ParsedArgs) -> Result<Duration, Stop> {
     let timeout = given.number::<i64>("timeout")?.unwrap_or(10_000);
     Ok(Duration::from_millis(u64::try_from(timeout).unwrap_or(0)))
 }
@@ -138,7 +138,7 @@ fn topics_of(placement: &Placement) -> BTreeSet<String> {
     placement.keys().map(|at| at.topic.to_string()).collect()
 }
 
-async fn generate(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+async fn generate(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let topics = topics_to_move(given)?;
     let listed = given.value("broker-list")?.unwrap_or_default();
     let ids = listed.split(',').map(|id| {
@@ -186,7 +186,7 @@ fn names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> String
     partitions.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+async fn execute(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let then = PlacementFile::read(given)?;
     let PlacementFile { brokers: targets, dirs } = &then;
     let mut before = placement_of(&describe(admin, &topics_of(targets)).await?);
@@ -213,9 +213,9 @@ async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop
         throttles::set_for_dirs(admin, &brokers, rate, out).await?;
     }
     let keeps_count = given.has("disallow-replication-factor-change");
-    let mut begun = begin(admin, targets, keeps_count, out).await;
+    let mut begun = start_reassignments(admin, targets, keeps_count, out).await;
     if begun.is_ok() && !dirs.is_empty() {
-        begun = log_dir_moves::begin(admin, dirs.clone(), patience(given)?, out).await;
+        begun = log_dir_moves::begin(admin, dirs.clone(), timeout(given)?, out).await;
     }
     // Some reassignments may have started even if others were rejected, so always print the
     // rollback plan.
@@ -224,14 +224,14 @@ async fn execute(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop
 }
 
 /// Starts reassignments and prints those that were accepted.
-pub(crate) async fn begin(
+pub(crate) async fn start_reassignments(
     admin: &Admin,
     targets: &Placement,
     keeps_count: bool,
     out: &mut Out,
 ) -> Result<(), Stop> {
-    let asked = targets.iter().map(|(at, replicas)| (at.clone(), Some(replicas.clone())));
-    let results = admin.reassign(&asked.collect(), keeps_count).await?;
+    let requested = targets.iter().map(|(at, replicas)| (at.clone(), Some(replicas.clone())));
+    let results = admin.reassign(&requested.collect(), keeps_count).await?;
     let (done, failed): (Vec<_>, Vec<_>) = results.into_iter().partition(|(_, it)| it.is_ok());
     if !done.is_empty() {
         let s = if done.len() == 1 { "" } else { "s" };
@@ -249,7 +249,7 @@ pub(crate) async fn begin(
     Err(Stop::error(format!("Error reassigning partition(s):\n{why}")))
 }
 
-async fn verify(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+async fn verify(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let PlacementFile { brokers: targets, dirs } = PlacementFile::read(given)?;
     let moving: BTreeMap<_, _> =
         admin.all_reassignments().await?.into_iter().map(|it| (it.partition.clone(), it)).collect();
@@ -302,7 +302,7 @@ fn listed(ids: &[i32]) -> String {
     ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-async fn cancel(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+async fn cancel(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let PlacementFile { brokers: targets, dirs } = PlacementFile::read(given)?;
     let moving = admin.all_reassignments().await?.into_iter().map(|it| it.partition);
     let ends: BTreeMap<_, _> =
@@ -315,7 +315,7 @@ async fn cancel(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop>
         let ended = names(ends.keys());
         out.line(format!("Successfully cancelled partition reassignment{s} for: {ended}"))?;
     }
-    let stays = log_dir_moves::cancel(admin, &dirs, patience(given)?, out).await?;
+    let stays = log_dir_moves::cancel(admin, &dirs, timeout(given)?, out).await?;
     let rows = ends.keys().map(|at| json!({"topic": &*at.topic, "partition": at.partition}));
     let result = json!({"cancelled": rows.collect::<Vec<_>>(), "logDirMovesCancelled": stays});
     given.output()?.print(&result, out)?;
@@ -328,7 +328,7 @@ async fn cancel(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop>
     }
 }
 
-async fn list(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+async fn list(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let mut moving = admin.all_reassignments().await?;
     moving.sort_by(|a, b| a.partition.cmp(&b.partition));
     let rows = moving.iter().map(|it| {

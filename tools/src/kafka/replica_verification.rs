@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::topics::filter::Filter;
 use crate::clients::producing::now_ms;
-use crate::kit::{Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, times};
+use crate::kit::{Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, times};
 
 /// The command.
 /// The command.
@@ -25,7 +25,7 @@ pub const TOOL: Tool = Tool {
 };
 
 /// How long `--once` waits for a lagging or unresponsive replica.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -34,8 +34,8 @@ fn spec() -> Spec {
         .bootstrap()
         .required()
         .value("topics-include", Kind::Text, "regex", "Only topics whose name matches.")
-        .formerly("topic-white-list")
-        .formerly("topic")
+        .hidden_alias("topic-white-list")
+        .hidden_alias("topic")
         .value(
             "time",
             Kind::Long,
@@ -60,9 +60,9 @@ fn spec() -> Spec {
         .value("report-interval-ms", Kind::Long, "ms", "How often to print the maximum lag.")
         .default("30000")
         .flag("once", "Compare the existing records and exit, with code 1 if replicas differ.")
-        .ours()
+        .ottla_only()
         .command_config()
-        .ours()
+        .ottla_only()
         .output()
 }
 
@@ -73,20 +73,20 @@ struct Progress {
     /// The high watermark.
     end: Offset,
     /// The error of the last failed replica fetch.
-    trouble: Option<String>,
+    last_error: Option<String>,
 }
 
 type Partitions = BTreeMap<TopicPartition, Progress>;
 
 /// The records fetched from each replica of a partition.
-type Copies = Vec<(BrokerId, ReplicaRecords)>;
+type ReplicaData = Vec<(BrokerId, ReplicaRecords)>;
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["bootstrap-server"])?;
     block_on(verify(given, out))
 }
 
-async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
+async fn verify(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let millis = |name| given.number(name).map(|ms| Duration::from_millis(ms.unwrap_or(0)));
     let (pause, interval) = (millis("max-wait-ms")?, millis("report-interval-ms")?);
     let (once, max_bytes) = (given.has("once"), given.number("fetch-size")?.unwrap_or(0));
@@ -98,20 +98,20 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
         return Err(given.usage("--output needs --once"));
     }
     let mut config = given.client("command-config")?;
-    config.api_timeout = config.api_timeout.min(PATIENCE);
+    config.api_timeout = config.api_timeout.min(STALL_TIMEOUT);
     let admin = Admin::start(config)?;
     let mut partitions = choose(&admin, given, out).await?;
     let (count, mut records, mut differences) = (partitions.len(), 0, 0);
     let out = &mut Findings { out, output, kept: Vec::new() };
     if output == Output::Table {
-        out.tell("verification process is started")?;
+        out.print("verification process is started")?;
     }
     let (mut reported, mut moved) = (Instant::now(), Instant::now());
     loop {
         partitions.retain(|_, it| !once || it.next < it.end);
         let Some((first, progress)) = partitions.first_key_value() else { break };
-        if once && moved.elapsed() > PATIENCE {
-            let why = progress.trouble.as_deref().unwrap_or("a replica is lagging");
+        if once && moved.elapsed() > STALL_TIMEOUT {
+            let why = progress.last_error.as_deref().unwrap_or("a replica is lagging");
             let next = progress.next;
             return Err(Stop::error(format!(
                 "{first} cannot be compared from offset {next}: {why}"
@@ -146,14 +146,14 @@ async fn verify(given: &Given, out: &mut Out) -> Result<(), Stop> {
     )?;
     let (records, count) = (counted(records, "record"), counted(count, "partition"));
     match differences {
-        0 => out.tell(&format!("{records} of {count} are alike")),
+        0 => out.print(&format!("{records} of {count} are alike")),
         _ => Err(Stop::error(format!("{} between replicas", counted(differences, "difference")))),
     }
 }
 
 /// Selects the requested partitions, each at its start offset. Brokers that are down are reported
 /// and skipped, as are partitions without a second replica to compare with.
-async fn choose(admin: &Admin, given: &Given, out: &mut Out) -> Result<Partitions, Stop> {
+async fn choose(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<Partitions, Stop> {
     let from = match given.number("time")?.unwrap_or(if given.has("once") { -2 } else { -1 }) {
         -1 => OffsetSpec::Latest,
         -2 => OffsetSpec::Earliest,
@@ -194,7 +194,7 @@ async fn choose(admin: &Admin, given: &Given, out: &mut Out) -> Result<Partition
             found.map_err(|error| Stop::error(format!("{at} cannot be compared: {error}")))
         });
         let end = end?.unwrap_or_default();
-        Ok((at, Progress { replicas, next: start?.unwrap_or(end), end, trouble: None }))
+        Ok((at, Progress { replicas, next: start?.unwrap_or(end), end, last_error: None }))
     };
     replicas.into_iter().map(begin).collect()
 }
@@ -204,25 +204,26 @@ async fn read(
     admin: &Admin,
     partitions: &mut Partitions,
     max_bytes: i32,
-) -> BTreeMap<TopicPartition, Copies> {
+) -> BTreeMap<TopicPartition, ReplicaData> {
     let mut wanted: BTreeMap<BrokerId, BTreeMap<_, _>> = BTreeMap::new();
     for (at, progress) in partitions.iter_mut() {
-        progress.trouble = None;
+        progress.last_error = None;
         for broker in &progress.replicas {
             wanted.entry(*broker).or_default().insert(at.clone(), progress.next);
         }
     }
-    let asked = wanted.iter().map(|(broker, from)| admin.read_replicas(*broker, from, max_bytes));
-    let mut found: BTreeMap<_, Copies> = BTreeMap::new();
-    for ((broker, from), answer) in wanted.iter().zip(join_all(asked).await) {
-        let answer = answer.unwrap_or_else(|error| {
+    let requests =
+        wanted.iter().map(|(broker, from)| admin.read_replicas(*broker, from, max_bytes));
+    let mut found: BTreeMap<_, ReplicaData> = BTreeMap::new();
+    for ((broker, from), response) in wanted.iter().zip(join_all(requests).await) {
+        let response = response.unwrap_or_else(|error| {
             from.keys().map(|at| (at.clone(), Err(error.clone()))).collect()
         });
-        for (at, records) in answer {
+        for (at, records) in response {
             let Some(progress) = partitions.get_mut(&at) else { continue };
             match records {
                 Ok(records) => found.entry(at).or_default().push((*broker, records)),
-                Err(error) => progress.trouble = Some(format!("broker {broker}: {error}")),
+                Err(error) => progress.last_error = Some(format!("broker {broker}: {error}")),
             }
         }
     }
@@ -233,7 +234,7 @@ async fn read(
 /// number of differences printed. Batches that end at different offsets abort the comparison.
 fn compare(
     at: &TopicPartition,
-    copies: &Copies,
+    copies: &ReplicaData,
     next: &mut Offset,
     out: &mut Findings<'_>,
 ) -> Result<usize, Stop> {
@@ -250,7 +251,7 @@ fn compare(
             if its_offset != offset {
                 let of = |id, offset| format!("replica {id}'s offset {offset}");
                 let (one, other) = (of(one, offset), of(other, its_offset));
-                out.tell(&format!("partition {at}: {one} doesn't match {other}"))?;
+                out.print(&format!("partition {at}: {one} doesn't match {other}"))?;
                 let why = format!("the replicas of {at} diverge from offset {next} on");
                 return Err(Stop::error(why));
             }
@@ -261,7 +262,7 @@ fn compare(
             } else {
                 continue;
             };
-            out.tell(&format!("partition {at} has unmatched checksum at offset {offset}; {how}"))?;
+            out.print(&format!("partition {at} has unmatched checksum at offset {offset}; {how}"))?;
             differences += 1;
         }
         *next = first.header.next_offset();
@@ -272,11 +273,11 @@ fn compare(
 fn report(partitions: &Partitions, count: usize, out: &mut Findings<'_>) -> Result<(), Stop> {
     let lags = partitions.iter().map(|(at, it)| (it.end.0 - it.next.0, at, it));
     let Some((lag, at, progress)) = lags.max_by_key(|it| it.0) else { return Ok(()) };
-    if let Some(why) = &progress.trouble {
+    if let Some(why) = &progress.last_error {
         eprintln!("WARN {at}: {why}");
     }
     let place = format!("partition {at} at offset {}", progress.next);
-    out.tell(&format!("max lag is {lag} for {place} among {count} partitions"))
+    out.print(&format!("max lag is {lag} for {place} among {count} partitions"))
 }
 
 /// The destination of the findings.
@@ -289,12 +290,12 @@ struct Findings<'a> {
 
 impl Findings<'_> {
     /// Prints a timestamped line and flushes it, because the command may run until interrupted.
-    fn tell(&mut self, text: &str) -> Result<(), Stop> {
-        const MOST_KEPT: usize = 10_000;
+    fn print(&mut self, text: &str) -> Result<(), Stop> {
+        const MAX_KEPT: usize = 10_000;
         if self.output == Output::Table {
             let time = times::date("yyyy-MM-dd HH:mm:ss,SSS", now_ms());
             self.out.line(format!("{time}: {text}"))?;
-        } else if self.kept.len() < MOST_KEPT {
+        } else if self.kept.len() < MAX_KEPT {
             self.kept.push(text.to_owned());
         }
         Ok(self.out.flush()?)

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::clients::consuming;
 use crate::clients::producing::now_ms;
-use crate::kit::{Given, Kind, Out, Properties, Spec, Stop, Tool, block_on, interrupted};
+use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on, interrupted};
 
 /// `ottla verifiable-consumer`, `kafka-verifiable-consumer`.
 /// The command.
@@ -66,7 +66,7 @@ fn spec() -> Spec {
         .old_name("consumer.config", Kind::File, "command-config")
 }
 
-fn consumer(given: &Given, out: &mut Out) -> Result<ConsumerConfig, Stop> {
+fn consumer(given: &ParsedArgs, out: &mut Out) -> Result<ConsumerConfig, Stop> {
     let (old, new) = ("consumer.config", "command-config");
     given.renamed(&[(old, new)], out)?;
     let mut properties = given.properties(new)?;
@@ -152,12 +152,12 @@ struct Run {
     lines: Lines,
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let config = consumer(given, out)?;
-    let most: i64 = given.number("max-messages")?.unwrap_or(-1);
+    let max_messages: i64 = given.number("max-messages")?.unwrap_or(-1);
     let mut run = Run {
         topic: given.value("topic")?.unwrap_or_default().to_owned(),
-        left: usize::try_from(most).ok(),
+        left: usize::try_from(max_messages).ok(),
         verbose: given.has("verbose"),
         commits: !given.has("enable-autocommit"),
         lines: Lines::default(),

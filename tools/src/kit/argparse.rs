@@ -1,13 +1,13 @@
 //! Parses a command line as argparse4j does.
 
-use super::given::Given;
-use super::own::is_own;
+use super::native::is_native;
+use super::parsed_args::ParsedArgs;
 use super::spec::{Kind, Opt, Spec};
 use super::{Stop, contexts, usage};
 
 /// Parses `words`. `program` is the program name followed by the subcommands so far.
-pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Given, Stop> {
-    let mut given = Given::new(program, words, spec);
+pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<ParsedArgs, Stop> {
+    let mut given = ParsedArgs::new(program, words, spec);
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
         let is_option = word.starts_with('-') && word.len() > 1;
@@ -39,7 +39,7 @@ pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Given
 /// Returns the arguments of a subcommand. In native mode, the parent's options are accepted after
 /// the subcommand too; scripts for Kafka rely on their being rejected.
 fn inner_words<'a>(
-    given: &mut Given,
+    given: &mut ParsedArgs,
     inner: &Spec,
     mut rest: impl Iterator<Item = &'a String> + Clone,
 ) -> Result<Vec<String>, Stop> {
@@ -49,7 +49,7 @@ fn inner_words<'a>(
         let has = |spec: &Spec| {
             spec.options.iter().any(|option| option.dashed().iter().any(|full| full == name))
         };
-        match is_own(&given.program) && has(&given.spec) && !has(inner) {
+        match is_native(&given.program) && has(&given.spec) && !has(inner) {
             true => option(given, word, &mut rest)?,
             false => words.push(word.clone()),
         }
@@ -58,7 +58,7 @@ fn inner_words<'a>(
 }
 
 fn option<'a>(
-    given: &mut Given,
+    given: &mut ParsedArgs,
     word: &str,
     rest: &mut (impl Iterator<Item = &'a String> + Clone),
 ) -> Result<(), Stop> {
@@ -83,7 +83,7 @@ fn option<'a>(
     let rival = rival.filter(|other| other.group.is_some() && other.group == option.group);
     let mut rival = rival.filter(|other| other.name() != option.name());
     if let Some(rival) = rival.next() {
-        return Err(given.not_together(option.name(), rival.name()));
+        return Err(given.conflict(option.name(), rival.name()));
     }
     if option.kind == Kind::Flag {
         given.push(at, "");
@@ -109,7 +109,7 @@ fn option<'a>(
 }
 
 /// Finds the option with this dashed name, or the only long option that starts with it.
-fn find(given: &Given, name: &str) -> Result<Option<usize>, Stop> {
+fn find(given: &ParsedArgs, name: &str) -> Result<Option<usize>, Stop> {
     let options = given.spec.options.iter().enumerate();
     let hidden = |option: &Opt| name.strip_prefix("--").is_some_and(|n| option.hidden.contains(&n));
     let is = |option: &Opt| hidden(option) || option.dashed().iter().any(|full| full == name);
@@ -135,7 +135,7 @@ fn find(given: &Given, name: &str) -> Result<Option<usize>, Stop> {
 }
 
 /// Checks the constraints that the parser itself enforces.
-fn check(given: &Given) -> Result<(), Stop> {
+fn check(given: &ParsedArgs) -> Result<(), Stop> {
     let required = given.spec.options.iter().filter(|option| option.required);
     given.require(&required.map(Opt::name).collect::<Vec<_>>())?;
     let mut groups: Vec<u8> = given.spec.options.iter().filter_map(|o| o.group).collect();
@@ -144,7 +144,7 @@ fn check(given: &Given) -> Result<(), Stop> {
         let members = given.spec.options.iter().filter(|option| option.group == Some(group));
         given.require_one(&members.map(Opt::name).collect::<Vec<_>>())?;
     }
-    match given.positional.get(given.spec.words) {
+    match given.positional.get(given.spec.max_positionals) {
         Some(word) => Err(given.unknown(word)),
         None if !given.spec.commands.is_empty() && given.command.is_none() => {
             let names: Vec<&str> = given.spec.commands.iter().map(|(name, ..)| *name).collect();
@@ -156,7 +156,7 @@ fn check(given: &Given) -> Result<(), Stop> {
 
 /// Parses a string against a spec, for unit tests that need no tool.
 #[cfg(test)]
-pub(super) fn parse_str(words: &str, spec: Spec) -> Result<Given, Stop> {
+pub(super) fn parse_str(words: &str, spec: Spec) -> Result<ParsedArgs, Stop> {
     let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
     parse("tool", &words, spec)
 }

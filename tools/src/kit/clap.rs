@@ -9,7 +9,7 @@ use super::tool::Tool;
 impl Tool {
     /// Returns the clap description of the command. clap never parses its arguments.
     pub fn clap(&self) -> Command {
-        command(self.name, self.about, &self.whole_spec())
+        command(self.name, self.about, &self.full_spec())
     }
 }
 
@@ -42,14 +42,14 @@ fn arg(option: &Opt) -> Arg {
         return arg.action(ArgAction::SetTrue);
     }
     arg = arg.action(ArgAction::Append);
-    if !option.described.is_empty() {
-        arg = arg.value_name(option.described);
+    if !option.value_name.is_empty() {
+        arg = arg.value_name(option.value_name);
     }
     if !option.choices.is_empty() {
         arg = arg.value_parser(option.choices.clone());
     }
-    if option.name() == "output" && option.ours {
-        arg = arg.value_parser(option.described.split('|').collect::<Vec<_>>());
+    if option.name() == "output" && option.ottla_only {
+        arg = arg.value_parser(option.value_name.split('|').collect::<Vec<_>>());
     }
     if option.kind == Kind::File { arg.value_hint(ValueHint::FilePath) } else { arg }
 }

@@ -10,12 +10,12 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use super::Stop;
-use super::given::Given;
-use super::own::Origin;
+use super::native::Origin;
+use super::parsed_args::ParsedArgs;
 use super::properties::Properties;
 
 /// The address of a broker with default settings.
-pub const USUAL: &str = "localhost:9092";
+pub const DEFAULT_ADDRESS: &str = "localhost:9092";
 /// The options that name a properties file, which may set `bootstrap.servers`.
 const FILES: [&str; 5] =
     ["command-config", "config", "admin.config", "consumer.config", "producer.config"];
@@ -123,7 +123,7 @@ fn path() -> Option<PathBuf> {
 ///
 /// # Errors
 /// Fails if the file cannot be read or has no such context.
-pub fn chosen(named: Option<&str>) -> Result<Option<(String, Context)>, String> {
+pub fn resolve(named: Option<&str>) -> Result<Option<(String, Context)>, String> {
     let mut contexts = Contexts::load()?;
     let Some(name) = named.or(contexts.current.as_deref()).map(str::to_owned) else {
         return Ok(None);
@@ -135,14 +135,14 @@ pub fn chosen(named: Option<&str>) -> Result<Option<(String, Context)>, String> 
 
 /// Supplies missing options from the named or current context. Without a context, `ottla NAME`
 /// falls back to the local broker.
-pub(super) fn fill(given: &mut Given) -> Result<(), Stop> {
+pub(super) fn fill(given: &mut ParsedArgs) -> Result<(), Stop> {
     let Some(at) = given.spec.position("bootstrap-server") else { return Ok(()) };
     let named = given.value("context")?.map(str::to_owned);
     let addressed = given.has("bootstrap-server") || given.has("bootstrap-controller");
     if named.is_none() && addressed {
         return Ok(());
     }
-    let context = chosen(named.as_deref()).map_err(Stop::error)?;
+    let context = resolve(named.as_deref()).map_err(Stop::error)?;
     match context {
         Some((name, context)) => {
             given.context = context.properties()?;
@@ -151,11 +151,11 @@ pub(super) fn fill(given: &mut Given) -> Result<(), Stop> {
                 given.origin = Origin::Context(name);
             }
         }
-        None if given.is_own() => match address_in_file(given) {
+        None if given.is_native() => match address_in_file(given) {
             Some(address) => given.found.push((at, address)),
             None => {
-                given.found.push((at, USUAL.to_owned()));
-                given.origin = Origin::Nobody;
+                given.found.push((at, DEFAULT_ADDRESS.to_owned()));
+                given.origin = Origin::Fallback;
             }
         },
         None => {}
@@ -165,7 +165,7 @@ pub(super) fn fill(given: &mut Given) -> Result<(), Stop> {
 
 /// Returns the address from a properties file named on the command line. An unreadable file is left
 /// for the command to report.
-fn address_in_file(given: &Given) -> Option<String> {
+fn address_in_file(given: &ParsedArgs) -> Option<String> {
     let path = FILES.iter().find_map(|option| given.values(option).first().copied())?;
     Properties::file(path).ok()?.get("bootstrap.servers").map(str::to_owned)
 }

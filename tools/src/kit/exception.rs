@@ -9,16 +9,16 @@ use ottla_client::admin::Refusal;
 use ottla_wire::codec::reason;
 
 /// Whether messages end with the exception's class name.
-static IS_NAMED: AtomicBool = AtomicBool::new(true);
+static SHOW_CLASS_NAMES: AtomicBool = AtomicBool::new(true);
 
 /// Omits the class names from now on, for invocations that no Kafka-era script makes.
-pub fn leave_names_out() {
-    IS_NAMED.store(false, Ordering::Relaxed);
+pub fn hide_class_names() {
+    SHOW_CLASS_NAMES.store(false, Ordering::Relaxed);
 }
 
 /// Whether class names are printed, because a script written for Kafka may be reading.
-pub fn has_names() -> bool {
-    IS_NAMED.load(Ordering::Relaxed)
+pub fn shows_class_names() -> bool {
+    SHOW_CLASS_NAMES.load(Ordering::Relaxed)
 }
 
 /// Formats a client error with its exception name.
@@ -49,7 +49,7 @@ pub fn named(error: ResponseError, message: &str) -> String {
 
 /// Appends a class name to a message, unless class names are hidden.
 pub fn with_class(message: &str, class: &str) -> String {
-    match has_names() {
+    match shows_class_names() {
         true => format!("{message} ({class})"),
         false => message.to_owned(),
     }

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use serde_json::Value;
 
-use super::{Given, Out, Stop};
+use super::{Out, ParsedArgs, Stop};
 
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl Output {
     }
 }
 
-impl Given {
+impl ParsedArgs {
     /// Prints `value` if `--output` selects JSON or YAML, and `sentence` otherwise.
     pub fn report(&self, value: &Value, sentence: &str, out: &mut Out) -> Result<(), Stop> {
         if self.output()?.print(value, out)? { Ok(()) } else { out.line(sentence) }
@@ -48,15 +48,16 @@ impl Given {
         if let Some((_, inner)) = self.command() {
             return inner.output();
         }
-        let Some((option, asked)) = self.spec.option("output").zip(self.value("output")?) else {
+        let Some((option, requested)) = self.spec.option("output").zip(self.value("output")?)
+        else {
             return Ok(Output::Table);
         };
-        let formats: Vec<_> = option.described.split('|').collect();
-        if !formats.contains(&asked) {
+        let formats: Vec<_> = option.value_name.split('|').collect();
+        if !formats.contains(&requested) {
             let formats = formats.join(", ");
-            return Err(Stop::error(format!("unknown output '{asked}': use one of {formats}")));
+            return Err(Stop::error(format!("unknown output '{requested}': use one of {formats}")));
         }
-        Ok(match asked {
+        Ok(match requested {
             "json" => Output::Json,
             "yaml" => Output::Yaml,
             _ => Output::Table,

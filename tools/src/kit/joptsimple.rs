@@ -1,12 +1,12 @@
 //! Parses a command line as joptsimple 5 does.
 
 use super::Stop;
-use super::given::Given;
+use super::parsed_args::ParsedArgs;
 use super::spec::{Kind, Spec};
 
 /// Parses `words`. As in joptsimple, numbers are validated only when they are read.
-pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Given, Stop> {
-    let mut given = Given::new(program, words, spec);
+pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<ParsedArgs, Stop> {
+    let mut given = ParsedArgs::new(program, words, spec);
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
         if word == "--" {
@@ -34,7 +34,7 @@ pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Given
 }
 
 fn take<'a>(
-    given: &mut Given,
+    given: &mut ParsedArgs,
     at: usize,
     value: Option<&str>,
     rest: &mut (impl Iterator<Item = &'a String> + Clone),
@@ -66,7 +66,7 @@ fn take<'a>(
 /// Parses combined short options such as `-abc`. The first one that takes a value consumes the
 /// rest.
 fn cluster<'a>(
-    given: &mut Given,
+    given: &mut ParsedArgs,
     letters: &str,
     rest: &mut (impl Iterator<Item = &'a String> + Clone),
 ) -> Result<(), Stop> {

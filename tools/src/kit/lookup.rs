@@ -16,7 +16,7 @@ use ottla_wire::base::TopicPartition;
 use super::Stop;
 
 /// The timeout for a request whose result is optional.
-const GLANCE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the metadata of the named topic.
 ///
@@ -31,15 +31,15 @@ async fn topic(admin: &Admin, name: &str) -> Result<MetadataResponseTopic, Stop>
 /// Whether the brokers report that the topic does not exist. The check does not auto-create it. If
 /// no broker responds, returns false and leaves the error to the producer.
 pub async fn is_missing(config: ClientConfig, name: &str) -> bool {
-    let Ok(admin) = Admin::start(ClientConfig { api_timeout: GLANCE, ..config }) else {
+    let Ok(admin) = Admin::start(ClientConfig { api_timeout: PROBE_TIMEOUT, ..config }) else {
         return false;
     };
     let name = StrBytes::from_string(name.to_owned());
     let topic = MetadataRequestTopic::default().with_name(Some(name.into()));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-    let answer = admin.ask(Route::Any, request.with_allow_auto_topic_creation(false)).await;
+    let response = admin.ask(Route::Any, request.with_allow_auto_topic_creation(false)).await;
     let unknown = ResponseError::UnknownTopicOrPartition.code();
-    answer.is_ok_and(|answer| answer.topics.iter().any(|topic| topic.error_code == unknown))
+    response.is_ok_and(|response| response.topics.iter().any(|topic| topic.error_code == unknown))
 }
 
 /// Returns the topic's partitions, or only the requested one.

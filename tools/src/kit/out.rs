@@ -17,7 +17,7 @@ pub struct Out {
     /// Whether stdout carries JSON or YAML, in which plain text would be a syntax error.
     is_reserved: bool,
     /// Whether [errors](Self::error) go to stdout with the results, as in Kafka's tools.
-    holds_errors: bool,
+    errors_on_stdout: bool,
 }
 
 impl Out {
@@ -26,7 +26,7 @@ impl Out {
             to: BufWriter::with_capacity(BUFFER, io::stdout()),
             failed: false,
             is_reserved: false,
-            holds_errors: true,
+            errors_on_stdout: true,
         }
     }
 
@@ -42,17 +42,17 @@ impl Out {
     }
 
     /// Sends errors to stderr from now on, for commands that no Kafka-era script calls.
-    pub fn keep_errors_out(&mut self) {
-        self.holds_errors = false;
+    pub fn send_errors_to_stderr(&mut self) {
+        self.errors_on_stdout = false;
     }
 
     /// Prints an error and records the [failure](Self::fail).
     pub fn error(&mut self, text: &str) -> Result<(), Stop> {
         self.fail();
-        if self.holds_errors {
+        if self.errors_on_stdout {
             return self.line(text);
         }
-        aside(text);
+        to_stderr(text);
         Ok(())
     }
 
@@ -64,7 +64,7 @@ impl Out {
     /// Writes a line of human-readable text.
     pub fn line(&mut self, text: impl AsRef<str>) -> Result<(), Stop> {
         if self.is_reserved {
-            aside(text.as_ref());
+            to_stderr(text.as_ref());
             return Ok(());
         }
         self.to.write_all(text.as_ref().as_bytes())?;
@@ -84,12 +84,12 @@ impl Write for Out {
 }
 
 /// Writes a line to stderr, ignoring write errors.
-fn aside(text: &str) {
+fn to_stderr(text: &str) {
     _ = writeln!(io::stderr(), "{}", text.trim_matches('\n'));
 }
 
 /// Writes all of `text` to stdout and flushes it.
-pub fn say(text: &str) -> io::Result<()> {
+pub fn write_stdout(text: &str) -> io::Result<()> {
     let mut to = io::stdout().lock();
     to.write_all(text.as_bytes())?;
     to.flush()
@@ -101,6 +101,6 @@ pub fn left(text: &str, width: usize) -> String {
 }
 
 /// Returns the width of the widest of `cells`, but at least `min`.
-pub fn widest<'a>(cells: impl IntoIterator<Item = &'a str>, least: usize) -> usize {
-    cells.into_iter().map(|cell| cell.chars().count()).max().unwrap_or(0).max(least)
+pub fn widest<'a>(cells: impl IntoIterator<Item = &'a str>, min: usize) -> usize {
+    cells.into_iter().map(|cell| cell.chars().count()).max().unwrap_or(0).max(min)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// Operations that finish sooner than this show no bar.
-const PATIENCE: Duration = Duration::from_millis(500);
+const SHOW_DELAY: Duration = Duration::from_millis(500);
 
 /// A progress bar on stderr, cleared on drop.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Progress {
     /// Advances the bar.
     pub fn add(&mut self, more: u64) {
         self.done = self.done.saturating_add(more);
-        if self.since.elapsed() >= PATIENCE {
+        if self.since.elapsed() >= SHOW_DELAY {
             self.bar.set_position(self.done);
         }
     }

@@ -8,10 +8,10 @@ use ottla_wire::base::host_and_port;
 use tokio::net::lookup_host;
 
 use super::contexts::Contexts;
-use super::own::Origin;
-use super::{Given, Stop};
+use super::native::Origin;
+use super::{ParsedArgs, Stop};
 
-impl Given {
+impl ParsedArgs {
     /// Asks for confirmation of a deletion if a context selected the cluster and the session is
     /// interactive. A protected cluster, however it was addressed, always needs confirmation or
     /// `--yes`.
@@ -20,7 +20,7 @@ impl Given {
     /// Fails if the user declines, or if confirmation is required but the session is not
     /// interactive.
     pub async fn confirm(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
-        self.ask(admin, what, matches!(self.origin, Origin::Context(_)), "deleted").await
+        self.prompt(admin, what, matches!(self.origin, Origin::Context(_)), "deleted").await
     }
 
     /// Like [`confirm`](Self::confirm), but for overwrites, which need confirmation only on a
@@ -29,20 +29,26 @@ impl Given {
     /// # Errors
     /// Fails as `confirm` does.
     pub async fn confirm_change(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
-        self.ask(admin, what, false, "changed").await
+        self.prompt(admin, what, false, "changed").await
     }
 
-    async fn ask(&self, admin: &Admin, what: &str, usually: bool, done: &str) -> Result<(), Stop> {
-        if !self.is_own() || self.has("yes") {
+    async fn prompt(
+        &self,
+        admin: &Admin,
+        what: &str,
+        usually: bool,
+        done: &str,
+    ) -> Result<(), Stop> {
+        if !self.is_native() || self.has("yes") {
             return Ok(());
         }
         let addresses = self.values("bootstrap-server").join(",");
         let protected = protected(admin, &addresses).await?;
-        let somebody = io::stdin().is_terminal() && io::stderr().is_terminal();
+        let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
         let place = match protected {
-            None if usually && somebody => self.place(),
+            None if usually && is_interactive => self.cluster_label(),
             None => return Ok(()),
-            Some(name) if somebody => format!("{name} ({addresses}), which is protected"),
+            Some(name) if is_interactive => format!("{name} ({addresses}), which is protected"),
             Some(name) => {
                 return Err(Stop::error(format!(
                     "{name} ({addresses}) is protected, so nothing was {done}: pass --yes to \
@@ -77,7 +83,7 @@ async fn protected(admin: &Admin, addresses: &str) -> Result<Option<String>, Sto
     let reached: Vec<_> = addresses.split(',').map(str::to_owned).chain(advertised).collect();
     let reached = Addresses::of(reached.iter().map(String::as_str)).await;
     for (name, context) in contexts {
-        if reached.meet(&Addresses::of(context.bootstrap_server.split(',')).await) {
+        if reached.overlaps(&Addresses::of(context.bootstrap_server.split(',')).await) {
             return Ok(Some(name));
         }
     }
@@ -101,7 +107,7 @@ impl Addresses {
         all
     }
 
-    fn meet(&self, other: &Self) -> bool {
+    fn overlaps(&self, other: &Self) -> bool {
         self.written.iter().any(|address| other.written.contains(address))
             || self.resolved.iter().any(|address| other.resolved.contains(address))
     }
@@ -117,7 +123,7 @@ mod tests {
         for (text, is_known) in
             [("LOCALHOST:1", true), ("127.0.0.9:9, 127.0.0.1:1", true), ("localhost:2", false)]
         {
-            assert_eq!(own.meet(&Addresses::of(text.split(',')).await), is_known, "{text}");
+            assert_eq!(own.overlaps(&Addresses::of(text.split(',')).await), is_known, "{text}");
         }
     }
 }

@@ -14,9 +14,9 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 /// How long a command may run before the diagnosis starts.
-const PATIENCE: Duration = Duration::from_secs(1);
+const DIAGNOSIS_DELAY: Duration = Duration::from_secs(1);
 /// The connect and request timeout of the diagnosis.
-const LIMIT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 thread_local! {
     /// The client configuration of the cluster that the command uses.
@@ -24,17 +24,17 @@ thread_local! {
 }
 
 /// Records which cluster the command uses.
-pub fn note(config: &ClientConfig) {
+pub fn remember_cluster(config: &ClientConfig) {
     CLUSTER.set(Some(config.clone()));
 }
 
 /// Warns about unreachable addresses if the command is taking long.
 pub(super) async fn explain() {
-    sleep(PATIENCE).await;
+    sleep(DIAGNOSIS_DELAY).await;
     let Some(mut config) = CLUSTER.take() else { return };
-    config.api_timeout = LIMIT;
-    config.request_timeout = LIMIT;
-    config.connect_timeout = LIMIT;
+    config.api_timeout = PROBE_TIMEOUT;
+    config.request_timeout = PROBE_TIMEOUT;
+    config.connect_timeout = PROBE_TIMEOUT;
     let addresses = config.bootstrap.join(",");
     let Ok(admin) = Admin::start(config) else { return };
     let cluster = match admin.describe_cluster().await {
@@ -47,7 +47,7 @@ pub(super) async fn explain() {
     };
     for broker in &cluster.brokers {
         if let Err(why) = reach(&host_and_port(&broker.host, broker.port)).await {
-            eprintln!("WARN {}", told(broker, &why));
+            eprintln!("WARN {}", unreachable_message(broker, &why));
         }
     }
     if admin.describe_quorum().await.is_err_and(|error| is_without_quorum(&error)) {
@@ -69,7 +69,7 @@ pub fn is_without_quorum(error: &ClientError) -> bool {
 }
 
 /// Builds the warning for a broker whose advertised address is unreachable.
-fn told(broker: &DescribeClusterBroker, why: &str) -> String {
+fn unreachable_message(broker: &DescribeClusterBroker, why: &str) -> String {
     let (id, address) = (broker.broker_id.0, host_and_port(&broker.host, broker.port));
     format!(
         "cannot connect to {address}: {why}. This is the advertised address: start broker {id}, \
@@ -83,7 +83,7 @@ fn told(broker: &DescribeClusterBroker, why: &str) -> String {
 /// Returns why the connection failed.
 pub async fn reach(address: &str) -> Result<(), String> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    match timeout(LIMIT, TcpStream::connect(address)).await {
+    match timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(match error.kind() {
             ErrorKind::ConnectionRefused => "connection refused".to_owned(),
@@ -91,7 +91,7 @@ pub async fn reach(address: &str) -> Result<(), String> {
             _ if error.raw_os_error().is_none() => format!("cannot resolve host {host}"),
             _ => error.to_string(),
         }),
-        Err(_) => Err(format!("no connection within {} s", LIMIT.as_secs())),
+        Err(_) => Err(format!("no connection within {} s", PROBE_TIMEOUT.as_secs())),
     }
 }
 
@@ -99,7 +99,7 @@ pub async fn reach(address: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// Returns a message that suggests the correct form.
-pub fn check_form(address: &str) -> Result<(), String> {
+pub fn check_address(address: &str) -> Result<(), String> {
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     if port.is_some() && !address.contains("://") {
         return Ok(());

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use super::reach;
 
 /// How often to repeat the warning that no bootstrap server is reachable.
-const AGAIN: Duration = Duration::from_secs(30);
+const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Runs `work` on this thread, in an actix system that ends with it. If it takes long, unreachable
 /// addresses are reported.
@@ -47,7 +47,7 @@ pub async fn signalled() -> u8 {
 
 /// Warns on stderr about each unreachable bootstrap address, up to the first reachable one. The
 /// client itself keeps retrying.
-pub fn warn_of_dead(addresses: Vec<String>) {
+pub fn warn_of_unreachable(addresses: Vec<String>) {
     actix_rt::spawn(async move {
         loop {
             for address in &addresses {
@@ -56,7 +56,7 @@ pub fn warn_of_dead(addresses: Vec<String>) {
                 }
                 eprintln!("WARN cannot connect to {address}; still trying");
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(WARN_INTERVAL).await;
         }
     });
 }

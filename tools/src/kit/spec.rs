@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::own::Usual;
+use super::native::ImplicitOptions;
 
 /// The option parser that Kafka's tool uses. The two differ in what they accept and how they report
 /// errors.
@@ -66,7 +66,7 @@ pub struct Opt {
     /// The type of the value.
     pub kind: Kind,
     /// The value's placeholder in the help. If empty, the type is shown.
-    pub described: &'static str,
+    pub value_name: &'static str,
     /// The help text.
     pub about: Cow<'static, str>,
     /// Additional text, shown only in the full help.
@@ -83,7 +83,7 @@ pub struct Opt {
     /// The mutually exclusive group, of which exactly one option is required (argparse4j).
     pub group: Option<u8>,
     /// Whether the option is an Ottla extension that Kafka's tool lacks.
-    pub ours: bool,
+    pub ottla_only: bool,
     /// Whether the value may be omitted (joptsimple).
     pub optional: bool,
     /// Whether the option takes every argument up to the next option (argparse4j).
@@ -121,20 +121,20 @@ pub struct Spec {
     /// Further examples, shown for `ottla NAME`.
     pub examples: &'static [&'static str],
     /// The options that `ottla NAME --help` shows, most used first. If empty, all are shown.
-    pub shown: &'static [&'static str],
+    pub short_help: &'static [&'static str],
     /// The option that can be given as a positional argument, and its placeholder (`ottla NAME`).
-    pub word: Option<(&'static str, &'static str)>,
+    pub positional: Option<(&'static str, &'static str)>,
     /// Supplies defaults for options that Kafka's tool requires (`ottla NAME`).
-    pub usual: Option<Usual>,
+    pub implicit: Option<ImplicitOptions>,
     /// The command to suggest after an unknown option (`ottla NAME`).
-    pub instead: Option<&'static str>,
+    pub suggested_command: Option<&'static str>,
     /// The options in Kafka's order.
     pub options: Vec<Opt>,
     /// Whether an invocation without arguments runs the command instead of printing help
     /// (joptsimple).
-    pub wordless: bool,
+    pub allows_no_args: bool,
     /// The maximum number of positional arguments.
-    pub words: usize,
+    pub max_positionals: usize,
     /// Whether the address is the only required option, so that a context can supply everything.
     pub address_is_enough: bool,
     /// The subcommands (argparse4j): name, description and spec.
@@ -148,13 +148,13 @@ impl Spec {
             about: "",
             example: "",
             examples: &[],
-            shown: &[],
-            word: None,
-            usual: None,
-            instead: None,
+            short_help: &[],
+            positional: None,
+            implicit: None,
+            suggested_command: None,
             options: Vec::new(),
-            wordless: false,
-            words: 0,
+            allows_no_args: false,
+            max_positionals: 0,
             address_is_enough: false,
             commands: Vec::new(),
         }
@@ -185,32 +185,32 @@ impl Spec {
     }
 
     /// Sets the options shown in the short help, most used first.
-    pub fn shown(mut self, names: &'static [&'static str]) -> Self {
-        self.shown = names;
+    pub fn short_help(mut self, names: &'static [&'static str]) -> Self {
+        self.short_help = names;
         self
     }
 
     /// Makes the first positional argument the value of `option`.
-    pub fn word(mut self, option: &'static str, described: &'static str) -> Self {
-        self.word = Some((option, described));
+    pub fn positional(mut self, option: &'static str, value_name: &'static str) -> Self {
+        self.positional = Some((option, value_name));
         self
     }
 
     /// Sets the function that supplies default options.
-    pub fn usual(mut self, usual: Usual) -> Self {
-        self.usual = Some(usual);
+    pub fn implicit(mut self, usual: ImplicitOptions) -> Self {
+        self.implicit = Some(usual);
         self
     }
 
     /// Makes an invocation without arguments run the command instead of printing help.
-    pub fn without_words(mut self) -> Self {
-        self.wordless = true;
+    pub fn allow_no_args(mut self) -> Self {
+        self.allows_no_args = true;
         self
     }
 
     /// Sets the maximum number of positional arguments.
-    pub fn words(mut self, most: usize) -> Self {
-        self.words = most;
+    pub fn max_positionals(mut self, max: usize) -> Self {
+        self.max_positionals = max;
         self
     }
 
@@ -230,14 +230,14 @@ impl Spec {
         mut self,
         name: &'static str,
         kind: Kind,
-        described: &'static str,
+        value_name: &'static str,
         about: impl Into<Cow<'static, str>>,
     ) -> Self {
         self.options.push(Opt {
             names: vec![name],
             hidden: Vec::new(),
             kind,
-            described,
+            value_name,
             about: about.into(),
             more: Cow::Borrowed(""),
             required: false,
@@ -245,7 +245,7 @@ impl Spec {
             separator: None,
             choices: Vec::new(),
             group: None,
-            ours: false,
+            ottla_only: false,
             optional: false,
             many: false,
         });
@@ -274,8 +274,8 @@ impl Spec {
 
     /// Adds the deprecated name of the option `new`.
     pub fn old_name(self, old: &'static str, kind: Kind, new: &'static str) -> Self {
-        let described = self.option(new).map_or("", |option| option.described);
-        self.value(old, kind, described, format!("Deprecated name of --{new}."))
+        let value_name = self.option(new).map_or("", |option| option.value_name);
+        self.value(old, kind, value_name, format!("Deprecated name of --{new}."))
     }
 
     fn last(mut self, change: impl FnOnce(&mut Opt)) -> Self {
@@ -296,7 +296,7 @@ impl Spec {
     }
 
     /// Adds a hidden alias from older releases to the last option.
-    pub fn formerly(self, name: &'static str) -> Self {
+    pub fn hidden_alias(self, name: &'static str) -> Self {
         self.last(|option| option.hidden.push(name))
     }
 
@@ -344,19 +344,19 @@ impl Spec {
     }
 
     /// Marks the last option as an Ottla extension.
-    pub fn ours(self) -> Self {
-        self.last(|option| option.ours = true)
+    pub fn ottla_only(self) -> Self {
+        self.last(|option| option.ottla_only = true)
     }
 
     /// Adds Ottla's `--output table|json|yaml`.
     pub fn output(self) -> Self {
         let about = "Print the result as a table (the default), as JSON or as YAML.";
-        self.value("output", Kind::Text, "table|json|yaml", about).ours()
+        self.value("output", Kind::Text, "table|json|yaml", about).ottla_only()
     }
 
     /// Adds Ottla's `--yes`, for commands that ask before deleting or overwriting.
     pub fn yes(self) -> Self {
-        self.flag("yes", "Do not ask for confirmation.").ours()
+        self.flag("yes", "Do not ask for confirmation.").ottla_only()
     }
 
     /// Adds a subcommand (argparse4j).

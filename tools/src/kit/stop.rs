@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use ottla_client::ClientError;
 use ottla_client::admin::Refusal;
 
-use super::say;
+use super::write_stdout;
 
 /// The exit code after stdout was closed by its reader, as a shell reports SIGPIPE.
 const PIPE: u8 = 141;
@@ -16,7 +16,7 @@ const PIPE: u8 = 141;
 #[derive(Debug, PartialEq, Eq)]
 pub enum Stop {
     /// A message for stderr (without a trailing newline), and the exit code.
-    Said(String, u8),
+    Message(String, u8),
     /// An exit code. Any message has already been printed.
     Exit(u8),
     /// The reader closed stdout, so nothing more is printed.
@@ -27,18 +27,18 @@ impl Stop {
     /// Builds an error with one message on stderr and exit code 1, like most errors of Kafka's
     /// tools.
     pub fn error(message: impl fmt::Display) -> Self {
-        Self::Said(message.to_string(), 1)
+        Self::Message(message.to_string(), 1)
     }
 
     /// Prints `text` to stdout and returns a stop with this exit code.
     pub fn printed(text: &str, code: u8) -> Self {
-        say(text).map_or_else(Self::from, |()| Self::Exit(code))
+        write_stdout(text).map_or_else(Self::from, |()| Self::Exit(code))
     }
 
     /// Returns the message, if any, for commands that format their errors themselves.
     pub fn message(&self) -> Option<&str> {
         match self {
-            Self::Said(message, _) => Some(message),
+            Self::Message(message, _) => Some(message),
             Self::Exit(_) | Self::Closed => None,
         }
     }
@@ -51,7 +51,7 @@ impl Stop {
     /// Prints the message, if any, and returns the process exit code.
     pub fn end(&self) -> ExitCode {
         match self {
-            Self::Said(message, code) => {
+            Self::Message(message, code) => {
                 // The reader of stderr may be gone too.
                 _ = writeln!(io::stderr(), "{message}");
                 ExitCode::from(*code)

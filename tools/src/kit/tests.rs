@@ -1,7 +1,7 @@
 //! Tests of the two parsers: what they accept and how they report errors.
 
 use super::argparse::{parse, parse_str};
-use super::{Given, Kind, Out, Spec, Stop, Tool};
+use super::{Kind, Out, ParsedArgs, Spec, Stop, Tool};
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -18,17 +18,17 @@ fn spec() -> Spec {
 }
 
 const TOOL: Tool =
-    Tool { name: "tool", about: "Do it", spec, run: |_: &Given, _: &mut Out| Ok(()) };
+    Tool { name: "tool", about: "Do it", spec, run: |_: &ParsedArgs, _: &mut Out| Ok(()) };
 
-fn given(words: &str) -> Result<Given, Stop> {
+fn given(words: &str) -> Result<ParsedArgs, Stop> {
     let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
-    TOOL.given("kafka-tool", &words)
+    TOOL.parse("kafka-tool", &words)
 }
 
 /// Parses the arguments as if given to `ottla tool`.
-fn own(words: &str) -> Result<Given, Stop> {
+fn own(words: &str) -> Result<ParsedArgs, Stop> {
     let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
-    TOOL.given("ottla tool", &words)
+    TOOL.parse("ottla tool", &words)
 }
 
 fn complaint<T>(result: Result<T, Stop>) -> String {
@@ -91,20 +91,20 @@ fn people_get_help_as_what_they_asked_for() {
     assert!(matches!(own("--help"), Err(Stop::Exit(0))));
     assert!(matches!(own("-h"), Err(Stop::Exit(0))));
     // Parsing succeeds without arguments: the tool checks its required options itself.
-    assert!(own("").is_ok_and(|given| given.is_own()));
-    assert!(given("--list").is_ok_and(|given| !given.is_own()));
+    assert!(own("").is_ok_and(|given| given.is_native()));
+    assert!(given("--list").is_ok_and(|given| !given.is_native()));
 }
 
 #[test]
 fn people_need_no_address() {
     let named = own("--list --bootstrap-server a:1").expect("understood");
-    assert_eq!((named.place(), named.on_context()), ("a:1".to_owned(), String::new()));
+    assert_eq!((named.cluster_label(), named.context_suffix()), ("a:1".to_owned(), String::new()));
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), "bootstrap.servers=b:2\n").expect("written");
     let spec = || spec().command_config();
     let tool = Tool { spec, ..TOOL };
     let words = ["--command-config".to_owned(), file.path().display().to_string()];
-    assert_eq!(tool.given("ottla tool", &words).expect("understood").place(), "b:2");
+    assert_eq!(tool.parse("ottla tool", &words).expect("understood").cluster_label(), "b:2");
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_slip_is_answered_with_what_was_meant() {
 #[test]
 fn a_word_and_what_goes_without_saying_are_options() {
     let spec = || {
-        spec().word("topic", "TOPIC").usual(|given| match given.has("list") {
+        spec().positional("topic", "TOPIC").implicit(|given| match given.has("list") {
             true => Vec::new(),
             false => vec![("time", "now".to_owned())],
         })
@@ -129,7 +129,7 @@ fn a_word_and_what_goes_without_saying_are_options() {
     let tool = Tool { spec, ..TOOL };
     let given = |words: &str| {
         let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
-        tool.given("ottla tool", &words)
+        tool.parse("ottla tool", &words)
     };
     let one = given("orders").expect("understood");
     assert_eq!((one.value("topic"), one.value("time")), (Ok(Some("orders")), Ok(Some("now"))));
@@ -175,7 +175,7 @@ fn cluster() -> Spec {
     let inner = Spec::argparse4j()
         .bootstrap()
         .short("b")
-        .formerly("broker-list")
+        .hidden_alias("broker-list")
         .group(1)
         .value("bootstrap-controller", Kind::Text, "", "Where.")
         .short("C")

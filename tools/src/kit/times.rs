@@ -36,13 +36,13 @@ pub fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
 
 fn read_date_time(date: &str, time: &str) -> Option<i64> {
     let mut date = date.splitn(3, '-');
-    let mut number = |most: i64| digits(date.next()?).filter(|number| *number <= most);
+    let mut number = |max: i64| digits(date.next()?).filter(|number| *number <= max);
     let (year, month, day) = (number(9_999)?, number(12)?, number(31)?);
     let zone = time.find(['+', '-', 'Z'])?;
     let (clock, zone) = time.split_at_checked(zone)?;
     let (clock, millis) = clock.split_once('.')?;
     let mut clock = clock.splitn(3, ':');
-    let mut number = |most: i64| digits(clock.next()?).filter(|number| *number <= most);
+    let mut number = |max: i64| digits(clock.next()?).filter(|number| *number <= max);
     let (hour, minute, second) = (number(23)?, number(59)?, number(59)?);
     let millis = digits(millis).filter(|millis| *millis <= 999)?;
     if month < 1 || day < 1 || day > days_in(year, month) {

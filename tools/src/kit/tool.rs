@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use ottla_client::{Admin, ClientConfig};
 
-use super::given::Given;
-use super::own::is_own;
+use super::native::is_native;
+use super::parsed_args::ParsedArgs;
 use super::properties::Properties;
 use super::spec::{Kind, Spec, Style};
 use super::{
@@ -25,7 +25,7 @@ pub struct Tool {
     /// Builds the option declarations.
     pub spec: fn() -> Spec,
     /// Runs the command with its parsed arguments.
-    pub run: fn(&Given, &mut Out) -> Result<(), Stop>,
+    pub run: fn(&ParsedArgs, &mut Out) -> Result<(), Stop>,
 }
 
 impl Tool {
@@ -33,10 +33,10 @@ impl Tool {
     pub fn main(&self, program: &str, words: &[String]) -> ExitCode {
         let mut out = Out::new();
         // Scripts may match on Java class names; a user at a terminal does not need them.
-        if is_own(program) && is_watched() {
-            exception::leave_names_out();
+        if is_native(program) && is_interactive() {
+            exception::hide_class_names();
         }
-        let done = self.given(program, words).and_then(|given| {
+        let done = self.parse(program, words).and_then(|given| {
             // Reject an unknown format before anything is changed.
             if given.output()? != Output::Table {
                 out.reserve();
@@ -46,7 +46,7 @@ impl Tool {
         // Flush first, so that earlier output precedes the error.
         let flushed = out.flush().map_err(Stop::from);
         match done.and(flushed) {
-            Ok(()) if out.has_failed() && is_own(program) => ExitCode::FAILURE,
+            Ok(()) if out.has_failed() && is_native(program) => ExitCode::FAILURE,
             Ok(()) => ExitCode::SUCCESS,
             Err(stop) => stop.end(),
         }
@@ -54,13 +54,13 @@ impl Tool {
 
     /// Parses the command line, up to where the tool's own validation starts. Handles help and
     /// version, and fills in missing options from a context.
-    pub fn given(&self, program: &str, words: &[String]) -> Result<Given, Stop> {
-        let mut spec = self.whole_spec();
-        if is_own(program) {
-            spec = for_people(spec);
+    pub fn parse(&self, program: &str, words: &[String]) -> Result<ParsedArgs, Stop> {
+        let mut spec = self.full_spec();
+        if is_native(program) {
+            spec = native_spec(spec);
         }
         if spec.position("zookeeper").is_none()
-            && let Some(answer) = zookeeper::answer(program, words)
+            && let Some(answer) = zookeeper::reject(program, words)
         {
             return Err(answer);
         }
@@ -71,14 +71,14 @@ impl Tool {
         if words.is_empty() && given.spec.address_is_enough {
             contexts::fill(&mut given)?;
         }
-        let nothing = words.is_empty() && !given.spec.wordless && given.found.is_empty();
-        if nothing && !given.is_own() || given.has("help") || given.has("help-all") {
+        let nothing = words.is_empty() && !given.spec.allows_no_args && given.found.is_empty();
+        if nothing && !given.is_native() || given.has("help") || given.has("help-all") {
             return Err(usage::help(&given.spec, program, given.has("help-all")));
         }
         if given.has("version") {
             return Err(Stop::printed(&format!("{KAFKA}\n"), 0));
         }
-        if given.is_own() {
+        if given.is_native() {
             complete(&mut given)?;
         }
         contexts::fill(&mut given)?;
@@ -86,19 +86,19 @@ impl Tool {
     }
 
     /// Returns the command's spec, including the options common to all commands.
-    pub fn whole_spec(&self) -> Spec {
-        with_ours(Spec { about: self.about, ..(self.spec)() })
+    pub fn full_spec(&self) -> Spec {
+        with_common_options(Spec { about: self.about, ..(self.spec)() })
     }
 }
 
 /// Whether both stdout and stderr are terminals.
-fn is_watched() -> bool {
+fn is_interactive() -> bool {
     io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Binds the positional argument to its option, and adds the command's default options.
-fn complete(given: &mut Given) -> Result<(), Stop> {
-    if let Some((option, _)) = given.spec.word {
+fn complete(given: &mut ParsedArgs) -> Result<(), Stop> {
+    if let Some((option, _)) = given.spec.positional {
         let mut words = std::mem::take(&mut given.positional).into_iter();
         if !given.has(option)
             && let Some(word) = words.next()
@@ -111,22 +111,22 @@ fn complete(given: &mut Given) -> Result<(), Stop> {
     }
     // Kafka's tools ignore stray arguments, so scripts may pass them. At a terminal they are a
     // mistake.
-    for word in given.positional.iter().filter(|_| given.spec.words == 0) {
-        if is_watched() {
+    for word in given.positional.iter().filter(|_| given.spec.max_positionals == 0) {
+        if is_interactive() {
             return Err(given.unknown(word));
         }
         eprintln!("WARN ignoring unexpected argument '{word}'");
     }
     // After a stray argument, do not fall back to a default action that the user may not have
     // meant.
-    if let Some(usual) = given.spec.usual.filter(|_| given.positional.is_empty()) {
+    if let Some(usual) = given.spec.implicit.filter(|_| given.positional.is_empty()) {
         usual(given).into_iter().for_each(|(name, value)| given.add(name, &value));
     }
     Ok(())
 }
 
 /// Adapts a spec for invocation as `ottla NAME`.
-fn for_people(mut spec: Spec) -> Spec {
+fn native_spec(mut spec: Spec) -> Spec {
     if let Some(at) = spec.position("bootstrap-server")
         && let Some(option) = spec.options.get_mut(at)
     {
@@ -137,17 +137,17 @@ fn for_people(mut spec: Spec) -> Spec {
     if let Some(help) = spec.options.iter_mut().find(|option| option.names == ["help"]) {
         help.names.push("h");
     }
-    if !spec.shown.is_empty() {
+    if !spec.short_help.is_empty() {
         spec = spec.flag("help-all", "Print all options.");
     }
     let commands = spec.commands.into_iter();
-    spec.commands = commands.map(|(name, about, spec)| (name, about, for_people(spec))).collect();
+    spec.commands = commands.map(|(name, about, spec)| (name, about, native_spec(spec))).collect();
     spec
 }
 
 /// Adds `--context`, and `--broker-list` as the old name of `--bootstrap-server` unless the tool
 /// uses that name itself.
-fn with_ours(mut spec: Spec) -> Spec {
+fn with_common_options(mut spec: Spec) -> Spec {
     if spec.position("broker-list").is_none()
         && let Some(at) = spec.position("bootstrap-server")
         && let Some(option) = spec.options.get_mut(at)
@@ -156,17 +156,17 @@ fn with_ours(mut spec: Spec) -> Spec {
     }
     if spec.position("bootstrap-server").is_some() && spec.position("context").is_none() {
         let about = "The cluster to connect to, as named in `ottla context list`.";
-        spec = spec.value("context", Kind::Text, "name", about).ours();
+        spec = spec.value("context", Kind::Text, "name", about).ottla_only();
     }
     spec.commands = spec
         .commands
         .into_iter()
-        .map(|(name, about, spec)| (name, about, with_ours(spec)))
+        .map(|(name, about, spec)| (name, about, with_common_options(spec)))
         .collect();
     spec
 }
 
-impl Given {
+impl ParsedArgs {
     /// Reads the file named by `option` (`--command-config FILE`) on top of the current context's
     /// settings.
     ///
@@ -202,9 +202,9 @@ impl Given {
         let bootstrap = self.value("bootstrap-server")?.or(from_file).unwrap_or_default();
         let mut config = ClientConfig::new(bootstrap);
         properties.client(&mut config)?;
-        reach::note(&config);
+        reach::remember_cluster(&config);
         for address in &config.bootstrap {
-            reach::check_form(address)
+            reach::check_address(address)
                 .map_err(|why| Stop::error(format!("bootstrap.servers: {why}")))?;
         }
         Ok(config)

@@ -1,8 +1,8 @@
 //! Help pages and usage errors.
 
 use super::Stop;
+use super::native::is_native;
 use super::out::left;
-use super::own::is_own;
 use super::spec::{Kind, Opt, Spec, Style};
 
 /// The width of a help page.
@@ -13,15 +13,15 @@ const TEXT: usize = 30;
 const ADDRESS: &str = "--bootstrap-server localhost:9092";
 
 /// Builds a usage error: the message, a pointer to the help, and exit code 1.
-pub(super) fn complaint(program: &str, message: &str) -> Stop {
+pub(super) fn error(program: &str, message: &str) -> Stop {
     Stop::error(format!("{message}\ntry: {program} --help"))
 }
 
 /// Handles `--help`. For `ottla NAME` it is a success. Kafka's joptsimple tools print help to
 /// stderr and its argparse4j tools to stdout, and both exit with a failure.
 pub(super) fn help(spec: &Spec, program: &str, all: bool) -> Stop {
-    if is_own(program) {
-        return Stop::printed(&page_for_people(spec, program, all), 0);
+    if is_native(program) {
+        return Stop::printed(&native_page(spec, program, all), 0);
     }
     let page = page(spec, program);
     match spec.style {
@@ -42,14 +42,14 @@ fn page(spec: &Spec, program: &str) -> String {
 
 /// Renders the help for `ottla NAME`: common options first and examples last. Rare options appear
 /// only with `all`.
-fn page_for_people(spec: &Spec, program: &str, all: bool) -> String {
-    let word = spec.word.map_or(String::new(), |(_, word)| format!(" {word}"));
+fn native_page(spec: &Spec, program: &str, all: bool) -> String {
+    let word = spec.positional.map_or(String::new(), |(_, word)| format!(" {word}"));
     let what = if spec.commands.is_empty() { "" } else { " COMMAND" };
     let mut text = format!("{}.\n\nUsage: {program}{what}{word} [OPTIONS]\n", spec.about);
     text.push_str(&commands(spec));
-    let rare = !all && !spec.shown.is_empty();
+    let rare = !all && !spec.short_help.is_empty();
     let shown = match rare {
-        true => spec.shown.iter().filter_map(|name| spec.option(name)).collect(),
+        true => spec.short_help.iter().filter_map(|name| spec.option(name)).collect(),
         false => in_order(spec),
     };
     text.push_str(&options(&shown, !rare));
@@ -90,7 +90,7 @@ fn head(option: &Opt) -> String {
     let mut names = option.dashed();
     names.sort_by_key(|name| name.starts_with("--"));
     let names = names.join(", ");
-    let value = match (option.kind, option.described) {
+    let value = match (option.kind, option.value_name) {
         (Kind::Flag, _) => return names,
         (_, "") if !option.choices.is_empty() => option.choices.join("|"),
         (Kind::File, "") => "file".to_owned(),

@@ -8,7 +8,7 @@ const PORTS: (&str, &str) = (":2181", ":9092");
 
 /// If `--zookeeper` is among `words`, returns an error that shows the same command with
 /// `--bootstrap-server`.
-pub(super) fn answer(program: &str, words: &[String]) -> Option<Stop> {
+pub(super) fn reject(program: &str, words: &[String]) -> Option<Stop> {
     let is_it = |word: &String| {
         let name = word.split('=').next().unwrap_or_default();
         name == "--zookeeper" || name == "-zookeeper"
@@ -66,7 +66,7 @@ mod tests {
 
     fn said(program: &str, words: &str) -> Option<String> {
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        answer(program, &words).and_then(|stop| stop.message().map(str::to_owned))
+        reject(program, &words).and_then(|stop| stop.message().map(str::to_owned))
     }
 
     #[test]

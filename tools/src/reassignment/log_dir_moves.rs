@@ -20,7 +20,7 @@ pub(crate) type Dirs = BTreeMap<Replica, String>;
 pub(crate) const ANY: &str = "any";
 
 /// The retry backoff for a replica that does not exist on its broker yet.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Formats a replica as Kafka's tools do.
 fn named((broker, at): &Replica) -> String {
@@ -29,19 +29,19 @@ fn named((broker, at): &Replica) -> String {
 
 /// The log directories of a replica and of its future replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct ReplicaDirs {
     now: Option<String>,
     then: Option<String>,
 }
 
 /// Fetches the log directories of these replicas. Replicas that no broker has are omitted.
-async fn places(
+async fn replica_dirs(
     admin: &Admin,
     replicas: impl Iterator<Item = &Replica>,
-) -> Result<BTreeMap<Replica, Place>, Stop> {
+) -> Result<BTreeMap<Replica, ReplicaDirs>, Stop> {
     let wanted: BTreeSet<&Replica> = replicas.collect();
     let brokers: BTreeSet<i32> = wanted.iter().map(|(broker, _)| *broker).collect();
-    let mut places: BTreeMap<Replica, Place> = BTreeMap::new();
+    let mut places: BTreeMap<Replica, ReplicaDirs> = BTreeMap::new();
     for broker in brokers {
         for dir in admin.describe_log_dirs(broker).await? {
             for found in dir.replicas {
@@ -63,7 +63,7 @@ pub(crate) async fn current(
     admin: &Admin,
     replicas: impl Iterator<Item = &Replica>,
 ) -> Result<Dirs, Stop> {
-    let places = places(admin, replicas).await?;
+    let places = replica_dirs(admin, replicas).await?;
     Ok(places.into_iter().filter_map(|(replica, place)| Some((replica, place.now?))).collect())
 }
 
@@ -71,7 +71,7 @@ pub(crate) async fn current(
 pub(crate) async fn begin(
     admin: &Admin,
     mut left: Dirs,
-    patience: Duration,
+    timeout: Duration,
     out: &mut Out,
 ) -> Result<(), Stop> {
     let begun = Instant::now();
@@ -105,13 +105,13 @@ pub(crate) async fn begin(
         if left.is_empty() {
             return Ok(());
         }
-        if begun.elapsed() >= patience {
+        if begun.elapsed() >= timeout {
             let left = left.keys().map(named).collect::<Vec<_>>().join(",");
             return Err(Stop::error(format!(
                 "Timed out: these replicas are not at their brokers yet: {left}"
             )));
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
@@ -125,7 +125,7 @@ pub(crate) struct Progress {
 
 /// Prints and returns the progress of the moves.
 pub(crate) async fn verify(admin: &Admin, wanted: &Dirs, out: &mut Out) -> Result<Progress, Stop> {
-    let places = places(admin, wanted.keys()).await?;
+    let places = replica_dirs(admin, wanted.keys()).await?;
     let states = wanted.iter().map(|(replica, path)| state(replica, path, places.get(replica)));
     let lines: Vec<String> = states.collect();
     // With no moves this prints an empty line, as Kafka does.
@@ -138,10 +138,10 @@ pub(crate) async fn verify(admin: &Admin, wanted: &Dirs, out: &mut Out) -> Resul
     })
 }
 
-fn state(replica: &Replica, path: &str, place: Option<&Place>) -> String {
+fn state(replica: &Replica, path: &str, place: Option<&ReplicaDirs>) -> String {
     let (broker, at) = replica;
     let name = named(replica);
-    let Some(Place { now: Some(now), then }) = place else {
+    let Some(ReplicaDirs { now: Some(now), then }) = place else {
         return format!(
             "Partition {at} is not found in any live log dir on broker {broker}. One that it has \
              may be offline."
@@ -166,16 +166,16 @@ fn state(replica: &Replica, path: &str, place: Option<&Place>) -> String {
 pub(crate) async fn cancel(
     admin: &Admin,
     wanted: &Dirs,
-    patience: Duration,
+    timeout: Duration,
     out: &mut Out,
 ) -> Result<bool, Stop> {
-    let places = places(admin, wanted.keys()).await?;
+    let places = replica_dirs(admin, wanted.keys()).await?;
     let moving = places.into_iter().filter(|(_, place)| place.then.is_some());
     let back: Dirs = moving.filter_map(|(replica, place)| Some((replica, place.now?))).collect();
     if back.is_empty() {
         return Ok(false);
     }
-    begin(admin, back, patience, out).await?;
+    begin(admin, back, timeout, out).await?;
     Ok(true)
 }
 
@@ -186,11 +186,11 @@ mod tests {
     #[test]
     fn a_replica_is_where_its_broker_says() {
         let replica = (1, TopicPartition::new("orders", 0));
-        let place = |now: Option<&str>, then: Option<&str>| Place {
+        let place = |now: Option<&str>, then: Option<&str>| ReplicaDirs {
             now: now.map(str::to_owned),
             then: then.map(str::to_owned),
         };
-        let said = |place: Option<Place>| state(&replica, "/b", place.as_ref());
+        let said = |place: Option<ReplicaDirs>| state(&replica, "/b", place.as_ref());
         for (place, words) in [
             (place(Some("/a"), Some("/b")), "replica orders-0-1 is still in progress."),
             (place(Some("/a"), Some("/c")), "is being moved to log dir /c instead of /b."),

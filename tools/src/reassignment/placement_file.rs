@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::log_dir_moves::{ANY, Dirs};
 use super::spread::Placement;
-use crate::kit::{Given, JsonFile, Out, Stop};
+use crate::kit::{JsonFile, Out, ParsedArgs, Stop};
 
 /// A replica assignment, with the log directories given for some of the replicas.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct PlacementFile {
 
 impl PlacementFile {
     /// Reads `--reassignment-json-file`.
-    pub(crate) fn read(given: &Given) -> Result<Self, Stop> {
+    pub(crate) fn read(given: &ParsedArgs) -> Result<Self, Stop> {
         Self::of(&JsonFile::read(given.value("reassignment-json-file")?.unwrap_or_default())?)
     }
 
@@ -34,7 +34,7 @@ impl PlacementFile {
 
     fn add(&mut self, entry: &Value) -> Result<(), String> {
         let form = r#"{"topic": "orders", "partition": 0, "replicas": [1, 2, 3]}"#;
-        let (at, replicas, dirs) = fields(entry).ok_or_else(|| unlike(form, entry))?;
+        let (at, replicas, dirs) = fields(entry).ok_or_else(|| malformed_entry(form, entry))?;
         if replicas.iter().collect::<BTreeSet<_>>().len() != replicas.len() {
             return Err(format!("{at} lists a broker twice: {replicas:?}"));
         }
@@ -89,16 +89,16 @@ fn fields(entry: &Value) -> Option<(TopicPartition, Vec<i32>, Option<Vec<String>
     Some((at, replicas, dirs))
 }
 
-fn unlike(form: &str, entry: &Value) -> String {
+fn malformed_entry(form: &str, entry: &Value) -> String {
     format!("expected an entry such as {form}, not {entry}")
 }
 
 /// Reads `--topics-to-move-json-file`.
-pub(crate) fn topics_to_move(given: &Given) -> Result<BTreeSet<String>, Stop> {
+pub(crate) fn topics_to_move(given: &ParsedArgs) -> Result<BTreeSet<String>, Stop> {
     let file = JsonFile::read(given.value("topics-to-move-json-file")?.unwrap_or_default())?;
     let topics = file.entries("topics", |entry| {
         let topic = entry.get("topic").and_then(Value::as_str);
-        topic.map(str::to_owned).ok_or_else(|| unlike(r#"{"topic": "orders"}"#, entry))
+        topic.map(str::to_owned).ok_or_else(|| malformed_entry(r#"{"topic": "orders"}"#, entry))
     })?;
     Ok(topics.into_iter().collect())
 }
@@ -106,7 +106,7 @@ pub(crate) fn topics_to_move(given: &Given) -> Result<BTreeSet<String>, Stop> {
 /// Prints the current and proposed assignments as one document if `--output` selects one. Returns
 /// whether it printed.
 pub(crate) fn print_plan(
-    given: &Given,
+    given: &ParsedArgs,
     files: [&PlacementFile; 2],
     executed: bool,
     out: &mut Out,

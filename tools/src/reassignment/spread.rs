@@ -8,7 +8,7 @@ use ottla_wire::base::TopicPartition;
 pub(crate) type Placement = BTreeMap<TopicPartition, Vec<i32>>;
 
 /// A move must reduce the most loaded broker's load by at least the mean load divided by this.
-const WORTH: u64 = 20;
+const MIN_GAIN_DIVISOR: u64 = 20;
 
 /// The cluster state that balancing works from.
 #[derive(Clone, Debug, Default)]
@@ -48,7 +48,7 @@ impl Cluster {
 
     /// Returns the least loaded broker without a replica of the partition, preferring a different
     /// rack.
-    fn home_for(&self, loads: &BTreeMap<i32, u64>, others: &[i32]) -> Option<i32> {
+    fn least_loaded_broker(&self, loads: &BTreeMap<i32, u64>, others: &[i32]) -> Option<i32> {
         let free = loads.iter().filter(|(id, _)| !others.contains(id));
         free.min_by_key(|(id, load)| (self.shares_rack(**id, others), **load, **id)).map(|it| *it.0)
     }
@@ -64,24 +64,24 @@ impl Cluster {
                 if brokers.get(index).is_none_or(|id| self.brokers.contains_key(id)) {
                     continue;
                 }
-                let Some(home) = self.home_for(&loads, brokers) else { continue };
+                let Some(home) = self.least_loaded_broker(&loads, brokers) else { continue };
                 *loads.entry(home).or_default() += self.weight(at);
-                if let Some(place) = brokers.get_mut(index) {
-                    *place = home;
+                if let Some(slot) = brokers.get_mut(index) {
+                    *slot = home;
                 }
             }
         }
         for (at, brokers) in &mut placement {
             while brokers.len() < self.replicas.get(at).copied().unwrap_or(0) {
-                let Some(home) = self.home_for(&loads, brokers) else { break };
+                let Some(home) = self.least_loaded_broker(&loads, brokers) else { break };
                 *loads.entry(home).or_default() += self.weight(at);
                 brokers.push(home);
             }
         }
         // Each move unloads the most loaded broker, so the replica count bounds the number of
         // moves.
-        let most = placement.values().map(Vec::len).sum::<usize>();
-        for _ in 0..most {
+        let max_moves = placement.values().map(Vec::len).sum::<usize>();
+        for _ in 0..max_moves {
             if !self.move_one(&mut placement, &mut loads) {
                 break;
             }
@@ -109,13 +109,13 @@ impl Cluster {
             .filter(|(weight, _)| *weight < gap)
             .max_by_key(|(weight, _)| (*weight).min(gap - weight));
         let Some((weight, at)) = best else { return false };
-        if weight.min(gap - weight) * WORTH < mean {
+        if weight.min(gap - weight) * MIN_GAIN_DIVISOR < mean {
             return false;
         }
         let at = at.clone();
-        let place = placement.get_mut(&at).and_then(|all| all.iter_mut().find(|id| **id == from));
-        let Some(place) = place else { return false };
-        *place = to;
+        let slot = placement.get_mut(&at).and_then(|all| all.iter_mut().find(|id| **id == from));
+        let Some(slot) = slot else { return false };
+        *slot = to;
         *loads.entry(from).or_default() -= weight;
         *loads.entry(to).or_default() += weight;
         true

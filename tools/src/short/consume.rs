@@ -4,7 +4,7 @@
 use ottla_client::admin::OffsetSpec;
 
 use crate::kafka::console_consumer;
-use crate::kit::{self, Added, Given, Out, Spec, Stop, Tool, block_on};
+use crate::kit::{self, Added, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The command.
 /// The command.
@@ -40,17 +40,17 @@ fn spec() -> Spec {
         ..(console_consumer::TOOL.spec)()
     };
     spec.flag("new", "Print only records produced from now on.")
-        .ours()
+        .ottla_only()
         .flag("key", "Print the key before the value.")
-        .ours()
+        .ottla_only()
         .default_of("offset", "earliest")
-        .word("topic", "TOPIC")
-        .shown(&SHOWN)
-        .usual(usual)
+        .positional("topic", "TOPIC")
+        .short_help(&SHOWN)
+        .implicit(implicit_options)
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
-    kit::exception::leave_names_out();
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    kit::exception::hide_class_names();
     if let Some(topic) = given.value("topic")? {
         block_on(check_start(given, topic))?;
     }
@@ -59,7 +59,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
 
 /// Validates the topic, partition and offset. After a typo the consumer would wait forever, and the
 /// broker might auto-create the topic.
-async fn check_start(given: &Given, topic: &str) -> Result<(), Stop> {
+async fn check_start(given: &ParsedArgs, topic: &str) -> Result<(), Stop> {
     let admin = given.admin("command-config")?;
     let only = given.number("partition")?;
     let partitions = kit::partitions(&admin, topic, only).await?;
@@ -77,7 +77,7 @@ async fn check_start(given: &Given, topic: &str) -> Result<(), Stop> {
     )))
 }
 
-fn usual(given: &Given) -> Added {
+fn implicit_options(given: &ParsedArgs) -> Added {
     let mut added = Vec::new();
     if !given.has("new") && !given.has("offset") && !given.has("from-beginning") {
         added.push(("from-beginning", String::new()));

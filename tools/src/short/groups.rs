@@ -2,7 +2,7 @@
 //! behaves as `ottla consumer-groups`.
 
 use crate::kafka::consumer_groups;
-use crate::kit::{Added, Given, Out, Spec, Stop, Tool, exception};
+use crate::kit::{Added, Out, ParsedArgs, Spec, Stop, Tool, exception};
 
 /// The command.
 /// The command.
@@ -21,28 +21,28 @@ fn spec() -> Spec {
         ],
         ..(consumer_groups::TOOL.spec)()
     }
-    .word("group", "[GROUP]")
-    .usual(usual)
+    .positional("group", "[GROUP]")
+    .implicit(implicit_options)
 }
 
 /// Describes a named group by default. Without one, each group gets a summary line.
-fn usual(given: &Given) -> Added {
+fn implicit_options(given: &ParsedArgs) -> Added {
     match given.has("group") || given.has("all-groups") {
-        true => consumer_groups::usual(given),
+        true => consumer_groups::implicit_options(given),
         false => Vec::new(),
     }
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
-    exception::leave_names_out();
-    out.keep_errors_out();
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    exception::hide_class_names();
+    out.send_errors_to_stderr();
     // Users often expect -1 to mean the log end, but Kafka's tool rewinds the group to the first
     // record.
     if let Some(offset) = given.values("to-offset").iter().find(|it| it.starts_with('-')) {
         let why = format!("{offset} is not an offset: use --to-earliest or --to-latest");
         return Err(given.usage(&why));
     }
-    match consumer_groups::asks_for_action(given) {
+    match consumer_groups::has_action(given) {
         true => consumer_groups::run(given, out),
         false => consumer_groups::summarise(given, out),
     }

@@ -2,7 +2,7 @@
 //! promptly.
 
 use crate::kafka::console_producer::{self, Input};
-use crate::kit::{Added, Given, Kind, Out, Spec, Stop, Tool, exception};
+use crate::kit::{Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, exception};
 
 /// The command.
 /// The command.
@@ -36,14 +36,14 @@ fn spec() -> Spec {
         "text",
         "The separator between key and value in each line.",
     )
-    .ours()
+    .ottla_only()
     .output()
-    .word("topic", "TOPIC")
-    .shown(&SHOWN)
-    .usual(usual)
+    .positional("topic", "TOPIC")
+    .short_help(&SHOWN)
+    .implicit(implicit_options)
 }
 
-fn usual(given: &Given) -> Added {
+fn implicit_options(given: &ParsedArgs) -> Added {
     let mut added = Vec::new();
     if !given.has("timeout") {
         added.push(("timeout", LINGER.to_owned()));
@@ -55,7 +55,7 @@ fn usual(given: &Given) -> Added {
     added
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
-    exception::leave_names_out();
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    exception::hide_class_names();
     console_producer::run(given, Input::Text(Vec::new()), out)
 }

@@ -8,7 +8,7 @@ use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
 use crate::clients::producing::now_ms;
-use crate::kit::{self, Given, Kind, Out, Output, Spec, Stop, Tool, block_on, counted, times};
+use crate::kit::{self, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, times};
 
 /// The command.
 /// The command.
@@ -19,7 +19,7 @@ fn spec() -> Spec {
     Spec::joptsimple()
         .example("orders --before 7d")
         .examples(&["orders --offset 500 --partition 0", "orders --before 2026-01-31T18:30 --yes"])
-        .word("topic", "TOPIC")
+        .positional("topic", "TOPIC")
         .value("topic", Kind::Text, "name", "The topic, if it is not given as the first argument.")
         .value("offset", Kind::Long, "offset", "Delete records before this offset.")
         .value(
@@ -36,7 +36,7 @@ fn spec() -> Spec {
         .yes()
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let Some(topic) = given.value("topic")? else {
         return Err(given.usage("the topic is missing"));
     };
@@ -68,7 +68,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             result.map_err(|error| Stop::error(format!("{at}: {error}")))?;
         }
         if output == Output::Table {
-            return out.line(format!("Deleted {what} on {}.", given.place()));
+            return out.line(format!("Deleted {what} on {}.", given.cluster_label()));
         }
         let rows = plan.iter().map(|(at, (from, to))| {
             let (topic, partition) = (&*at.topic, at.partition);

@@ -7,23 +7,25 @@ use std::sync::Arc;
 
 use ottla_config::{Layer, Settings};
 use ottla_log::storage::start::{
-    Asked, Missing, Note, Plan, Seen, Unknown, decide, look, named, write_notes,
+    DirLocation, Inventory, MissingLogsPolicy, Plan, StartupSettings, UnknownLogsPolicy, decide,
+    inspect, summarize_partitions, write_dir_locations,
 };
 use ottla_log::storage::{
-    Disk, LogDir, MetadataSeen, Owner, StorageError, Trouble, base64_uuid, names, settle_moves,
+    Disk, ErrorClass, LogDir, MetadataScan, Owner, StorageError, base64_uuid,
+    complete_interrupted_moves, names,
 };
-use ottla_metadata::{MetadataImage, TakenIn};
+use ottla_metadata::{MetadataImage, MetadataImport};
 use ottla_runtime::{Clock, blocking, new_id};
 use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
 use uuid::Uuid;
 
 use super::StartError;
 use crate::controller::{Drafts, Introduction};
-use crate::storage::room_rules;
+use crate::storage::free_space_rules;
 
 /// A safety margin for producer ids that may have been allocated but appear in no file that was
 /// read.
-const PRODUCER_IDS: i64 = 1_000_000;
+const PRODUCER_ID_MARGIN: i64 = 1_000_000;
 
 /// Open log directories and the cluster they belong to.
 pub(super) struct Opened {
@@ -35,40 +37,40 @@ pub(super) struct Opened {
     /// The directory of the metadata log.
     pub(super) metadata_dir: PathBuf,
     /// Log directories that are permanently lost.
-    pub(super) gone: BTreeSet<Uuid>,
+    pub(super) lost_dirs: BTreeSet<Uuid>,
     /// Whether there was no metadata and all configured log directories could be opened.
-    pub(super) begun_anew: bool,
+    pub(super) is_fresh_start: bool,
     /// State that is missing from the metadata and must be imported into it again.
-    pub(super) taken_in: Option<TakenIn>,
+    pub(super) imported: Option<MetadataImport>,
     /// The metadata image as of the last shutdown.
-    pub(super) remembered: Arc<MetadataImage>,
+    pub(super) last_image: Arc<MetadataImage>,
 }
 
 /// The results of discovery, before the log directories are opened.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct Discovered {
     /// The scan of the log directories, if one was made and it identifies this node's cluster.
-    pub(super) seen: Option<Seen>,
+    pub(super) scan: Option<Inventory>,
     /// The cluster that already exists, or that another voter is about to bootstrap.
-    pub(super) met: Option<Introduction>,
+    pub(super) cluster: Option<Introduction>,
 }
 
 /// Extracts the settings that the startup checks of the log directories need.
 #[must_use]
-pub fn asked(settings: &Settings) -> Asked {
+pub fn startup_settings(settings: &Settings) -> StartupSettings {
     let named = settings.layer("metadata.log.dir") != Layer::Default;
-    Asked {
+    StartupSettings {
         node_id: settings.node_id,
         log_dirs: settings.log_dirs.clone(),
         metadata_dir: named.then(|| settings.metadata_log_dir.clone()),
         unknown: match settings.ottla_unknown_logs.as_str() {
-            "take-in" => Unknown::TakeIn,
-            "set-aside" => Unknown::SetAside,
-            _ => Unknown::Refuse,
+            "take-in" => UnknownLogsPolicy::TakeIn,
+            "set-aside" => UnknownLogsPolicy::SetAside,
+            _ => UnknownLogsPolicy::Refuse,
         },
         missing: match settings.ottla_missing_logs.as_str() {
-            "make-anew" => Missing::MakeAnew,
-            _ => Missing::Refuse,
+            "make-anew" => MissingLogsPolicy::MakeAnew,
+            _ => MissingLogsPolicy::Refuse,
         },
     }
 }
@@ -82,13 +84,14 @@ pub fn asked(settings: &Settings) -> Asked {
 pub(super) async fn find_metadata(
     settings: &Arc<Settings>,
     disk: &Arc<dyn Disk>,
-) -> Result<Option<Seen>, StartError> {
+) -> Result<Option<Inventory>, StartError> {
     let (settings, disk) = (Arc::clone(settings), Arc::clone(disk));
-    let seen = blocking(move || look(&*disk, &asked(&settings))).await;
+    let seen = blocking(move || inspect(&*disk, &startup_settings(&settings))).await;
     let seen = seen.map_err(|_| StartError::Interrupted)?.map_err(StartError::LogDir)?;
     let metadata = seen.metadata.as_ref();
-    let says = metadata.is_some_and(|it| it.fault.is_some() || it.image.brokers().next().is_some());
-    Ok(says.then_some(seen))
+    let identifies_cluster =
+        metadata.is_some_and(|it| it.fault.is_some() || it.image.brokers().next().is_some());
+    Ok(identifies_cluster.then_some(seen))
 }
 
 /// Opens every log directory. An unusable one is skipped and logged as an error, as long as another
@@ -101,7 +104,7 @@ pub(super) async fn open_all(
     settings: Arc<Settings>,
     disk: Arc<dyn Disk>,
     clock: Clock,
-    found: Found,
+    found: Discovered,
 ) -> Result<Opened, StartError> {
     let open = move || open_blocking(&settings, &disk, &clock, found);
     let opened = blocking(open).await;
@@ -112,26 +115,26 @@ fn open_blocking(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     clock: &Clock,
-    Found { seen, met }: Found,
+    Discovered { scan, cluster }: Discovered,
 ) -> Result<Opened, StartError> {
-    let asked = asked(settings);
-    let seen = seen.map_or_else(|| look(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
-    let plan = decide(&asked, &seen).map_err(|refusal| StartError::LogDir(refusal.into()))?;
+    let asked = startup_settings(settings);
+    let scan = scan.map_or_else(|| inspect(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
+    let plan = decide(&asked, &scan).map_err(|refusal| StartError::LogDir(refusal.into()))?;
     let mut known = plan.cluster_id.clone().or_else(|| settings.ottla_cluster_id.clone());
     let drafts = settings.quorum.as_ref().and_then(Drafts::of);
     let is_draft = |drafts: &Drafts| known.as_ref().is_none_or(|id| drafts.has(id));
-    let is_open = drafts.as_ref().is_some_and(is_draft) && has_only_waited(&seen);
-    let has_begun = met.as_ref().is_some_and(|it| it.has_begun);
-    let wanted = settings.ottla_cluster_id.clone().or(met.map(|it| it.cluster));
+    let is_open = drafts.as_ref().is_some_and(is_draft) && is_unused_node(&scan);
+    let has_begun = cluster.as_ref().is_some_and(|it| it.has_begun);
+    let wanted = settings.ottla_cluster_id.clone().or(cluster.map(|it| it.cluster));
     if is_open && wanted.is_some() && wanted != known {
         // Clear the owner of all directories first, so that a crash cannot leave two cluster ids.
-        for dir in seen.dirs.iter().filter(|dir| dir.meta.is_some()) {
+        for dir in scan.dirs.iter().filter(|dir| dir.meta.is_some()) {
             LogDir::disown(&**disk, &dir.path).map_err(StartError::LogDir)?;
         }
         known = None;
     }
     let is_provisional = is_open && settings.ottla_cluster_id.is_none() && !has_begun;
-    let joins = has_begun || seen.metadata.as_ref().is_some_and(|it| it.is_joining);
+    let joins = has_begun || scan.metadata.as_ref().is_some_and(|it| it.is_joining);
     let cluster_id = known.or(wanted).unwrap_or_else(|| {
         let fresh = base64_uuid(fresh_id());
         drafts.map_or(fresh.clone(), |drafts| drafts.make(&fresh))
@@ -143,7 +146,7 @@ fn open_blocking(
         let opened = LogDir::open(Arc::clone(disk), path, &owner, fresh_id(), clock.now());
         match opened.map_err(|error| with_space(&**disk, path, error)) {
             Ok(mut dir) => {
-                dir.keep_room(room_rules(settings));
+                dir.enable_space_guard(free_space_rules(settings));
                 dirs.push(dir);
             }
             Err(error @ (StorageError::Locked { .. } | StorageError::WrongOwner { .. })) => {
@@ -166,8 +169,8 @@ fn open_blocking(
         return Err(StartError::LogDir(error));
     }
     let all_there = dirs.len() == settings.log_dirs.len();
-    let is_new = seen.metadata.as_ref().is_none_or(|it| it.is_joining);
-    let begun_anew = settings.quorum.is_some() && is_new && all_there;
+    let is_new = scan.metadata.as_ref().is_none_or(|it| it.is_joining);
+    let is_fresh_start = settings.quorum.is_some() && is_new && all_there;
     if !settings.log_dirs.contains(&plan.metadata_dir) {
         let made = disk.create_dir_all(&plan.metadata_dir);
         made.map_err(|source| {
@@ -175,36 +178,36 @@ fn open_blocking(
             StartError::LogDir(StorageError::Io { action, path, source })
         })?;
     }
-    settle_moves(&mut dirs, clock.now(), new_id).map_err(StartError::LogDir)?;
-    let taken_in = taken_in(&**disk, BrokerId(settings.node_id), &seen, &plan);
-    carry_out(&**disk, &seen, &plan, &mut dirs).map_err(StartError::LogDir)?;
-    let remembered = seen.metadata.map(|metadata| metadata.image).unwrap_or_default();
-    let Plan { metadata_dir, gone, .. } = plan;
-    let (cluster_id, remembered) = (cluster_id.into(), remembered.into());
+    complete_interrupted_moves(&mut dirs, clock.now(), new_id).map_err(StartError::LogDir)?;
+    let taken_in = imported(&**disk, BrokerId(settings.node_id), &scan, &plan);
+    apply_plan(&**disk, &scan, &plan, &mut dirs).map_err(StartError::LogDir)?;
+    let last_image = scan.metadata.map(|metadata| metadata.image).unwrap_or_default();
+    let Plan { metadata_dir, lost_dirs, .. } = plan;
+    let (cluster_id, last_image) = (cluster_id.into(), last_image.into());
     Ok(Opened {
         cluster_id,
         is_provisional,
         dirs,
         metadata_dir,
-        gone,
-        begun_anew,
-        taken_in,
-        remembered,
+        lost_dirs,
+        is_fresh_start,
+        imported: taken_in,
+        last_image,
     })
 }
 
 /// Adds the disk size to a disk-full error.
 fn with_space(disk: &dyn Disk, dir: &Path, error: StorageError) -> StorageError {
     let space = dir.ancestors().find_map(|there| disk.space(there));
-    match space.filter(|_| error.trouble() == Some(Trouble::Full)) {
+    match space.filter(|_| error.trouble() == Some(ErrorClass::Full)) {
         Some(space) => StorageError::no_start(dir, space),
         None => error,
     }
 }
 
 /// Whether the node has no records and no metadata, and has never voted.
-fn has_only_waited(seen: &Seen) -> bool {
-    let is_blank = |metadata: &MetadataSeen| {
+fn is_unused_node(seen: &Inventory) -> bool {
+    let is_blank = |metadata: &MetadataScan| {
         metadata.fault.is_none() && !metadata.is_empty && metadata.image.offset() < Offset::ZERO
     };
     seen.metadata.as_ref().is_none_or(is_blank)
@@ -212,28 +215,34 @@ fn has_only_waited(seen: &Seen) -> bool {
 }
 
 /// Returns the state that the controller must import into the metadata again, if any.
-fn taken_in(disk: &dyn Disk, broker: BrokerId, seen: &Seen, plan: &Plan) -> Option<TakenIn> {
+fn imported(
+    disk: &dyn Disk,
+    broker: BrokerId,
+    seen: &Inventory,
+    plan: &Plan,
+) -> Option<MetadataImport> {
     let lost = seen.metadata.as_ref().filter(|_| plan.renew_metadata);
-    if lost.is_none() && plan.take_in.is_empty() {
+    if lost.is_none() && plan.import.is_empty() {
         return None;
     }
-    let mut taken = lost.map(|lost| TakenIn::from_image(&lost.image, broker)).unwrap_or_default();
+    let mut taken =
+        lost.map(|lost| MetadataImport::from_image(&lost.image, broker)).unwrap_or_default();
     let mut highest = taken.producer_id;
-    for log in &plan.take_in {
+    for log in &plan.import {
         let traces = log.traces(disk);
         highest = highest.max(traces.producer_id.unwrap_or_default());
         let partition = &log.partition;
         taken.add(&partition.topic, log.topic_id, partition.partition, traces.epoch);
     }
-    taken.producer_id = ProducerId(highest.0.saturating_add(PRODUCER_IDS));
+    taken.producer_id = ProducerId(highest.0.saturating_add(PRODUCER_ID_MARGIN));
     Some(taken)
 }
 
 /// Applies the startup plan: renames logs and records the directory locations. Each step is
 /// independent: after a crash the next startup decides about the rest.
-fn carry_out(
+fn apply_plan(
     disk: &dyn Disk,
-    seen: &Seen,
+    seen: &Inventory,
     plan: &Plan,
     dirs: &mut [LogDir],
 ) -> Result<(), StorageError> {
@@ -247,26 +256,26 @@ fn carry_out(
         let why = fault.map_or("it was empty".to_owned(), ToString::to_string);
         tracing::warn!(to = %to.display(), why, "metadata log quarantined; starting a new one");
     }
-    let aside = || plan.set_aside.iter().chain(&plan.give_up);
-    for log in aside() {
+    let quarantined = || plan.deleted_logs.iter().chain(&plan.abandon);
+    for log in quarantined() {
         if let Some(dir) = dirs.iter_mut().find(|dir| dir.path() == log.dir) {
-            dir.leave_out(&log.partition, fresh_id())?;
+            dir.mark_stray_at_startup(&log.partition, fresh_id())?;
         }
     }
-    let say = |partitions: Vec<&TopicPartition>, what: &str| {
+    let warn_about = |partitions: Vec<&TopicPartition>, what: &str| {
         if !partitions.is_empty() {
-            tracing::warn!("{}: {what}", named(partitions.into_iter()));
+            tracing::warn!("{}: {what}", summarize_partitions(partitions.into_iter()));
         }
     };
-    let aside = aside().map(|log| &log.partition).collect();
-    say(aside, "logs belong to no topic and were renamed to -stray");
-    let taken = plan.take_in.iter().map(|log| &log.partition).collect();
-    say(taken, "logs were missing from the metadata and were imported into their topics");
-    say(plan.anew.iter().collect(), "logs are missing and were recreated empty");
+    let quarantined = quarantined().map(|log| &log.partition).collect();
+    warn_about(quarantined, "logs belong to no topic and were renamed to -stray");
+    let taken = plan.import.iter().map(|log| &log.partition).collect();
+    warn_about(taken, "logs were missing from the metadata and were imported into their topics");
+    warn_about(plan.recreate.iter().collect(), "logs are missing and were recreated empty");
     let notes = notes(disk, seen, dirs);
     for dir in dirs {
         // The notes only improve later error messages, so a failure does not stop the startup.
-        if let Err(error) = write_notes(&*dir.env().disk, dir.path(), &notes) {
+        if let Err(error) = write_dir_locations(&*dir.env().disk, dir.path(), &notes) {
             tracing::warn!(%error, "cannot record the locations of the log directories");
         }
     }
@@ -283,18 +292,18 @@ fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), StorageError> {
 }
 
 /// Returns the current location of each directory, plus the last known location of absent ones.
-fn notes(disk: &dyn Disk, seen: &Seen, dirs: &[LogDir]) -> Vec<Note> {
+fn notes(disk: &dyn Disk, seen: &Inventory, dirs: &[LogDir]) -> Vec<DirLocation> {
     /// The maximum number of absent directories that are remembered.
-    const OLD: usize = 64;
-    let now = dirs.iter().map(|dir| Note {
+    const MAX_ABSENT: usize = 64;
+    let now = dirs.iter().map(|dir| DirLocation {
         id: dir.meta().directory_id,
         mounted_at: disk.mounted_at(dir.path()).unwrap_or_default(),
         path: disk.real_path(dir.path()).unwrap_or_else(|_| dir.path().to_owned()),
     });
-    let mut notes: Vec<Note> = now.collect();
+    let mut notes: Vec<DirLocation> = now.collect();
     let ids: BTreeSet<Uuid> = notes.iter().map(|note| note.id).collect();
-    let old = seen.notes.iter().filter(|note| !ids.contains(&note.id));
-    notes.extend(old.take(OLD).cloned());
+    let old = seen.dir_locations.iter().filter(|note| !ids.contains(&note.id));
+    notes.extend(old.take(MAX_ABSENT).cloned());
     notes
 }
 

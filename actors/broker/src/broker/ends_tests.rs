@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_config::Settings;
 use ottla_coordinator::group::{Caller, OFFSETS_TOPIC};
 use ottla_log::storage::{AppendOrigin, RealDisk};
-use ottla_runtime::fault::{self, Moment, Way};
+use ottla_runtime::fault::{self, FaultKind, Moment};
 use ottla_runtime::{ActorName, ReplyPort, new_id, now};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::record::{BatchBuilder, Compression};
@@ -25,27 +25,28 @@ use super::Broker;
 use crate::node::Node;
 use crate::partition::messages::Append;
 
-const WAYS: [Way; 3] = [Way::Panic(Moment::Before), Way::Panic(Moment::After), Way::Vanish];
+const FAULTS: [FaultKind; 3] =
+    [FaultKind::Panic(Moment::Before), FaultKind::Panic(Moment::After), FaultKind::Vanish];
 
 /// Longer than any response takes here, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The broker's actors by name prefix, and what still works when one fails permanently.
-const ACTORS: [(&str, Left); 8] = [
-    ("controller", Left::Nothing),
-    ("replica manager", Left::Nothing),
+const ACTORS: [(&str, Remaining); 8] = [
+    ("controller", Remaining::Nothing),
+    ("replica manager", Remaining::Nothing),
     // This is the only log directory.
-    ("storage", Left::Nothing),
-    ("partition t-0", Left::AllBut("t")),
-    ("partition __consumer_offsets-0", Left::All),
-    ("groups 0", Left::All),
-    ("host", Left::All),
-    ("acceptor", Left::All),
+    ("storage", Remaining::Nothing),
+    ("partition t-0", Remaining::AllBut("t")),
+    ("partition __consumer_offsets-0", Remaining::All),
+    ("groups 0", Remaining::All),
+    ("host", Remaining::All),
+    ("acceptor", Remaining::All),
 ];
 
 /// What still works after an actor exceeded its restart limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Left {
+enum Remaining {
     /// Nothing: the broker reports a fatal error.
     Nothing,
     /// Everything but this topic, whose clients get an error.
@@ -69,7 +70,7 @@ async fn start(dir: &TempDir) -> Broker {
 }
 
 async fn in_time<T>(what: &str, call: impl Future<Output = T>) -> T {
-    let answered = tokio::time::timeout(PATIENCE, call).await;
+    let answered = tokio::time::timeout(TIMEOUT, call).await;
     answered.unwrap_or_else(|_| panic!("{what} got no response"))
 }
 
@@ -127,7 +128,7 @@ async fn works(broker: &Broker, but: Option<&str>) -> bool {
 }
 
 async fn until_works(broker: &Broker, but: Option<&str>, after: &str) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !works(broker, but).await {
         assert!(tokio::time::Instant::now() < deadline, "nothing works after {after}");
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -135,9 +136,9 @@ async fn until_works(broker: &Broker, but: Option<&str>, after: &str) {
 }
 
 /// Injects a fault into an actor and waits until it has triggered.
-async fn end(broker: &Broker, name: &ActorName, way: Way) {
-    fault::end_this(name, way);
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+async fn end(broker: &Broker, name: &ActorName, way: FaultKind) {
+    fault::inject(name, way);
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while fault::is_armed(name) {
         assert!(tokio::time::Instant::now() < deadline, "{name} is never polled");
         works(broker, None).await;
@@ -149,7 +150,7 @@ async fn every_actor_has_its_stated_reaction() {
     let dir = TempDir::new().unwrap();
     let broker = start(&dir).await;
     until_works(&broker, None, "the start").await;
-    let children = broker.node().guardian.children();
+    let children = broker.node().supervisor.children();
     let stated = |name: &ActorName| {
         name.starts_with("partition ") || ACTORS.iter().any(|(actor, _)| name.starts_with(actor))
     };
@@ -158,46 +159,50 @@ async fn every_actor_has_its_stated_reaction() {
     }
     for (actor, _) in ACTORS {
         let name = children.iter().find(|name| name.starts_with(actor)).expect(actor);
-        for way in WAYS {
+        for way in FAULTS {
             end(&broker, name, way).await;
             until_works(&broker, None, &format!("{name}: {way:?}")).await;
         }
     }
-    assert_eq!(broker.node().guardian.lost().why(), None);
+    assert_eq!(broker.node().supervisor.fatal_error().reason(), None);
     broker.stop().await;
 }
 
 #[actix::test]
 async fn an_actor_that_cannot_be_kept_leaves_no_call_waiting() {
-    let ways = [Way::Panic(Moment::Before), Way::Vanish];
+    let ways = [FaultKind::Panic(Moment::Before), FaultKind::Vanish];
     let cases = ACTORS.into_iter().flat_map(|case| ways.map(|way| (case, way)));
     // Run the cases concurrently, because some spend time in backoff.
-    let cases = cases.map(|((actor, left), way)| end_for_good(actor, left, way));
+    let cases = cases.map(|((actor, left), way)| fail_permanently(actor, left, way));
     futures_util::future::join_all(cases).await;
 }
 
-async fn end_for_good(actor: &str, left: Left, way: Way) {
+async fn fail_permanently(actor: &str, left: Remaining, way: FaultKind) {
     let dir = TempDir::new().unwrap();
     let broker = start(&dir).await;
     let node = Arc::clone(broker.node());
-    let children = node.guardian.children();
+    let children = node.supervisor.children();
     let name = children.iter().find(|name| name.starts_with(actor)).expect(actor);
     // Exceed the supervisor's limit of restarts per minute.
     for _ in 0..6 {
-        if node.guardian.lost().why().is_none() {
+        if node.supervisor.fatal_error().reason().is_none() {
             end(&broker, name, way).await;
         }
     }
     match left {
-        Left::Nothing => {
-            let why = in_time("the wait for the fatal error", broker.lost()).await;
+        Remaining::Nothing => {
+            let why = in_time("the wait for the fatal error", broker.fatal_error()).await;
             assert!(!why.is_empty());
             let refused = create(&node, "late").await;
             assert!(refused.is_err_and(|code| !code.is_retriable()), "{name}: {refused:?}");
         }
-        Left::AllBut(topic) => until_works(&broker, Some(topic), name).await,
-        Left::All => until_works(&broker, None, name).await,
+        Remaining::AllBut(topic) => until_works(&broker, Some(topic), name).await,
+        Remaining::All => until_works(&broker, None, name).await,
     }
-    assert_eq!(node.guardian.lost().why().is_some(), left == Left::Nothing, "{name}");
+    assert_eq!(
+        node.supervisor.fatal_error().reason().is_some(),
+        left == Remaining::Nothing,
+        "{name}"
+    );
     in_time("the stop", broker.stop()).await;
 }

@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 use ottla_config::{SettingError, Settings};
 use ottla_log::storage::StorageError;
-use ottla_log::storage::start::StartRefusal;
+use ottla_log::storage::start::StartupConflict;
 
 use crate::controller::ControllerError;
 
@@ -87,7 +87,7 @@ impl StartError {
             Self::OneCore { .. } | Self::Cores(_) => "ottla.cores",
             Self::LogDir(error) => key_of_storage(error, settings)?,
             Self::UnknownHost { listener, .. } | Self::Listen { listener, .. } => {
-                listens_by(listener)
+                key_of_listener(listener)
             }
             Self::Controller(_) | Self::Interrupted | Self::TemporaryDirectory(_) => return None,
         };
@@ -106,7 +106,7 @@ impl StartError {
 }
 
 /// Returns the setting key that a listener of [`StartError::Listen`] comes from.
-fn listens_by(listener: &str) -> &str {
+fn key_of_listener(listener: &str) -> &str {
     listener.split_once('=').map_or("listeners", |(key, _)| key)
 }
 
@@ -127,13 +127,13 @@ fn key_of_storage(error: &StorageError, settings: &Settings) -> Option<&'static 
         StorageError::WrongOwner { key: "cluster.id", .. } => Some("ottla.cluster.id"),
         StorageError::WrongOwner { .. } => Some(key_of_id(settings)),
         StorageError::Refused(refusal) => match &**refusal {
-            StartRefusal::OtherNode { .. } => Some(key_of_id(settings)),
-            StartRefusal::MetadataElsewhere { .. } => Some("metadata.log.dir"),
-            StartRefusal::Twice { first: dir, .. }
-            | StartRefusal::Copy { first: dir, .. }
-            | StartRefusal::Level { dir, .. }
-            | StartRefusal::Unmounted { dir, .. }
-            | StartRefusal::Unusable { dir, .. } => Some(key_of_dir(dir, settings)),
+            StartupConflict::OtherNode { .. } => Some(key_of_id(settings)),
+            StartupConflict::MetadataElsewhere { .. } => Some("metadata.log.dir"),
+            StartupConflict::Twice { first: dir, .. }
+            | StartupConflict::Copy { first: dir, .. }
+            | StartupConflict::Level { dir, .. }
+            | StartupConflict::Unmounted { dir, .. }
+            | StartupConflict::Unusable { dir, .. } => Some(key_of_dir(dir, settings)),
             _ => None,
         },
         _ => None,
@@ -161,7 +161,7 @@ pub(super) fn key_of_id(settings: &Settings) -> &'static str {
 fn advice(listener: &str, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            let another = match (listens_by(listener), listener.split_once("://")) {
+            let another = match (key_of_listener(listener), listener.split_once("://")) {
                 // One of several listeners: an override would have to repeat all of them.
                 ("listeners", Some((name, _))) if name != "PLAINTEXT" => {
                     format!("another port for {name} in listeners")

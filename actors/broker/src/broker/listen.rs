@@ -13,9 +13,9 @@ use crate::protocol::{ConnectionRules, Listener, SocketOptions, bind};
 /// The maximum number of in-flight requests per connection; beyond it, reading pauses.
 const MAX_IN_FLIGHT: usize = 128;
 /// The setting that holds the metrics address.
-const METRICS: &str = "ottla.metrics.listener";
+const METRICS_KEY: &str = "ottla.metrics.listener";
 /// The timeout for resolving this machine's host name.
-const RESOLVE: Duration = Duration::from_millis(500);
+const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The listener sockets and their descriptions, in the same order.
 pub(super) type Bound = (Vec<TcpListener>, Vec<Arc<Listener>>);
@@ -47,7 +47,7 @@ pub(super) async fn bind_metrics(settings: &Settings) -> Result<Option<TcpListen
     let bound = bind_one(configured, &options).await;
     let by = |listener: String| {
         let address = listener.split_once("://").map_or(listener.as_str(), |(_, address)| address);
-        format!("{METRICS}={address}")
+        format!("{METRICS_KEY}={address}")
     };
     bound.map(Some).map_err(|error| match error {
         StartError::Listen { listener, source } => {
@@ -62,7 +62,11 @@ pub(super) async fn bind_metrics(settings: &Settings) -> Result<Option<TcpListen
 
 /// Turns a port-in-use error into a settings conflict if the metrics listener, which is bound
 /// first, has the same port.
-fn unless_metrics(error: StartError, listener: &Configured, settings: &Settings) -> StartError {
+fn explain_metrics_conflict(
+    error: StartError,
+    listener: &Configured,
+    settings: &Settings,
+) -> StartError {
     let metrics = settings.metrics_listener.as_ref();
     let has_it = metrics.is_some_and(|it| it.port != 0 && it.port == listener.port);
     match &error {
@@ -70,8 +74,8 @@ fn unless_metrics(error: StartError, listener: &Configured, settings: &Settings)
             if has_it && source.kind() == io::ErrorKind::AddrInUse =>
         {
             StartError::Setting(SettingError::Conflict {
-                key: METRICS.to_owned(),
-                value: settings.get(METRICS).unwrap_or_default().to_owned(),
+                key: METRICS_KEY.to_owned(),
+                value: settings.get(METRICS_KEY).unwrap_or_default().to_owned(),
                 reason: format!("listener {} uses this port: choose another one", listener.name),
             })
         }
@@ -84,9 +88,10 @@ async fn open(all: &[Configured], settings: &Settings) -> Result<Bound, StartErr
     let (mut sockets, mut listeners) = (Vec::new(), Vec::new());
     for configured in all {
         let socket = bind_one(configured, &options).await;
-        let socket = socket.map_err(|error| unless_metrics(error, configured, settings))?;
+        let socket =
+            socket.map_err(|error| explain_metrics_conflict(error, configured, settings))?;
         let address = socket.local_addr().map_err(|source| failed(configured, source))?;
-        listeners.push(Arc::new(describe(configured, address, settings, own_name()).await));
+        listeners.push(Arc::new(describe(configured, address, settings, host_name()).await));
         sockets.push(socket);
     }
     Ok((sockets, listeners))
@@ -100,7 +105,7 @@ pub(super) async fn bind_controllers(settings: &Settings) -> Result<Option<Bound
     let Some(quorum) = &settings.quorum else { return Ok(None) };
     let Some(listener) = &quorum.listener else { return Ok(None) };
     match open(std::slice::from_ref(listener), settings).await {
-        Ok(bound) => Ok(Some(reachable(bound, quorum))),
+        Ok(bound) => Ok(Some(with_advertised_address(bound, quorum))),
         Err(error) if quorum.voters.len().max(quorum.bootstrap.len()) < 2 => {
             tracing::warn!(%error, "controller listener not bound: no other node can join");
             Ok(None)
@@ -110,22 +115,25 @@ pub(super) async fn bind_controllers(settings: &Settings) -> Result<Option<Bound
 }
 
 /// Sets the advertised address of the controller listener.
-pub(super) fn reachable((sockets, listeners): Bound, quorum: &QuorumSettings) -> Bound {
-    let tell = |listener: Arc<Listener>| {
-        let mut told = Listener::clone(&listener);
+pub(super) fn with_advertised_address(
+    (sockets, listeners): Bound,
+    quorum: &QuorumSettings,
+) -> Bound {
+    let advertise = |listener: Arc<Listener>| {
+        let mut advertised = Listener::clone(&listener);
         let own = quorum.listener.as_ref().map(|own| own.host.as_str());
         match (&quorum.advertised, own) {
             (Some((host, port)), _) if !host.is_empty() => {
-                (told.advertised_host, told.advertised_port) = (host.clone(), *port);
+                (advertised.advertised_host, advertised.advertised_port) = (host.clone(), *port);
             }
             (_, Some(host)) if !matches!(host, "" | "0.0.0.0" | "::") => {
-                told.advertised_host = host.to_owned();
+                advertised.advertised_host = host.to_owned();
             }
             _ => {}
         }
-        Arc::new(told)
+        Arc::new(advertised)
     };
-    (sockets, listeners.into_iter().map(tell).collect())
+    (sockets, listeners.into_iter().map(advertise).collect())
 }
 
 /// Describes listeners that have no sockets, for a simulated network.
@@ -216,10 +224,10 @@ async fn describe(
 
 /// Returns this machine's host name if it resolves, otherwise `localhost`, which local clients can
 /// always use.
-async fn own_name() -> String {
+async fn host_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let lookup = tokio::net::lookup_host((name.as_str(), 0));
-    let found = tokio::time::timeout(RESOLVE, lookup).await;
+    let found = tokio::time::timeout(RESOLVE_TIMEOUT, lookup).await;
     if found.is_ok_and(|found| found.is_ok_and(|mut addresses| addresses.next().is_some())) {
         return name;
     }

@@ -10,13 +10,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub use dirs::asked;
+pub use dirs::startup_settings;
 pub use error::StartError;
 use kafka_protocol::error::ResponseError;
 use ottla_client::{Tcp, Transport};
 use ottla_config::{SettingError, Settings};
 use ottla_log::storage::Disk;
-use ottla_runtime::{Clock, Cores, Credits, Guardian, RestartPolicy, log_panics};
+use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, Supervisor, log_panics};
 use ottla_wire::base::{BrokerId, TopicPartition};
 use tokio::time::Instant;
 
@@ -37,10 +37,10 @@ const DRAIN_MS: u64 = 1_500;
 
 /// Options for how a broker runs inside its host process.
 #[derive(Clone, Debug, Default)]
-pub struct Manner {
+pub struct StartOptions {
     /// Whether to open no client listener: only this process uses the broker, through actor
     /// messages.
-    pub inside: bool,
+    pub in_process_only: bool,
     /// Whether to run a single core on the caller's arbiter, shared with its other tasks, instead
     /// of starting threads for the cores.
     pub on_current_arbiter: bool,
@@ -49,19 +49,19 @@ pub struct Manner {
 }
 
 /// A network without sockets, used by the simulation.
-pub trait Wires: Transport {
+pub trait VirtualNetwork: Transport {
     /// Routes all further connections to `listener` to `server`.
     fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>);
 }
 
 /// The connectivity to other nodes, for a broker that joins a cluster or can be joined.
-struct Others {
-    found: dirs::Found,
+struct ClusterAccess {
+    found: dirs::Discovered,
     /// The controller listener.
     controllers: Option<listen::Bound>,
     transport: Arc<dyn Transport>,
     /// The simulated network, used instead of sockets.
-    wires: Option<Arc<dyn Wires>>,
+    wires: Option<Arc<dyn VirtualNetwork>>,
 }
 
 /// A running broker.
@@ -82,7 +82,7 @@ impl Broker {
     /// # Errors
     /// The cause of the failed startup, with advice.
     pub async fn start(settings: Arc<Settings>, disk: Arc<dyn Disk>) -> Result<Self, StartError> {
-        Self::start_as(settings, disk, Manner::default()).await
+        Self::start_with_options(settings, disk, StartOptions::default()).await
     }
 
     /// Starts a broker with other options than a standalone process uses. Must be called inside a
@@ -90,12 +90,12 @@ impl Broker {
     ///
     /// # Errors
     /// The cause of the failed startup, with advice.
-    pub async fn start_as(
+    pub async fn start_with_options(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
-        manner: Manner,
+        options: StartOptions,
     ) -> Result<Self, StartError> {
-        Self::start_among(settings, disk, manner, Arc::new(Tcp)).await
+        Self::start_with_transport(settings, disk, options, Arc::new(Tcp)).await
     }
 
     /// Like [`start_with_options`](Self::start_with_options), but reaches the other nodes of the
@@ -103,15 +103,15 @@ impl Broker {
     ///
     /// # Errors
     /// The cause of the failed startup, with advice.
-    pub async fn start_among(
+    pub async fn start_with_transport(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
-        manner: Manner,
+        options: StartOptions,
         transport: Arc<dyn Transport>,
     ) -> Result<Self, StartError> {
         loop {
             let parts = (Arc::clone(&settings), Arc::clone(&disk), Arc::clone(&transport));
-            if let Some(broker) = Self::start_once(parts, manner.clone()).await? {
+            if let Some(broker) = Self::start_once(parts, options.clone()).await? {
                 return Ok(broker);
             }
         }
@@ -122,19 +122,20 @@ impl Broker {
     /// that.
     async fn start_once(
         (settings, disk, transport): (Arc<Settings>, Arc<dyn Disk>, Arc<dyn Transport>),
-        manner: Manner,
+        options: StartOptions,
     ) -> Result<Option<Self>, StartError> {
         // Bind first, so that a port in use is reported before anything else is touched.
         let metrics = match listen::bind_metrics(&settings).await? {
             Some(socket) => {
-                let clock = manner.clock.clone();
+                let clock = options.clock.clone();
                 Some(Metrics::start(socket, clock).map_err(StartError::Cores)?)
             }
             None => None,
         };
-        let bound = if manner.inside { None } else { Some(listen::bind_all(&settings).await?) };
-        if manner.inside {
-            return Self::start_with(settings, disk, manner, (bound, metrics), None).await;
+        let bound =
+            if options.in_process_only { None } else { Some(listen::bind_all(&settings).await?) };
+        if options.in_process_only {
+            return Self::start_with(settings, disk, options, (bound, metrics), None).await;
         }
         if let Some(metrics) = metrics.as_ref().filter(|_| settings.quorum.is_some()) {
             metrics.enter(Phase::Starting("discovering the cluster"));
@@ -143,8 +144,8 @@ impl Broker {
         // never wait for each other.
         let found = find_cluster(&settings, &disk, &transport).await?;
         let controllers = listen::bind_controllers(&settings).await?;
-        let others = Others { found, controllers, transport, wires: None };
-        Self::start_with(settings, disk, manner, (bound, metrics), Some(others)).await
+        let access = ClusterAccess { found, controllers, transport, wires: None };
+        Self::start_with(settings, disk, options, (bound, metrics), Some(access)).await
     }
 
     /// Starts a broker for a simulation: it runs on the caller's arbiter, uses `clock`, and
@@ -156,7 +157,7 @@ impl Broker {
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
         clock: Clock,
-        wires: Arc<dyn Wires>,
+        wires: Arc<dyn VirtualNetwork>,
     ) -> Result<Self, StartError> {
         let listeners = listen::without_sockets(&settings.listeners, &settings).await;
         let transport = Arc::clone(&wires) as Arc<dyn Transport>;
@@ -166,35 +167,35 @@ impl Broker {
             && let Some(listener) = &quorum.listener
         {
             let bound = listen::without_sockets(std::slice::from_ref(listener), &settings).await;
-            controllers = Some(listen::reachable(bound, quorum));
+            controllers = Some(listen::with_advertised_address(bound, quorum));
         }
-        let manner = Manner { inside: false, on_current_arbiter: true, clock };
-        let others = Others { found, controllers, transport, wires: Some(wires) };
+        let options = StartOptions { in_process_only: false, on_current_arbiter: true, clock };
+        let access = ClusterAccess { found, controllers, transport, wires: Some(wires) };
         let bound = (Some(listeners), None);
-        let started = Self::start_with(settings, disk, manner, bound, Some(others)).await?;
+        let started = Self::start_with(settings, disk, options, bound, Some(access)).await?;
         started.ok_or(StartError::Interrupted)
     }
 
     async fn start_with(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
-        manner: Manner,
+        options: StartOptions,
         (bound, metrics): (Option<listen::Bound>, Option<Metrics>),
-        mut others: Option<Others>,
+        mut access: Option<ClusterAccess>,
     ) -> Result<Option<Self>, StartError> {
-        let begun = Instant::now();
-        let Manner { on_current_arbiter, clock, .. } = manner;
-        let places = Places::of(&settings, on_current_arbiter)?;
+        let started_at = Instant::now();
+        let StartOptions { on_current_arbiter, clock, .. } = options;
+        let placement = CorePlacement::of(&settings, on_current_arbiter)?;
         log_panics();
         let files = limits::raise_file_limit();
-        let found = others.as_mut().map(|others| std::mem::take(&mut others.found));
+        let found = access.as_mut().map(|access| std::mem::take(&mut access.found));
         let found = found.unwrap_or_default();
-        let joins = found.met.as_ref().is_some_and(|it| it.has_begun);
+        let joins = found.cluster.as_ref().is_some_and(|it| it.has_begun);
         let opened = dirs::open_all(Arc::clone(&settings), Arc::clone(&disk), clock.clone(), found);
         let mut opened = opened.await?;
-        let (taken_in, remembered) = (opened.taken_in.take(), Arc::clone(&opened.remembered));
+        let (taken_in, remembered) = (opened.imported.take(), Arc::clone(&opened.last_image));
         let is_provisional = opened.is_provisional;
-        let node = make_node(settings, disk, opened, files, places.start(clock)?);
+        let node = make_node(settings, disk, opened, files, placement.start(clock)?);
         if let Some(metrics) = &metrics {
             metrics.watch(&node);
         }
@@ -207,15 +208,15 @@ impl Broker {
         // Open the controller listener first: other nodes may need this one before it has the
         // metadata.
         let (mut controllers, mut wires) = (None, None);
-        if let Some(others) = others {
-            wires = others.wires;
-            let is_reached = others.controllers.is_some();
+        if let Some(access) = access {
+            wires = access.wires;
+            let is_reached = access.controllers.is_some();
             if is_reached || node.settings.quorum.as_ref().is_some_and(|it| !it.votes()) {
-                let listener = others.controllers.as_ref().and_then(|(_, it)| it.first()).cloned();
+                let listener = access.controllers.as_ref().and_then(|(_, it)| it.first()).cloned();
                 let known = if joins { None } else { Some(remembered) };
-                lifecycle::join_cluster(&node, known, others.transport, listener);
+                lifecycle::join_cluster(&node, known, access.transport, listener);
             }
-            controllers = others.controllers.map(|bound| serve(&node, bound, wires.as_deref()));
+            controllers = access.controllers.map(|bound| serve(&node, bound, wires.as_deref()));
         }
         if let Some(metrics) = &metrics {
             metrics.enter(Phase::Starting(match node.controller.cluster() {
@@ -225,7 +226,7 @@ impl Broker {
         }
         if let Some(reason) = lifecycle::twin(&node).await {
             stop_cores(&node).await;
-            return Err(has_twin(&node, &reason));
+            return Err(duplicate_node_id_error(&node, &reason));
         }
         let finds_older = async {
             match node.controller.cluster().filter(|_| is_provisional) {
@@ -246,20 +247,20 @@ impl Broker {
         if let Err(error) = started {
             stop_cores(&node).await;
             let mut dirs = node.storage.dirs().iter();
-            if let Some(full) = dirs.find_map(|dir| dir.log_dir().health().no_start()) {
+            if let Some(full) = dirs.find_map(|dir| dir.log_dir().health().startup_error()) {
                 return Err(StartError::LogDir(full));
             }
-            let twin = node.controller.cluster().and_then(|cluster| cluster.registered_at());
-            return Err(match twin {
-                Some(place) => has_twin(&node, &lifecycle::twin_runs(place)),
-                None => without_controller(&node, error),
+            let duplicate = node.controller.cluster().and_then(|cluster| cluster.registered_at());
+            return Err(match duplicate {
+                Some(address) => duplicate_node_id_error(&node, &lifecycle::twin_runs(address)),
+                None => controller_start_error(&node, error),
             });
         }
         let server = bound.map(|bound| serve(&node, bound, wires.as_deref()));
         if let Some(metrics) = &metrics {
             metrics.serving(server.as_ref());
         }
-        Ok(Some(Self { node, server, controllers, metrics, ready_after: begun.elapsed() }))
+        Ok(Some(Self { node, server, controllers, metrics, ready_after: started_at.elapsed() }))
     }
 
     /// The broker's node.
@@ -279,7 +280,7 @@ impl Broker {
     ///
     /// # Errors
     /// The Kafka error code for why the replica cannot be moved.
-    pub fn send_replica(
+    pub fn alter_replica_log_dir(
         &self,
         partition: &TopicPartition,
         log_dir: &str,
@@ -322,8 +323,8 @@ impl Broker {
     /// Waits for a fatal error and returns its reason: all log directories or the metadata
     /// directory failed, or an essential actor failed permanently. Kafka exits in that case; the
     /// caller should stop the broker.
-    pub async fn lost(&self) -> Arc<str> {
-        self.node.guardian.lost().reported().await
+    pub async fn fatal_error(&self) -> Arc<str> {
+        self.node.supervisor.fatal_error().wait().await
     }
 
     /// Shuts the broker down cleanly: stops accepting, drains in-flight requests, closes the logs
@@ -365,7 +366,7 @@ impl Broker {
         if let Some(server) = &self.server {
             server.stop(DRAIN_MS).await;
         }
-        self.node.guardian.close();
+        self.node.supervisor.close();
         // An error means that the controller has already stopped.
         _ = self.node.controller.shutdown().await;
         if let Some(controllers) = &self.controllers {
@@ -380,18 +381,18 @@ async fn find_cluster(
     settings: &Arc<Settings>,
     disk: &Arc<dyn Disk>,
     transport: &Arc<dyn Transport>,
-) -> Result<dirs::Found, StartError> {
-    let Some(quorum) = &settings.quorum else { return Ok(dirs::Found::default()) };
-    let seen = dirs::find_metadata(settings, disk).await?;
-    let met = match &seen {
+) -> Result<dirs::Discovered, StartError> {
+    let Some(quorum) = &settings.quorum else { return Ok(dirs::Discovered::default()) };
+    let scan = dirs::find_metadata(settings, disk).await?;
+    let cluster = match &scan {
         Some(_) => None,
         None => controller::find_cluster(quorum, settings.node_id, transport).await,
     };
-    Ok(dirs::Found { seen, met })
+    Ok(dirs::Discovered { scan, cluster })
 }
 
 /// Builds the startup error for a failed controller, with the root cause if it is known.
-fn without_controller(node: &Node, error: controller::ControllerError) -> StartError {
+fn controller_start_error(node: &Node, error: controller::ControllerError) -> StartError {
     let Some(why) = node.controller.failure() else {
         return StartError::Controller(error);
     };
@@ -400,7 +401,7 @@ fn without_controller(node: &Node, error: controller::ControllerError) -> StartE
     StartError::LogDir(ottla_log::storage::StorageError::Io { action, path, source })
 }
 
-fn has_twin(node: &Node, reason: &str) -> StartError {
+fn duplicate_node_id_error(node: &Node, reason: &str) -> StartError {
     let (key, value) = (error::key_of_id(&node.settings).to_owned(), node.broker_id.to_string());
     StartError::Setting(SettingError::Conflict { key, value, reason: reason.to_owned() })
 }
@@ -409,7 +410,7 @@ fn has_twin(node: &Node, reason: &str) -> StartError {
 fn serve(
     node: &Arc<Node>,
     (sockets, listeners): listen::Bound,
-    wires: Option<&dyn Wires>,
+    wires: Option<&dyn VirtualNetwork>,
 ) -> Arc<Server> {
     let bound = sockets.into_iter().zip(listeners.iter().cloned()).collect();
     let server = Arc::new(start_server(node, bound, listen::rules(&node.settings)));
@@ -427,28 +428,28 @@ pub(crate) fn start_server(
 ) -> Server {
     let handles = ConnectionHandles {
         cores: Arc::clone(&node.cores),
-        credits: Arc::clone(&node.credits),
+        budget: Arc::clone(&node.budget),
         requests: node.requests.clone(),
         dispatchers: requests::dispatchers(node),
     };
     let quotas = ConnectionQuotas::new(Arc::clone(&node.dynamic));
-    Server::start(&node.guardian, handles, quotas, sockets, rules)
+    Server::start(&node.supervisor, handles, quotas, sockets, rules)
 }
 
 /// Stops the cores, which also stops all remaining actors.
 async fn stop_cores(node: &Node) {
-    node.guardian.close();
+    node.supervisor.close();
     node.cores.stop().await;
 }
 
 /// Where the cores run.
 #[derive(Clone, Copy)]
-enum Places {
+enum CorePlacement {
     Threads(usize),
     CurrentArbiter,
 }
 
-impl Places {
+impl CorePlacement {
     fn of(settings: &Settings, on_current_arbiter: bool) -> Result<Self, StartError> {
         match (on_current_arbiter, settings.ottla_cores) {
             (true, 0 | 1) => Ok(Self::CurrentArbiter),
@@ -460,7 +461,7 @@ impl Places {
 
     fn start(self, clock: Clock) -> Result<Arc<Cores>, StartError> {
         let started = match self {
-            Self::Threads(count) => Cores::start_by(clock, count, false),
+            Self::Threads(count) => Cores::start_with_clock(clock, count, false),
             Self::CurrentArbiter => Cores::on_current_arbiter(clock, leave_thread),
         };
         Ok(Arc::new(started.map_err(StartError::Cores)?))
@@ -475,9 +476,9 @@ fn make_node(
     cores: Arc<Cores>,
 ) -> Arc<Node> {
     let memory = u64::try_from(settings.request_memory_bytes()).unwrap_or(u64::MAX);
-    let guardian = Guardian::new(Arc::clone(&cores), RestartPolicy::default());
+    let supervisor = Supervisor::new(Arc::clone(&cores), RestartPolicy::default());
     let requests = settings.metrics_listener.as_ref().map(|_| {
-        guardian.measure();
+        supervisor.measure();
         Arc::new(RequestCounts::new(cores.count()))
     });
     let mut options = StorageOptions::from_settings(&settings);
@@ -492,18 +493,18 @@ fn make_node(
         dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),
         settings,
         image: Arc::default(),
-        storage: Storage::start(&guardian, opened.dirs, options),
-        partitions: Partitions::new(broker_id, guardian.clone()),
+        storage: Storage::start(&supervisor, opened.dirs, options),
+        partitions: Partitions::new(broker_id, supervisor.clone()),
         fetch_sessions: FetchSessionCache::new(usize::try_from(slots).unwrap_or(0)),
         producer_ids: ProducerIds::default(),
-        controller: ControllerHandle::new(guardian.lost().clone()),
-        guardian,
+        controller: ControllerHandle::new(supervisor.fatal_error().clone()),
+        supervisor,
         cores,
         disk,
         metadata_dir: opened.metadata_dir,
-        lost_dirs: Arc::new(LostDirs { ids: opened.gone, all_others: opened.begun_anew }),
+        lost_dirs: Arc::new(LostDirs { ids: opened.lost_dirs, all_others: opened.is_fresh_start }),
         groups: Default::default(),
-        credits: Credits::new(memory),
+        budget: MemoryBudget::new(memory),
         requests,
         listeners: OnceLock::new(),
     })

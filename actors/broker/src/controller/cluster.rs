@@ -20,7 +20,7 @@ use ottla_metadata::MetadataImage;
 use ottla_quorum::{
     BoxFuture, Consensus, NotChanged, Part, Peers, Quorum, RaftConsensus, Standing,
 };
-use ottla_runtime::{Cores, Lost, monotonic_ms, new_id, timeout};
+use ottla_runtime::{Cores, FatalError, monotonic_ms, new_id, timeout};
 use ottla_wire::base::{BrokerId, Bug};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -70,7 +70,7 @@ pub(crate) struct Cluster {
     ways: Mutex<BTreeMap<BrokerId, (Voter, mpsc::Sender<Asked>)>>,
     /// Connections live on the control core.
     cores: Weak<Cores>,
-    pub(super) lost: Lost,
+    pub(super) lost: FatalError,
     pub(super) contacts: Arc<Contacts>,
     pub(super) visitors: Visitors,
     /// This node's part in the quorum, while it has one.
@@ -111,7 +111,7 @@ pub(crate) struct ClusterParts {
     pub(crate) listener: Option<Arc<Listener>>,
     pub(crate) cores: Weak<Cores>,
     /// Receives errors that are fatal to the broker.
-    pub(crate) lost: Lost,
+    pub(crate) lost: FatalError,
 }
 
 impl Cluster {
@@ -336,10 +336,10 @@ impl Cluster {
 
     /// Whether nobody can have taken this broker for dead without its knowledge.
     pub(crate) fn is_in_touch(&self) -> bool {
-        if Bug::DeadCoordinator.is_planted() {
+        if Bug::ZombieCoordinator.is_planted() {
             return true;
         }
-        self.hears_voters() && !self.is_hindered() && self.lost.why().is_none()
+        self.hears_voters() && !self.is_hindered() && self.lost.reason().is_none()
     }
 
     /// Whether most voters have lately agreed with the metadata here.
@@ -456,7 +456,7 @@ mod tests {
     use ottla_runtime::Clock;
 
     use super::*;
-    use crate::test_kit::node_by;
+    use crate::test_kit::node_with_clock;
 
     #[test]
     fn a_broker_that_cannot_go_on_promises_nothing() {
@@ -465,7 +465,7 @@ mod tests {
                 ("process.roles", "broker"),
                 ("controller.quorum.bootstrap.servers", "127.0.0.1:1"),
             ];
-            let node = node_by(Clock::system(), 1, Settings::with(pairs).unwrap());
+            let node = node_with_clock(Clock::system(), 1, Settings::with(pairs).unwrap());
             let quorum = node.settings.quorum.as_ref().unwrap();
             let cluster = Cluster::new(ClusterParts {
                 node_id: node.broker_id,
@@ -475,11 +475,11 @@ mod tests {
                 transport: Arc::new(Tcp),
                 listener: None,
                 cores: Arc::downgrade(&node.cores),
-                lost: node.guardian.lost().clone(),
+                lost: node.supervisor.fatal_error().clone(),
             });
             cluster.agreed_ms.store(u64::MAX, Ordering::Relaxed);
             assert!(cluster.is_in_touch());
-            node.guardian.lost().report("its metadata disk has broken");
+            node.supervisor.fatal_error().report("its metadata disk has broken");
             assert!(!cluster.is_in_touch());
             node.cores.stop().await;
         });

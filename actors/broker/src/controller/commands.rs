@@ -8,10 +8,10 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::{
-    ConfigRecord, MAX_PARTITIONS_PER_REQUEST, MetadataImage, MetadataRecord, PRODUCER_ID_BLOCK,
-    Refusal, ResourceType, World, allocate_producer_ids, alter_configs, create_partitions,
-    create_topics, delete_topics, is_internal_topic, log_dirs_failed, register_broker, take_in,
-    too_many_partitions,
+    ApiError, ConfigRecord, DecisionContext, MAX_PARTITIONS_PER_REQUEST, MetadataImage,
+    MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
+    create_partitions, create_topics, delete_topics, import_metadata, is_internal_topic,
+    log_dirs_failed, register_broker, too_many_partitions,
 };
 use ottla_runtime::now;
 use ottla_wire::base::{ProducerId, TopicName};
@@ -56,12 +56,12 @@ impl ControllerActor {
         }
         let image = std::sync::Arc::clone(self.pipeline.tip());
         let rules = std::sync::Arc::clone(&self.context.rules);
-        let mut world = World {
+        let mut world = DecisionContext {
             image: &image,
             broker: self.context.broker,
             rules: &*rules,
             defaults: rules.topic_defaults(&image),
-            dice: &mut self.dice,
+            rng: &mut self.dice,
         };
         let (records, waiter) = match command {
             Command::CreateTopics(request, reply) => {
@@ -113,7 +113,7 @@ impl ControllerActor {
             Command::TakeIn(found, reply) => {
                 let configs = |name: &TopicName| lost_settings(name, &*rules, &image);
                 let broker = self.context.broker;
-                let records = take_in(&image, broker, &found, &configs, &mut self.dice);
+                let records = import_metadata(&image, broker, &found, &configs, &mut self.dice);
                 (records, waiter(reply, (), move |reply| Command::TakeIn(found, reply)))
             }
             Command::LogDirsFailed(broker, usable, reply) => {
@@ -163,7 +163,7 @@ pub(super) fn refuse(command: Command, error: ControllerError) {
 /// Creates the topics that do not exist. What is too much for one request is refused before any of
 /// it is looked at.
 fn auto_create(
-    world: &mut World<'_>,
+    world: &mut DecisionContext<'_>,
     rules: &dyn ControllerRules,
     names: Vec<TopicName>,
 ) -> (Vec<MetadataRecord>, Vec<AutoCreated>) {
@@ -209,7 +209,7 @@ fn auto_created(names: Vec<TopicName>, response: &CreateTopicsResponse) -> Vec<A
     for topic in &response.topics {
         if let Some(code) = ResponseError::try_from_code(topic.error_code) {
             let message = topic.error_message.as_ref().map(ToString::to_string);
-            refused.insert(topic.name.as_str(), Refusal { code, message });
+            refused.insert(topic.name.as_str(), ApiError { code, message });
         }
     }
     let outcome = |name: TopicName| match refused.remove(&*name) {

@@ -15,7 +15,7 @@ use ottla_metadata::{
     BrokerEndpoint, MetadataImage, RegisterBrokerRecord, ResourceAlteration, read_incremental,
 };
 use ottla_quorum::{LogLease, RaftSettings};
-use ottla_runtime::{Child, Cores, Epitaph, Guardian, LastResort, RestartPolicy, Route, tell};
+use ottla_runtime::{Child, Cores, ExitNotice, LastResort, RestartPolicy, Route, Supervisor, tell};
 use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -75,7 +75,7 @@ fn start_on(disk: Arc<dyn Disk>, dir: &Path, entries_per_snapshot: u64) -> Start
     let handle = ControllerHandle::default();
     let addr = ControllerActor::create(|ctx| {
         ctx.set_mailbox_capacity(1_024);
-        ControllerActor::new(context, Epitaph::unread())
+        ControllerActor::new(context, ExitNotice::unsupervised())
     });
     handle.direct_to(Some(addr.clone().recipient()));
     Started { handle, image }
@@ -305,27 +305,27 @@ async fn a_burst_of_commands_is_answered_and_a_thousand_partitions_are_quick() {
 /// A controller as a broker has it: guarded, on a core of its own.
 pub(super) struct Guarded {
     pub(super) started: Started,
-    pub(super) guardian: Guardian,
+    pub(super) supervisor: Supervisor,
     current: Arc<Mutex<Option<Route<ControllerActor>>>>,
 }
 
 impl Guarded {
     pub(super) fn start(disk: Arc<dyn Disk>, dir: &Path, entries_per_snapshot: u64) -> Self {
         let cores = Arc::new(Cores::start(1, false).unwrap());
-        let guardian = Guardian::new(cores, RestartPolicy::default());
+        let supervisor = Supervisor::new(cores, RestartPolicy::default());
         let image: Arc<ArcSwap<MetadataImage>> = Arc::default();
         let context = context(disk, dir, entries_per_snapshot, &image);
-        let handle = ControllerHandle::new(guardian.lost().clone());
+        let handle = ControllerHandle::new(supervisor.fatal_error().clone());
         let current: Arc<Mutex<Option<Route<ControllerActor>>>> = Arc::default();
         let (directed, noted) = (handle.clone(), Arc::clone(&current));
-        let child = Child::new("controller", 0, LastResort::EndBroker, move |_, epitaph| {
-            ControllerActor::new(context.clone(), epitaph)
+        let child = Child::new("controller", 0, LastResort::StopBroker, move |_, exit_notice| {
+            ControllerActor::new(context.clone(), exit_notice)
         });
-        guardian.start(child.publish(move |route: Route<ControllerActor>| {
+        supervisor.start(child.publish(move |route: Route<ControllerActor>| {
             directed.direct_to(Some(route.addr.as_ref().clone().recipient()));
             *noted.lock() = Some(route);
         }));
-        Self { started: Started { handle, image }, guardian, current }
+        Self { started: Started { handle, image }, supervisor, current }
     }
 
     pub(super) fn addr(&self) -> Arc<Addr<ControllerActor>> {
@@ -339,15 +339,15 @@ impl Guarded {
     /// Stops it in order.
     pub(super) async fn stop(self) -> Arc<MetadataImage> {
         let image = self.started.stop().await;
-        self.guardian.close();
-        self.guardian.cores().stop().await;
+        self.supervisor.close();
+        self.supervisor.cores().stop().await;
         image
     }
 
     /// Ends it as a crash would.
     pub(super) async fn crash(self) {
-        self.guardian.close();
-        self.guardian.cores().stop().await;
+        self.supervisor.close();
+        self.supervisor.cores().stop().await;
     }
 }
 

@@ -4,7 +4,7 @@
 use ottla_metadata::{ImageDelta, MetadataImage, PartitionImage};
 use ottla_wire::base::BrokerId;
 
-use crate::named::Named;
+use crate::capped_list::CappedList;
 
 /// Says what has changed from one image to the next. The node that leads the quorum says it for
 /// all; on the others it is routine.
@@ -24,8 +24,12 @@ pub(super) fn tell(before: &MetadataImage, after: &MetadataImage, delta: &ImageD
     }
 }
 
-fn changes(before: &MetadataImage, after: &MetadataImage, delta: &ImageDelta) -> (Named, Named) {
-    let (mut leaders, mut in_sync) = (Named::default(), Named::default());
+fn changes(
+    before: &MetadataImage,
+    after: &MetadataImage,
+    delta: &ImageDelta,
+) -> (CappedList, CappedList) {
+    let (mut leaders, mut in_sync) = (CappedList::default(), CappedList::default());
     for (topic, indexes) in &delta.changed_partitions {
         let is_same = |new: &PartitionImage, old: &PartitionImage| {
             let (mut new, mut old) = (new.isr.clone(), old.isr.clone());

@@ -55,7 +55,7 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 impl DiskLayer for Picky {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &ScratchDisk
     }
 
@@ -185,7 +185,7 @@ async fn a_metadata_log_that_cannot_be_written_ends_the_broker() {
         let handle = guarded.started.handle.clone();
         let refused = tokio::time::timeout(within, handle.allocate_producer_ids()).await;
         assert!(refused.expect("answered").is_err(), "{fault:?}");
-        let why = tokio::time::timeout(within, guarded.guardian.lost().reported()).await;
+        let why = tokio::time::timeout(within, guarded.supervisor.fatal_error().wait()).await;
         assert!(why.expect("told").contains("controller"), "{fault:?}");
         let refused = tokio::time::timeout(within, handle.allocate_producer_ids()).await;
         assert_eq!(refused.expect("answered"), Err(ControllerError::StorageFailed));
@@ -203,7 +203,8 @@ async fn a_metadata_log_that_was_taken_away_ends_the_broker() {
     let log = dir.path().join("__cluster_metadata-0");
     std::fs::remove_dir_all(&log).unwrap();
     tell(&guarded.addr(), EndConsensus);
-    let why = tokio::time::timeout(Duration::from_secs(30), guarded.guardian.lost().reported());
+    let why =
+        tokio::time::timeout(Duration::from_secs(30), guarded.supervisor.fatal_error().wait());
     assert!(why.await.expect("told").contains("controller"));
     assert!(guarded.started.image.load().topic("kept").is_some());
     assert!(!log.exists(), "the removed metadata log must not be recreated");

@@ -11,8 +11,8 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use ottla_metadata::{Refusal, RegisterBrokerRecord, ResourceAlteration, TakenIn};
-use ottla_runtime::{Lost, Refused, ReplyPort, offer_to, sleep, tell_to, timeout};
+use ottla_metadata::{ApiError, MetadataImport, RegisterBrokerRecord, ResourceAlteration};
+use ottla_runtime::{FatalError, OfferError, ReplyPort, offer_to, sleep, tell_to, timeout};
 use ottla_wire::base::{BrokerId, TopicName};
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -87,14 +87,14 @@ pub struct ControllerHandle {
     inbox: Arc<ArcSwapOption<Recipient<Command>>>,
     wishes: Arc<ArcSwapOption<Recipient<Wished>>>,
     cluster: Arc<OnceLock<Arc<Cluster>>>,
-    lost: Lost,
+    lost: FatalError,
     pub(crate) failure: Failure,
 }
 
 impl ControllerHandle {
     /// A handle for a broker that says by `lost` whether it can go on.
     #[must_use]
-    pub fn new(lost: Lost) -> Self {
+    pub fn new(lost: FatalError) -> Self {
         Self { lost, ..Self::default() }
     }
 
@@ -111,7 +111,7 @@ impl ControllerHandle {
 
     /// Why the controller has not started, if that is known.
     pub(crate) fn failure(&self) -> Option<Arc<str>> {
-        self.failure.0.get().cloned().or_else(|| self.lost.why())
+        self.failure.0.get().cloned().or_else(|| self.lost.reason())
     }
 
     /// From here on wishes go to `wishes`.
@@ -132,7 +132,7 @@ impl ControllerHandle {
     /// Asks for a wish until it is carried out; false if this broker cannot go on.
     pub(crate) async fn insist(&self, wish: Wish) -> bool {
         while !self.wish(wish.clone()).await {
-            if self.lost.why().is_some() {
+            if self.lost.reason().is_some() {
                 return false;
             }
             sleep(ASK_AGAIN).await;
@@ -167,11 +167,13 @@ impl ControllerHandle {
         let answer = tokio::select! {
             biased;
             answer = self.offer(command) => answer,
-            _ = self.lost.reported() => Err(ControllerError::StorageFailed),
+            _ = self.lost.wait() => Err(ControllerError::StorageFailed),
         };
         answer.map_err(|error| match error {
             // nobody comes back to answer
-            ControllerError::Unavailable | ControllerError::Lost if self.lost.why().is_some() => {
+            ControllerError::Unavailable | ControllerError::Lost
+                if self.lost.reason().is_some() =>
+            {
                 ControllerError::StorageFailed
             }
             passing => passing,
@@ -187,8 +189,8 @@ impl ControllerHandle {
             let inbox = self.inbox.load();
             let inbox = inbox.as_ref().ok_or(ControllerError::Unavailable)?;
             offer_to(inbox, command(reply)).map_err(|refused| match refused {
-                Refused::Full(_) => ControllerError::Busy,
-                Refused::Gone(_) => ControllerError::Unavailable,
+                OfferError::Full(_) => ControllerError::Busy,
+                OfferError::Closed(_) => ControllerError::Unavailable,
             })?;
         }
         answer.await.map_err(|_| ControllerError::Lost)?
@@ -232,7 +234,7 @@ impl ControllerHandle {
         &self,
         resources: Vec<ResourceAlteration>,
         validate_only: bool,
-    ) -> Result<Vec<Result<(), Refusal>>, ControllerError> {
+    ) -> Result<Vec<Result<(), ApiError>>, ControllerError> {
         let change = ConfigChange { resources, validate_only };
         self.ask(|reply| Command::AlterConfigs(change, reply)).await
     }
@@ -249,7 +251,7 @@ impl ControllerHandle {
     }
 
     /// Writes down again what the metadata had lost.
-    pub async fn take_in(&self, found: TakenIn) -> Result<(), ControllerError> {
+    pub async fn take_in(&self, found: MetadataImport) -> Result<(), ControllerError> {
         self.ask(|reply| Command::TakeIn(Box::new(found), reply)).await
     }
 

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use ottla_metadata::{
-    ImageDelta, MetadataImage, Refusal, RegisterBrokerRecord, ResourceAlteration, TakenIn,
+    ApiError, ImageDelta, MetadataImage, MetadataImport, RegisterBrokerRecord, ResourceAlteration,
 };
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, ProducerId, TopicId, TopicName};
@@ -30,7 +30,7 @@ pub struct ProducerIdBlock {
 }
 
 /// How the automatic creation of one topic ended: `Ok` also when it exists already.
-pub type AutoCreated = (TopicName, Result<(), Refusal>);
+pub type AutoCreated = (TopicName, Result<(), ApiError>);
 
 /// Request handlers → controller; offered; answered when committed and applied on this broker.
 #[derive(Debug, Message)]
@@ -45,13 +45,13 @@ pub enum Command {
     /// Add partitions to topics.
     CreatePartitions(CreatePartitionsRequest, Reply<CreatePartitionsResponse>),
     /// Change dynamic settings of resources.
-    AlterConfigs(ConfigChange, Reply<Vec<Result<(), Refusal>>>),
+    AlterConfigs(ConfigChange, Reply<Vec<Result<(), ApiError>>>),
     /// Hand out a block of producer ids.
     AllocateProducerIds(Reply<ProducerIdBlock>),
     /// A broker has started.
     RegisterBroker(Registration, Reply<()>),
     /// Topics were found whose metadata is lost.
-    TakeIn(Box<TakenIn>, Reply<()>),
+    TakeIn(Box<MetadataImport>, Reply<()>),
     /// Log directories of a broker failed; these are left.
     LogDirsFailed(BrokerId, Vec<Uuid>, Reply<()>),
     /// The broker stops: close the metadata log. Answered when it is closed.

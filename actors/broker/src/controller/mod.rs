@@ -34,9 +34,11 @@ pub use messages::{
     ApplyImage, AutoCreated, Carried, Command, ConfigChange, ProducerIdBlock, Registration, Reply,
 };
 pub(crate) use moves::{Move, MoveKind};
-use ottla_metadata::{ConfigRules, Dice, MetadataImage, MetadataRecord, Pipeline, TopicDefaults};
+use ottla_metadata::{
+    ConfigRules, MetadataImage, MetadataRecord, Pipeline, RandomSource, TopicDefaults,
+};
 use ottla_quorum::{Consensus, ConsensusError, RaftConsensus, RaftSettings};
-use ottla_runtime::{Epitaph, ExitReason, new_id, now, random};
+use ottla_runtime::{ExitNotice, ExitReason, new_id, now, random};
 use ottla_wire::base::{BrokerId, TopicName};
 pub use producer_ids::ProducerIds;
 pub use rules::{SettingsRules, settings_under};
@@ -101,7 +103,7 @@ pub struct ControllerContext {
 /// commands are refused as retriable.
 pub struct ControllerActor {
     context: ControllerContext,
-    epitaph: Epitaph,
+    exit_notice: ExitNotice,
     consensus: Option<Arc<dyn Consensus>>,
     pipeline: Pipeline<outputs::Waiter>,
     /// The image that this broker's replica manager was given last.
@@ -127,14 +129,14 @@ pub struct ControllerActor {
 impl ControllerActor {
     /// A controller that opens its log when it starts.
     #[must_use]
-    pub fn new(context: ControllerContext, epitaph: Epitaph) -> Self {
+    pub fn new(context: ControllerContext, exit_notice: ExitNotice) -> Self {
         let given = Arc::new(MetadataImage::default());
         let pipeline = Pipeline::new(Arc::clone(&given));
         let (consensus, giving_again, dice) = (None, false, RandomDice);
         let told = refusals::ToldRefusals::default();
         Self {
             context,
-            epitaph,
+            exit_notice,
             consensus,
             pipeline,
             given,
@@ -154,15 +156,15 @@ impl ControllerActor {
     pub(crate) fn behind(
         handle: &ControllerHandle,
         context: ControllerContext,
-        epitaph: Epitaph,
+        exit_notice: ExitNotice,
     ) -> Self {
-        let mut one = Self::new(context, epitaph);
+        let mut one = Self::new(context, exit_notice);
         (one.cluster, one.failure) = (handle.cluster().cloned(), handle.failure.clone());
         one
     }
 
     fn give_up(&mut self, reason: ExitReason, ctx: &mut Context<Self>) {
-        self.epitaph.because(reason);
+        self.exit_notice.set_reason(reason);
         ctx.stop();
     }
 }
@@ -188,7 +190,7 @@ impl Actor for ControllerActor {
                 if let ConsensusError::Storage(error) = error
                     && error.may_pass()
                 {
-                    health.judge(error);
+                    health.handle_error(error);
                 }
                 let reason =
                     if damaged { ExitReason::DiskFailed } else { ExitReason::UpstreamGone };
@@ -260,7 +262,7 @@ impl futures_util::Stream for Arrivals {
 #[derive(Clone, Copy, Debug, Default)]
 struct RandomDice;
 
-impl Dice for RandomDice {
+impl RandomSource for RandomDice {
     fn below(&mut self, n: usize) -> usize {
         usize::try_from(random() % n.max(1) as u64).unwrap_or(0)
     }

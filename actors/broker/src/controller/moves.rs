@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use ottla_metadata::{MetadataImage, MetadataRecord, Refusal, elect, reassign};
+use ottla_metadata::{ApiError, MetadataImage, MetadataRecord, elect_leader, reassign};
 use ottla_runtime::timeout;
 use ottla_wire::base::{BrokerId, TopicName};
 
@@ -28,9 +28,9 @@ pub(crate) enum MoveKind {
 }
 
 impl Move {
-    pub(super) fn decide(&self, image: &MetadataImage) -> Result<MetadataRecord, Refusal> {
+    pub(super) fn decide(&self, image: &MetadataImage) -> Result<MetadataRecord, ApiError> {
         match &self.what {
-            MoveKind::Elect(unclean) => elect(image, &self.topic, self.partition, *unclean),
+            MoveKind::Elect(unclean) => elect_leader(image, &self.topic, self.partition, *unclean),
             MoveKind::Reassign(target, keeps_count) => {
                 reassign(image, &self.topic, self.partition, target.as_deref(), *keeps_count)
             }
@@ -46,12 +46,12 @@ impl Move {
         image: Arc<MetadataImage>,
         moves: Vec<Self>,
         within: Duration,
-    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+    ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
         let decided = moves.iter().map(|it| it.decide(&image).map(drop)).collect::<Vec<_>>();
         drop(image);
         if decided.iter().any(Result::is_ok) {
             let done = timeout(within, controller.insist(Wish::Moves(moves))).await;
-            done.ok_or_else(|| Refusal::bare(ResponseError::RequestTimedOut))?;
+            done.ok_or_else(|| ApiError::bare(ResponseError::RequestTimedOut))?;
         }
         Ok(decided)
     }

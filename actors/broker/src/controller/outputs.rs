@@ -209,7 +209,7 @@ impl ControllerActor {
         let mut out = Vec::new();
         self.pipeline.failed(self.newest(), &mut out);
         self.run(out, ctx);
-        self.epitaph.because(ExitReason::Asked);
+        self.exit_notice.set_reason(ExitReason::Requested);
         let consensus = self.consensus.take();
         let closed = async move {
             if let Some(consensus) = consensus {

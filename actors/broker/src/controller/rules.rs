@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
 use ottla_config::{Kind, Scope, SettingError, Settings, Update, definition_of, lookup};
 use ottla_metadata::{
-    CONSUMER_OFFSETS, ConfigResource, ConfigRules, EffectiveConfig, MetadataImage, Refusal,
+    ApiError, CONSUMER_OFFSETS, ConfigResource, ConfigRules, EffectiveConfig, MetadataImage,
     ResourceType, TopicDefaults,
 };
 use ottla_wire::base::{BrokerId, TopicName};
@@ -37,20 +37,20 @@ pub fn settings_under(settings: &Settings, image: &MetadataImage, broker: Broker
     })
 }
 
-fn refusal(code: ResponseError, error: &SettingError) -> Refusal {
+fn refusal(code: ResponseError, error: &SettingError) -> ApiError {
     match error {
         // two keys that do not go together: Kafka says only how
-        SettingError::Conflict { reason, .. } => Refusal::new(code, reason.clone()),
-        other => Refusal::new(code, other.to_string()),
+        SettingError::Conflict { reason, .. } => ApiError::new(code, reason.clone()),
+        other => ApiError::new(code, other.to_string()),
     }
 }
 
-fn invalid_config(error: &SettingError) -> Refusal {
+fn invalid_config(error: &SettingError) -> ApiError {
     refusal(ResponseError::InvalidConfig, error)
 }
 
-fn invalid_request(text: String) -> Refusal {
-    Refusal::new(ResponseError::InvalidRequest, text)
+fn invalid_request(text: String) -> ApiError {
+    ApiError::new(ResponseError::InvalidRequest, text)
 }
 
 fn scope_of(kind: ResourceType) -> Scope {
@@ -68,7 +68,7 @@ impl ConfigRules for SettingsRules {
         resource: &ConfigResource,
         settings: &BTreeMap<String, String>,
         existing: &BTreeMap<String, String>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let in_force = self.dynamic.load_full();
         match resource.kind {
             ResourceType::Topic => ottla_config::validate_topic(&in_force, settings)
@@ -153,7 +153,7 @@ fn validate_broker(
     broker: &str,
     settings: &BTreeMap<String, String>,
     existing: &BTreeMap<String, String>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let changed = settings.iter().filter(|(key, value)| existing.get(*key) != Some(value));
     let known: Vec<_> = changed
         .filter_map(|(key, value)| Some((key.as_str(), value, definition_of(key)?.1)))
@@ -185,7 +185,7 @@ fn validate_broker(
         .map_err(|error| refusal(ResponseError::InvalidRequest, &error))?;
     if let Some(key) = together.locked_by() {
         let text = format!("{key}: this value would prevent all clients from connecting");
-        return Err(Refusal::new(ResponseError::InvalidConfig, text));
+        return Err(ApiError::new(ResponseError::InvalidConfig, text));
     }
     // the default of all brokers may be meant for others
     match known.iter().find(|(key, ..)| !broker.is_empty() && start.values().is_pinned(key)) {
@@ -197,11 +197,11 @@ fn validate_broker(
     }
 }
 
-fn validate_group(settings: &Settings, wanted: &BTreeMap<String, String>) -> Result<(), Refusal> {
+fn validate_group(settings: &Settings, wanted: &BTreeMap<String, String>) -> Result<(), ApiError> {
     for (key, value) in wanted {
         let Some(definition) = lookup(Scope::Group, key) else {
             let text = format!("Unknown group config name: {key}");
-            return Err(Refusal::new(ResponseError::InvalidConfig, text));
+            return Err(ApiError::new(ResponseError::InvalidConfig, text));
         };
         definition.parse(value).map_err(|error| invalid_config(&error))?;
     }
@@ -217,7 +217,7 @@ fn validate_group(settings: &Settings, wanted: &BTreeMap<String, String>) -> Res
         };
         let refused = |how: &str, name: String| {
             let text = format!("{key} is {how} the broker's {name} allows");
-            Err(Refusal::new(ResponseError::InvalidConfig, text))
+            Err(ApiError::new(ResponseError::InvalidConfig, text))
         };
         match (limit("min"), limit("max")) {
             (Some((name, least)), _) if value < least => return refused("less than", name),
@@ -238,7 +238,7 @@ const CLIENT_MATCHES: [&str; 6] = [
     "client_source_port",
 ];
 
-fn validate_client_metrics(wanted: &BTreeMap<String, String>) -> Result<(), Refusal> {
+fn validate_client_metrics(wanted: &BTreeMap<String, String>) -> Result<(), ApiError> {
     for (key, value) in wanted {
         let Some(definition) = lookup(Scope::ClientMetrics, key) else {
             return Err(invalid_request(format!("Unknown client metrics configuration: {key}")));
@@ -257,7 +257,7 @@ fn validate_client_metrics(wanted: &BTreeMap<String, String>) -> Result<(), Refu
     Ok(())
 }
 
-fn validate_match(value: &str) -> Result<(), Refusal> {
+fn validate_match(value: &str) -> Result<(), ApiError> {
     for pattern in value.split(',').map(str::trim).filter(|pattern| !pattern.is_empty()) {
         let fits = match pattern.split_once('=') {
             Some((name, expression)) => {
@@ -267,7 +267,7 @@ fn validate_match(value: &str) -> Result<(), Refusal> {
         };
         if !fits {
             let text = format!("match takes name=regex pairs, not '{pattern}'");
-            return Err(Refusal::new(ResponseError::InvalidConfig, text));
+            return Err(ApiError::new(ResponseError::InvalidConfig, text));
         }
     }
     Ok(())

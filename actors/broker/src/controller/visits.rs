@@ -332,7 +332,7 @@ impl Cluster {
     }
 
     async fn reach(&self, (host, port): &(String, u16)) -> Option<Connection> {
-        let made = Connection::make(self.transport(), (host, *port), "ottla-broker", CONNECT);
+        let made = Connection::connect(self.transport(), (host, *port), "ottla-broker", CONNECT);
         timeout(CONNECT, made).await?.ok()
     }
 

@@ -124,7 +124,7 @@ impl Way {
     pub(super) async fn greet(&mut self) -> Result<(Connection, i16), ClientError> {
         let place = (self.voter.host.as_str(), self.voter.port);
         let connection =
-            Connection::make(&*self.speaker.transport, place, "ottla-controller", CONNECT);
+            Connection::connect(&*self.speaker.transport, place, "ottla-controller", CONNECT);
         let connection = connection.await?;
         // so that a mistake in the settings is said, and not only met
         let greeting = connection.call(0, &self.speaker.envelope(Bytes::new()), ANSWER).await?;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use ottla_metadata::{
-    InSyncChange, MetadataImage, RegisterBrokerRecord, assign_directories, brokers_gone,
-    change_in_sync, hand_over, logs_lost, power_lost, prefer_leaders, step_back,
-    step_back_for_clients, unregister_broker,
+    IsrChange, MetadataImage, RegisterBrokerRecord, alter_isr, assign_directories,
+    elect_preferred_leaders, fence_brokers, logs_lost, power_lost, resign_in_dirs,
+    resign_user_topics_in_dirs, transfer_leadership, unregister_broker,
 };
 use ottla_runtime::{ReplyPort, monotonic_ms, run_interval};
 use ottla_wire::base::{BrokerId, TopicId};
@@ -30,7 +30,7 @@ const STOOD_STILL_MS: u64 = 500;
 #[derive(Clone, Debug)]
 pub(crate) enum Wish {
     /// Partitions that it leads shall have other in-sync replicas.
-    InSync(Vec<InSyncChange>),
+    InSync(Vec<IsrChange>),
     /// It wants to know all that is written so far.
     CatchUp,
     /// It has lost with the power what it had not synced.
@@ -71,22 +71,22 @@ impl Handler<Wished> for ControllerActor {
         let (image, me) = (self.pipeline.tip(), self.context.broker);
         let leads = consensus.leader() == Some(me);
         let records = match wish {
-            Wish::InSync(changes) => change_in_sync(image, me, &changes),
+            Wish::InSync(changes) => alter_isr(image, me, &changes),
             Wish::CatchUp => Vec::new(),
             Wish::PowerLost => power_lost(image, me),
             Wish::LogsLost(gone) => logs_lost(image, me, gone.as_ref()),
             Wish::StepBack(full, low) => {
-                let mut records = step_back(image, me, &full);
-                records.extend(step_back_for_clients(image, me, &low));
+                let mut records = resign_in_dirs(image, me, &full);
+                records.extend(resign_user_topics_in_dirs(image, me, &low));
                 records
             }
-            Wish::HandOver(running) => hand_over(image, me, &running),
-            Wish::Leave => brokers_gone(image, &[me]),
+            Wish::HandOver(running) => transfer_leadership(image, me, &running),
+            Wish::Leave => fence_brokers(image, &[me]),
             Wish::Forget(broker) => unregister_broker(image, broker).unwrap_or_default(),
             Wish::Moves(moves) => moves.iter().filter_map(|it| it.decide(image).ok()).collect(),
             Wish::Directories(chosen) => assign_directories(image, me, &chosen),
             Wish::Balance if !leads => Vec::new(),
-            Wish::Balance => prefer_leaders(image),
+            Wish::Balance => elect_preferred_leaders(image),
         };
         let waiter = Waiter::new(move |outcome| {
             done.send(Some(matches!(outcome, Outcome::Done)));
@@ -122,7 +122,7 @@ impl ControllerActor {
         if gone.is_empty() {
             return;
         }
-        let records = brokers_gone(image, &gone);
+        let records = fence_brokers(image, &gone);
         let brokers = gone.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(", ");
         // if it comes too late, the next look finds it again
         let told = move |outcome| {

@@ -10,17 +10,19 @@ use ottla_coordinator::group::{
     Caller, GroupView, MemberMemory, OFFSETS_TOPIC, Request, Response, partition_for,
 };
 use ottla_metadata::{ImageDelta, MetadataImage};
-use ottla_runtime::{Child, Guardian, Join, LastResort, Refused, Registry, ReplyPort, offer, tell};
+use ottla_runtime::{
+    Child, Join, LastResort, OfferError, Registry, ReplyPort, Supervisor, offer, tell,
+};
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
 
 use super::GroupCoordinatorActor;
 use super::log::OffsetsLog;
-use super::messages::{AnswerPort, Ask, Resign, Survey, TopicsDeleted};
+use super::messages::{GroupCall, Resign, ResponsePort, ScanGroups, TopicsDeleted};
 use super::offsets_partition::OffsetsPartition;
 use crate::partition::Partitions;
 
 /// The result of listing groups.
-pub type Listed = Result<Vec<ListedGroup>, ResponseError>;
+pub type ListResult = Result<Vec<ListedGroup>, ResponseError>;
 
 /// The parts of a broker that are needed to start coordinators on it.
 #[derive(Clone)]
@@ -32,7 +34,7 @@ pub struct CoordinatorHost {
     /// The hosted partitions, among them those of the offsets topic.
     pub partitions: Arc<Partitions>,
     /// The supervisor of the coordinators.
-    pub guardian: Guardian,
+    pub supervisor: Supervisor,
 }
 
 /// The coordinators of this broker, by partition of `__consumer_offsets`.
@@ -40,7 +42,7 @@ pub struct CoordinatorHost {
 pub struct GroupsHandle {
     pub(super) routes: Arc<Registry<i32, GroupCoordinatorActor>>,
     /// The memory used by the members of all groups.
-    held: MemberMemory,
+    member_memory: MemberMemory,
 }
 
 impl GroupsHandle {
@@ -48,7 +50,7 @@ impl GroupsHandle {
     /// whose log is being opened. Does nothing if it is already running.
     pub fn lead(
         &self,
-        guardian: &Guardian,
+        supervisor: &Supervisor,
         partitions: &Arc<Partitions>,
         settings: &Arc<Settings>,
         index: i32,
@@ -59,13 +61,13 @@ impl GroupsHandle {
             partition,
             settings.offsets_load_buffer_size,
         );
-        self.start(guardian, settings, index, Arc::new(log));
+        self.start(supervisor, settings, index, Arc::new(log));
     }
 
     /// Starts a coordinator over any log.
     pub(super) fn start(
         &self,
-        guardian: &Guardian,
+        supervisor: &Supervisor,
         settings: &Arc<Settings>,
         index: i32,
         log: Arc<dyn OffsetsLog>,
@@ -73,16 +75,22 @@ impl GroupsHandle {
         if self.routes.get(&index).is_some() {
             return;
         }
-        let core = guardian.cores().core_of(&TopicPartition::new(OFFSETS_TOPIC, index));
+        let core = supervisor.cores().core_of(&TopicPartition::new(OFFSETS_TOPIC, index));
         let settings = Arc::clone(settings);
         let routes = Arc::clone(&self.routes);
-        let held = self.held.clone();
+        let held = self.member_memory.clone();
         let given_up = Arc::clone(&self.routes);
         let offline = LastResort::offline(move |_| drop(given_up.remove(&index)));
-        let child = Child::new(format!("groups {index}"), core, offline, move |_, epitaph| {
-            GroupCoordinatorActor::new(index, Arc::clone(&log), &settings, held.clone(), epitaph)
+        let child = Child::new(format!("groups {index}"), core, offline, move |_, exit_notice| {
+            GroupCoordinatorActor::new(
+                index,
+                Arc::clone(&log),
+                &settings,
+                held.clone(),
+                exit_notice,
+            )
         });
-        guardian.start(child.publish(move |route| routes.publish(index, route)));
+        supervisor.start(child.publish(move |route| routes.publish(index, route)));
     }
 
     /// Applies a new metadata image, after this broker's partitions have been updated: starts and
@@ -108,7 +116,7 @@ impl GroupsHandle {
                 self.resign(index);
             }
             for index in led {
-                self.lead(&host.guardian, &host.partitions, &host.settings, index);
+                self.lead(&host.supervisor, &host.partitions, &host.settings, index);
             }
         }
         if !deleted.is_empty() {
@@ -171,40 +179,40 @@ impl GroupsHandle {
         caller: Caller,
         states: Vec<String>,
         types: Vec<String>,
-        done: impl FnOnce(Listed) + Send + 'static,
+        done: impl FnOnce(ListResult) + Send + 'static,
     ) {
         let indexes = self.indexes();
-        let join = Join::new(indexes.len(), move |answers: Vec<Option<Listed>>| {
-            let moved = |answer: &Listed| *answer == Err(ResponseError::NotCoordinator);
-            let answers = answers.into_iter().flatten().filter(|answer| !moved(answer));
-            let listed: Result<Vec<_>, _> = answers.collect();
+        let join = Join::new(indexes.len(), move |responses: Vec<Option<ListResult>>| {
+            let moved = |response: &ListResult| *response == Err(ResponseError::NotCoordinator);
+            let responses = responses.into_iter().flatten().filter(|response| !moved(response));
+            let listed: Result<Vec<_>, _> = responses.collect();
             done(listed.map(|groups| groups.into_iter().flatten().collect()));
         });
         for (slot, index) in indexes.into_iter().enumerate() {
             let join = Arc::clone(&join);
             let what = Request::List { states: states.clone(), types: types.clone() };
-            self.call_index(index, caller.clone(), what, move |answer| {
-                let answer = match answer {
-                    Response::List(answer) => Some(answer),
+            self.call_index(index, caller.clone(), what, move |response| {
+                let response = match response {
+                    Response::List(response) => Some(response),
                     _ => None,
                 };
-                join.fill(slot, answer);
+                join.fill(slot, response);
             });
         }
     }
 
     /// Returns every group that is coordinated here, fetched in pages.
-    pub(crate) async fn survey(&self) -> Vec<GroupView> {
+    pub(crate) async fn scan_groups(&self) -> Vec<GroupView> {
         let mut found = Vec::new();
         for (_, route) in self.routes.all() {
             let mut after = None;
             loop {
-                let (reply, answer) = ReplyPort::oneshot();
+                let (reply, response) = ReplyPort::oneshot();
                 // Skip a coordinator that is restarting or whose mailbox is full.
-                if offer(&route.addr, Survey { after, reply }).is_err() {
+                if offer(&route.addr, ScanGroups { after, reply }).is_err() {
                     break;
                 }
-                let some = answer.await.unwrap_or_default();
+                let some = response.await.unwrap_or_default();
                 let Some(last) = some.last() else { break };
                 after = Some(Arc::clone(&last.id));
                 found.extend(some);
@@ -222,21 +230,21 @@ impl GroupsHandle {
         done: impl FnOnce(Response) + Send + 'static,
     ) {
         let Some(route) = self.routes.get(&index) else {
-            return done(request.refusal(ResponseError::NotCoordinator));
+            return done(request.error_response(ResponseError::NotCoordinator));
         };
-        let lost = request.refusal(ResponseError::NotCoordinator);
-        let reply: AnswerPort =
-            ReplyPort::new(move |answer: Option<Response>| done(answer.unwrap_or(lost)));
-        match offer(&route.addr, Ask { caller, request, reply }) {
+        let lost = request.error_response(ResponseError::NotCoordinator);
+        let reply: ResponsePort =
+            ReplyPort::new(move |response: Option<Response>| done(response.unwrap_or(lost)));
+        match offer(&route.addr, GroupCall { caller, request, reply }) {
             Ok(()) => {}
-            Err(Refused::Full(ask)) => refuse(ask, ResponseError::CoordinatorNotAvailable),
+            Err(OfferError::Full(call)) => reject(call, ResponseError::CoordinatorNotAvailable),
             // The coordinator is restarting and will reload its log.
-            Err(Refused::Gone(ask)) => refuse(ask, ResponseError::CoordinatorLoadInProgress),
+            Err(OfferError::Closed(call)) => reject(call, ResponseError::CoordinatorLoadInProgress),
         }
     }
 }
 
-fn refuse(ask: Ask, error: ResponseError) {
-    let answer = ask.request.refusal(error);
-    ask.reply.send(Some(answer));
+fn reject(call: GroupCall, error: ResponseError) {
+    let response = call.request.error_response(error);
+    call.reply.send(Some(response));
 }

@@ -5,16 +5,16 @@ use ottla_coordinator::group::{AppendFailure, Call, Outputs, Waiter};
 use ottla_runtime::{ExitReason, now};
 
 use super::GroupCoordinatorActor;
-use super::messages::{Appended, Ask, Loaded, Resign, Survey, TopicsDeleted};
+use super::messages::{Appended, GroupCall, Loaded, Resign, ScanGroups, TopicsDeleted};
 
-impl Handler<Ask> for GroupCoordinatorActor {
+impl Handler<GroupCall> for GroupCoordinatorActor {
     type Result = ();
 
-    fn handle(&mut self, ask: Ask, ctx: &mut Context<Self>) {
+    fn handle(&mut self, msg: GroupCall, ctx: &mut Context<Self>) {
         self.last_waiter += 1;
         let waiter = Waiter(self.last_waiter);
-        self.waiters.insert(waiter, ask.reply);
-        let call = Call { caller: ask.caller, request: ask.request, waiter };
+        self.waiters.insert(waiter, msg.reply);
+        let call = Call { caller: msg.caller, request: msg.request, waiter };
         let mut out = Outputs::new();
         self.machine.on_call(now(), call, &mut out);
         self.run(ctx, out);
@@ -26,7 +26,7 @@ impl Handler<Loaded> for GroupCoordinatorActor {
 
     fn handle(&mut self, loaded: Loaded, ctx: &mut Context<Self>) {
         match loaded.result {
-            Ok(part) => self.on_part(ctx, loaded.from, &part),
+            Ok(part) => self.on_chunk(ctx, loaded.from, &part),
             Err(error) => self.on_unreadable(ctx, loaded.from, error),
         }
     }
@@ -54,13 +54,13 @@ impl Handler<TopicsDeleted> for GroupCoordinatorActor {
 }
 
 /// The maximum number of groups and offsets visited per page.
-const GLANCE: usize = 1_000;
+const SCAN_PAGE_SIZE: usize = 1_000;
 
-impl Handler<Survey> for GroupCoordinatorActor {
+impl Handler<ScanGroups> for GroupCoordinatorActor {
     type Result = ();
 
-    fn handle(&mut self, Survey { after, reply }: Survey, _: &mut Context<Self>) {
-        reply.send(Some(self.machine.survey(after.as_ref(), GLANCE)));
+    fn handle(&mut self, ScanGroups { after, reply }: ScanGroups, _: &mut Context<Self>) {
+        reply.send(Some(self.machine.scan_groups(after.as_ref(), SCAN_PAGE_SIZE)));
     }
 }
 
@@ -68,7 +68,7 @@ impl Handler<Resign> for GroupCoordinatorActor {
     type Result = ();
 
     fn handle(&mut self, _: Resign, ctx: &mut Context<Self>) {
-        self.epitaph.because(ExitReason::LeadershipLost);
+        self.exit_notice.set_reason(ExitReason::LeadershipLost);
         // Pending calls get an error response when their reply ports are dropped.
         ctx.stop();
     }

@@ -12,14 +12,14 @@ use super::messages::Loaded;
 use super::{GroupCoordinatorActor, LogBatch};
 
 /// The backoff after a failed read; the partition is probably starting or restarting.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The number of reads for which an unknown partition is not logged, since its log may still be
 /// being created.
 const QUIET_READS: u32 = 50;
 
 /// The number of skipped records and batches that are logged individually; the rest are counted.
-const NAMED: u64 = 100;
+const MAX_LOGGED_SKIPS: u64 = 100;
 
 /// The progress of loading.
 #[derive(Debug, Default)]
@@ -30,30 +30,30 @@ pub(super) struct Loading {
     skipped: u64,
     failed_reads: u32,
     /// Whether the read failure has been logged.
-    complained: bool,
+    error_logged: bool,
 }
 
 impl GroupCoordinatorActor {
     /// Reads the log from its start.
     pub(super) fn load(&mut self, ctx: &mut Context<Self>) {
-        self.read_on(ctx, Offset::NONE);
+        self.read_next(ctx, Offset::NONE);
     }
 
-    fn read_on(&mut self, ctx: &Context<Self>, from: Offset) {
-        let own = self.own(ctx);
+    fn read_next(&mut self, ctx: &Context<Self>, from: Offset) {
+        let own = self.own_addr(ctx);
         let reply = ReplyPort::new(move |result| tell(&own, Loaded { from, result }));
         self.log.read(from, reply);
     }
 
     /// Replays one chunk of the log, then reads the next or starts serving.
-    pub(super) fn on_part(&mut self, ctx: &mut Context<Self>, from: Offset, part: &LogBatch) {
+    pub(super) fn on_chunk(&mut self, ctx: &mut Context<Self>, from: Offset, part: &LogBatch) {
         let start = *self.loading.start.get_or_insert(part.start);
         let from = from.max(start);
         if part.bytes.is_empty() {
             let mut out = Outputs::new();
             self.machine.on_loaded(now(), start.0..from.max(part.end).0, &mut out);
             let (partition, offset, skipped) = (self.partition, part.end, self.loading.skipped);
-            if skipped > NAMED {
+            if skipped > MAX_LOGGED_SKIPS {
                 tracing::warn!(
                     partition,
                     skipped,
@@ -65,19 +65,19 @@ impl GroupCoordinatorActor {
         }
         let loaded = self.machine.load(from, &part.bytes);
         for (offset, why) in loaded.skipped {
-            self.left_out(offset, why);
+            self.record_skipped(offset, why);
         }
         if loaded.next > from {
             self.machine.on_log_read(true);
-            self.read_on(ctx, loaded.next);
+            self.read_next(ctx, loaded.next);
         } else {
             self.on_unreadable(ctx, from, ResponseError::CorruptMessage);
         }
     }
 
-    fn left_out(&mut self, offset: Offset, why: Unreadable) {
+    fn record_skipped(&mut self, offset: Offset, why: Unreadable) {
         self.loading.skipped += 1;
-        if self.loading.skipped <= NAMED {
+        if self.loading.skipped <= MAX_LOGGED_SKIPS {
             let partition = self.partition;
             tracing::warn!(partition, %offset, %why, "skipping unreadable offsets topic record");
         }
@@ -97,11 +97,11 @@ impl GroupCoordinatorActor {
             self.loading.failed_reads = self.loading.failed_reads.saturating_add(1);
             let is_early = error == ResponseError::UnknownTopicOrPartition
                 && self.loading.failed_reads <= QUIET_READS;
-            if !is_early && !std::mem::replace(&mut self.loading.complained, true) {
+            if !is_early && !std::mem::replace(&mut self.loading.error_logged, true) {
                 let partition = self.partition;
                 tracing::error!(partition, %from, %error, "cannot load groups, retrying");
             }
         }
-        ctx.run_later(RETRY, move |actor, ctx| actor.read_on(ctx, from));
+        ctx.run_later(RETRY_BACKOFF, move |actor, ctx| actor.read_next(ctx, from));
     }
 }

@@ -11,19 +11,19 @@ use ottla_wire::base::{Offset, TopicName};
 use super::log::{BatchStored, LogBatch};
 
 /// The reply port of a call; receives `None` if the coordinator died before responding.
-pub type AnswerPort = ReplyPort<Option<Response>>;
+pub type ResponsePort = ReplyPort<Option<Response>>;
 
 /// Request handler → coordinator, offer: a group request. The state machine responds immediately,
 /// when a rebalance phase completes, or once the records are in the log.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Ask {
+pub struct GroupCall {
     /// The calling client.
     pub caller: Caller,
     /// The group request.
     pub request: Request,
     /// The reply port.
-    pub reply: AnswerPort,
+    pub reply: ResponsePort,
 }
 
 /// Coordinator → itself, tell: a read of the log has completed or failed.
@@ -60,7 +60,7 @@ pub struct Resign;
 /// ordered by name. An empty page marks the end.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct Survey {
+pub(crate) struct ScanGroups {
     pub(crate) after: Option<GroupId>,
     pub(crate) reply: ReplyPort<Option<Vec<GroupView>>>,
 }

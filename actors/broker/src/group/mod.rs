@@ -20,13 +20,13 @@ mod tests;
 use std::sync::Arc;
 
 use actix::{Actor, Addr, AsyncContext, Context};
-pub use handle::{CoordinatorHost, GroupsHandle, Listed};
+pub use handle::{CoordinatorHost, GroupsHandle, ListResult};
 use load::Loading;
 pub use log::{BatchStored, LogBatch, OffsetsLog};
-use messages::AnswerPort;
+use messages::ResponsePort;
 use ottla_config::{Layer, Settings};
 use ottla_coordinator::group::{GroupCoordinator, GroupSettings, MemberMemory, Waiter};
-use ottla_runtime::{DeadlineDriver, Epitaph};
+use ottla_runtime::{DeadlineDriver, ExitNotice};
 use ottla_wire::base::HashMap;
 use ottla_wire::record::Compression;
 
@@ -47,12 +47,12 @@ pub struct GroupCoordinatorActor {
     compression: Compression,
     commit_timeout_ms: u32,
     /// The reply ports of pending calls, by the waiter id that the state machine uses.
-    waiters: HashMap<Waiter, AnswerPort>,
+    waiters: HashMap<Waiter, ResponsePort>,
     last_waiter: u64,
     deadlines: DeadlineDriver,
     loading: Loading,
-    own: Option<Arc<Addr<Self>>>,
-    epitaph: Epitaph,
+    own_addr: Option<Arc<Addr<Self>>>,
+    exit_notice: ExitNotice,
 }
 
 impl GroupCoordinatorActor {
@@ -63,27 +63,27 @@ impl GroupCoordinatorActor {
         log: Arc<dyn OffsetsLog>,
         settings: &Settings,
         held: MemberMemory,
-        epitaph: Epitaph,
+        exit_notice: ExitNotice,
     ) -> Self {
         let codec = u8::try_from(settings.offsets_topic_compression_codec).unwrap_or(0);
         Self {
             partition,
-            machine: GroupCoordinator::new(group_settings(settings)).counting_in(held),
+            machine: GroupCoordinator::new(group_settings(settings)).with_member_memory(held),
             log,
             compression: Compression::from_id(codec).unwrap_or(Compression::None),
             commit_timeout_ms: u32::try_from(settings.offsets_commit_timeout_ms).unwrap_or(0),
             waiters: HashMap::default(),
             last_waiter: 0,
-            deadlines: DeadlineDriver::patient(),
+            deadlines: DeadlineDriver::with_grace(),
             loading: Loading::default(),
-            own: None,
-            epitaph,
+            own_addr: None,
+            exit_notice,
         }
     }
 
     /// Returns this actor's address, for replies that come back as messages.
-    fn own(&mut self, ctx: &Context<Self>) -> Arc<Addr<Self>> {
-        Arc::clone(self.own.get_or_insert_with(|| Arc::new(ctx.address())))
+    fn own_addr(&mut self, ctx: &Context<Self>) -> Arc<Addr<Self>> {
+        Arc::clone(self.own_addr.get_or_insert_with(|| Arc::new(ctx.address())))
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_log::partition::{Isolation, ReadRequest, Refusal};
+use ottla_log::partition::{Isolation, PartitionError, ReadRequest};
 use ottla_log::storage::AppendOrigin;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{Offset, TopicPartition};
@@ -54,13 +54,13 @@ impl OffsetsLog for OffsetsPartition {
     }
 
     fn read(&self, from: Offset, reply: ReplyPort<Result<LogBatch, ResponseError>>) {
-        let at = ReadAt { from, max_bytes: self.read_bytes, again: true };
+        let at = ReadAt { from, max_bytes: self.read_bytes, retry_at_start: true };
         read_from(Arc::clone(&self.partitions), self.partition.clone(), at, reply);
     }
 
     fn trim(&self, before: Offset) {
         let partition = self.partition.clone();
-        let reply = ReplyPort::new(move |done: Result<Offset, Refusal>| match done {
+        let reply = ReplyPort::new(move |done: Result<Offset, PartitionError>| match done {
             Ok(start) => tracing::debug!(%partition, %start, "trimmed the offsets log"),
             // The log keeps its size until the next rewrite.
             Err(refusal) => tracing::warn!(%partition, %refusal, "cannot trim the offsets log"),
@@ -75,7 +75,7 @@ struct ReadAt {
     from: Offset,
     max_bytes: u32,
     /// Whether to retry from the log start offset if `from` is below it.
-    again: bool,
+    retry_at_start: bool,
 }
 
 /// Reads one chunk of the log.
@@ -87,14 +87,16 @@ fn read_from(
 ) {
     let request = ReadRequest::at(at.from.max(Offset::ZERO), Isolation::LogEnd);
     let (back, name) = (Arc::clone(&partitions), partition.clone());
-    let port = ReplyPort::new(move |done: Result<ReadOutcome, Refusal>| match done {
+    let port = ReplyPort::new(move |done: Result<ReadOutcome, PartitionError>| match done {
         Ok(outcome) => reply.send(part(&outcome)),
-        Err(Refusal::OffsetOutOfRange { log_start, .. }) if at.again && log_start > at.from => {
-            let at = ReadAt { from: log_start, again: false, ..at };
+        Err(PartitionError::OffsetOutOfRange { log_start, .. })
+            if at.retry_at_start && log_start > at.from =>
+        {
+            let at = ReadAt { from: log_start, retry_at_start: false, ..at };
             read_from(back, name, at, reply);
         }
         // Skip the corrupt range: loading the rest is better than loading nothing.
-        Err(Refusal::Damaged { next, .. }) if next > at.from => {
+        Err(PartitionError::Damaged { next, .. }) if next > at.from => {
             read_from(back, name, ReadAt { from: next, ..at }, reply);
         }
         Err(refusal) => reply.send(Err(refusal.code())),

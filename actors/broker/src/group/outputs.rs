@@ -33,7 +33,7 @@ impl GroupCoordinatorActor {
         }
         let batch = builder.build(Offset::ZERO, LeaderEpoch::NONE, self.compression);
         let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
-        let own = self.own(ctx);
+        let own = self.own_addr(ctx);
         let reply = ReplyPort::new(move |result| {
             tell(&own, Appended { records: count, result });
         });

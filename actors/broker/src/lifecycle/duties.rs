@@ -15,7 +15,7 @@ use crate::controller::founding::look_for_other_cluster;
 use crate::controller::{CONTROL_CORE, Wish};
 use crate::node::Node;
 use crate::partition::{
-    Doubt, FollowerAbsent, LeaveBehind, PartitionActor, Proposal, ProposalAnswered,
+    FollowerAbsent, IsrProposalCompleted, LeaseExpired, PartitionActor, PendingIsrChange, ShrinkIsr,
 };
 use crate::storage::StorageDir;
 
@@ -61,7 +61,7 @@ fn watch_for_twins(node: &Arc<Node>) {
     }
     every(node, LOOK_FOR_TWINS, async |node| {
         if let Some(why) = twin(&node).await {
-            node.guardian.lost().report(&format!("node.id={}: {why}", node.broker_id));
+            node.supervisor.fatal_error().report(&format!("node.id={}: {why}", node.broker_id));
         }
     });
 }
@@ -89,9 +89,9 @@ fn take_proposals(node: &Arc<Node>) {
             if !node.controller.insist(Wish::InSync(changes)).await {
                 return;
             }
-            for Proposal { partition, change } in all {
+            for PendingIsrChange { partition, change } in all {
                 if let Some(route) = node.partitions.route(&partition) {
-                    tell(&route.addr, ProposalAnswered(change.leader_epoch));
+                    tell(&route.addr, IsrProposalCompleted(change.leader_epoch));
                 }
             }
         }
@@ -105,7 +105,7 @@ fn leave_lagging_behind(node: &Arc<Node>) {
     let most_ms = u64::try_from(node.settings.replica_lag_time_max_ms).unwrap_or(u64::MAX);
     every(node, Duration::from_millis((most_ms / 2).max(1)), async move |node| {
         for addr in replicated(&node) {
-            tell(&addr, LeaveBehind(most_ms));
+            tell(&addr, ShrinkIsr(most_ms));
         }
     });
     every(node, Duration::from_millis(LOOK_AT_FOLLOWERS_MS), async move |node| {
@@ -152,7 +152,7 @@ fn doubt_in_silence(node: &Arc<Node>) {
             return;
         }
         for addr in replicated(&node) {
-            tell(&addr, Doubt(!is_in_touch));
+            tell(&addr, LeaseExpired(!is_in_touch));
         }
     });
 }
@@ -162,7 +162,7 @@ fn step_back_from_full_disks(node: &Arc<Node>) {
     every(node, LOOK_AT_DISKS, async |node| {
         let Some(cluster) = node.controller.cluster() else { return };
         let dirs = node.storage.dirs().iter();
-        let refusing = dirs.filter(|dir| dir.log_dir().health().is_refusing());
+        let refusing = dirs.filter(|dir| dir.log_dir().health().is_rejecting());
         // the others still take what this broker writes itself
         let (full, low): (Vec<_>, Vec<_>) =
             refusing.partition(|dir| dir.log_dir().health().is_full());
@@ -189,7 +189,7 @@ async fn has_room_for_metadata(node: &Node) -> bool {
     let home = dirs.find(|dir| dir.log_dir().path() == node.metadata_dir.as_path());
     let Some(home) = home else { return true };
     let env = home.log_dir().env().clone();
-    blocking(move || env.health.has_room(&*env.disk)).await.unwrap_or(false)
+    blocking(move || env.health.probe_write(&*env.disk)).await.unwrap_or(false)
 }
 
 /// From now on this node is silent while one of its cores stands still.
@@ -246,14 +246,14 @@ fn every(node: &Arc<Node>, period: Duration, act: impl AsyncFn(Arc<Node>) + Send
 mod tests {
     use actix::{Actor, Context, Handler, System};
     use ottla_config::Settings;
-    use ottla_metadata::InSyncChange;
+    use ottla_metadata::IsrChange;
     use ottla_runtime::Clock;
     use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
     use tokio::sync::mpsc;
 
     use super::*;
     use crate::controller::wishes::Wished;
-    use crate::test_kit::node_by;
+    use crate::test_kit::node_with_clock;
 
     /// A controller that leaves the answers to the test.
     struct Controller(mpsc::Sender<Wished>);
@@ -273,11 +273,11 @@ mod tests {
     #[test]
     fn a_proposal_stands_until_its_outcome_is_known() {
         System::new().block_on(async {
-            let node = node_by(Clock::system(), 1, Settings::defaults());
+            let node = node_with_clock(Clock::system(), 1, Settings::defaults());
             let (sender, mut wishes) = mpsc::channel(1);
             node.controller.direct_wishes_to(Controller(sender).start().recipient());
             take_proposals(&node);
-            let change = InSyncChange {
+            let change = IsrChange {
                 topic_id: TopicId::nil(),
                 partition: 0,
                 leader_epoch: LeaderEpoch(0),
@@ -287,7 +287,9 @@ mod tests {
             };
             let partition = TopicPartition::new("t", 0);
             assert!(
-                node.partitions.proposals().put(Proposal { partition, change: change.clone() })
+                node.partitions
+                    .proposals()
+                    .put(PendingIsrChange { partition, change: change.clone() })
             );
             for answer in [Some(false), None, Some(true)] {
                 let asked = timeout(Duration::from_secs(30), wishes.recv()).await.flatten();

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use ottla_metadata::{MetadataImage, only_copies};
+use ottla_metadata::{MetadataImage, sole_replicas_lost};
 use ottla_quorum::Consensus;
 use ottla_wire::base::{BrokerId, Bug};
 use uuid::Uuid;
 
+use crate::capped_list::CappedList;
 use crate::controller::Wish;
 use crate::controller::cluster::{Cluster, is_heard};
-use crate::named::Named;
 use crate::node::Node;
 
 /// How much is lost.
@@ -33,7 +33,7 @@ impl Loss {
         let voter = cluster.voter.load_full();
         let image = voter.as_ref().map(|voter| voter.newest()).unwrap_or_default();
         if (node.lost_dirs.all_others || !node.lost_dirs.ids.is_empty())
-            && !Bug::LostDiskLeads.is_planted()
+            && !Bug::EmptyDiskLeader.is_planted()
         {
             let gone = Some(node.lost_dirs.ids.clone()).filter(|_| !node.lost_dirs.all_others);
             warn_of_only_copies(&image, node.broker_id, gone.as_ref());
@@ -87,8 +87,8 @@ async fn running(cluster: &Cluster) -> Vec<BrokerId> {
 
 /// A slip in `log.dirs` looks like a new disk, and nothing else would tell of it.
 fn warn_of_only_copies(image: &MetadataImage, me: BrokerId, gone: Option<&BTreeSet<Uuid>>) {
-    let mut named = Named::default();
-    for partition in only_copies(image, me, gone) {
+    let mut named = CappedList::default();
+    for partition in sole_replicas_lost(image, me, gone) {
         named.add(|| partition.to_string());
     }
     if let Some(partitions) = named.text() {

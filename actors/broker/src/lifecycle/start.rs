@@ -9,10 +9,10 @@ use ottla_client::Transport;
 use ottla_config::SecurityProtocol;
 use ottla_log::storage::{DirHealth, LogEnv};
 use ottla_metadata::{
-    BrokerEndpoint, CLUSTER_METADATA, MetadataImage, RegisterBrokerRecord, TakenIn,
+    BrokerEndpoint, CLUSTER_METADATA, MetadataImage, MetadataImport, RegisterBrokerRecord,
 };
 use ottla_quorum::{LogLease, RaftSettings};
-use ottla_runtime::{Child, Cores, Guardian, LastResort, Route, new_id, tell};
+use ottla_runtime::{Child, Cores, LastResort, Route, Supervisor, new_id, tell};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -25,7 +25,7 @@ use crate::controller::{
 use crate::node::Node;
 use crate::protocol::Listener;
 use crate::replica::ReplicaManager;
-use crate::storage::room_rules;
+use crate::storage::free_space_rules;
 
 /// Entries of the metadata log between two snapshots.
 const ENTRIES_PER_SNAPSHOT: u64 = 2_000;
@@ -36,18 +36,23 @@ const ENTRIES_PER_SNAPSHOT: u64 = 2_000;
 ///
 /// # Errors
 /// The metadata log cannot be used; a log line says why.
-pub(crate) async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<(), ControllerError> {
-    let guardian: &Guardian = &node.guardian;
+pub(crate) async fn start(
+    node: &Arc<Node>,
+    found: Option<MetadataImport>,
+) -> Result<(), ControllerError> {
+    let supervisor: &Supervisor = &node.supervisor;
     let handles = node.replica_handles();
     let manager: Arc<ArcSwapOption<Addr<ReplicaManager>>> = Arc::default();
     let current = Arc::clone(&manager);
     // without it what the controller answers would not be so
-    let child = Child::new("replica manager", CONTROL_CORE, LastResort::EndBroker, {
+    let child = Child::new("replica manager", CONTROL_CORE, LastResort::StopBroker, {
         let fetchers = Arc::new(Mutex::new(node.fetchers()));
-        move |_, epitaph| ReplicaManager::new(handles.clone(), Arc::clone(&fetchers), epitaph)
+        move |_, exit_notice| {
+            ReplicaManager::new(handles.clone(), Arc::clone(&fetchers), exit_notice)
+        }
     });
     let publish = move |route: Route<ReplicaManager>| current.store(Some(route.addr));
-    guardian.start(child.publish(publish));
+    supervisor.start(child.publish(publish));
     let context = ControllerContext {
         broker: node.broker_id,
         raft: raft_settings(node),
@@ -69,15 +74,16 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<()
     let mut lost = node.storage.dirs().to_vec();
     let cluster_is_there = handle.cluster().is_some();
     lost.retain(|dir| cluster_is_there && dir.log_dir().lost_power());
-    lost.iter().for_each(|dir| dir.log_dir().keep_loss_secret(true));
-    let child = Child::new("controller", CONTROL_CORE, LastResort::EndBroker, move |_, epitaph| {
-        ControllerActor::behind(&own, context.clone(), epitaph)
-    });
+    lost.iter().for_each(|dir| dir.log_dir().set_loss_unreported(true));
+    let child =
+        Child::new("controller", CONTROL_CORE, LastResort::StopBroker, move |_, exit_notice| {
+            ControllerActor::behind(&own, context.clone(), exit_notice)
+        });
     let publish = move |route: Route<ControllerActor>| {
         handle.direct_to(Some(route.addr.as_ref().clone().recipient()));
         handle.direct_wishes_to(route.addr.as_ref().clone().recipient());
     };
-    guardian.start(child.publish(publish));
+    supervisor.start(child.publish(publish));
     let clean = node.storage.dirs().iter().all(|dir| dir.log_dir().was_clean());
     // What a second node with this id lacks, the broker has not lost.
     if let Some(cluster) = node.controller.cluster()
@@ -96,7 +102,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<TakenIn>) -> Result<()
     if let Some(loss) = loss
         && node.controller.insist(loss.after_registration()).await
     {
-        lost.iter().for_each(|dir| dir.log_dir().keep_loss_secret(false));
+        lost.iter().for_each(|dir| dir.log_dir().set_loss_unreported(false));
     }
     if let Some(cluster) = node.controller.cluster() {
         // With the mark, the next start would declare lost what this broker gets from now on.
@@ -150,7 +156,7 @@ pub(crate) fn join_cluster(
             transport,
             listener,
             cores: Arc::downgrade(&node.cores),
-            lost: node.guardian.lost().clone(),
+            lost: node.supervisor.fatal_error().clone(),
         });
         let weak = Arc::downgrade(&cluster);
         node.controller.join(cluster);
@@ -176,7 +182,10 @@ fn raft_settings(node: &Node) -> RaftSettings {
         Some(dir) => dir.log_dir().env().clone(),
         None => {
             let health = DirHealth::new(path);
-            LogEnv { disk: health.keep_room(&node.disk, room_rules(&node.settings)), health }
+            LogEnv {
+                disk: health.enable_space_guard(&node.disk, free_space_rules(&node.settings)),
+                health,
+            }
         }
     };
     RaftSettings {
@@ -253,13 +262,16 @@ async fn directory_failed(node: &Node, directory: Uuid) {
     if left.is_empty() {
         let dirs = node.settings.log_dirs.iter().map(|dir| absolute(dir));
         let dirs = dirs.collect::<Vec<_>>().join(", ");
-        return node.guardian.lost().report(&format!("all log directories have failed: {dirs}"));
+        return node
+            .supervisor
+            .fatal_error()
+            .report(&format!("all log directories have failed: {dirs}"));
     }
     let metadata = &node.metadata_dir;
     if node.storage.dir(directory).is_some_and(|dir| dir.log_dir().path() == metadata.as_path()) {
         let dir = absolute(metadata);
         let why = format!("the log directory that holds the metadata log has failed: {dir}");
-        return node.guardian.lost().report(&why);
+        return node.supervisor.fatal_error().report(&why);
     }
     if let Err(error) = node.controller.log_dirs_failed(node.broker_id, left).await {
         tracing::error!(%directory, %error, "cannot report a log directory failure");

@@ -9,23 +9,23 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_coordinator::group::GroupView;
 use ottla_metadata::{MetadataImage, is_internal_topic};
-use ottla_runtime::{ActorEnd, KindView, TimeTotals, ask};
+use ottla_runtime::{ActorFailure, HistogramTotals, KindView, ask};
 use ottla_wire::base::{BrokerId, HashMap, Offset, TopicName, TopicPartition};
 use tokio::time::Instant;
 
 use super::lag::{GroupLag, Lags};
 use super::process::Process;
-use super::{Phase, Watched, health};
+use super::{Monitored, Phase, health};
 use crate::node::Node;
 use crate::partition::{PartitionView, Totals};
 use crate::storage::{ListLogs, LogSize};
 
 /// The timeout for actor queries; late results are omitted.
-const PATIENCE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The data for one metrics page.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct MetricsSnapshot {
     pub(super) ready: bool,
     pub(super) process: Process,
     /// The broker's data; `None` while there is no node yet or the broker is stopping.
@@ -48,14 +48,14 @@ pub(super) struct Broker {
     /// The partitions that get per-partition series.
     pub(super) partitions: Vec<PartitionLine>,
     /// The unhealthy partitions, each with its problem.
-    pub(super) troubles: Vec<(TopicPartition, Trouble)>,
-    pub(super) trouble_counts: [usize; Trouble::ALL.len()],
+    pub(super) problems: Vec<(TopicPartition, PartitionProblem)>,
+    pub(super) problem_counts: [usize; PartitionProblem::ALL.len()],
     pub(super) groups: Vec<GroupView>,
     pub(super) lags: Vec<GroupLag>,
     /// The minimum lag that gets a per-partition series; the topic's sum includes smaller lags too.
-    pub(super) least_lag: i64,
+    pub(super) min_lag: i64,
     pub(super) dirs: Vec<DirView>,
-    pub(super) requests: Vec<(kafka_protocol::messages::ApiKey, TimeTotals)>,
+    pub(super) requests: Vec<(kafka_protocol::messages::ApiKey, HistogramTotals)>,
     pub(super) errors: Vec<((i16, i16), u64)>,
     pub(super) closings: Vec<(&'static str, u64)>,
     pub(super) connections: Vec<(String, usize)>,
@@ -63,12 +63,12 @@ pub(super) struct Broker {
     /// waiters.
     pub(super) memory: (u64, u64, u64),
     pub(super) actors: Vec<KindView>,
-    pub(super) ends: Vec<ActorEnd>,
+    pub(super) actor_failures: Vec<ActorFailure>,
     /// Per core, in seconds: the total busy time, and the latency of this scrape's probe if it
     /// responded.
     pub(super) cores: Vec<(f64, Option<f64>)>,
     /// Per actor kind, the highest response latency during this scrape, in seconds.
-    pub(super) answers: Vec<(&'static str, f64)>,
+    pub(super) actor_latencies: Vec<(&'static str, f64)>,
 }
 
 /// Cluster-wide broker and topic counts.
@@ -96,31 +96,31 @@ pub(super) struct TopicView {
 pub(super) struct PartitionLine {
     pub(super) view: PartitionView,
     pub(super) replicas: usize,
-    pub(super) in_sync: usize,
+    pub(super) isr_size: usize,
     pub(super) bytes: u64,
 }
 
 /// A problem that a partition can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Trouble {
+pub(super) enum PartitionProblem {
     /// The partition has no leader.
     NoLeader,
     /// The local replica has failed permanently.
-    GivenUp,
+    Failed,
     /// The ISR is too small for writes with acks=all.
     UnderMinIsr,
     /// Not every replica is in the ISR.
     UnderReplicated,
 }
 
-impl Trouble {
+impl PartitionProblem {
     pub(super) const ALL: [Self; 4] =
-        [Self::NoLeader, Self::GivenUp, Self::UnderMinIsr, Self::UnderReplicated];
+        [Self::NoLeader, Self::Failed, Self::UnderMinIsr, Self::UnderReplicated];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::NoLeader => "no leader",
-            Self::GivenUp => "given up",
+            Self::Failed => "given up",
             Self::UnderMinIsr => "under min isr",
             Self::UnderReplicated => "under replicated",
         }
@@ -137,44 +137,44 @@ pub(super) struct DirView {
 }
 
 /// Takes a snapshot of all metrics.
-pub(super) async fn look(watched: &Watched, lags: &mut Lags) -> Seen {
-    let ready = health::serves(watched).is_ok();
-    let broker = match watched.node.get() {
-        Some(node) if *watched.phase.lock() != Phase::Stopping => {
-            Some(look_at(watched, node, lags).await)
+pub(super) async fn snapshot(monitored: &Monitored, lags: &mut Lags) -> MetricsSnapshot {
+    let ready = health::check_readiness(monitored).is_ok();
+    let broker = match monitored.node.get() {
+        Some(node) if *monitored.phase.lock() != Phase::Stopping => {
+            Some(snapshot_broker(monitored, node, lags).await)
         }
         _ => None,
     };
-    Seen { ready, process: Process::look(), broker }
+    MetricsSnapshot { ready, process: Process::sample(), broker }
 }
 
-async fn look_at(watched: &Watched, node: &Arc<Node>, lags: &mut Lags) -> Broker {
+async fn snapshot_broker(monitored: &Monitored, node: &Arc<Node>, lags: &mut Lags) -> Broker {
     let image = node.image.load_full();
-    let most = usize::try_from(node.settings.ottla_metrics_partitions).unwrap_or(0);
+    let limit = usize::try_from(node.settings.ottla_metrics_partitions).unwrap_or(0);
     let ((logs, storage), (groups, coordinators), cores) = tokio::join!(
         timed(all_logs(node)),
-        timed(async { within(node.groups.survey()).await.unwrap_or_default() }),
-        look_at_cores(node),
+        timed(async { with_timeout(node.groups.scan_groups()).await.unwrap_or_default() }),
+        probe_cores(node),
     );
-    let (views, totals) = node.partitions.survey(&image);
+    let (views, totals) = node.partitions.snapshot(&image);
     let leads = node.controller.cluster().is_none_or(|cluster| cluster.leads());
     let mut hosted = Hosted::new(node, &image, totals);
     logs.into_iter().for_each(|log| hosted.add_log(log));
-    let ends = views.iter().filter_map(|view| hosted.add(view)).collect();
-    let cluster = leads.then(|| hosted.look_at_cluster());
-    let lags = lags.of(node, &groups, ends).await;
-    let partitions = hosted.lines(views, most);
-    let least_lag = least_lag(&lags, most);
-    let Hosted { topics, mut troubles, led, count, .. } = hosted;
+    let actor_failures = views.iter().filter_map(|view| hosted.add(view)).collect();
+    let cluster = leads.then(|| hosted.cluster_view());
+    let lags = lags.of(node, &groups, actor_failures).await;
+    let partitions = hosted.lines(views, limit);
+    let least_lag = min_lag(&lags, limit);
+    let Hosted { topics, mut problems, led, count, .. } = hosted;
     let mut topics: Vec<_> = topics.into_iter().collect();
     topics.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-    let trouble_counts =
-        Trouble::ALL.map(|kind| troubles.iter().filter(|(_, trouble)| *trouble == kind).count());
-    troubles.sort_unstable_by(|one, other| (one.1, &one.0).cmp(&(other.1, &other.0)));
-    troubles.truncate(most.max(LEAST_TROUBLES));
-    let (actors, ends) = node.guardian.view();
+    let problem_counts = PartitionProblem::ALL
+        .map(|kind| problems.iter().filter(|(_, trouble)| *trouble == kind).count());
+    problems.sort_unstable_by(|one, other| (one.1, &one.0).cmp(&(other.1, &other.0)));
+    problems.truncate(limit.max(MIN_LISTED_PROBLEMS));
+    let (actors, actor_failures) = node.supervisor.view();
     let counts = node.requests.as_deref();
-    let credits = &node.credits;
+    let budget = &node.budget;
     Broker {
         id: node.broker_id,
         cluster_id: Arc::clone(&node.cluster_id),
@@ -184,67 +184,67 @@ async fn look_at(watched: &Watched, node: &Arc<Node>, lags: &mut Lags) -> Broker
         led,
         topics,
         partitions,
-        troubles,
-        trouble_counts,
+        problems,
+        problem_counts,
         groups,
         lags,
-        least_lag,
-        dirs: look_at_dirs(node),
+        min_lag: least_lag,
+        dirs: dir_views(node),
         requests: counts.map_or_else(Vec::new, |counts| counts.times()),
         errors: counts.map_or_else(Vec::new, |counts| counts.errors()),
         closings: counts.map_or_else(Vec::new, |counts| counts.closings()),
-        connections: connections(node, watched.server.get().map(|server| server.by_listener())),
-        memory: (credits.used(), credits.limit(), credits.waiting() as u64),
+        connections: connections(node, monitored.server.get().map(|server| server.by_listener())),
+        memory: (budget.used(), budget.limit(), budget.waiting() as u64),
         actors,
-        ends,
+        actor_failures,
         cores,
-        answers: vec![("storage", storage), ("groups", coordinators)],
+        actor_latencies: vec![("storage", storage), ("groups", coordinators)],
     }
 }
 
 /// The number of unhealthy partitions that can always be listed, regardless of settings.
-const LEAST_TROUBLES: usize = 20;
+const MIN_LISTED_PROBLEMS: usize = 20;
 
 /// Returns the minimum lag that gets a per-partition series: 0 if there are at most `limit`
 /// entries, otherwise a positive threshold that at most `limit` entries reach.
-fn least_lag(lags: &[GroupLag], most: usize) -> i64 {
-    if lags.len() <= most {
+fn min_lag(lags: &[GroupLag], limit: usize) -> i64 {
+    if lags.len() <= limit {
         return 0;
     }
     let mut all: Vec<i64> = lags.iter().map(GroupLag::records).collect();
     all.sort_unstable_by(|one, other| other.cmp(one));
     // Entries that tie with the first excluded one are excluded too.
-    all.get(most).map_or(1, |first_out| first_out + 1)
+    all.get(limit).map_or(1, |first_out| first_out + 1)
 }
 
-async fn within<T>(answer: impl Future<Output = T>) -> Option<T> {
-    tokio::time::timeout(PATIENCE, answer).await.ok()
+async fn with_timeout<T>(response: impl Future<Output = T>) -> Option<T> {
+    tokio::time::timeout(QUERY_TIMEOUT, response).await.ok()
 }
 
 async fn timed<T>(work: impl Future<Output = T>) -> (T, f64) {
-    let begun = Instant::now();
-    (work.await, begun.elapsed().as_secs_f64())
+    let started_at = Instant::now();
+    (work.await, started_at.elapsed().as_secs_f64())
 }
 
 async fn all_logs(node: &Node) -> Vec<LogSize> {
     let storages = node.storage.dirs().iter().flat_map(|dir| dir.storages());
-    let answers = storages.map(|storage| async move {
+    let responses = storages.map(|storage| async move {
         // A restarting storage actor has no open logs.
-        within(ask(&storage, ListLogs)).await.and_then(Result::ok).unwrap_or_default()
+        with_timeout(ask(&storage, ListLogs)).await.and_then(Result::ok).unwrap_or_default()
     });
-    join_all(answers).await.into_iter().flatten().collect()
+    join_all(responses).await.into_iter().flatten().collect()
 }
 
-async fn look_at_cores(node: &Node) -> Vec<(f64, Option<f64>)> {
+async fn probe_cores(node: &Node) -> Vec<(f64, Option<f64>)> {
     let cores = (0..node.cores.count()).map(|core| async move {
-        let (answer, took) = timed(within(node.cores.call_on(core, || ()))).await;
-        let took = answer.flatten().map(|()| took);
+        let (response, took) = timed(with_timeout(node.cores.call_on(core, || ()))).await;
+        let took = response.flatten().map(|()| took);
         (node.cores.busy(core).as_secs_f64(), took)
     });
     join_all(cores).await
 }
 
-fn look_at_dirs(node: &Node) -> Vec<DirView> {
+fn dir_views(node: &Node) -> Vec<DirView> {
     let dirs = node.settings.log_dirs.iter().map(|path| {
         let mut open = node.storage.dirs().iter();
         let online = open.any(|dir| dir.log_dir().path() == path && dir.is_online());
@@ -265,7 +265,7 @@ struct Hosted<'a> {
     topics: HashMap<TopicName, TopicView>,
     /// The log sizes, for the per-partition series.
     logs: Vec<LogSize>,
-    troubles: Vec<(TopicPartition, Trouble)>,
+    problems: Vec<(TopicPartition, PartitionProblem)>,
     led: usize,
     count: usize,
 }
@@ -274,8 +274,8 @@ impl<'a> Hosted<'a> {
     fn new(node: &'a Node, image: &'a MetadataImage, totals: HashMap<TopicName, Totals>) -> Self {
         let view = |totals| TopicView { totals, ..TopicView::default() };
         let topics = totals.into_iter().map(|(topic, totals)| (topic, view(totals))).collect();
-        let (logs, troubles) = (Vec::new(), Vec::new());
-        Self { node, image, topics, logs, troubles, led: 0, count: 0 }
+        let (logs, problems) = (Vec::new(), Vec::new());
+        Self { node, image, topics, logs, problems, led: 0, count: 0 }
     }
 
     fn add_log(&mut self, log: LogSize) {
@@ -290,7 +290,7 @@ impl<'a> Hosted<'a> {
         self.count += 1;
         let partition = &view.partition;
         if view.offline {
-            self.troubles.push((partition.clone(), Trouble::GivenUp));
+            self.problems.push((partition.clone(), PartitionProblem::Failed));
         }
         let known = self.image.partition(&partition.topic, partition.partition)?;
         if known.leader != self.node.broker_id {
@@ -298,10 +298,10 @@ impl<'a> Hosted<'a> {
         }
         self.led += 1;
         if known.isr.len() < known.replicas.len() {
-            self.troubles.push((partition.clone(), Trouble::UnderReplicated));
+            self.problems.push((partition.clone(), PartitionProblem::UnderReplicated));
         }
-        if known.isr.len() < view.min_in_sync {
-            self.troubles.push((partition.clone(), Trouble::UnderMinIsr));
+        if known.isr.len() < view.min_isr {
+            self.problems.push((partition.clone(), PartitionProblem::UnderMinIsr));
         }
         if let Some(topic) = self.topics.get_mut(&partition.topic) {
             topic.records += (view.high_watermark.0 - view.log_start.0).max(0);
@@ -309,7 +309,7 @@ impl<'a> Hosted<'a> {
         Some((partition.clone(), view.high_watermark))
     }
 
-    fn look_at_cluster(&mut self) -> ClusterView {
+    fn cluster_view(&mut self) -> ClusterView {
         let mut cluster = ClusterView::default();
         for broker in self.image.brokers() {
             let is_alive = self.image.is_alive(broker.id);
@@ -321,7 +321,7 @@ impl<'a> Hosted<'a> {
                 if !partition.has_leader() {
                     cluster.offline += 1;
                     let partition = TopicPartition::new(Arc::clone(&topic.name), index);
-                    self.troubles.push((partition, Trouble::NoLeader));
+                    self.problems.push((partition, PartitionProblem::NoLeader));
                 }
             }
         }
@@ -331,9 +331,9 @@ impl<'a> Hosted<'a> {
 
     /// Returns the partitions that this broker leads, sorted; empty if it hosts more than `limit`,
     /// not counting internal topics.
-    fn lines(&mut self, views: Vec<PartitionView>, most: usize) -> Vec<PartitionLine> {
+    fn lines(&mut self, views: Vec<PartitionView>, limit: usize) -> Vec<PartitionLine> {
         let is_own = |view: &PartitionView| is_internal_topic(&view.partition.topic);
-        if self.count > most + views.iter().filter(|view| is_own(view)).count() {
+        if self.count > limit + views.iter().filter(|view| is_own(view)).count() {
             return Vec::new();
         }
         let bytes: HashMap<_, _> =
@@ -342,9 +342,9 @@ impl<'a> Hosted<'a> {
             let partition = &view.partition;
             let known = self.image.partition(&partition.topic, partition.partition)?;
             let bytes = bytes.get(partition).copied().unwrap_or(0);
-            let (replicas, in_sync) = (known.replicas.len(), known.isr.len());
+            let (replicas, isr_size) = (known.replicas.len(), known.isr.len());
             let is_led = known.leader == self.node.broker_id;
-            is_led.then_some(PartitionLine { view, replicas, in_sync, bytes })
+            is_led.then_some(PartitionLine { view, replicas, isr_size, bytes })
         });
         let mut lines: Vec<_> = lines.collect();
         lines.sort_unstable_by(|one, other| one.view.partition.cmp(&other.view.partition));

@@ -4,34 +4,35 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::{Phase, Watched};
+use super::{Monitored, Phase};
 
 /// The timeout for a core to respond to the liveness probe.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The liveness check. Fails if the process must be restarted: after a fatal error, or when a core
 /// is unresponsive.
 ///
 /// # Errors
 /// The reason why the broker is not live.
-pub(super) async fn lives(watched: &Watched) -> Result<(), String> {
-    let Some(node) = watched.node.get() else { return Ok(()) };
-    if let Some(why) = node.guardian.lost().why() {
+pub(super) async fn check_liveness(monitored: &Monitored) -> Result<(), String> {
+    let Some(node) = monitored.node.get() else { return Ok(()) };
+    if let Some(why) = node.supervisor.fatal_error().reason() {
         return Err(format!("fatal broker error: {why}"));
     }
-    if *watched.phase.lock() == Phase::Stopping {
+    if *monitored.phase.lock() == Phase::Stopping {
         return Ok(());
     }
-    let answers = (0..node.cores.count()).map(|core| async move {
-        let answer = node.cores.call_on(core, || ());
-        let answered = tokio::time::timeout(PATIENCE, answer).await;
-        (core, matches!(answered, Ok(Some(()))))
+    let probes = (0..node.cores.count()).map(|core| async move {
+        let probe = node.cores.call_on(core, || ());
+        let responded = tokio::time::timeout(PROBE_TIMEOUT, probe).await;
+        (core, matches!(responded, Ok(Some(()))))
     });
-    let silent = join_all(answers).await.into_iter().find(|(_, answered)| !answered);
-    match silent {
-        Some((core, _)) if *watched.phase.lock() != Phase::Stopping => {
-            Err(format!("core {core} has been unresponsive for {} seconds", PATIENCE.as_secs()))
-        }
+    let unresponsive = join_all(probes).await.into_iter().find(|(_, responded)| !responded);
+    match unresponsive {
+        Some((core, _)) if *monitored.phase.lock() != Phase::Stopping => Err(format!(
+            "core {core} has been unresponsive for {} seconds",
+            PROBE_TIMEOUT.as_secs()
+        )),
         _ => Ok(()),
     }
 }
@@ -40,14 +41,14 @@ pub(super) async fn lives(watched: &Watched) -> Result<(), String> {
 ///
 /// # Errors
 /// The reason why the broker is not ready.
-pub(super) fn serves(watched: &Watched) -> Result<(), String> {
-    match *watched.phase.lock() {
+pub(super) fn check_readiness(monitored: &Monitored) -> Result<(), String> {
+    match *monitored.phase.lock() {
         Phase::Serving => {}
         Phase::Starting(why) => return Err(why.to_owned()),
         Phase::Stopping => return Err("the broker is stopping".to_owned()),
     }
-    let Some(node) = watched.node.get() else { return Ok(()) };
-    if let Some(why) = node.guardian.lost().why() {
+    let Some(node) = monitored.node.get() else { return Ok(()) };
+    if let Some(why) = node.supervisor.fatal_error().reason() {
         return Err(format!("fatal broker error: {why}"));
     }
     let Some(cluster) = node.controller.cluster() else { return Ok(()) };

@@ -16,18 +16,18 @@ use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Semaphore};
 
 use super::lag::Lags;
-use super::{Watched, gather, health, page};
+use super::{Monitored, gather, health, page};
 
 /// The maximum number of concurrent connections; others wait in the accept queue.
-const CONNECTIONS: usize = 32;
+const MAX_CONNECTIONS: usize = 32;
 /// The timeout for reading the request headers.
-const REQUEST: Duration = Duration::from_secs(5);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum lifetime of a connection.
-const CONNECTION: Duration = Duration::from_secs(30);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of the request headers.
-const HEAD_BYTES: usize = 16 * 1024;
+const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// The backoff after a failed accept.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The content type of [`page`].
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -35,46 +35,47 @@ const PLAIN: &str = "text/plain; charset=utf-8";
 
 /// The state shared by all connections. The lock serializes scrapes.
 struct Shared {
-    watched: Arc<Watched>,
+    watched: Arc<Monitored>,
     lags: Mutex<Lags>,
 }
 
 /// Serves HTTP on `socket` forever.
-pub(super) async fn serve(socket: TcpListener, watched: Arc<Watched>) {
+pub(super) async fn serve(socket: TcpListener, monitored: Arc<Monitored>) {
     let socket = match tokio::net::TcpListener::from_std(socket) {
         Ok(socket) => socket,
         Err(error) => return tracing::error!(%error, "cannot serve metrics"),
     };
-    let shared = Rc::new(Shared { watched, lags: Mutex::default() });
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    let shared = Rc::new(Shared { watched: monitored, lags: Mutex::default() });
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        let Ok(place) = Arc::clone(&room).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         match socket.accept().await {
             Ok((stream, _)) => {
                 let shared = Rc::clone(&shared);
                 actix_rt::spawn(async move {
                     // A client that times out is disconnected without a response.
-                    _ = tokio::time::timeout(CONNECTION, converse(stream, shared)).await;
-                    drop(place);
+                    _ = tokio::time::timeout(CONNECTION_TIMEOUT, handle_connection(stream, shared))
+                        .await;
+                    drop(permit);
                 });
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot accept a metrics connection");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
 }
 
-async fn converse(stream: TcpStream, shared: Rc<Shared>) {
+async fn handle_connection(stream: TcpStream, shared: Rc<Shared>) {
     let service = service_fn(move |request| {
         let shared = Rc::clone(&shared);
-        async move { Ok::<_, Infallible>(answer(&request, &shared).await) }
+        async move { Ok::<_, Infallible>(respond(&request, &shared).await) }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(REQUEST)
-        .max_buf_size(HEAD_BYTES)
+        .header_read_timeout(HEADER_TIMEOUT)
+        .max_buf_size(MAX_HEADER_BYTES)
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service);
     if let Err(error) = served.await {
@@ -82,23 +83,23 @@ async fn converse(stream: TcpStream, shared: Rc<Shared>) {
     }
 }
 
-async fn answer(request: &Request<Incoming>, shared: &Shared) -> Response<String> {
+async fn respond(request: &Request<Incoming>, shared: &Shared) -> Response<String> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut refused = plain(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD\n".to_owned());
         refused.headers_mut().insert(ALLOW, hyper::header::HeaderValue::from_static("GET, HEAD"));
         return refused;
     }
-    let watched = &shared.watched;
+    let monitored = &shared.watched;
     match request.uri().path() {
         "/metrics" => {
-            let seen = gather::look(watched, &mut *shared.lags.lock().await).await;
+            let seen = gather::snapshot(monitored, &mut *shared.lags.lock().await).await;
             match page::write(seen) {
                 Ok(text) => with_type(StatusCode::OK, PROMETHEUS, text),
                 Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
             }
         }
-        "/healthz" => judged("alive", health::lives(watched).await),
-        "/readyz" => judged("ready", health::serves(watched)),
+        "/healthz" => health_response("alive", health::check_liveness(monitored).await),
+        "/readyz" => health_response("ready", health::check_readiness(monitored)),
         "/" => plain(StatusCode::OK, "/metrics\n/healthz\n/readyz\n".to_owned()),
         _ => plain(
             StatusCode::NOT_FOUND,
@@ -107,7 +108,7 @@ async fn answer(request: &Request<Incoming>, shared: &Shared) -> Response<String
     }
 }
 
-fn judged(good: &str, verdict: Result<(), String>) -> Response<String> {
+fn health_response(good: &str, verdict: Result<(), String>) -> Response<String> {
     match verdict {
         Ok(()) => plain(StatusCode::OK, format!("{good}\n")),
         Err(why) => plain(StatusCode::SERVICE_UNAVAILABLE, format!("not {good}: {why}\n")),

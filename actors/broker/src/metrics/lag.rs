@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_coordinator::group::{GroupId, GroupView};
-use ottla_log::partition::{Isolation, ReadRequest, Refusal};
+use ottla_log::partition::{Isolation, PartitionError, ReadRequest};
 use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{HashMap, HashSet, Offset, TopicPartition};
 use ottla_wire::record::{BatchHeader, TimestampType};
@@ -16,9 +16,9 @@ use crate::node::Node;
 use crate::partition::messages::Read;
 
 /// The maximum number of timestamp lookups per scrape; the rest are left for the next one.
-const LOOKS: usize = 500;
+const MAX_LOOKUPS: usize = 500;
 /// The timeout for timestamp lookups in local partitions.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The lag of one group in one partition.
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ impl Lags {
         let each: Vec<_> = each.collect();
         let elsewhere = each.iter().filter(|(_, partition, _)| !ends.contains_key(partition));
         let elsewhere: BTreeSet<_> = elsewhere.map(|(_, partition, _)| partition.clone()).collect();
-        let found = self.remote.ends(node, elsewhere).await;
+        let found = self.remote.high_watermarks(node, elsewhere).await;
         let led: HashSet<TopicPartition> = ends.keys().cloned().collect();
         ends.extend(found);
         let lags = each.into_iter().filter_map(|(group, partition, committed)| {
@@ -93,35 +93,37 @@ impl Lags {
             behind.into_iter().map(|lag| (lag.partition.clone(), lag.committed)).collect();
         let mut before = std::mem::take(&mut self.written);
         let (mut here, mut elsewhere) = (BTreeSet::new(), BTreeSet::new());
-        for place in wanted {
-            if let Some(at) = before.remove(&place) {
-                self.written.insert(place, at);
-            } else if !self.written.contains_key(&place) && here.len() + elsewhere.len() < LOOKS {
-                let places = if led.contains(&place.0) { &mut here } else { &mut elsewhere };
-                places.insert(place);
+        for position in wanted {
+            if let Some(at) = before.remove(&position) {
+                self.written.insert(position, at);
+            } else if !self.written.contains_key(&position)
+                && here.len() + elsewhere.len() < MAX_LOOKUPS
+            {
+                let positions = if led.contains(&position.0) { &mut here } else { &mut elsewhere };
+                positions.insert(position);
             }
         }
-        let here = here.into_iter().map(|place| async move {
-            let at = first_written(node, &place.0, place.1).await?;
-            Some((place, at))
+        let here = here.into_iter().map(|position| async move {
+            let at = timestamp_at(node, &position.0, position.1).await?;
+            Some((position, at))
         });
-        let found = tokio::time::timeout(PATIENCE, join_all(here)).await.unwrap_or_default();
+        let found = tokio::time::timeout(LOOKUP_TIMEOUT, join_all(here)).await.unwrap_or_default();
         self.written.extend(found.into_iter().flatten());
         self.written.extend(self.remote.written(node, elsewhere).await);
     }
 }
 
 /// Returns the timestamp of the record at `offset`, or of the first retained record after it.
-async fn first_written(node: &Node, partition: &TopicPartition, offset: Offset) -> Option<i64> {
+async fn timestamp_at(node: &Node, partition: &TopicPartition, offset: Offset) -> Option<i64> {
     let read = |fetch_offset| {
-        let (reply, answer) = ReplyPort::oneshot();
+        let (reply, response) = ReplyPort::oneshot();
         let request = ReadRequest::at(fetch_offset, Isolation::ReadUncommitted);
         // The first batch is always returned, whatever its size.
         node.partitions.send(partition, Read { request, max_bytes: 1, reply });
-        answer
+        response
     };
     let found = match read(offset).await {
-        Err(Refusal::OffsetOutOfRange { log_start, .. }) if log_start > offset => {
+        Err(PartitionError::OffsetOutOfRange { log_start, .. }) if log_start > offset => {
             read(log_start).await
         }
         found => found,

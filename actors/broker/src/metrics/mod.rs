@@ -41,7 +41,7 @@ pub(crate) enum Phase {
 }
 
 /// The parts of the monitored broker that exist so far.
-pub(crate) struct Watched {
+pub(crate) struct Monitored {
     phase: Mutex<Phase>,
     node: OnceLock<Arc<Node>>,
     server: OnceLock<Arc<Server>>,
@@ -51,23 +51,23 @@ pub(crate) struct Watched {
 pub(crate) struct Metrics {
     thread: SideThread,
     address: SocketAddr,
-    watched: Arc<Watched>,
+    watched: Arc<Monitored>,
 }
 
 impl Metrics {
     /// Starts serving on `socket` immediately, so that health checks work during startup.
     pub(crate) fn start(socket: TcpListener, clock: Clock) -> std::io::Result<Self> {
         let address = socket.local_addr()?;
-        let watched = Arc::new(Watched {
+        let monitored = Arc::new(Monitored {
             phase: Mutex::new(Phase::Starting("the broker is starting")),
             node: OnceLock::new(),
             server: OnceLock::new(),
         });
         let thread = SideThread::start("ottla-metrics", clock)?;
-        let seen = Arc::clone(&watched);
+        let seen = Arc::clone(&monitored);
         thread.run(move || drop(actix_rt::spawn(http::serve(socket, seen))));
         tracing::info!("metrics at http://{address}/metrics");
-        Ok(Self { thread, address, watched })
+        Ok(Self { thread, address, watched: monitored })
     }
 
     /// The bound address, with the actual port if port 0 was configured.

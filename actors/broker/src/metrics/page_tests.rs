@@ -6,13 +6,13 @@ use ottla_coordinator::group::{GroupState, GroupView};
 use ottla_wire::base::{BrokerId, Offset, TopicName, TopicPartition};
 
 use super::*;
-use crate::metrics::gather::{Broker, ClusterView, TopicView, Trouble};
+use crate::metrics::gather::{Broker, ClusterView, PartitionProblem, TopicView};
 use crate::metrics::lag::GroupLag;
 use crate::metrics::process::Process;
 use crate::partition::Totals;
 
 /// A broker with 100 topics of 100 partitions, each consumed by a group, many under-replicated.
-fn large() -> Seen {
+fn large() -> MetricsSnapshot {
     let names = (0..100).map(|n| TopicName::from(format!("a-topic-of-usual-length-{n:03}")));
     let names: Vec<TopicName> = names.collect();
     let totals = Totals {
@@ -38,7 +38,10 @@ fn large() -> Seen {
         })
     });
     let troubles = (0..250).map(|index| {
-        (TopicPartition::new("a-topic-of-usual-length-000", index), Trouble::UnderReplicated)
+        (
+            TopicPartition::new("a-topic-of-usual-length-000", index),
+            PartitionProblem::UnderReplicated,
+        )
     });
     let broker = Broker {
         id: BrokerId(1),
@@ -52,11 +55,11 @@ fn large() -> Seen {
         led: 10_000,
         topics: names.iter().map(|name| (Arc::clone(name), view)).collect(),
         partitions: Vec::new(),
-        troubles: troubles.collect(),
-        trouble_counts: [0; Trouble::ALL.len()],
+        problems: troubles.collect(),
+        problem_counts: [0; PartitionProblem::ALL.len()],
         groups: groups.collect(),
         lags: lags.collect(),
-        least_lag: i64::MAX,
+        min_lag: i64::MAX,
         dirs: Vec::new(),
         requests: Vec::new(),
         errors: Vec::new(),
@@ -64,11 +67,11 @@ fn large() -> Seen {
         connections: Vec::new(),
         memory: (0, 0, 0),
         actors: Vec::new(),
-        ends: Vec::new(),
+        actor_failures: Vec::new(),
         cores: Vec::new(),
-        answers: Vec::new(),
+        actor_latencies: Vec::new(),
     };
-    Seen { ready: true, process: Process::default(), broker: Some(broker) }
+    MetricsSnapshot { ready: true, process: Process::default(), broker: Some(broker) }
 }
 
 #[test]

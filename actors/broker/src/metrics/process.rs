@@ -10,13 +10,13 @@ pub(super) struct Process {
     pub(super) resident: Option<u64>,
     pub(super) threads: Option<u64>,
     pub(super) open_files: Option<u64>,
-    pub(super) most_files: Option<u64>,
+    pub(super) max_files: Option<u64>,
     /// The process start time, in seconds since the Unix epoch.
     pub(super) started: Option<f64>,
 }
 
 impl Process {
-    pub(super) fn look() -> Self {
+    pub(super) fn sample() -> Self {
         let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
         let fields = fields(&stat);
         let field = |at: usize| fields.get(at).and_then(|text| text.parse::<u64>().ok());
@@ -27,7 +27,7 @@ impl Process {
             resident: resident(),
             threads: field(THREADS),
             open_files: open_files(),
-            most_files: files.current,
+            max_files: files.current,
             started: field(STARTED).zip(booted()).map(|(at, boot)| boot + at as f64 / TICKS),
         }
     }
@@ -84,10 +84,10 @@ mod tests {
 
     #[test]
     fn this_process_has_memory_threads_and_files() {
-        let seen = Process::look();
+        let seen = Process::sample();
         assert!(seen.resident.is_some_and(|bytes| bytes > 1 << 20), "{seen:?}");
         assert!(seen.threads.is_some_and(|threads| threads >= 1), "{seen:?}");
-        assert!(seen.open_files <= seen.most_files && seen.open_files > Some(2), "{seen:?}");
+        assert!(seen.open_files <= seen.max_files && seen.open_files > Some(2), "{seen:?}");
         assert!(seen.cpu.is_some() && seen.started.is_some_and(|at| at > 1e9), "{seen:?}");
     }
 }

@@ -17,9 +17,9 @@ use super::lag::written;
 use crate::node::Node;
 
 /// The timeout for connecting and for each request.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum record bytes per fetch response; only the batch headers are needed.
-const MOST_BYTES: i32 = 4 << 20;
+const MAX_BYTES: i32 = 4 << 20;
 /// The per-partition fetch limit. A larger batch is returned only if it is first in its response.
 const BATCH_BYTES: i32 = 64 << 10;
 /// The API version ranges that identify topics by name.
@@ -34,7 +34,7 @@ pub(super) struct Remote(HashMap<BrokerId, Connection>);
 
 impl Remote {
     /// Returns the high watermarks of these partitions, for those whose leaders respond.
-    pub(super) async fn ends(
+    pub(super) async fn high_watermarks(
         &mut self,
         node: &Node,
         wanted: BTreeSet<TopicPartition>,
@@ -53,8 +53,10 @@ impl Remote {
             let request = ListOffsetsRequest::default()
                 .with_replica_id(WireId(-1))
                 .with_topics(topics.collect());
-            let Ok(answer) = self.ask(node, leader, LIST_OFFSETS, &request).await else { continue };
-            for topic in &answer.topics {
+            let Ok(response) = self.call(node, leader, LIST_OFFSETS, &request).await else {
+                continue;
+            };
+            for topic in &response.topics {
                 let good = topic.partitions.iter().filter(|it| it.error_code == 0);
                 found.extend(good.map(|it| {
                     let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
@@ -84,11 +86,11 @@ impl Remote {
             });
             let request = FetchRequest::default()
                 .with_replica_id(WireId(-1))
-                .with_max_bytes(MOST_BYTES)
+                .with_max_bytes(MAX_BYTES)
                 .with_session_epoch(-1)
                 .with_topics(topics.collect());
-            let Ok(answer) = self.ask(node, leader, FETCH, &request).await else { continue };
-            for topic in &answer.responses {
+            let Ok(response) = self.call(node, leader, FETCH, &request).await else { continue };
+            for topic in &response.responses {
                 for data in &topic.partitions {
                     let partition = TopicPartition::new(topic.topic.as_str(), data.partition_index);
                     let at = data.records.as_deref().and_then(written);
@@ -101,11 +103,11 @@ impl Remote {
         found
     }
 
-    async fn ask<R: Request>(
+    async fn call<R: Request>(
         &mut self,
         node: &Node,
         broker: BrokerId,
-        (least, most): (i16, i16),
+        (min, max): (i16, i16),
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let open = self.0.remove(&broker).filter(|connection| !connection.is_closed());
@@ -113,11 +115,11 @@ impl Remote {
             Some(open) => open,
             None => connect(node, broker).await?,
         };
-        let version = connection.version_within::<R>(least, most)?;
+        let version = connection.version_within::<R>(min, max)?;
         // A failed connection is dropped and reopened on the next scrape.
-        let answer = connection.call(version, request, PATIENCE).await?;
+        let response = connection.call(version, request, TIMEOUT).await?;
         self.0.insert(broker, connection);
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -126,10 +128,10 @@ async fn connect(node: &Node, broker: BrokerId) -> Result<Connection, ClientErro
     let listener = &node.settings.inter_broker_listener_name;
     let endpoint = image.broker(broker).and_then(|broker| broker.endpoint(listener));
     let endpoint = endpoint.ok_or(ClientError::Disconnected)?;
-    let place = (endpoint.host.as_str(), endpoint.port);
+    let address = (endpoint.host.as_str(), endpoint.port);
     let cluster = node.controller.cluster().ok_or(ClientError::Disconnected)?;
-    let opened = Connection::make(cluster.transport(), place, "ottla-metrics", PATIENCE);
-    tokio::time::timeout(PATIENCE, opened).await.unwrap_or(Err(ClientError::TimedOut))
+    let opened = Connection::connect(cluster.transport(), address, "ottla-metrics", TIMEOUT);
+    tokio::time::timeout(TIMEOUT, opened).await.unwrap_or(Err(ClientError::TimedOut))
 }
 
 /// Groups the partitions by leader, keeping only leaders that are other, live brokers.

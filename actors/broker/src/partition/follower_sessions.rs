@@ -8,16 +8,16 @@ use ottla_runtime::random;
 use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
 
-use super::News;
+use super::ReadyPartitions;
 
 /// The maximum number of sessions. Beyond it the oldest is evicted, and its follower opens another.
-const MOST: usize = 4_096;
+const MAX_SESSIONS: usize = 4_096;
 
 /// How long a disconnected follower may take to reconnect.
 const RECONNECT_MS: u64 = 300;
 
 /// The cached session of one replica fetcher.
-struct Kept {
+struct CachedSession {
     id: i32,
     follower: BrokerId,
     /// The client id of the fetcher.
@@ -38,14 +38,14 @@ pub(crate) struct OpenSession {
     /// The per-partition state of the session.
     pub(crate) session: FollowerSession,
     /// The partitions that have signaled a change.
-    pub(crate) news: Arc<News>,
+    pub(crate) ready: Arc<ReadyPartitions>,
     /// Whether the connection of the last request has closed.
-    pub(crate) hung_up: bool,
+    pub(crate) disconnected: bool,
 }
 
 /// The fetch sessions of all followers.
 #[derive(Default)]
-pub(crate) struct FollowerSessions(Mutex<Vec<Kept>>);
+pub(crate) struct FollowerSessions(Mutex<Vec<CachedSession>>);
 
 impl FollowerSessions {
     /// Takes the session of a follower's request and applies the request to it; a full fetch gets a
@@ -69,11 +69,11 @@ impl FollowerSessions {
             kept.retain(|it| it.follower != follower || it.fetcher != fetcher);
             let id = if request.epoch < 0 { 0 } else { ((random() >> 33) as i32).max(1) };
             if id != 0 {
-                if kept.len() == MOST {
+                if kept.len() == MAX_SESSIONS {
                     kept.remove(0);
                 }
                 let fetcher = fetcher.to_owned();
-                kept.push(Kept { id, follower, fetcher, session: None, idle_ms: 0 });
+                kept.push(CachedSession { id, follower, fetcher, session: None, idle_ms: 0 });
             }
             OpenSession { id, ..OpenSession::default() }
         };
@@ -83,7 +83,7 @@ impl FollowerSessions {
         for (topic, partition) in request.forgotten {
             open.session.forget(topic, partition);
         }
-        request.partitions.into_iter().for_each(|partition| open.session.name(partition));
+        request.partitions.into_iter().for_each(|partition| open.session.upsert(partition));
         Ok(open)
     }
 
@@ -93,7 +93,7 @@ impl FollowerSessions {
     }
 
     /// Returns a session to the cache after its request has completed.
-    pub(crate) fn give_back(&self, open: OpenSession) {
+    pub(crate) fn release(&self, open: OpenSession) {
         if let Some(kept) = self.0.lock().iter_mut().find(|it| it.id == open.id) {
             (kept.session, kept.idle_ms) = (Some(open), 0);
         }
@@ -103,7 +103,12 @@ impl FollowerSessions {
     /// disconnected or been idle for `idle_timeout_ms`. A session is closed after `forget_ms`.
     ///
     /// No clock is read, so that a stall of this broker is not blamed on its followers.
-    pub(crate) fn absent(&self, passed_ms: u64, silence_ms: u64, forget_ms: u64) -> Vec<BrokerId> {
+    pub(crate) fn absent(
+        &self,
+        passed_ms: u64,
+        idle_timeout_ms: u64,
+        forget_ms: u64,
+    ) -> Vec<BrokerId> {
         let mut absent = BTreeMap::new();
         self.0.lock().retain_mut(|kept| {
             let is_absent = absent.entry(kept.follower).or_insert(true);
@@ -111,7 +116,8 @@ impl FollowerSessions {
                 *is_absent = false;
                 return true;
             };
-            *is_absent &= kept.idle_ms >= if session.hung_up { RECONNECT_MS } else { silence_ms };
+            *is_absent &=
+                kept.idle_ms >= if session.disconnected { RECONNECT_MS } else { idle_timeout_ms };
             kept.idle_ms += passed_ms;
             kept.idle_ms <= forget_ms
         });
@@ -152,12 +158,12 @@ mod tests {
     #[test]
     fn a_follower_is_absent_when_none_of_its_fetchers_asks() {
         let sessions = FollowerSessions::default();
-        sessions.give_back(open(&sessions, "a"));
+        sessions.release(open(&sessions, "a"));
         let waiting = open(&sessions, "b");
         assert!(absences(&sessions).is_empty());
-        sessions.give_back(waiting);
+        sessions.release(waiting);
         assert_eq!(absences(&sessions), [4, 5, 6]);
-        sessions.give_back(OpenSession { hung_up: true, ..open(&sessions, "a") });
+        sessions.release(OpenSession { disconnected: true, ..open(&sessions, "a") });
         assert_eq!(absences(&sessions), [1, 2, 3, 4, 5, 6]);
     }
 }

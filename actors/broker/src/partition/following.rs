@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use actix::{AsyncContext, Context, Handler, Message};
-use ottla_log::partition::{InSync, ReadRequest};
-use ottla_metadata::InSyncChange;
+use ottla_log::partition::{IsrProposal, ReadRequest};
+use ottla_metadata::IsrChange;
 use ottla_runtime::{ReplyPort, now, tell};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use super::messages::Read;
 use super::wait::{FollowerWatcher, Watcher};
 use crate::storage::events::LogFollowed;
 use crate::storage::replies::{ReadReply, ReplicateReply};
-use crate::storage::{BeginEpoch, FollowLog, Step};
+use crate::storage::{BeginEpoch, FollowLog, FollowerAction};
 
 /// Request handler → partition, offer: like [`Read`], from the follower `replica`. Its fetch offset
 /// shows that it has all earlier records.
@@ -44,7 +44,7 @@ pub(crate) struct FollowerWatch {
 /// Partition → itself, tell: a follower's log matches that of the leader of `epoch` up to `end`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct FollowerHas {
+pub(crate) struct FollowerFetched {
     replica: BrokerId,
     broker_epoch: Option<i64>,
     epoch: LeaderEpoch,
@@ -55,7 +55,7 @@ pub(crate) struct FollowerHas {
 /// from the ISR.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct LeaveBehind(pub(crate) u64);
+pub(crate) struct ShrinkIsr(pub(crate) u64);
 
 /// Broker timer → partition, tell: a follower has stopped fetching.
 #[derive(Message)]
@@ -66,7 +66,7 @@ pub(crate) struct FollowerAbsent(pub(crate) BrokerId);
 /// the leader, or it was renewed (false).
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct Doubt(pub(crate) bool);
+pub(crate) struct LeaseExpired(pub(crate) bool);
 
 /// Replica fetcher → partition, offer: apply a follower action. Replies when it is done and, if the
 /// topic's flush settings require it, fsynced.
@@ -75,7 +75,7 @@ pub(crate) struct Doubt(pub(crate) bool);
 pub(crate) struct Replicate {
     /// The leader epoch of the fetch.
     pub(crate) epoch: LeaderEpoch,
-    pub(crate) step: Step,
+    pub(crate) action: FollowerAction,
     /// The leader's high watermark; -1 if unknown.
     pub(crate) committed: Offset,
     /// The leader's log start offset; -1 if unknown.
@@ -85,31 +85,31 @@ pub(crate) struct Replicate {
 
 /// An ISR change that a leader proposes to the controller.
 #[derive(Clone, Debug)]
-pub(crate) struct Proposal {
+pub(crate) struct PendingIsrChange {
     pub(crate) partition: TopicPartition,
-    pub(crate) change: InSyncChange,
+    pub(crate) change: IsrChange,
 }
 
 /// Proposal sender → partition, tell: the controller has responded to the ISR change proposed in
 /// this leader epoch.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct ProposalAnswered(pub(crate) LeaderEpoch);
+pub(crate) struct IsrProposalCompleted(pub(crate) LeaderEpoch);
 
 /// The queue of ISR proposals from this broker's partitions; at most one per partition at a time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Proposals(Arc<Mutex<Option<mpsc::UnboundedSender<Proposal>>>>);
+pub(crate) struct IsrProposals(Arc<Mutex<Option<mpsc::UnboundedSender<PendingIsrChange>>>>);
 
-impl Proposals {
+impl IsrProposals {
     /// Opens the queue and returns its receiver.
-    pub(crate) fn open(&self) -> mpsc::UnboundedReceiver<Proposal> {
+    pub(crate) fn open(&self) -> mpsc::UnboundedReceiver<PendingIsrChange> {
         let (sender, receiver) = mpsc::unbounded_channel();
         *self.0.lock() = Some(sender);
         receiver
     }
 
-    pub(crate) fn put(&self, proposal: Proposal) -> bool {
-        self.0.lock().as_ref().is_some_and(|taker| taker.send(proposal).is_ok())
+    pub(crate) fn put(&self, proposal: PendingIsrChange) -> bool {
+        self.0.lock().as_ref().is_some_and(|sender| sender.send(proposal).is_ok())
     }
 }
 
@@ -120,39 +120,39 @@ impl Handler<FollowerRead> for PartitionActor {
         let FollowerRead { replica, broker_epoch, request, max_bytes, reply } = msg;
         let (me, epoch, end) = (ctx.address(), self.machine.leader_epoch(), request.fetch_offset);
         // Only storage can tell whether the follower's log diverges from this one.
-        let reply = ReplyPort::new(move |answer: ReadReply| {
-            if answer.as_ref().is_ok_and(|read| read.diverging.is_none()) {
-                tell(&me, FollowerHas { replica, broker_epoch, epoch, end });
+        let reply = ReplyPort::new(move |response: ReadReply| {
+            if response.as_ref().is_ok_and(|read| read.diverging.is_none()) {
+                tell(&me, FollowerFetched { replica, broker_epoch, epoch, end });
             }
-            reply.send(answer);
+            reply.send(response);
         });
         self.handle(Read { request, max_bytes, reply }, ctx);
     }
 }
 
-impl Handler<FollowerHas> for PartitionActor {
+impl Handler<FollowerFetched> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: FollowerHas, ctx: &mut Context<Self>) {
+    fn handle(&mut self, msg: FollowerFetched, ctx: &mut Context<Self>) {
         if msg.epoch != self.machine.leader_epoch() {
             return;
         }
-        self.machine.on_follower_asks(now(), msg.replica, msg.end, &mut self.out);
-        let change = msg.broker_epoch.and_then(|_| self.machine.propose_in_sync(msg.replica));
-        self.propose(change, msg.broker_epoch);
+        self.machine.on_follower_fetch(now(), msg.replica, msg.end, &mut self.out);
+        let change = msg.broker_epoch.and_then(|_| self.machine.maybe_expand_isr(msg.replica));
+        self.propose_isr_change(change, msg.broker_epoch);
         self.run(ctx);
     }
 }
 
-impl Handler<LeaveBehind> for PartitionActor {
+impl Handler<ShrinkIsr> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: LeaveBehind, ctx: &mut Context<Self>) {
+    fn handle(&mut self, msg: ShrinkIsr, ctx: &mut Context<Self>) {
         // Write the batch that marks a lost log tail first, or no follower can reach the log end
         // offset.
         self.begin_epoch(true);
-        let change = self.machine.propose_without_lagging(now(), msg.0);
-        self.propose(change, None);
+        let change = self.machine.maybe_shrink_isr(now(), msg.0);
+        self.propose_isr_change(change, None);
         self.run(ctx);
     }
 }
@@ -161,17 +161,17 @@ impl Handler<FollowerAbsent> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: FollowerAbsent, ctx: &mut Context<Self>) {
-        let change = self.machine.propose_without_absent(msg.0);
-        self.propose(change, None);
+        let change = self.machine.maybe_remove_stalled_follower(msg.0);
+        self.propose_isr_change(change, None);
         self.run(ctx);
     }
 }
 
-impl Handler<Doubt> for PartitionActor {
+impl Handler<LeaseExpired> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: Doubt, ctx: &mut Context<Self>) {
-        self.machine.on_doubt(msg.0, &mut self.out);
+    fn handle(&mut self, msg: LeaseExpired, ctx: &mut Context<Self>) {
+        self.machine.set_lease_expired(msg.0, &mut self.out);
         self.run(ctx);
     }
 }
@@ -187,11 +187,11 @@ impl Handler<FollowerWatch> for PartitionActor {
     }
 }
 
-impl Handler<ProposalAnswered> for PartitionActor {
+impl Handler<IsrProposalCompleted> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: ProposalAnswered, ctx: &mut Context<Self>) {
-        self.machine.on_proposal_answered(msg.0, &mut self.out);
+    fn handle(&mut self, msg: IsrProposalCompleted, ctx: &mut Context<Self>) {
+        self.machine.on_isr_response(msg.0, &mut self.out);
         self.run(ctx);
     }
 }
@@ -200,21 +200,21 @@ impl Handler<Replicate> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: Replicate, _: &mut Context<Self>) {
-        let Replicate { epoch, step, committed, leader_start, reply } = msg;
+        let Replicate { epoch, action, committed, leader_start, reply } = msg;
         match self.machine.check_following(epoch).and_then(|()| self.log()) {
             Ok(_) => {
-                if let Step::Append(batches) = &step {
-                    self.cell.traffic.followed(batches.len());
+                if let FollowerAction::Append(batches) = &action {
+                    self.cell.traffic.replicated(batches.len());
                 }
-                let under_way = Arc::clone(&self.steps);
-                let reply = ReplyPort::new(move |answer| {
-                    drop(under_way);
-                    reply.send(answer);
+                let in_flight = Arc::clone(&self.in_flight_actions);
+                let reply = ReplyPort::new(move |response| {
+                    drop(in_flight);
+                    reply.send(response);
                 });
                 self.tell_log(move |log| FollowLog {
                     log,
                     epoch,
-                    step,
+                    action,
                     committed,
                     leader_start,
                     reply,
@@ -231,11 +231,11 @@ impl Handler<LogFollowed> for PartitionActor {
     fn handle(&mut self, msg: LogFollowed, ctx: &mut Context<Self>) {
         let LogFollowed { epoch, log_start, committed, result, reply } = msg;
         // The write has happened, but this broker may have become the leader in the meantime.
-        let result = result.and_then(|standing| {
+        let result = result.and_then(|position| {
             self.machine.check_following(epoch)?;
-            let bounds = (log_start, standing.end);
-            self.machine.on_followed(bounds, committed, &mut self.out);
-            Ok(standing)
+            let bounds = (log_start, position.end);
+            self.machine.on_replicated(bounds, committed, &mut self.out);
+            Ok(position)
         });
         self.run(ctx);
         reply.send(result);
@@ -244,12 +244,12 @@ impl Handler<LogFollowed> for PartitionActor {
 
 impl PartitionActor {
     /// Proposes an ISR change to the controller.
-    fn propose(&mut self, change: Option<InSync>, joining_epoch: Option<i64>) {
+    fn propose_isr_change(&mut self, change: Option<IsrProposal>, joining_epoch: Option<i64>) {
         let Some(change) = change else { return };
         let spec = self.cell.spec.load();
         let epoch = self.machine.leader_epoch();
         let partition = spec.partition.clone();
-        let change = InSyncChange {
+        let change = IsrChange {
             topic_id: spec.topic_id,
             partition: partition.partition,
             leader_epoch: epoch,
@@ -257,8 +257,8 @@ impl PartitionActor {
             to: change.to,
             joining_epoch,
         };
-        if !self.proposals.put(Proposal { partition, change }) {
-            self.machine.on_proposal_answered(epoch, &mut self.out);
+        if !self.proposals.put(PendingIsrChange { partition, change }) {
+            self.machine.on_isr_response(epoch, &mut self.out);
         }
     }
 

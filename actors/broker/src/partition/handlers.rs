@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use actix::{ActorContext, Context, Handler};
-use ottla_log::partition::{AppendEffect, ReadPlan, Refusal};
+use ottla_log::partition::{AppendEffect, PartitionError, ReadPlan};
 use ottla_log::storage::{AppendContext, AppendOrigin, FoundOffset, OffsetQuery};
 use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::messages::{
-    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, ReadCopy, SpecChanged,
-    Stop, TrimLog, Unwatch, Watch, WhenOpen,
+    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, ReadAnyReplica,
+    SpecChanged, Stop, TrimLog, Unwatch, Watch, WhenOpen,
 };
 use super::wait::Watcher;
 use super::{ParkedAck, PartitionActor, Relocated};
@@ -24,11 +24,11 @@ impl Handler<Append> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: Append, _: &mut Context<Self>) {
-        let welcome = match msg.origin {
+        let allowed = match msg.origin {
             AppendOrigin::Client => self.machine.admit_client(),
             AppendOrigin::Admin | AppendOrigin::Coordinator => Ok(()),
         };
-        let admitted = welcome
+        let admitted = allowed
             .and_then(|()| self.machine.admit(msg.acks))
             .and_then(|epoch| self.log().map(|_| epoch));
         let leader_epoch = match admitted {
@@ -76,17 +76,17 @@ impl Handler<Read> for PartitionActor {
     }
 }
 
-impl Handler<ReadCopy> for PartitionActor {
+impl Handler<ReadAnyReplica> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, ReadCopy(msg): ReadCopy, _: &mut Context<Self>) {
-        let plan = self.machine.plan_read_of_copy(&msg.request);
+    fn handle(&mut self, ReadAnyReplica(msg): ReadAnyReplica, _: &mut Context<Self>) {
+        let plan = self.machine.plan_follower_read(&msg.request);
         self.read(msg, plan);
     }
 }
 
 impl PartitionActor {
-    fn read(&mut self, msg: Read, plan: Result<ReadPlan, Refusal>) {
+    fn read(&mut self, msg: Read, plan: Result<ReadPlan, PartitionError>) {
         let Read { request, max_bytes, reply } = msg;
         match plan {
             Ok(plan) if plan.lookup => {
@@ -139,7 +139,7 @@ impl Handler<Unwatch> for PartitionActor {
 
     fn handle(&mut self, Unwatch(wait): Unwatch, _: &mut Context<Self>) {
         // The watcher may already have been woken.
-        drop(self.machine.on_request_over(wait.id()));
+        drop(self.machine.on_request_finished(wait.id()));
     }
 }
 
@@ -159,8 +159,8 @@ impl Handler<ListOffset> for PartitionActor {
     fn handle(&mut self, msg: ListOffset, _: &mut Context<Self>) {
         let has_end = !matches!(msg.timestamp, special::EARLIEST | special::EARLIEST_LOCAL);
         let checked = self.machine.check_leader(msg.current_leader_epoch);
-        let checked =
-            checked.and_then(|()| if has_end { self.machine.check_end() } else { Ok(()) });
+        let checked = checked
+            .and_then(|()| if has_end { self.machine.check_latest_offset() } else { Ok(()) });
         if let Err(refusal) = checked.and_then(|()| self.log()) {
             return msg.reply.send(Err(refusal));
         }
@@ -247,10 +247,10 @@ impl Handler<SpecChanged> for PartitionActor {
             let (config, rules) = (Arc::clone(&spec.log), spec.records.clone());
             self.tell_log(move |log| Reconfigure { log, config, rules });
         }
-        let is_settled = Arc::strong_count(&self.steps) == 1;
+        let is_settled = Arc::strong_count(&self.in_flight_actions) == 1;
         if !is_settled && self.machine.is_promoted_by(&spec.leadership) {
             // Promoted with follower actions in flight: fail what waits for the log, and reattach.
-            self.hold = None;
+            self.relocation = None;
             self.machine.on_detached(&mut self.out);
             self.attach(ctx);
         }
@@ -265,11 +265,11 @@ impl Handler<WhenOpen> for PartitionActor {
 
     fn handle(&mut self, msg: WhenOpen, _: &mut Context<Self>) {
         if self.failed {
-            msg.0.send(Err(Refusal::StorageError));
+            msg.0.send(Err(PartitionError::StorageError));
         } else if self.log.is_some() {
             msg.0.send(Ok(self.machine.bounds()));
         } else {
-            self.starters.push(msg.0);
+            self.open_waiters.push(msg.0);
         }
     }
 }
@@ -279,7 +279,7 @@ impl Handler<Stop> for PartitionActor {
 
     fn handle(&mut self, msg: Stop, ctx: &mut Context<Self>) {
         self.stopping = Some(msg);
-        self.stop_if_asked(ctx);
+        self.stop_if_requested(ctx);
     }
 }
 
@@ -295,24 +295,24 @@ impl Handler<Attached> for PartitionActor {
             Some((log, bounds)) => {
                 self.log = Some(log);
                 // A log that only changed its directory still matches the state machine.
-                let is_moved = self.hold.is_some();
-                self.log_is_back(Relocated::Done);
+                let is_moved = self.relocation.is_some();
+                self.finish_relocation(Relocated::Done);
                 if !is_moved {
                     self.machine.on_attached(bounds, &mut self.out);
                 }
                 self.begin_epoch(false);
                 let opened = Ok(self.machine.bounds());
-                self.starters.drain(..).for_each(|starter| starter.send(opened));
+                self.open_waiters.drain(..).for_each(|waiter| waiter.send(opened));
             }
             None => self.log_failed(),
         }
         self.run(ctx);
         if self.failed && self.stopping.is_none() && self.cell.dir.load().is_online() {
             // The directory is online, so this log itself is corrupt and a restart would not help.
-            self.epitaph.because(ExitReason::DiskFailed);
+            self.exit_notice.set_reason(ExitReason::DiskFailed);
             return ctx.stop();
         }
-        self.stop_if_asked(ctx);
+        self.stop_if_requested(ctx);
     }
 }
 
@@ -323,7 +323,7 @@ impl Handler<NotOpenYet> for PartitionActor {
         if self.storage.as_ref().is_some_and(|storage| Arc::ptr_eq(storage, &msg.storage)) {
             self.log_failed();
             self.run(ctx);
-            self.stop_if_asked(ctx);
+            self.stop_if_requested(ctx);
         }
     }
 }
@@ -341,9 +341,9 @@ impl Handler<LogLost> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: LogLost, ctx: &mut Context<Self>) {
-        self.hold = None;
+        self.relocation = None;
         match msg {
-            LogLost::Rebuilt => {
+            LogLost::Reattach => {
                 self.failed = false;
                 self.machine.on_detached(&mut self.out);
                 self.attach(ctx);
@@ -354,19 +354,19 @@ impl Handler<LogLost> for PartitionActor {
             }
         }
         self.run(ctx);
-        self.stop_if_asked(ctx);
+        self.stop_if_requested(ctx);
     }
 }
 
 impl PartitionActor {
     /// Marks the log as failed: pending and future requests get a storage error.
     fn log_failed(&mut self) {
-        if self.hold.take().is_some() {
+        if self.relocation.take().is_some() {
             self.log = None;
         }
         self.failed = true;
         self.machine.on_log_failed(&mut self.out);
-        let failed = Err(Refusal::StorageError);
-        self.starters.drain(..).for_each(|starter| starter.send(failed));
+        let failed = Err(PartitionError::StorageError);
+        self.open_waiters.drain(..).for_each(|waiter| waiter.send(failed));
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use actix::Message;
-use ottla_log::partition::{Isolation, LogBounds, ReadRequest, Refusal};
+use ottla_log::partition::{Isolation, LogBounds, PartitionError, ReadRequest};
 use ottla_log::storage::AppendOrigin;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{LeaderEpoch, Offset};
@@ -48,7 +48,7 @@ pub struct Read {
 /// Request handler → partition, offer: like [`Read`], but also served by a follower.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct ReadCopy(pub(crate) Read);
+pub(crate) struct ReadAnyReplica(pub(crate) Read);
 
 /// Request handler → partition, offer, no reply: wake the watcher when there are records beyond
 /// `seen`, and drop it at its deadline.
@@ -134,7 +134,7 @@ pub struct SpecChanged;
 pub struct WhenOpen(pub ReplyPort<OpenReply>);
 
 /// The reply to [`WhenOpen`].
-pub type OpenReply = Result<LogBounds, Refusal>;
+pub type OpenReply = Result<LogBounds, PartitionError>;
 
 /// Partitions → partition, tell: release the log and stop. Replies when the log is closed or, with
 /// `delete`, renamed for deletion.

@@ -28,24 +28,24 @@ use std::sync::Arc;
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
 pub(crate) use follower_sessions::OpenSession;
 pub(crate) use following::{
-    Doubt, FollowerAbsent, FollowerRead, FollowerWatch, LeaveBehind, Proposal, ProposalAnswered,
-    Proposals, Replicate,
+    FollowerAbsent, FollowerRead, FollowerWatch, IsrProposalCompleted, IsrProposals, LeaseExpired,
+    PendingIsrChange, Replicate, ShrinkIsr,
 };
 use messages::{OpenReply, Stop};
-use ottla_log::partition::{DEFAULT_MAX_WAITERS, Output, PartitionMachine, Refusal};
+use ottla_log::partition::{DEFAULT_MAX_WAITERS, Output, PartitionError, PartitionMachine};
 use ottla_log::storage::AppendInfo;
-use ottla_runtime::{DeadlineDriver, Epitaph, ExitReason, ReplyPort, now, tell};
+use ottla_runtime::{DeadlineDriver, ExitNotice, ExitReason, ReplyPort, now, tell};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 pub use partitions::{Partitions, Refusable};
-pub(crate) use relocating::{ReadForCopy, Relocate, Relocated};
-pub(crate) use relocations::{FutureLog, Relocation, Relocations};
+pub(crate) use relocating::{ReadForFutureReplica, Relocate, Relocated};
+pub(crate) use relocations::{FutureReplicaView, Relocation, Relocations};
 pub use sessions::FetchSessionCache;
 use spec::PartitionCell;
 pub use spec::{PartitionSpec, TopicSpec};
 pub(crate) use traffic::{PartitionView, Totals};
 use wait::Watcher;
-pub use wait::{FetchWait, FetchWatcher, Waited};
-pub(crate) use wait::{FollowerWatcher, News};
+pub use wait::{FetchWait, FetchWatcher, WaitOutcome};
+pub(crate) use wait::{FollowerWatcher, ReadyPartitions};
 
 use crate::storage::events::LogOwner;
 use crate::storage::replies::AppendReply;
@@ -71,15 +71,15 @@ pub struct PartitionActor {
     storage: Option<Arc<Addr<StorageActor>>>,
     log: Option<LogId>,
     /// Set while the log is being moved to another directory.
-    hold: Option<relocating::Hold>,
+    relocation: Option<relocating::PendingRelocation>,
     failed: bool,
-    starters: Vec<ReplyPort<OpenReply>>,
+    open_waiters: Vec<ReplyPort<OpenReply>>,
     stopping: Option<Stop>,
     driver: DeadlineDriver,
-    proposals: Proposals,
+    proposals: IsrProposals,
     /// Counts in-flight follower actions: each holds a clone until the log has applied it.
-    steps: Arc<()>,
-    epitaph: Epitaph,
+    in_flight_actions: Arc<()>,
+    exit_notice: ExitNotice,
 }
 
 impl PartitionActor {
@@ -87,8 +87,8 @@ impl PartitionActor {
         cell: Arc<PartitionCell>,
         local: BrokerId,
         core: usize,
-        proposals: Proposals,
-        epitaph: Epitaph,
+        proposals: IsrProposals,
+        exit_notice: ExitNotice,
     ) -> Self {
         let spec = cell.spec.load();
         let leadership = spec.leadership.clone();
@@ -104,20 +104,20 @@ impl PartitionActor {
             out: Vec::new(),
             storage: None,
             log: None,
-            hold: None,
+            relocation: None,
             failed: false,
-            starters: Vec::new(),
+            open_waiters: Vec::new(),
             stopping: None,
             driver: DeadlineDriver::new(),
             proposals,
-            steps: Arc::default(),
-            epitaph,
+            in_flight_actions: Arc::default(),
+            exit_notice,
         }
     }
 
     /// Requests the log from this core's storage actor.
     fn attach(&mut self, ctx: &mut Context<Self>) {
-        if self.hold.is_none() {
+        if self.relocation.is_none() {
             self.log = None;
         }
         let spec = self.cell.spec.load().log_spec();
@@ -134,20 +134,20 @@ impl PartitionActor {
     }
 
     /// Returns the open log and the storage actor that owns it.
-    fn log(&self) -> Result<(LogId, &Arc<Addr<StorageActor>>), Refusal> {
+    fn log(&self) -> Result<(LogId, &Arc<Addr<StorageActor>>), PartitionError> {
         match (self.log, &self.storage) {
             (Some(log), Some(storage)) => Ok((log, storage)),
             _ => Err(self
                 .machine
                 .check_leader(LeaderEpoch::NONE)
                 .err()
-                .unwrap_or(Refusal::StorageError)),
+                .unwrap_or(PartitionError::StorageError)),
         }
     }
 
     /// If a stop was requested, releases the log and stops, once the log is open or has failed.
-    fn stop_if_asked(&mut self, ctx: &mut Context<Self>) {
-        if self.hold.is_some() || self.log.is_none() && !self.failed {
+    fn stop_if_requested(&mut self, ctx: &mut Context<Self>) {
+        if self.relocation.is_some() || self.log.is_none() && !self.failed {
             return;
         }
         let Some(Stop { delete, reply }) = self.stopping.take() else { return };
@@ -155,7 +155,7 @@ impl PartitionActor {
             Ok((log, storage)) => tell(storage, Release { log, delete, reply }),
             Err(_) => reply.send(Some(())),
         }
-        self.epitaph.because(ExitReason::Asked);
+        self.exit_notice.set_reason(ExitReason::Requested);
         ctx.stop();
     }
 }

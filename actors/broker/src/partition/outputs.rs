@@ -11,7 +11,7 @@ impl PartitionActor {
         let mut out = std::mem::take(&mut self.out);
         while !out.is_empty() {
             for output in out.drain(..) {
-                self.carry_out(output);
+                self.apply_output(output);
             }
             // Parking a watcher again may have produced further outputs.
             std::mem::swap(&mut out, &mut self.out);
@@ -19,11 +19,11 @@ impl PartitionActor {
         self.out = out;
         let bounds = self.machine.bounds();
         self.high_watermark.set(bounds.high_watermark);
-        self.cell.traffic.stand(bounds);
+        self.cell.traffic.set_bounds(bounds);
         self.driver.arm(ctx, self.machine.next_deadline(), deadline);
     }
 
-    fn carry_out(&mut self, output: Output<ParkedAck, Watcher>) {
+    fn apply_output(&mut self, output: Output<ParkedAck, Watcher>) {
         match output {
             Output::Acked { port, result } => {
                 port.reply.send(result.map(|()| port.info).map_err(Into::into));
@@ -32,15 +32,15 @@ impl PartitionActor {
             Output::Wake { watcher: Watcher::Follower(watcher), .. } => drop(watcher),
             Output::Wake { watcher: Watcher::Fetch(watcher), reason } => match reason {
                 WakeReason::Data { bytes, from } => {
-                    if watcher.more(bytes) {
+                    if watcher.add_bytes(bytes) {
                         let (deadline_ms, request) = (watcher.deadline_ms, watcher.wait.id());
                         let watcher = Watcher::Fetch(watcher);
                         self.machine.on_watch(from, deadline_ms, request, watcher, &mut self.out);
                     }
                 }
-                WakeReason::Moved => watcher.moved(),
+                WakeReason::Changed => watcher.wake_now(),
                 WakeReason::Expired => {}
-                WakeReason::Crowded => {
+                WakeReason::TooManyWatchers => {
                     let spec = self.cell.spec.load();
                     tracing::debug!(partition = %spec.partition, "too many long polls");
                 }

@@ -7,24 +7,24 @@ use std::time::Duration;
 use actix::{Handler, Message};
 use dashmap::DashMap;
 use kafka_protocol::error::ResponseError;
-use ottla_log::partition::Refusal;
+use ottla_log::partition::PartitionError;
 use ottla_runtime::{
-    Answer, Child, Generation, Guardian, LastResort, Refused, Registry, ReplyPort, Route, offer,
-    tell,
+    Child, Generation, LastResort, OfferError, Registry, ReplyFuture, ReplyPort, Route, Supervisor,
+    offer, tell,
 };
-use ottla_wire::base::{BrokerId, Hashes, Offset, TopicName, TopicPartition};
+use ottla_wire::base::{BrokerId, Offset, SeededState, TopicName, TopicPartition};
 
 use super::messages::{
-    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, OpenReply, Read, ReadCopy,
-    SpecChanged, Stop, TrimLog, Unwatch, Watch, WhenOpen,
+    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, OpenReply, Read,
+    ReadAnyReplica, SpecChanged, Stop, TrimLog, Unwatch, Watch, WhenOpen,
 };
 use super::relocations::Relocations;
-use super::traffic::Departed;
+use super::traffic::RemovedTotals;
 use super::{
-    FollowerRead, FollowerWatch, PartitionActor, PartitionCell, PartitionSpec, Proposals,
-    ReadForCopy, Relocate, Relocated, Replicate,
+    FollowerRead, FollowerWatch, IsrProposals, PartitionActor, PartitionCell, PartitionSpec,
+    ReadForFutureReplica, Relocate, Relocated, Replicate,
 };
-use crate::storage::replies::AppendRefused;
+use crate::storage::replies::AppendRejected;
 use crate::storage::{Evict, StorageDir};
 
 /// A partition's mailbox capacity: enough for one request from each of thousands of clients that
@@ -32,26 +32,26 @@ use crate::storage::{Evict, StorageDir};
 const MAILBOX: usize = 16_384;
 
 /// The backoff before releasing a dead partition's log again, if the storage actor died too.
-const GIVE_BACK_AGAIN: Duration = Duration::from_millis(20);
+const RELEASE_BACKOFF: Duration = Duration::from_millis(20);
 
 /// A message that can be rejected without reaching its partition.
 pub trait Refusable {
     /// Replies with an error.
-    fn refuse(self, refusal: Refusal);
+    fn refuse(self, refusal: PartitionError);
 
     /// Replies that the partition has failed permanently.
-    fn refuse_for_good(self)
+    fn refuse_permanently(self)
     where
         Self: Sized,
     {
-        self.refuse(Refusal::StorageError);
+        self.refuse(PartitionError::StorageError);
     }
 }
 
 macro_rules! refusable {
     ($($message:ty),*) => {
         $(impl Refusable for $message {
-            fn refuse(self, refusal: Refusal) {
+            fn refuse(self, refusal: PartitionError) {
                 self.reply.send(Err(refusal.into()));
             }
         })*
@@ -59,28 +59,28 @@ macro_rules! refusable {
 }
 
 impl Refusable for Append {
-    fn refuse(self, refusal: Refusal) {
+    fn refuse(self, refusal: PartitionError) {
         self.reply.send(Err(refusal.into()));
     }
 
     /// Uses a non-retriable code and a message that producers display: after a storage error they
     /// would retry until their timeout.
-    fn refuse_for_good(self) {
-        self.reply.send(Err(AppendRefused {
+    fn refuse_permanently(self) {
+        self.reply.send(Err(AppendRejected {
             code: ResponseError::UnknownServerError,
-            message: Some(GIVEN_UP.to_owned()),
-            ..Refusal::StorageError.into()
+            message: Some(OFFLINE_MESSAGE.to_owned()),
+            ..PartitionError::StorageError.into()
         }));
     }
 }
 
-const GIVEN_UP: &str = "the partition is offline after repeated failures, see the broker's log: \
+const OFFLINE_MESSAGE: &str = "the partition is offline after repeated failures, see the broker's log: \
      restart the broker, or delete the topic";
 
 refusable!(
     Read,
     FollowerRead,
-    ReadForCopy,
+    ReadForFutureReplica,
     Replicate,
     ListOffset,
     DeleteRecords,
@@ -89,61 +89,70 @@ refusable!(
     DescribeProducers
 );
 
-impl Refusable for ReadCopy {
-    fn refuse(self, refusal: Refusal) {
+impl Refusable for ReadAnyReplica {
+    fn refuse(self, refusal: PartitionError) {
         self.0.refuse(refusal);
     }
 }
 
 impl Refusable for Relocate {
     /// Returns the future replica, so that the move is retried.
-    fn refuse(self, _: Refusal) {
-        self.reply.send(Some(Relocated::NotNow(self.copy)));
+    fn refuse(self, _: PartitionError) {
+        self.reply.send(Some(Relocated::RetryLater(self.copy)));
     }
 }
 
 impl Refusable for Watch {
-    fn refuse(self, _: Refusal) {
-        self.watcher.moved();
+    fn refuse(self, _: PartitionError) {
+        self.watcher.wake_now();
     }
 }
 
 impl Refusable for FollowerWatch {
     /// Dropping the watcher notifies its session.
-    fn refuse(self, _: Refusal) {}
+    fn refuse(self, _: PartitionError) {}
 }
 
 impl Refusable for Unwatch {
     /// A watcher that is not removed expires at its deadline.
-    fn refuse(self, _: Refusal) {}
+    fn refuse(self, _: PartitionError) {}
 }
 
 /// The partitions this broker hosts.
 pub struct Partitions {
     local: BrokerId,
-    guardian: Guardian,
+    supervisor: Supervisor,
     routes: Arc<Registry<TopicPartition, PartitionActor>>,
-    pub(super) cells: DashMap<TopicPartition, Arc<PartitionCell>, Hashes>,
+    pub(super) cells: DashMap<TopicPartition, Arc<PartitionCell>, SeededState>,
     /// The number of partitions that have failed permanently.
     offline: Arc<AtomicUsize>,
-    proposals: Proposals,
+    proposals: IsrProposals,
     relocations: Relocations,
-    pub(super) departed: Departed,
+    pub(super) removed_totals: RemovedTotals,
 }
 
 impl Partitions {
     /// Creates an empty set for broker `local`, whose actors are started by `supervisor`.
     #[must_use]
-    pub fn new(local: BrokerId, guardian: Guardian) -> Arc<Self> {
+    pub fn new(local: BrokerId, supervisor: Supervisor) -> Arc<Self> {
         let routes = Arc::new(Registry::new());
         let (cells, offline) = (DashMap::default(), Arc::default());
-        let (proposals, departed) = (Proposals::default(), Departed::default());
+        let (proposals, removed_totals) = (IsrProposals::default(), RemovedTotals::default());
         let relocations = Relocations::default();
-        Arc::new(Self { local, guardian, routes, cells, offline, proposals, relocations, departed })
+        Arc::new(Self {
+            local,
+            supervisor,
+            routes,
+            cells,
+            offline,
+            proposals,
+            relocations,
+            removed_totals,
+        })
     }
 
     /// The queue in which leaders put their ISR proposals.
-    pub(crate) fn proposals(&self) -> &Proposals {
+    pub(crate) fn proposals(&self) -> &IsrProposals {
         &self.proposals
     }
 
@@ -165,12 +174,12 @@ impl Partitions {
         M::Result: Send,
         PartitionActor: Handler<M>,
     {
-        self.send_or(partition, message, Refusal::UnknownPartition);
+        self.send_or(partition, message, PartitionError::UnknownPartition);
     }
 
     /// Like [`Self::send`], with `missing` as the error if this broker has no actor for the
     /// partition.
-    pub fn send_or<M>(&self, partition: &TopicPartition, message: M, missing: Refusal)
+    pub fn send_or<M>(&self, partition: &TopicPartition, message: M, missing: PartitionError)
     where
         M: Refusable + Message + Send + 'static,
         M::Result: Send,
@@ -179,23 +188,23 @@ impl Partitions {
         let Some(route) = self.route(partition) else { return message.refuse(missing) };
         match offer(&route.addr, message) {
             Ok(()) => {}
-            Err(Refused::Full(message)) => message.refuse(Refusal::Busy),
-            Err(Refused::Gone(message)) => match self.while_gone(partition) {
+            Err(OfferError::Full(message)) => message.refuse(PartitionError::Busy),
+            Err(OfferError::Closed(message)) => match self.error_while_restarting(partition) {
                 Some(refusal) => message.refuse(refusal),
-                None => message.refuse_for_good(),
+                None => message.refuse_permanently(),
             },
         }
     }
 
     /// Starts a partition's actor on its core, with its log in `dir`. Resolves when the log is
     /// open; immediately, with the current state, if the partition is already running.
-    pub fn start(&self, spec: PartitionSpec, dir: &Arc<StorageDir>) -> Answer<OpenReply> {
+    pub fn start(&self, spec: PartitionSpec, dir: &Arc<StorageDir>) -> ReplyFuture<OpenReply> {
         let partition = spec.partition.clone();
-        let (reply, answer) = ReplyPort::oneshot();
+        let (reply, response) = ReplyPort::oneshot();
         if self.routes.get(&partition).is_some() {
             self.update(spec);
         } else {
-            dir.takes_in(&partition);
+            dir.mark_moved_in(&partition);
             let cell = Arc::new(PartitionCell::new(spec, Arc::clone(dir)));
             self.cells.insert(partition.clone(), Arc::clone(&cell));
             self.spawn(partition.clone(), cell);
@@ -203,11 +212,11 @@ impl Partitions {
         if let Some(route) = self.routes.get(&partition) {
             tell(&route.addr, WhenOpen(reply));
         }
-        answer
+        response
     }
 
     fn spawn(&self, partition: TopicPartition, cell: Arc<PartitionCell>) {
-        let core = self.guardian.cores().core_of(&partition);
+        let core = self.supervisor.cores().core_of(&partition);
         let local = self.local;
         let (routes, given_up) = (Arc::clone(&self.routes), Arc::clone(&cell));
         let (count, proposals) = (Arc::clone(&self.offline), self.proposals.clone());
@@ -217,11 +226,11 @@ impl Partitions {
             count.fetch_add(1, Ordering::AcqRel);
         });
         let name = format!("partition {partition}");
-        let child = Child::new(name, core, offline, move |_, epitaph| {
-            PartitionActor::new(Arc::clone(&cell), local, core, proposals.clone(), epitaph)
+        let child = Child::new(name, core, offline, move |_, exit_notice| {
+            PartitionActor::new(Arc::clone(&cell), local, core, proposals.clone(), exit_notice)
         });
         let publish = move |route| routes.publish(partition.clone(), route);
-        self.guardian.start(child.mailbox(MAILBOX).publish(publish));
+        self.supervisor.start(child.mailbox(MAILBOX).publish(publish));
     }
 
     /// Applies changed leadership or settings.
@@ -254,30 +263,30 @@ impl Partitions {
 
     /// Stops a partition and, with `delete`, deletes its log (the files are removed later).
     /// Resolves when the log is closed or renamed for deletion.
-    pub fn stop(&self, partition: &TopicPartition, delete: bool) -> Answer<()> {
-        let (reply, answer) = ReplyPort::oneshot();
+    pub fn stop(&self, partition: &TopicPartition, delete: bool) -> ReplyFuture<()> {
+        let (reply, response) = ReplyPort::oneshot();
         let traffic = self.cells.get(partition).map(|cell| Arc::clone(&cell.traffic));
-        let cell = self.departed.note(partition, traffic, || self.cells.remove(partition));
+        let cell = self.removed_totals.note(partition, traffic, || self.cells.remove(partition));
         let route = self.routes.remove(partition);
-        let (Some((partition, cell)), Some(route)) = (cell, route) else { return answer };
+        let (Some((partition, cell)), Some(route)) = (cell, route) else { return response };
         if cell.offline.load(Ordering::Acquire) {
             self.offline.fetch_sub(1, Ordering::AcqRel);
         }
-        let (cores, core) = (Arc::clone(self.guardian.cores()), route.core);
+        let (cores, core) = (Arc::clone(self.supervisor.cores()), route.core);
         let stopped = ReplyPort::new(move |stopped: Option<()>| match stopped {
             Some(()) => reply.send(()),
             // The actor is dead or died while stopping, so the log must be released from here.
             None => {
                 cores.run_on(core, move || {
                     actix_rt::spawn(async move {
-                        give_back(&cell, core, &partition, delete).await;
+                        release_log(&cell, core, &partition, delete).await;
                         reply.send(());
                     });
                 });
             }
         });
         tell(&route.addr, Stop { delete, reply: stopped });
-        answer
+        response
     }
 
     /// Returns all hosted partitions.
@@ -316,16 +325,19 @@ impl Partitions {
 
     /// Returns the error to use while a partition's actor restarts; `None` if it has failed
     /// permanently.
-    fn while_gone(&self, partition: &TopicPartition) -> Option<Refusal> {
-        let Some(cell) = self.cells.get(partition) else { return Some(Refusal::UnknownPartition) };
+    fn error_while_restarting(&self, partition: &TopicPartition) -> Option<PartitionError> {
+        let Some(cell) = self.cells.get(partition) else {
+            return Some(PartitionError::UnknownPartition);
+        };
         let leadership = &cell.spec.load().leadership;
         let (leader, epoch) = (leadership.leader, leadership.epoch);
-        (!cell.offline.load(Ordering::Acquire)).then_some(Refusal::NotLeader { leader, epoch })
+        (!cell.offline.load(Ordering::Acquire))
+            .then_some(PartitionError::NotLeader { leader, epoch })
     }
 }
 
 /// Closes or deletes the log of a dead partition, unless its directory is offline.
-async fn give_back(cell: &PartitionCell, core: usize, partition: &TopicPartition, delete: bool) {
+async fn release_log(cell: &PartitionCell, core: usize, partition: &TopicPartition, delete: bool) {
     let delay_ms = cell.spec.load().log.file_delete_delay_ms;
     while cell.dir.load().is_online() {
         if let Some(storage) = cell.dir.load().storage(core) {
@@ -336,6 +348,6 @@ async fn give_back(cell: &PartitionCell, core: usize, partition: &TopicPartition
                 return;
             }
         }
-        tokio::time::sleep(GIVE_BACK_AGAIN).await;
+        tokio::time::sleep(RELEASE_BACKOFF).await;
     }
 }

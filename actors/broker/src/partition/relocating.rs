@@ -6,20 +6,20 @@ use std::sync::Arc;
 use actix::dev::ToEnvelope;
 use actix::{Addr, Context, Handler, Message};
 use ottla_log::partition::ReadPlan;
-use ottla_log::storage::relocation::LogCopy;
+use ottla_log::storage::relocation::FutureLog;
 use ottla_runtime::{ReplyPort, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::PartitionActor;
-use crate::storage::events::LogLeft;
+use crate::storage::events::SwapResult;
 use crate::storage::replies::ReadReply;
-use crate::storage::{LeaveLog, Leaving, LogId, ReadLog, StorageActor, StorageDir};
+use crate::storage::{LogId, PendingSwap, ReadLog, StorageActor, StorageDir, SwapLog};
 
 /// Relocation → partition, offer: read what follows the end of a future replica. Replies
 /// immediately, with or without records.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct ReadForCopy {
+pub(crate) struct ReadForFutureReplica {
     /// The future replica's log end offset.
     pub(crate) end: Offset,
     /// The leader epoch of the future replica's last record; -1 if it has none.
@@ -33,7 +33,7 @@ pub(crate) struct ReadForCopy {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Relocate {
-    pub(crate) copy: Box<LogCopy>,
+    pub(crate) copy: Box<FutureLog>,
     pub(crate) to: Arc<StorageDir>,
     pub(crate) reply: ReplyPort<Option<Relocated>>,
 }
@@ -43,16 +43,16 @@ pub(crate) enum Relocated {
     /// The future replica has become the log.
     Done,
     /// The log is busy: retry later with this future replica.
-    NotNow(Box<LogCopy>),
+    RetryLater(Box<FutureLog>),
     /// One of the disks failed, or the partition is stopping.
     Failed,
 }
 
-type Held = Box<dyn FnOnce(LogId, &Addr<StorageActor>) + Send>;
+type QueuedMessage = Box<dyn FnOnce(LogId, &Addr<StorageActor>) + Send>;
 
 /// The messages that are queued while a log is being moved.
-pub(super) struct Hold {
-    waiting: Vec<Held>,
+pub(super) struct PendingRelocation {
+    waiting: Vec<QueuedMessage>,
     reply: ReplyPort<Option<Relocated>>,
 }
 
@@ -66,7 +66,7 @@ impl PartitionActor {
         M: Message + Send + 'static,
         M::Result: Send,
     {
-        if let Some(hold) = &mut self.hold {
+        if let Some(hold) = &mut self.relocation {
             hold.waiting.push(Box::new(move |log, storage| tell(storage, message(log))));
         } else if let (Some(log), Some(storage)) = (self.log, &self.storage) {
             tell(storage, message(log));
@@ -74,8 +74,8 @@ impl PartitionActor {
     }
 
     /// Finishes a move, successful or not: forwards the queued messages to the open log.
-    pub(super) fn log_is_back(&mut self, outcome: Relocated) {
-        let Some(Hold { waiting, reply }) = self.hold.take() else { return };
+    pub(super) fn finish_relocation(&mut self, outcome: Relocated) {
+        let Some(PendingRelocation { waiting, reply }) = self.relocation.take() else { return };
         if let (Some(log), Some(storage)) = (self.log, &self.storage) {
             waiting.into_iter().for_each(|held| held(log, storage));
         }
@@ -83,11 +83,11 @@ impl PartitionActor {
     }
 }
 
-impl Handler<ReadForCopy> for PartitionActor {
+impl Handler<ReadForFutureReplica> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: ReadForCopy, _: &mut Context<Self>) {
-        let ReadForCopy { end, last_epoch, max_bytes, reply } = msg;
+    fn handle(&mut self, msg: ReadForFutureReplica, _: &mut Context<Self>) {
+        let ReadForFutureReplica { end, last_epoch, max_bytes, reply } = msg;
         let bounds = self.machine.bounds();
         // Uncommitted records are copied too: the future replica needs the whole log.
         let plan = ReadPlan {
@@ -116,36 +116,36 @@ impl Handler<Relocate> for PartitionActor {
 
     fn handle(&mut self, msg: Relocate, _: &mut Context<Self>) {
         let Relocate { copy, to, reply } = msg;
-        if self.hold.is_some() || self.log().is_err() {
-            return reply.send(Some(Relocated::NotNow(copy)));
+        if self.relocation.is_some() || self.log().is_err() {
+            return reply.send(Some(Relocated::RetryLater(copy)));
         }
         let (cell, there) = (Arc::clone(&self.cell), Arc::clone(&to));
-        let settle = Box::new(move || cell.dir.store(there));
-        let leaving = Box::new(Leaving { copy, to, settle });
-        self.tell_log(|log| LeaveLog { log, leaving });
-        self.hold = Some(Hold { waiting: Vec::new(), reply });
+        let on_swapped = Box::new(move || cell.dir.store(there));
+        let pending_swap = Box::new(PendingSwap { copy, to, on_swapped });
+        self.tell_log(|log| SwapLog { log, pending_swap });
+        self.relocation = Some(PendingRelocation { waiting: Vec::new(), reply });
     }
 }
 
-impl Handler<LogLeft> for PartitionActor {
+impl Handler<SwapResult> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: LogLeft, ctx: &mut Context<Self>) {
-        if self.hold.is_none() {
+    fn handle(&mut self, msg: SwapResult, ctx: &mut Context<Self>) {
+        if self.relocation.is_none() {
             // The partition has lost its log in the meantime and reattaches in its current
             // directory.
             return;
         }
         match msg {
             // `Attached` follows.
-            LogLeft::Gone => self.attach(ctx),
-            LogLeft::NotNow(leaving) => {
-                self.log_is_back(Relocated::NotNow(leaving.copy));
-                self.stop_if_asked(ctx);
+            SwapResult::Swapped => self.attach(ctx),
+            SwapResult::RetryLater(leaving) => {
+                self.finish_relocation(Relocated::RetryLater(leaving.copy));
+                self.stop_if_requested(ctx);
             }
-            LogLeft::Failed => {
-                self.log_is_back(Relocated::Failed);
-                self.stop_if_asked(ctx);
+            SwapResult::Failed => {
+                self.finish_relocation(Relocated::Failed);
+                self.stop_if_requested(ctx);
             }
         }
     }

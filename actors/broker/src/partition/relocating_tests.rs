@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_log::storage::RealDisk;
-use ottla_log::storage::relocation::LogCopy;
+use ottla_log::storage::relocation::FutureLog;
 use ottla_runtime::{ReplyPort, new_id, now, tell};
 use ottla_wire::base::{Offset, TopicPartition};
 
@@ -17,11 +17,11 @@ async fn relocate(rig: &Rig, partition: &TopicPartition, to: &Arc<StorageDir>) -
     let spec = rig.partitions.spec(partition).expect("it runs");
     let settings = (Arc::clone(&spec.log), spec.records.clone());
     let of = (partition, spec.topic_id);
-    let copy = LogCopy::open(to.log_dir(), of, settings, None, (now(), new_id()));
-    let (reply, answer) = ReplyPort::oneshot();
+    let copy = FutureLog::open(to.log_dir(), of, settings, None, (now(), new_id()));
+    let (reply, response) = ReplyPort::oneshot();
     let copy = Box::new(copy.expect("a copy"));
     rig.partitions.send(partition, Relocate { copy, to: Arc::clone(to), reply });
-    matches!(answer.await, Some(Relocated::Done))
+    matches!(response.await, Some(Relocated::Done))
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn appends_and_reads_wait_for_a_log_on_its_way() {
         assert!(rig.close().await);
 
         let rig = Rig::over(Arc::new(RealDisk), &paths, StorageOptions::default());
-        let holder = rig.storage.holder(&a0).expect("one of them has it");
+        let holder = rig.storage.dir_at_startup(&a0).expect("one of them has it");
         let bounds = rig.partitions.start(spec("a", 0), holder).await.expect("it opens");
         assert_eq!(bounds.log_end, Offset(end));
         assert!(rig.close().await);

@@ -12,18 +12,18 @@ use crate::throttle::{Side, Throttle};
 
 /// The maximum number of preferred directories remembered for partitions that are not hosted here.
 /// Further ones are ignored.
-const MOST_WISHES: usize = 100_000;
+const MAX_PREFERRED_DIRS: usize = 100_000;
 
 /// The number of concurrent copies. More would only slow each of them down.
-const AT_ONCE: usize = 2;
+const MAX_CONCURRENT_COPIES: usize = 2;
 
 /// The replicas of this broker that are to move to other log directories.
 pub(crate) struct Relocations {
-    under_way: Mutex<HashMap<TopicPartition, Arc<Relocation>>>,
+    in_progress: Mutex<HashMap<TopicPartition, Arc<Relocation>>>,
     /// The preferred log directories of partitions that are not hosted here yet.
-    wishes: Mutex<HashMap<TopicPartition, Arc<StorageDir>>>,
+    preferred_dirs: Mutex<HashMap<TopicPartition, Arc<StorageDir>>>,
     /// Limits the number of concurrent copies.
-    pub(crate) turns: Arc<Semaphore>,
+    pub(crate) copy_permits: Arc<Semaphore>,
     /// The throttle shared by all copies.
     pub(crate) throttle: Throttle,
 }
@@ -31,9 +31,9 @@ pub(crate) struct Relocations {
 impl Default for Relocations {
     fn default() -> Self {
         Self {
-            under_way: Mutex::default(),
-            wishes: Mutex::default(),
-            turns: Arc::new(Semaphore::new(AT_ONCE)),
+            in_progress: Mutex::default(),
+            preferred_dirs: Mutex::default(),
+            copy_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_COPIES)),
             throttle: Throttle::new(Side::Directories),
         }
     }
@@ -41,101 +41,101 @@ impl Default for Relocations {
 
 /// One replica move in progress.
 pub(crate) struct Relocation {
-    goal: Mutex<Arc<StorageDir>>,
+    target: Mutex<Arc<StorageDir>>,
     /// The size of the future replica in bytes.
     bytes: AtomicU64,
     /// The future replica's offset lag.
-    missing: AtomicI64,
+    offset_lag: AtomicI64,
 }
 
 /// A future replica, as DescribeLogDirs reports it.
-pub(crate) struct FutureLog {
+pub(crate) struct FutureReplicaView {
     pub(crate) partition: TopicPartition,
     pub(crate) dir: Arc<StorageDir>,
     pub(crate) bytes: u64,
-    pub(crate) missing: i64,
+    pub(crate) offset_lag: i64,
 }
 
 impl Relocations {
     /// Sets a replica's target directory, replacing any earlier target. Returns the move if it is
     /// new, in which case the caller must drive it.
-    pub(crate) fn aim(
+    pub(crate) fn set_target(
         &self,
         partition: &TopicPartition,
-        goal: &Arc<StorageDir>,
+        target: &Arc<StorageDir>,
     ) -> Option<Arc<Relocation>> {
-        let mut under_way = self.under_way.lock();
-        if let Some(relocation) = under_way.get(partition) {
-            *relocation.goal.lock() = Arc::clone(goal);
+        let mut in_progress = self.in_progress.lock();
+        if let Some(relocation) = in_progress.get(partition) {
+            *relocation.target.lock() = Arc::clone(target);
             return None;
         }
         let relocation = Arc::new(Relocation {
-            goal: Mutex::new(Arc::clone(goal)),
+            target: Mutex::new(Arc::clone(target)),
             bytes: AtomicU64::new(0),
-            missing: AtomicI64::new(0),
+            offset_lag: AtomicI64::new(0),
         });
-        under_way.insert(partition.clone(), Arc::clone(&relocation));
+        in_progress.insert(partition.clone(), Arc::clone(&relocation));
         Some(relocation)
     }
 
     /// Whether a replica is being moved.
-    pub(crate) fn is_under_way(&self, partition: &TopicPartition) -> bool {
-        self.under_way.lock().contains_key(partition)
+    pub(crate) fn is_in_progress(&self, partition: &TopicPartition) -> bool {
+        self.in_progress.lock().contains_key(partition)
     }
 
     /// Cancels a replica's move, if any, by making its current directory the target.
-    pub(crate) fn call_off(&self, partition: &TopicPartition, here: &Arc<StorageDir>) {
-        if let Some(relocation) = self.under_way.lock().get(partition) {
-            *relocation.goal.lock() = Arc::clone(here);
+    pub(crate) fn cancel(&self, partition: &TopicPartition, here: &Arc<StorageDir>) {
+        if let Some(relocation) = self.in_progress.lock().get(partition) {
+            *relocation.target.lock() = Arc::clone(here);
         }
     }
 
     /// Ends the move to `target`, successful or not. Returns false if the target has changed in the
     /// meantime.
-    pub(crate) fn end(&self, partition: &TopicPartition, goal: &StorageDir) -> bool {
-        let mut under_way = self.under_way.lock();
-        let is_last = under_way.get(partition).is_none_or(|it| it.goal().id() == goal.id());
+    pub(crate) fn end(&self, partition: &TopicPartition, target: &StorageDir) -> bool {
+        let mut in_progress = self.in_progress.lock();
+        let is_last = in_progress.get(partition).is_none_or(|it| it.target().id() == target.id());
         if is_last {
-            under_way.remove(partition);
+            in_progress.remove(partition);
         }
         is_last
     }
 
     /// Returns the future replicas that are being copied.
-    pub(crate) fn list(&self) -> Vec<FutureLog> {
-        let under_way = self.under_way.lock();
-        let all = under_way.iter().map(|(partition, relocation)| FutureLog {
+    pub(crate) fn list(&self) -> Vec<FutureReplicaView> {
+        let in_progress = self.in_progress.lock();
+        let all = in_progress.iter().map(|(partition, relocation)| FutureReplicaView {
             partition: partition.clone(),
-            dir: relocation.goal(),
+            dir: relocation.target(),
             bytes: relocation.bytes.load(Ordering::Relaxed),
-            missing: relocation.missing.load(Ordering::Relaxed),
+            offset_lag: relocation.offset_lag.load(Ordering::Relaxed),
         });
         all.collect()
     }
 
     /// Records the directory in which to create a partition if it is assigned to this broker.
-    pub(crate) fn wish(&self, partition: &TopicPartition, dir: &Arc<StorageDir>) {
-        let mut wishes = self.wishes.lock();
-        if wishes.len() < MOST_WISHES || wishes.contains_key(partition) {
-            wishes.insert(partition.clone(), Arc::clone(dir));
+    pub(crate) fn set_preferred_dir(&self, partition: &TopicPartition, dir: &Arc<StorageDir>) {
+        let mut preferred = self.preferred_dirs.lock();
+        if preferred.len() < MAX_PREFERRED_DIRS || preferred.contains_key(partition) {
+            preferred.insert(partition.clone(), Arc::clone(dir));
         }
     }
 
     /// Takes the preferred directory of a newly assigned partition, if one was set.
-    pub(crate) fn take_wish(&self, partition: &TopicPartition) -> Option<Arc<StorageDir>> {
-        self.wishes.lock().remove(partition)
+    pub(crate) fn take_preferred_dir(&self, partition: &TopicPartition) -> Option<Arc<StorageDir>> {
+        self.preferred_dirs.lock().remove(partition)
     }
 }
 
 impl Relocation {
     /// Returns the target directory.
-    pub(crate) fn goal(&self) -> Arc<StorageDir> {
-        Arc::clone(&self.goal.lock())
+    pub(crate) fn target(&self) -> Arc<StorageDir> {
+        Arc::clone(&self.target.lock())
     }
 
     /// Records progress: the future replica's size and end offset, and the log end offset `end`.
-    pub(crate) fn stands(&self, bytes: u64, copied: Offset, end: Offset) {
+    pub(crate) fn set_progress(&self, bytes: u64, copied: Offset, end: Offset) {
         self.bytes.store(bytes, Ordering::Relaxed);
-        self.missing.store((end.0 - copied.0).max(0), Ordering::Relaxed);
+        self.offset_lag.store((end.0 - copied.0).max(0), Ordering::Relaxed);
     }
 }

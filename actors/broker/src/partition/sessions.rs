@@ -60,10 +60,10 @@ impl FetchSessionCache {
         let id = match context.kind {
             SessionKind::Incremental { id, .. } => id,
             // A new session goes to a random shard.
-            SessionKind::Full => (self.draw() >> 1).cast_signed(),
+            SessionKind::Full => (self.next_random() >> 1).cast_signed(),
             SessionKind::Sessionless => 0,
         };
-        self.shard(id).lock().conclude(monotonic_ms(), context, found, || self.draw())
+        self.shard(id).lock().conclude(monotonic_ms(), context, found, || self.next_random())
     }
 
     /// Returns the number of client sessions.
@@ -85,7 +85,7 @@ impl FetchSessionCache {
 
     /// Returns a pseudo-random number from a randomly seeded RNG, which is sufficient for session
     /// ids.
-    fn draw(&self) -> u32 {
+    fn next_random(&self) -> u32 {
         self.random.lock().u32(..)
     }
 }

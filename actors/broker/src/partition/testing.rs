@@ -10,7 +10,7 @@ use ottla_log::partition::{Isolation, Leadership, LogBounds, PartitionRules, Rea
 use ottla_log::storage::{
     AppendOrigin, Disk, LogConfig, LogDir, Owner, PartitionLogRules, RealDisk,
 };
-use ottla_runtime::{Answer, Cores, Guardian, ReplyPort, RestartPolicy, new_id, now, tell};
+use ottla_runtime::{Cores, ReplyFuture, ReplyPort, RestartPolicy, Supervisor, new_id, now, tell};
 use ottla_wire::base::{
     BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition,
 };
@@ -25,7 +25,7 @@ pub(crate) const BROKER: BrokerId = BrokerId(1);
 
 /// A supervisor, storage and partitions.
 pub(crate) struct Rig {
-    pub(crate) guardian: Guardian,
+    pub(crate) supervisor: Supervisor,
     pub(crate) storage: Arc<Storage>,
     pub(crate) partitions: Arc<Partitions>,
 }
@@ -42,14 +42,14 @@ impl Rig {
     /// Creates a rig with several log directories.
     pub(crate) fn over(disk: Arc<dyn Disk>, paths: &[&Path], options: StorageOptions) -> Self {
         let cores = Arc::new(Cores::start(2, false).expect("cores"));
-        let policy = RestartPolicy { first_pause_ms: 1, ..RestartPolicy::default() };
-        let guardian = Guardian::new(cores, policy);
+        let policy = RestartPolicy { initial_backoff_ms: 1, ..RestartPolicy::default() };
+        let supervisor = Supervisor::new(cores, policy);
         let owner = Owner { node_id: 1, cluster_id: "AAAAAAAAAAAAAAAAAAAAAA".to_owned() };
         let open = |path: &&Path| LogDir::open(Arc::clone(&disk), path, &owner, new_id(), now());
         let dirs = paths.iter().map(|path| open(path).expect("log dir")).collect();
-        let storage = Storage::start(&guardian, dirs, options);
-        let partitions = Partitions::new(BROKER, guardian.clone());
-        Self { guardian, storage, partitions }
+        let storage = Storage::start(&supervisor, dirs, options);
+        let partitions = Partitions::new(BROKER, supervisor.clone());
+        Self { supervisor, storage, partitions }
     }
 
     pub(crate) fn real(path: &Path) -> Self {
@@ -57,7 +57,7 @@ impl Rig {
     }
 
     pub(crate) async fn open(&self, spec: PartitionSpec) -> LogBounds {
-        let dir = self.storage.place().expect("a directory");
+        let dir = self.storage.next_log_dir().expect("a directory");
         self.partitions.start(spec, dir).await.expect("the log opens")
     }
 
@@ -66,19 +66,19 @@ impl Rig {
         to: &TopicPartition,
         acks: i16,
         records: Bytes,
-    ) -> Answer<AppendReply> {
-        let (reply, answer) = ReplyPort::oneshot();
+    ) -> ReplyFuture<AppendReply> {
+        let (reply, response) = ReplyPort::oneshot();
         let origin = AppendOrigin::Client;
         let records = records.into();
         self.partitions.send(to, Append { records, acks, timeout_ms: 1000, origin, reply });
-        answer
+        response
     }
 
     pub(crate) async fn read(&self, from: &TopicPartition, offset: i64) -> ReadReply {
-        let (reply, answer) = ReplyPort::oneshot();
+        let (reply, response) = ReplyPort::oneshot();
         let request = ReadRequest::at(Offset(offset), Isolation::ReadUncommitted);
         self.partitions.send(from, Read { request, max_bytes: 1 << 20, reply });
-        answer.await
+        response.await
     }
 
     /// Returns the base offsets of all batches, read as a consumer would.
@@ -102,17 +102,17 @@ impl Rig {
 
     /// Shuts down; returns true if the shutdown was clean.
     pub(crate) async fn close(self) -> bool {
-        self.guardian.close();
+        self.supervisor.close();
         let closed = self.storage.close(1).await;
-        let cores = Arc::clone(self.guardian.cores());
+        let cores = Arc::clone(self.supervisor.cores());
         cores.stop().await;
         closed
     }
 
     /// Stops everything as a crash would: nothing is closed.
     pub(crate) async fn crash(self) {
-        self.guardian.close();
-        let cores = Arc::clone(self.guardian.cores());
+        self.supervisor.close();
+        let cores = Arc::clone(self.supervisor.cores());
         cores.stop().await;
     }
 }
@@ -163,10 +163,10 @@ pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
 
 /// Returns how many replies and long polls a partition has parked.
 pub(crate) async fn parked(partitions: &Partitions, partition: &TopicPartition) -> (usize, usize) {
-    let (reply, answer) = ReplyPort::oneshot();
+    let (reply, response) = ReplyPort::oneshot();
     let route = partitions.route(partition).expect("it runs");
     tell(&route.addr, CountParked(reply));
-    answer.await.expect("it lives")
+    response.await.expect("it lives")
 }
 
 /// Test → partition, tell: count the parked replies and long polls.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use ottla_log::partition::Refusal;
+use ottla_log::partition::PartitionError;
 use ottla_log::storage::crash::{CrashDisk, Fault, Survival};
 use ottla_log::storage::{LogConfig, RealDisk};
 use ottla_runtime::{ReplyPort, monotonic_ms, tell};
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::messages::{DeleteRecords, Watch};
 use super::testing::{BROKER, PanicNow, Rig, batch, idempotent, spec, until};
-use super::{FetchWait, FetchWatcher, Waited};
+use super::{FetchWait, FetchWatcher, WaitOutcome};
 use crate::storage::messages::PanicNow as StoragePanicNow;
 use crate::storage::{OfflineWatch, StorageOptions};
 
@@ -40,9 +40,9 @@ fn records_come_back_in_order_with_every_acks() {
         assert_eq!(rig.offsets(&a0()).await, [0, 2, 4]);
         let refused = rig.append(&a0(), 2, batch(1)).await.expect_err("acks=2");
         assert_eq!(refused.code, ResponseError::InvalidRequiredAcks);
-        assert!(matches!(rig.read(&a0(), 7).await, Err(Refusal::OffsetOutOfRange { .. })));
+        assert!(matches!(rig.read(&a0(), 7).await, Err(PartitionError::OffsetOutOfRange { .. })));
         let elsewhere = TopicPartition::new("b", 0);
-        assert!(matches!(rig.read(&elsewhere, 0).await, Err(Refusal::UnknownPartition)));
+        assert!(matches!(rig.read(&elsewhere, 0).await, Err(PartitionError::UnknownPartition)));
         assert!(rig.close().await);
     });
 }
@@ -94,7 +94,7 @@ fn a_long_poll_is_woken_by_enough_bytes_and_not_before() {
         rig.append(&a0(), 1, batch(1)).await.expect("appended");
         woken.await.expect("woken");
         assert!(sent.elapsed() < Duration::from_secs(5));
-        assert_eq!(wait.close(), Waited { news: vec![7], ended_by: Some(7) });
+        assert_eq!(wait.close(), WaitOutcome { ready: vec![7], ended_by: Some(7) });
         assert!(rig.close().await);
     });
 }
@@ -124,14 +124,14 @@ fn deleted_records_are_out_of_range() {
             rig.append(&a0(), 1, batch(2)).await.expect("appended");
         }
         let delete = async |before| {
-            let (reply, answer) = ReplyPort::oneshot();
+            let (reply, response) = ReplyPort::oneshot();
             rig.partitions.send(&a0(), DeleteRecords { before: Offset(before), reply });
-            answer.await
+            response.await
         };
         assert_eq!(delete(4).await, Ok(Offset(4)));
         assert_eq!(delete(1).await, Ok(Offset(4)));
-        assert!(matches!(delete(7).await, Err(Refusal::OffsetOutOfRange { .. })));
-        assert!(matches!(rig.read(&a0(), 3).await, Err(Refusal::OffsetOutOfRange { .. })));
+        assert!(matches!(delete(7).await, Err(PartitionError::OffsetOutOfRange { .. })));
+        assert!(matches!(rig.read(&a0(), 3).await, Err(PartitionError::OffsetOutOfRange { .. })));
         assert_eq!(rig.read(&a0(), 4).await.expect("readable").log_start, Offset(4));
         assert_eq!(delete(-1).await, Ok(Offset(6)));
         assert!(rig.close().await);
@@ -245,7 +245,7 @@ fn a_stopped_partition_starts_again_and_a_deleted_one_is_gone() {
 }
 
 /// Panics a partition's actor until the supervisor fails it permanently.
-async fn give_up(rig: &Rig, partition: &TopicPartition) {
+async fn fail_permanently(rig: &Rig, partition: &TopicPartition) {
     until(async || {
         if let Some(route) = rig.partitions.route(partition) {
             tell(&route.addr, PanicNow);
@@ -273,7 +273,7 @@ fn a_topic_whose_partition_was_given_up_is_deleted_and_made_again() {
         rig.open(spec("a", 0)).await;
         rig.append(&a0(), 1, batch(3)).await.expect("appended");
         for round in 0..2 {
-            give_up(&rig, &a0()).await;
+            fail_permanently(&rig, &a0()).await;
             rig.partitions.stop(&a0(), true).await;
             assert!(!path.join("a-0").exists(), "its log is not deleted");
             assert!(left_of(path, &a0()).iter().all(|name| name.ends_with("-delete")));
@@ -363,11 +363,11 @@ fn a_failing_disk_takes_its_directory_offline_and_loses_nothing() {
         disk.fault_at(disk.calls(), Fault::Error);
         let failed = rig.append(&a0(), -1, batch(1)).await.expect_err("the disk fails");
         assert_eq!(failed.code, ResponseError::KafkaStorageError);
-        until(async || matches!(rig.read(&b0, 0).await, Err(Refusal::StorageError))).await;
+        until(async || matches!(rig.read(&b0, 0).await, Err(PartitionError::StorageError))).await;
         let refused = rig.append(&b0, 1, batch(1)).await.expect_err("the directory is offline");
         assert_eq!(refused.code, ResponseError::KafkaStorageError);
         assert_eq!(told.load(Ordering::SeqCst), 1);
-        assert!(rig.storage.place().is_err());
+        assert!(rig.storage.next_log_dir().is_err());
         assert!(!rig.close().await);
 
         let rig = Rig::on(Arc::new(disk.restart(Survival::Written)), path);
@@ -418,9 +418,9 @@ fn changed_settings_are_in_force_at_once() {
         rig.partitions.update(changed);
         let refused = rig.append(&a0(), 1, batch(5)).await.expect_err("too large now");
         assert_eq!(refused.code, ResponseError::MessageTooLarge);
-        let (reply, answer) = ReplyPort::oneshot();
+        let (reply, response) = ReplyPort::oneshot();
         rig.partitions.send(&a0(), DeleteRecords { before: Offset(1), reply });
-        assert_eq!(answer.await, Err(Refusal::PolicyViolation));
+        assert_eq!(response.await, Err(PartitionError::PolicyViolation));
         assert!(rig.close().await);
     });
 }
@@ -455,7 +455,7 @@ fn old_segments_go_and_readers_hear_of_it() {
         load(&rig, 40).await;
         until(async || rig.read(&a0(), 39).await.is_ok_and(|read| read.log_start > Offset(20)))
             .await;
-        assert!(matches!(rig.read(&a0(), 0).await, Err(Refusal::OffsetOutOfRange { .. })));
+        assert!(matches!(rig.read(&a0(), 0).await, Err(PartitionError::OffsetOutOfRange { .. })));
         assert!(rig.close().await);
     });
 }

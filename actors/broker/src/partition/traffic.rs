@@ -25,7 +25,7 @@ pub(crate) struct Traffic {
 }
 
 /// Adds to a counter that has a single writer, without an atomic read-modify-write.
-fn add_alone(counter: &AtomicU64, more: u64) {
+fn add_single_writer(counter: &AtomicU64, more: u64) {
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(more), Ordering::Relaxed);
 }
 
@@ -34,18 +34,18 @@ impl Traffic {
     pub(super) fn appended(&self, info: &AppendInfo) {
         if !info.duplicate {
             let records = info.last_offset.0 - info.first_offset.0 + 1;
-            add_alone(&self.records_in, u64::try_from(records).unwrap_or(0));
-            add_alone(&self.bytes_in, info.bytes);
+            add_single_writer(&self.records_in, u64::try_from(records).unwrap_or(0));
+            add_single_writer(&self.bytes_in, info.bytes);
         }
     }
 
     /// Counts bytes replicated from the leader.
-    pub(super) fn followed(&self, bytes: usize) {
-        add_alone(&self.replicated_in, bytes as u64);
+    pub(super) fn replicated(&self, bytes: usize) {
+        add_single_writer(&self.replicated_in, bytes as u64);
     }
 
     /// Records the log start offset and the high watermark.
-    pub(super) fn stand(&self, bounds: LogBounds) {
+    pub(super) fn set_bounds(&self, bounds: LogBounds) {
         self.log_start.store(bounds.log_start.0, Ordering::Relaxed);
         self.high_watermark.store(bounds.high_watermark.0, Ordering::Relaxed);
     }
@@ -92,7 +92,7 @@ pub(crate) struct PartitionView {
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
     /// The minimum ISR size for writes with acks=all.
-    pub(crate) min_in_sync: usize,
+    pub(crate) min_isr: usize,
     /// Whether the partition has failed permanently.
     pub(crate) offline: bool,
 }
@@ -100,9 +100,9 @@ pub(crate) struct PartitionView {
 /// The totals of partitions that have left this broker while their topic still exists, so that
 /// topic counters never decrease. `None` until the first scrape.
 #[derive(Debug, Default)]
-pub(super) struct Departed(Mutex<Option<HashMap<TopicName, Totals>>>);
+pub(super) struct RemovedTotals(Mutex<Option<HashMap<TopicName, Totals>>>);
 
-impl Departed {
+impl RemovedTotals {
     /// Adds a partition's `traffic` to the totals and runs `leave`, which removes the partition.
     pub(super) fn note<T>(
         &self,
@@ -122,11 +122,11 @@ impl Departed {
 impl Partitions {
     /// Returns a snapshot of every hosted partition, and the traffic totals of each topic in
     /// `image`.
-    pub(crate) fn survey(
+    pub(crate) fn snapshot(
         &self,
         image: &MetadataImage,
     ) -> (Vec<PartitionView>, HashMap<TopicName, Totals>) {
-        let mut departed = self.departed.0.lock();
+        let mut departed = self.removed_totals.0.lock();
         let departed = departed.get_or_insert_default();
         departed.retain(|topic, _| image.topic(topic).is_some());
         let mut totals = departed.clone();
@@ -140,7 +140,7 @@ impl Partitions {
                 partition: partition.clone(),
                 log_start: offset(&traffic.log_start),
                 high_watermark: offset(&traffic.high_watermark),
-                min_in_sync: cell.spec.load().rules.min_insync_replicas,
+                min_isr: cell.spec.load().rules.min_insync_replicas,
                 offline: cell.offline.load(Ordering::Relaxed),
             });
         }

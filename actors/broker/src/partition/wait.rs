@@ -30,9 +30,9 @@ struct State {
 
 /// The outcome of a wait.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Waited {
+pub struct WaitOutcome {
     /// The indexes of the partitions that have changed, without duplicates.
-    pub news: Vec<u32>,
+    pub ready: Vec<u32>,
     /// The partition that ended the wait; its watcher is already removed.
     pub ended_by: Option<u32>,
 }
@@ -50,13 +50,13 @@ impl FetchWait {
     /// Ends the wait. Unless the deadline has passed, send an [`Unwatch`](super::messages::Unwatch)
     /// to each partition whose watcher may still be parked.
     #[must_use]
-    pub fn close(&self) -> Waited {
+    pub fn close(&self) -> WaitOutcome {
         let mut state = self.state.lock();
         state.wake = None;
-        let mut news = std::mem::take(&mut state.dirty);
-        news.sort_unstable();
-        news.dedup();
-        Waited { news, ended_by: state.ended_by }
+        let mut ready = std::mem::take(&mut state.dirty);
+        ready.sort_unstable();
+        ready.dedup();
+        WaitOutcome { ready, ended_by: state.ended_by }
     }
 
     /// Returns the unique id of this wait.
@@ -97,12 +97,12 @@ pub struct FetchWatcher {
 impl FetchWatcher {
     /// Reports newly readable bytes. Returns true if the request keeps waiting.
     #[must_use]
-    pub fn more(&self, bytes: u64) -> bool {
+    pub fn add_bytes(&self, bytes: u64) -> bool {
         self.wait.note(self.index, Some(bytes))
     }
 
     /// Reports that the partition's state has changed, which wakes the request immediately.
-    pub fn moved(&self) {
+    pub fn wake_now(&self) {
         self.wait.note(self.index, None);
     }
 }
@@ -110,19 +110,19 @@ impl FetchWatcher {
 /// The changed partitions of a follower's session: each entry is a partition number and the serial
 /// of its watcher.
 #[derive(Debug)]
-pub(crate) struct News {
+pub(crate) struct ReadyPartitions {
     id: u64,
     noted: Mutex<Vec<(u32, u32)>>,
     changed: Notify,
 }
 
-impl Default for News {
+impl Default for ReadyPartitions {
     fn default() -> Self {
         Self { id: serial(), noted: Mutex::default(), changed: Notify::new() }
     }
 }
 
-impl News {
+impl ReadyPartitions {
     /// Takes the entries added since the last call.
     pub(crate) fn take(&self) -> Vec<(u32, u32)> {
         std::mem::take(&mut *self.noted.lock())
@@ -139,7 +139,7 @@ impl News {
 #[derive(Debug)]
 pub(crate) struct FollowerWatcher {
     /// The session's list to notify.
-    pub(crate) news: Arc<News>,
+    pub(crate) ready: Arc<ReadyPartitions>,
     /// The partition's number in the session.
     pub(crate) number: u32,
     /// This watcher's serial number.
@@ -149,14 +149,14 @@ pub(crate) struct FollowerWatcher {
 impl FollowerWatcher {
     /// Returns the session's id; a session has one watcher per partition.
     pub(super) fn id(&self) -> RequestId {
-        RequestId(self.news.id)
+        RequestId(self.ready.id)
     }
 }
 
 impl Drop for FollowerWatcher {
     fn drop(&mut self) {
-        self.news.noted.lock().push((self.number, self.serial));
-        self.news.changed.notify_one();
+        self.ready.noted.lock().push((self.number, self.serial));
+        self.ready.changed.notify_one();
     }
 }
 

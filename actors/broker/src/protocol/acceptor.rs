@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use ottla_log::storage::Trouble;
-use ottla_runtime::{Cores, Epitaph, ExitReason, monotonic_ms, sleep, tell};
+use ottla_log::storage::ErrorClass;
+use ottla_runtime::{Cores, ExitNotice, ExitReason, monotonic_ms, sleep, tell};
 use rustix::io::Errno;
 use rustix::net::SocketFlags;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -20,18 +20,18 @@ use tokio::io::unix::AsyncFd;
 use super::messages::{Adopt, StopAccepting};
 use super::quotas::{ConnectionPermit, ConnectionQuotas};
 use super::transport::Incoming;
-use super::{ConnectionInfo, Hosts, Listener, spare};
+use super::{ConnectionInfo, Hosts, Listener, fd_reserve};
 
 /// The backoff after the first of a series of failed accepts; doubles up to [`MAX_BACKOFF`].
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The minimum interval between warnings that the connection limit is reached.
-const SAY_AGAIN_MS: u64 = 60_000;
+const WARN_INTERVAL_MS: u64 = 60_000;
 
 /// The number of connections per wake-up that start on this core. If more are waiting, they may be
 /// arriving faster than one core can serve them.
-const FEW: usize = 8;
+const LOCAL_ACCEPT_BURST: usize = 8;
 
 /// Options for listening sockets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct SocketOptions {
 /// The minimum listen backlog, regardless of the setting. If thousands of clients reconnect at once
 /// and the backlog overflows, the kernel lets their connects succeed and resets them when they
 /// first send data.
-const LEAST_BACKLOG: i32 = 4096;
+const MIN_BACKLOG: i32 = 4096;
 
 /// Binds a listening socket.
 ///
@@ -71,7 +71,7 @@ pub fn bind(address: SocketAddr, options: &SocketOptions) -> io::Result<std::net
         socket.set_send_buffer_size(bytes)?;
     }
     socket.bind(&address.into())?;
-    socket.listen(options.backlog.max(LEAST_BACKLOG))?;
+    socket.listen(options.backlog.max(MIN_BACKLOG))?;
     Ok(socket.into())
 }
 
@@ -93,14 +93,14 @@ pub struct AcceptorParts {
 /// the same socket; clients wait in the backlog meanwhile.
 pub struct Acceptor {
     parts: Arc<AcceptorParts>,
-    epitaph: Epitaph,
+    exit_notice: ExitNotice,
 }
 
 impl Acceptor {
     /// Creates an acceptor, which begins accepting when the actor starts.
     #[must_use]
-    pub fn new(parts: Arc<AcceptorParts>, epitaph: Epitaph) -> Self {
-        Self { parts, epitaph }
+    pub fn new(parts: Arc<AcceptorParts>, exit_notice: ExitNotice) -> Self {
+        Self { parts, exit_notice }
     }
 }
 
@@ -115,7 +115,7 @@ impl Actor for Acceptor {
             if let Err(error) = ended {
                 tracing::error!(listener, %error, "listener cannot accept connections");
             }
-            acceptor.epitaph.because(ExitReason::UpstreamGone);
+            acceptor.exit_notice.set_reason(ExitReason::UpstreamGone);
             ctx.stop();
         }));
     }
@@ -125,7 +125,7 @@ impl Handler<StopAccepting> for Acceptor {
     type Result = ();
 
     fn handle(&mut self, StopAccepting: StopAccepting, ctx: &mut Self::Context) {
-        self.epitaph.because(ExitReason::Asked);
+        self.exit_notice.set_reason(ExitReason::Requested);
         ctx.stop();
     }
 }
@@ -134,13 +134,13 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
     #[expect(deprecated, reason = "sound for a std listener, which keeps its file descriptor")]
     let socket = AsyncFd::with_interest(parts.socket.try_clone()?, Interest::READABLE)?;
     let listener = &*parts.listener.name;
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = INITIAL_BACKOFF;
     let mut in_a_row = 0;
-    let mut said_ms = None;
+    let mut warned_ms = None;
     loop {
-        if !parts.quotas.has_room(&parts.listener) {
-            say_full(parts, &mut said_ms);
-            parts.quotas.room(&parts.listener).await;
+        if !parts.quotas.has_capacity(&parts.listener) {
+            warn_limit_reached(parts, &mut warned_ms);
+            parts.quotas.capacity_available(&parts.listener).await;
         }
         let mut accepting = pin!(socket.async_io(Interest::READABLE, accept));
         let accepted = poll_fn(|cx| {
@@ -152,41 +152,41 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
         });
         match accepted.await {
             Ok((stream, peer)) => {
-                pause = FIRST_PAUSE;
+                backoff = INITIAL_BACKOFF;
                 in_a_row += 1;
-                if spare::is_kept(stream.as_fd()) {
+                if fd_reserve::is_reserved(stream.as_fd()) {
                     // Close at once, so that the client notices and retries.
-                    spare::refused(listener, None);
+                    fd_reserve::log_rejection(listener, None);
                     continue;
                 }
-                hand_over(parts, stream, peer, in_a_row > FEW);
-                if let Some(wait) = parts.quotas.pace(monotonic_ms()) {
+                hand_over(parts, stream, peer, in_a_row > LOCAL_ACCEPT_BURST);
+                if let Some(wait) = parts.quotas.throttle(monotonic_ms()) {
                     sleep(wait).await;
                 }
             }
-            Err(error) if is_of_one_connection(&error) => {}
+            Err(error) if is_per_connection_error(&error) => {}
             Err(error) => {
-                if Trouble::of(&error) == Trouble::Shortage {
-                    spare::refused(listener, Some(&error));
-                } else if pause == FIRST_PAUSE {
+                if ErrorClass::of(&error) == ErrorClass::Shortage {
+                    fd_reserve::log_rejection(listener, Some(&error));
+                } else if backoff == INITIAL_BACKOFF {
                     tracing::error!(listener, %error, "cannot accept connections, retrying");
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
             }
         }
     }
 }
 
 /// Logs a rate-limited warning that the connection limit is reached.
-fn say_full(parts: &AcceptorParts, said_ms: &mut Option<u64>) {
+fn warn_limit_reached(parts: &AcceptorParts, warned_ms: &mut Option<u64>) {
     let now = monotonic_ms();
-    if said_ms.is_some_and(|said| now < said + SAY_AGAIN_MS) {
+    if warned_ms.is_some_and(|said| now < said + WARN_INTERVAL_MS) {
         return;
     }
-    *said_ms = Some(now);
+    *warned_ms = Some(now);
     let (listener, open) = (&*parts.listener.name, parts.quotas.open());
-    let (peer, of_peer) = parts.quotas.greediest().unzip();
+    let (peer, of_peer) = parts.quotas.busiest_peer().unzip();
     tracing::warn!(
         listener,
         open,
@@ -209,8 +209,8 @@ fn accept(socket: &std::net::TcpListener) -> io::Result<(std::net::TcpStream, So
 
 /// Whether an accept error concerns only the pending connection: it was closed, or it has a pending
 /// network error, which Linux reports here (`accept(2)`).
-fn is_of_one_connection(error: &io::Error) -> bool {
-    const OF_ONE: [Errno; 14] = [
+fn is_per_connection_error(error: &io::Error) -> bool {
+    const PER_CONNECTION: [Errno; 14] = [
         Errno::CONNABORTED,
         Errno::CONNREFUSED,
         Errno::CONNRESET,
@@ -228,7 +228,7 @@ fn is_of_one_connection(error: &io::Error) -> bool {
         Errno::PERM,
     ];
     match error.raw_os_error() {
-        Some(number) => OF_ONE.contains(&Errno::from_raw_os_error(number)),
+        Some(number) => PER_CONNECTION.contains(&Errno::from_raw_os_error(number)),
         None => error.kind() == io::ErrorKind::ConnectionAborted,
     }
 }
@@ -254,13 +254,13 @@ pub(super) fn admit(
 fn hand_over(parts: &AcceptorParts, socket: std::net::TcpStream, peer: SocketAddr, many: bool) {
     let Some((info, permit)) = admit(&parts.quotas, &parts.listener, peer) else { return };
     let here = Cores::here().filter(|_| !many);
-    let (core, settled) = match here {
+    let (core, assigned) = match here {
         Some(core) => (core, false),
         None => (parts.hosts.next_core(), true),
     };
     // A core has no host while it restarts; the client then reconnects.
     if let Some(host) = parts.hosts.get(core) {
         let incoming = Incoming::Tcp(socket);
-        tell(&host.addr, Adopt { incoming, info, permit, moves: 0, settled, begun: None });
+        tell(&host.addr, Adopt { incoming, info, permit, moves: 0, assigned, pending_input: None });
     }
 }

@@ -13,11 +13,11 @@ pub(super) const SMALLEST: usize = 64 * 1024;
 /// Extra capacity on top of a round size, for the request fields around the records.
 const SLACK: usize = 4 * 1024;
 /// The number of size classes, each twice as large as the previous one.
-const SIZES: usize = 6;
+const SIZE_CLASSES: usize = 6;
 /// The size of the largest pooled buffer. Larger frames are rare and get their own allocation.
-pub(super) const LARGEST: usize = (SMALLEST << (SIZES - 1)) + SLACK;
+pub(super) const LARGEST: usize = (SMALLEST << (SIZE_CLASSES - 1)) + SLACK;
 /// The maximum bytes of idle buffers that one core keeps.
-const KEPT: usize = 32 * 1024 * 1024;
+const MAX_POOLED_BYTES: usize = 32 * 1024 * 1024;
 
 thread_local! {
     static POOL: Arc<Pool> = Arc::default();
@@ -25,47 +25,49 @@ thread_local! {
 
 /// The unused buffers of one core.
 #[derive(Debug, Default)]
-struct Pool(Mutex<Shelves>);
+struct Pool(Mutex<FreeLists>);
 
 #[derive(Debug, Default)]
-struct Shelves {
-    free: [Vec<Vec<u8>>; SIZES],
+struct FreeLists {
+    free: [Vec<Vec<u8>>; SIZE_CLASSES],
     /// The minimum number of free buffers per size class since the last [`trim`].
-    least: [usize; SIZES],
+    min_free: [usize; SIZE_CLASSES],
     bytes: usize,
 }
 
 /// Returns the smallest size class that holds `bytes`, if any.
 fn size_for(bytes: usize) -> Option<usize> {
-    (0..SIZES).find(|size| bytes <= (SMALLEST << size) + SLACK)
+    (0..SIZE_CLASSES).find(|size| bytes <= (SMALLEST << size) + SLACK)
 }
 
-impl Shelves {
+impl FreeLists {
     fn take(&mut self, size: usize) -> Option<Vec<u8>> {
         let buffer = self.free.get_mut(size)?.pop()?;
         self.bytes -= buffer.capacity();
         let left = self.free.get(size).map_or(0, Vec::len);
-        if let Some(least) = self.least.get_mut(size) {
-            *least = left.min(*least);
+        if let Some(min_free) = self.min_free.get_mut(size) {
+            *min_free = left.min(*min_free);
         }
         Some(buffer)
     }
 
     fn put(&mut self, buffer: Vec<u8>) {
         let size = size_for(buffer.capacity());
-        let shelf = size.and_then(|size| self.free.get_mut(size));
-        let Some(shelf) = shelf.filter(|_| self.bytes + buffer.capacity() <= KEPT) else { return };
+        let list = size.and_then(|size| self.free.get_mut(size));
+        let Some(list) = list.filter(|_| self.bytes + buffer.capacity() <= MAX_POOLED_BYTES) else {
+            return;
+        };
         self.bytes += buffer.capacity();
-        shelf.push(buffer);
+        list.push(buffer);
     }
 
     /// Removes and returns the buffers that were not needed since the last call.
-    fn tidy(&mut self) -> Vec<Vec<u8>> {
+    fn trim(&mut self) -> Vec<Vec<u8>> {
         let mut out = Vec::new();
-        for (shelf, least) in self.free.iter_mut().zip(&mut self.least) {
+        for (list, min_free) in self.free.iter_mut().zip(&mut self.min_free) {
             // The buffers at the front have been idle longest.
-            out.extend(shelf.drain(..(*least).min(shelf.len())));
-            *least = shelf.len();
+            out.extend(list.drain(..(*min_free).min(list.len())));
+            *min_free = list.len();
         }
         self.bytes -= out.iter().map(Vec::capacity).sum::<usize>();
         out
@@ -81,7 +83,7 @@ pub(super) struct Buffer {
 
 impl Buffer {
     /// Returns an empty buffer from this core's pool with capacity for `bytes`.
-    pub(super) fn with_room(bytes: usize) -> Self {
+    pub(super) fn with_capacity(bytes: usize) -> Self {
         let Some(size) = size_for(bytes) else { return Self::exact(bytes) };
         let home = POOL.with(Arc::clone);
         let kept = home.0.lock().take(size);
@@ -122,8 +124,8 @@ impl Drop for Buffer {
 }
 
 /// Frees this core's buffers that were not needed since the last call.
-pub(super) fn tidy() {
-    let unused = POOL.with(|pool| pool.0.lock().tidy());
+pub(super) fn trim() {
+    let unused = POOL.with(|pool| pool.0.lock().trim());
     drop(unused);
 }
 

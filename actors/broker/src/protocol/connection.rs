@@ -9,12 +9,12 @@ use actix::WeakAddr;
 use actix::prelude::*;
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
-use ottla_runtime::{Cores, LITTLE, MemoryPermit, RequestTicket, tell};
+use ottla_runtime::{BASE_ALLOWANCE, Cores, MemoryPermit, RequestTicket, tell};
 
 use super::frames::FrameError;
 use super::intake::Intake;
-use super::messages::{Adopt, Begun, Close, Closed, Drain};
-use super::outbox::{Lost, Outbox, TurnEnd};
+use super::messages::{Adopt, Close, Closed, Drain, PendingInput};
+use super::outbox::{Outbox, PollEnd, RequestFailure};
 use super::quotas::ConnectionPermit;
 use super::socket::wake_behind_others;
 use super::transport::Transport;
@@ -29,7 +29,7 @@ const UNSENT_BYTES: usize = 1024 * 1024;
 const ROUNDS: usize = 8;
 /// The number of requests after which a connection is assigned a core. Short-lived connections are
 /// not worth waking another core for.
-const VISIT: u32 = 8;
+const ASSIGN_CORE_AFTER: u32 = 8;
 
 /// Why a connection closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub enum CloseReason {
 
 impl CloseReason {
     /// Whether this reason is routine, and so is logged only at debug level.
-    fn is_ordinary(&self) -> bool {
+    fn is_routine(&self) -> bool {
         matches!(
             self,
             Self::PeerClosed
@@ -105,12 +105,12 @@ pub(super) struct Connection {
     /// The memory permit for responses that wait for the socket.
     unsent: MemoryPermit,
     /// Whether bytes were read or written in this poll.
-    moved: bool,
+    progressed: bool,
     /// Whether a request was started or a response was fully written in this poll.
     done: bool,
     /// Whether the peer has closed its sending side. It may still read, so all its responses are
     /// sent.
-    ended: bool,
+    read_closed: bool,
     /// The number of a request that must complete before the next one starts.
     barrier: Option<u64>,
     max_in_flight: usize,
@@ -120,9 +120,9 @@ pub(super) struct Connection {
     permit: Option<ConnectionPermit>,
     moves: u32,
     /// The number of requests so far, while the connection has no assigned core.
-    visit: Option<u32>,
+    unassigned_requests: Option<u32>,
     /// The core to move to once nothing is in flight.
-    leaving: Option<usize>,
+    moving_to: Option<usize>,
 }
 
 /// The parameters that a host passes to a new connection.
@@ -135,8 +135,8 @@ pub(super) struct Parts {
     pub(super) outbox: Arc<Outbox>,
     pub(super) permit: ConnectionPermit,
     pub(super) moves: u32,
-    pub(super) settled: bool,
-    pub(super) begun: Option<Begun>,
+    pub(super) assigned: bool,
+    pub(super) pending_input: Option<PendingInput>,
     pub(super) max_frame: usize,
     pub(super) max_in_flight: usize,
     pub(super) fit_send_buffer: bool,
@@ -145,8 +145,8 @@ pub(super) struct Parts {
 impl Connection {
     pub(super) fn new(parts: Parts) -> Self {
         Self {
-            intake: Intake::new(parts.max_frame, &parts.handles.credits, parts.begun),
-            unsent: parts.handles.credits.permit(),
+            intake: Intake::new(parts.max_frame, &parts.handles.budget, parts.pending_input),
+            unsent: parts.handles.budget.permit(),
             dispatcher: (parts.handles.dispatchers)(&parts.info.listener),
             info: parts.info,
             handles: parts.handles,
@@ -155,61 +155,62 @@ impl Connection {
             transport: parts.transport,
             outbox: parts.outbox,
             writer: Writer::new(parts.fit_send_buffer),
-            moved: false,
+            progressed: false,
             done: false,
-            ended: false,
+            read_closed: false,
             barrier: None,
             max_in_flight: parts.max_in_flight,
             draining: false,
             close: None,
             permit: Some(parts.permit),
             moves: parts.moves,
-            visit: (!parts.settled).then_some(0),
-            leaving: None,
+            unassigned_requests: (!parts.assigned).then_some(0),
+            moving_to: None,
         }
     }
 
     /// Reads and writes until no more progress is possible. An error closes the connection.
     fn poll_io(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         self.outbox.register(cx.waker());
-        self.writer.begin_turn();
+        self.writer.begin_poll();
         for _ in 0..ROUNDS {
             let wrote_all = self.poll_replies(cx)?;
             if wrote_all {
-                self.leave_if_due()?;
+                self.maybe_move_to_assigned_core()?;
             }
             let more = self.poll_requests(cx)?;
             if !more {
-                if wrote_all && (self.draining || self.ended) && self.in_flight() == 0 {
+                if wrote_all && (self.draining || self.read_closed) && self.in_flight() == 0 {
                     if self.draining {
                         return Err(CloseReason::Stopping);
                     }
-                    if !self.intake.has_whole() {
+                    if !self.intake.has_complete_frame() {
                         return Err(CloseReason::PeerClosed);
                     }
                 }
-                self.end_turn(cx, false);
+                self.end_poll(cx, false);
                 return Ok(());
             }
         }
         // Yield to the other tasks on this core.
-        self.end_turn(cx, true);
+        self.end_poll(cx, true);
         Ok(())
     }
 
     /// Releases the socket to responding threads. Schedules another poll if there is `more` to do
     /// or new responses have arrived.
-    fn end_turn(&mut self, cx: &mut TaskContext<'_>, more: bool) {
-        let awaits = self.draining || self.ended || self.intake.waits() || !self.may_start();
+    fn end_poll(&mut self, cx: &mut TaskContext<'_>, more: bool) {
+        let awaits =
+            self.draining || self.read_closed || self.intake.awaits_memory() || !self.may_start();
         let unsent = !self.writer.is_empty();
         if unsent || self.unsent.bytes() > 0 {
-            self.unsent.hold(self.writer.unpaid_bytes());
+            self.unsent.hold(self.writer.uncharged_bytes());
         }
-        let (holds, owed) = self.held_up();
-        let (moved, done) = (self.moved, self.done);
-        let (ended, muted) = (self.ended, self.intake.waits());
-        let end = TurnEnd { moved, unsent, awaits, done, ended, muted, holds, owed };
-        (self.moved, self.done) = (false, false);
+        let (holds, owed) = self.held_for_peer();
+        let (progressed, done) = (self.progressed, self.done);
+        let (read_closed, muted) = (self.read_closed, self.intake.awaits_memory());
+        let end = PollEnd { progressed, unsent, awaits, done, read_closed, muted, holds, owed };
+        (self.progressed, self.done) = (false, false);
         let answered = !self.outbox.release(&end);
         if more {
             wake_behind_others(cx);
@@ -220,12 +221,12 @@ impl Connection {
 
     /// Returns the memory held until the peer sends or reads more, and the number of bytes that it
     /// has yet to send or read.
-    fn held_up(&self) -> (u64, u64) {
+    fn held_for_peer(&self) -> (u64, u64) {
         if self.writer.is_empty() {
             return (self.intake.held(), self.intake.owed());
         }
         let unsent = self.writer.unsent_bytes();
-        let owed = if unsent > LITTLE { unsent } else { 0 };
+        let owed = if unsent > BASE_ALLOWANCE { unsent } else { 0 };
         (self.intake.held() + unsent as u64, owed as u64)
     }
 
@@ -240,21 +241,22 @@ impl Connection {
     }
 
     /// Counts a request of a connection without an assigned core, and assigns one at the threshold.
-    fn settle_if_due(&mut self) {
-        let Some(requests) = &mut self.visit else { return };
+    fn maybe_assign_core(&mut self) {
+        let Some(requests) = &mut self.unassigned_requests else { return };
         *requests += 1;
-        if *requests >= VISIT {
-            self.visit = None;
-            self.leaving = Some(self.hosts.next_core()).filter(|core| Some(*core) != Cores::here());
+        if *requests >= ASSIGN_CORE_AFTER {
+            self.unassigned_requests = None;
+            self.moving_to =
+                Some(self.hosts.next_core()).filter(|core| Some(*core) != Cores::here());
         }
     }
 
     /// Moves to the assigned core once nothing is in flight. No new request starts until then.
-    fn leave_if_due(&mut self) -> Result<(), CloseReason> {
-        if self.draining || self.leaving.is_none() || self.in_flight() > 0 {
+    fn maybe_move_to_assigned_core(&mut self) -> Result<(), CloseReason> {
+        if self.draining || self.moving_to.is_none() || self.in_flight() > 0 {
             return Ok(());
         }
-        self.leaving.take().map_or(Ok(()), |core| self.move_to(core, self.moves))
+        self.moving_to.take().map_or(Ok(()), |core| self.move_to(core, self.moves))
     }
 
     /// Hands the socket and any unprocessed input to another core. Does nothing if that core has no
@@ -264,20 +266,21 @@ impl Connection {
         let Some(incoming) = self.transport.for_another_core() else { return Ok(()) };
         let Some(permit) = self.permit.take() else { return Ok(()) };
         if moves > self.moves {
-            permit.note_move();
+            permit.record_move();
         }
-        let begun = Some(self.intake.take_rest());
+        let pending_input = Some(self.intake.take_rest());
         let info = Arc::clone(&self.info);
-        tell(&host.addr, Adopt { incoming, info, permit, moves, settled: true, begun });
+        tell(&host.addr, Adopt { incoming, info, permit, moves, assigned: true, pending_input });
         Err(CloseReason::Moved)
     }
 
     /// Writes the completed responses. Returns whether nothing is left to write.
     fn poll_replies(&mut self, cx: &mut TaskContext<'_>) -> Result<bool, CloseReason> {
-        let may_move = self.outbox.take(&mut self.writer.queue).map_err(|lost| match lost {
-            Lost::Refused(error) => CloseReason::Request(error),
-            Lost::Unanswered(api_key) => CloseReason::Unanswered(api_key),
-        })?;
+        let may_move =
+            self.outbox.take(&mut self.writer.queue).map_err(|failure| match failure {
+                RequestFailure::Rejected(error) => CloseReason::Request(error),
+                RequestFailure::Unanswered(api_key) => CloseReason::Unanswered(api_key),
+            })?;
         if may_move {
             self.move_if_better()?;
         }
@@ -286,11 +289,11 @@ impl Connection {
         }
         let (before, replies) = (self.writer.sent(), self.writer.queue.len());
         let written = self.writer.poll_write(&self.transport, cx);
-        self.moved |= self.writer.sent() > before;
+        self.progressed |= self.writer.sent() > before;
         self.done |= self.writer.queue.len() < replies;
         match written {
             Poll::Ready(Ok(Written::All)) => Ok(true),
-            Poll::Ready(Ok(Written::Enough)) => {
+            Poll::Ready(Ok(Written::Yielded)) => {
                 wake_behind_others(cx);
                 Ok(false)
             }
@@ -306,15 +309,15 @@ impl Connection {
             return Ok(false);
         }
         let mut started = self.start_requests()?;
-        if !self.ended && self.may_start() {
+        if !self.read_closed && self.may_start() {
             let is_idle = || self.outbox.in_flight() + self.writer.queue.len() == 0;
             match self.intake.poll_read(&self.transport, is_idle, cx) {
-                Poll::Ready(Ok(0)) => self.ended = true,
+                Poll::Ready(Ok(0)) => self.read_closed = true,
                 Poll::Ready(Ok(_)) => {
-                    self.moved = true;
+                    self.progressed = true;
                     started = true;
                     self.start_requests()?;
-                    self.intake.settle();
+                    self.intake.compact();
                 }
                 Poll::Ready(Err(error)) => return Err(CloseReason::Failed(error.kind())),
                 Poll::Pending => {}
@@ -322,7 +325,7 @@ impl Connection {
         } else {
             self.transport.watch_peer(cx);
         }
-        self.intake.count();
+        self.intake.update_permit();
         Ok(started)
     }
 
@@ -341,13 +344,13 @@ impl Connection {
     fn start(&mut self, frame: Bytes, memory: MemoryPermit) -> Result<(), CloseReason> {
         self.done = true;
         let request = self.dispatcher.route(frame).map_err(CloseReason::Request)?;
-        if request.stage == Stage::One {
+        if request.stage == Stage::AfterResponse {
             self.barrier = Some(self.outbox.next_number());
         }
         let reply = self.outbox.open(request.header.api_key, RequestTicket::new(memory));
-        self.settle_if_due();
+        self.maybe_assign_core();
         self.dispatcher.handle(request, &self.info, reply);
-        if self.info.takes_hold() {
+        if self.info.take_hold() {
             // The number of the request that was just started.
             self.barrier = self.outbox.next_number().checked_sub(1);
         }
@@ -357,19 +360,19 @@ impl Connection {
     /// Whether the next request may start: no barrier holds it back, the in-flight limits allow it,
     /// and the connection is not about to move.
     fn may_start(&mut self) -> bool {
-        if self.barrier.is_some_and(|number| self.outbox.is_answered(number)) {
+        if self.barrier.is_some_and(|number| self.outbox.has_response(number)) {
             self.barrier = None;
         }
         self.barrier.is_none()
-            && self.leaving.is_none()
+            && self.moving_to.is_none()
             && self.in_flight() < self.max_in_flight
-            && (self.writer.is_empty() || self.writer.unsent_bytes() < self.most_unsent())
+            && (self.writer.is_empty() || self.writer.unsent_bytes() < self.max_unsent())
     }
 
     /// The limit on unsent bytes. Under memory pressure, a peer must read its responses before it
     /// gets more.
-    fn most_unsent(&self) -> usize {
-        if self.handles.credits.is_tight() { LITTLE } else { UNSENT_BYTES }
+    fn max_unsent(&self) -> usize {
+        if self.handles.budget.is_tight() { BASE_ALLOWANCE } else { UNSENT_BYTES }
     }
 
     fn in_flight(&self) -> usize {
@@ -381,7 +384,7 @@ impl Actor for Connection {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.spawn(Pump);
+        ctx.spawn(IoFuture);
     }
 }
 
@@ -394,7 +397,7 @@ impl Drop for Connection {
         let peer = self.info.peer;
         let listener = &*self.info.listener.name;
         match &self.close {
-            Some(reason) if reason.is_ordinary() => {
+            Some(reason) if reason.is_routine() => {
                 tracing::debug!(%peer, listener, %reason, "connection closed");
             }
             Some(reason) => tracing::warn!(%peer, listener, %reason, "connection closed"),
@@ -425,9 +428,9 @@ impl Handler<Drain> for Connection {
 }
 
 /// The connection's single spawned future. Polled on every wake-up, whatever caused it.
-struct Pump;
+struct IoFuture;
 
-impl ActorFuture<Connection> for Pump {
+impl ActorFuture<Connection> for IoFuture {
     type Output = ();
 
     fn poll(

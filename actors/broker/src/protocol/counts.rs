@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use kafka_protocol::messages::ApiKey;
-use ottla_runtime::{Cores, TimeTotals, Times};
-use ottla_wire::base::Hashes;
+use ottla_runtime::{Cores, Histogram, HistogramTotals};
+use ottla_wire::base::SeededState;
 
 use super::CloseReason;
 
@@ -17,28 +17,28 @@ const KEYS: usize = 96;
 #[derive(Debug)]
 pub struct RequestCounts {
     /// One set of counters per core, plus one for all other threads.
-    cores: Vec<OfCore>,
+    cores: Vec<CoreCounters>,
     /// Error counts by API key and error code. Errors are rare, so lock contention is acceptable.
-    errors: DashMap<(i16, i16), u64, Hashes>,
+    errors: DashMap<(i16, i16), u64, SeededState>,
     /// Closed connections, by reason.
-    closed: DashMap<&'static str, u64, Hashes>,
+    closed: DashMap<&'static str, u64, SeededState>,
 }
 
 /// The counters of one core, aligned to avoid false sharing.
 #[repr(align(128))]
 #[derive(Debug)]
-struct OfCore([OfApi; KEYS]);
+struct CoreCounters([ApiCounters; KEYS]);
 
 #[derive(Debug, Default)]
-struct OfApi {
-    times: Times,
+struct ApiCounters {
+    times: Histogram,
 }
 
 impl RequestCounts {
     /// Creates zeroed counters for a broker with `cores` cores.
     #[must_use]
     pub fn new(cores: usize) -> Self {
-        let of_core = |_| OfCore(std::array::from_fn(|_| OfApi::default()));
+        let of_core = |_| CoreCounters(std::array::from_fn(|_| ApiCounters::default()));
         Self {
             cores: (0..=cores).map(of_core).collect(),
             errors: DashMap::default(),
@@ -47,17 +47,17 @@ impl RequestCounts {
     }
 
     /// Records a response; `took` is the time since the last byte of the request arrived.
-    pub(crate) fn answered(&self, key: ApiKey, took: Duration) {
+    pub(crate) fn record_response(&self, key: ApiKey, took: Duration) {
         let last = self.cores.len() - 1;
         let core = Cores::here().map_or(last, |core| core.min(last));
         let place = usize::try_from(key as i16).unwrap_or(KEYS);
         if let Some(api) = self.cores.get(core).and_then(|core| core.0.get(place)) {
-            api.times.note(took);
+            api.times.observe(took);
         }
     }
 
     /// Records an error code in a response; 0 is ignored.
-    pub(crate) fn told(&self, key: ApiKey, code: i16) {
+    pub(crate) fn record_error(&self, key: ApiKey, code: i16) {
         if code != 0 {
             *self.errors.entry((key as i16, code)).or_default() += 1;
         }
@@ -80,10 +80,10 @@ impl RequestCounts {
     }
 
     /// Returns the latency histogram of each API that has been used.
-    pub(crate) fn times(&self) -> Vec<(ApiKey, TimeTotals)> {
+    pub(crate) fn times(&self) -> Vec<(ApiKey, HistogramTotals)> {
         let of_key = |place: usize| {
             let key = ApiKey::try_from(i16::try_from(place).ok()?).ok()?;
-            let mut totals = TimeTotals::default();
+            let mut totals = HistogramTotals::default();
             let apis = self.cores.iter().filter_map(|core| core.0.get(place));
             apis.for_each(|api| api.times.add_to(&mut totals));
             (totals.count() > 0).then_some((key, totals))

@@ -40,10 +40,10 @@ pub struct Routed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// Once this request has its response. Kafka does this for every request.
-    One,
+    AfterResponse,
     /// As soon as the handler returns: the request is then in every queue that it needs, and only
     /// the response is outstanding.
-    Two,
+    AfterHandler,
 }
 
 /// Why a request closes the connection instead of getting a response, as in Kafka.

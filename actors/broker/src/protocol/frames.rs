@@ -45,7 +45,7 @@ impl fmt::Display for FrameError {
         match self {
             Self::NegativeLength(length) => write!(f, "request length {length} is negative"),
             // A length that reads as text is the first four bytes of another protocol.
-            Self::TooLong { length, .. } if is_word(*length) => {
+            Self::TooLong { length, .. } if is_http_method(*length) => {
                 write!(f, "received an HTTP request on a Kafka protocol port")
             }
             // 0x16 is a handshake, 0x03 the protocol's version
@@ -62,7 +62,7 @@ impl fmt::Display for FrameError {
 impl std::error::Error for FrameError {}
 
 /// Whether the bytes of a length are the start of an HTTP request such as `GET /`.
-fn is_word(length: i32) -> bool {
+fn is_http_method(length: i32) -> bool {
     const METHODS: [&[u8; 4]; 6] = [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"OPTI"];
     METHODS.contains(&&length.to_be_bytes())
 }
@@ -73,7 +73,7 @@ fn is_word(length: i32) -> bool {
 #[derive(Debug)]
 pub(super) struct Frames {
     /// The remainder of a buffer that frames are being split from.
-    cut: Bytes,
+    shared: Bytes,
     /// The buffer being read into, which may end in a partial frame.
     filling: Buffer,
     /// Where in `filling` the next frame starts.
@@ -83,7 +83,7 @@ pub(super) struct Frames {
     last_long: usize,
     limit: usize,
     /// Whether memory is low. If so, more is copied so that less spare capacity is held.
-    pub(super) tight: bool,
+    pub(super) low_memory: bool,
     /// Whether `filling` is sized exactly for the partial frame.
     reserved: bool,
 }
@@ -92,19 +92,19 @@ impl Frames {
     /// Creates a reader of frames up to `limit` bytes long.
     pub(super) fn new(limit: usize) -> Self {
         Self {
-            cut: Bytes::new(),
+            shared: Bytes::new(),
             filling: Buffer::default(),
             start: 0,
             last_long: 0,
             limit,
-            tight: false,
+            low_memory: false,
             reserved: false,
         }
     }
 
     /// Creates a reader that continues after `bytes`, which another reader received.
     pub(super) fn resume(limit: usize, bytes: Bytes) -> Self {
-        Self { cut: bytes, ..Self::new(limit) }
+        Self { shared: bytes, ..Self::new(limit) }
     }
 
     /// Allocates exactly the capacity that the partial frame needs.
@@ -124,8 +124,8 @@ impl Frames {
         if self.is_between_frames() {
             return Bytes::new();
         }
-        if !self.cut.is_empty() {
-            return std::mem::take(&mut self.cut);
+        if !self.shared.is_empty() {
+            return std::mem::take(&mut self.shared);
         }
         let start = std::mem::take(&mut self.start);
         let mut rest = Bytes::from_owner(std::mem::take(&mut self.filling));
@@ -161,40 +161,40 @@ impl Frames {
     }
 
     /// Whether a complete frame, or an invalid length, is buffered.
-    pub(super) fn has_whole(&self) -> bool {
-        !matches!(whole_frame(self.rest(), self.limit), Ok(None))
+    pub(super) fn has_complete_frame(&self) -> bool {
+        !matches!(complete_frame(self.rest(), self.limit), Ok(None))
     }
 
     fn rest(&self) -> &[u8] {
-        if self.cut.is_empty() {
+        if self.shared.is_empty() {
             self.filling.as_ref().get(self.start..).unwrap_or_default()
         } else {
-            &self.cut
+            &self.shared
         }
     }
 
     /// Returns the next complete buffered frame, without its length prefix.
     pub(super) fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
-        let Some(size) = whole_frame(self.rest(), self.limit)? else { return Ok(None) };
+        let Some(size) = complete_frame(self.rest(), self.limit)? else { return Ok(None) };
         self.reserved = false;
         let rest = self.rest();
         let end = LENGTH + size;
         if size < SHARE_FROM {
             let frame = rest.get(LENGTH..end).map(Bytes::copy_from_slice);
-            if self.cut.is_empty() {
+            if self.shared.is_empty() {
                 self.start += end;
             } else {
-                self.cut.advance(end);
+                self.shared.advance(end);
             }
             return Ok(frame);
         }
-        if self.cut.is_empty() {
-            self.cut = Bytes::from_owner(std::mem::take(&mut self.filling));
-            self.cut.advance(self.start);
+        if self.shared.is_empty() {
+            self.shared = Bytes::from_owner(std::mem::take(&mut self.filling));
+            self.shared.advance(self.start);
             self.start = 0;
         }
         self.last_long = if end > SCRATCH { end } else { 0 };
-        let mut frame = self.cut.split_to(end);
+        let mut frame = self.shared.split_to(end);
         frame.advance(LENGTH);
         Ok(Some(frame))
     }
@@ -202,29 +202,29 @@ impl Frames {
     /// Reads up to `max` available bytes. Returns the number read; 0 means end of stream.
     pub(super) fn poll_read(
         &mut self,
-        most: usize,
+        max: usize,
         stream: &mut (impl AsyncRead + Unpin),
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         if self.reserved {
-            let room = self.filling.capacity() - self.filling.as_ref().len();
-            if room > 0 {
-                return poll_read_into(&mut self.filling, room.min(most), stream, cx);
+            let limit = self.filling.capacity() - self.filling.as_ref().len();
+            if limit > 0 {
+                return poll_read_into(&mut self.filling, limit.min(max), stream, cx);
             }
             self.reserved = false;
         }
-        self.settle();
-        if self.has_room() {
-            let room = self.room(self.filling.as_ref(), self.filling.capacity());
-            return poll_read_into(&mut self.filling, room.min(most), stream, cx);
+        self.compact();
+        if self.has_read_buffer() {
+            let limit = self.read_limit(self.filling.as_ref(), self.filling.capacity());
+            return poll_read_into(&mut self.filling, limit.min(max), stream, cx);
         }
         // Little or nothing is buffered: keep the pooled buffer only if the read returns bytes.
         let held = self.filling.as_ref();
         let long = if held.is_empty() { self.last_long.min(LARGEST) } else { 0 };
-        let mut buffer = Buffer::with_room(long.max(SCRATCH));
+        let mut buffer = Buffer::with_capacity(long.max(SCRATCH));
         buffer.bytes_mut().extend_from_slice(held);
-        let room = if long > 0 { long } else { self.room(held, buffer.capacity()) };
-        let read = poll_read_into(&mut buffer, room.min(most), stream, cx);
+        let limit = if long > 0 { long } else { self.read_limit(held, buffer.capacity()) };
+        let read = poll_read_into(&mut buffer, limit.min(max), stream, cx);
         if matches!(read, Poll::Ready(Ok(1..))) {
             self.filling = buffer;
         }
@@ -233,45 +233,45 @@ impl Frames {
 
     /// Releases the buffer if it is fully consumed, or moves a partial frame to a buffer of
     /// suitable size. That size follows the bytes received, not the declared length.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn compact(&mut self) {
         if self.reserved {
             return;
         }
         let rest = self.rest();
         let held = rest.len();
         if held == 0 {
-            if self.start > 0 || self.has_room() {
+            if self.start > 0 || self.has_read_buffer() {
                 self.filling = Buffer::default();
                 self.start = 0;
             }
-            self.cut = Bytes::new();
+            self.shared = Bytes::new();
             return;
         }
         let frame = length(rest).map_or(LENGTH, |size| LENGTH + usize::try_from(size).unwrap_or(0));
-        let is_alone = self.cut.is_empty() && self.start == 0;
+        let is_alone = self.shared.is_empty() && self.start == 0;
         if held >= frame {
             // These are complete requests that may not start yet.
-            if held >= SCRATCH / 2 || is_alone && !self.has_room() {
+            if held >= SCRATCH / 2 || is_alone && !self.has_read_buffer() {
                 return;
             }
             return self.move_to(Buffer::exact(held));
         }
-        if held < if self.tight { SCRATCH / 2 } else { SMALL } {
-            if !is_alone || self.has_room() {
+        if held < if self.low_memory { SCRATCH / 2 } else { SMALL } {
+            if !is_alone || self.has_read_buffer() {
                 self.move_to(Buffer::exact(held.max(512)));
             }
             return;
         }
         let wanted = frame.min(self.limit.saturating_add(LENGTH)).min(held * GROWTH).max(SCRATCH);
         let fits = if held < self.filling.capacity() { held } else { frame };
-        let is_right = is_alone && self.has_room() && fits <= self.filling.capacity();
+        let is_right = is_alone && self.has_read_buffer() && fits <= self.filling.capacity();
         if !is_right || self.filling.capacity() > 2 * wanted {
-            self.move_to(Buffer::with_room(wanted));
+            self.move_to(Buffer::with_capacity(wanted));
         }
     }
 
     /// Whether `filling` is a full-size read buffer rather than a small one for leftover bytes.
-    fn has_room(&self) -> bool {
+    fn has_read_buffer(&self) -> bool {
         self.filling.capacity() >= SCRATCH
     }
 
@@ -279,12 +279,12 @@ impl Frames {
         buffer.bytes_mut().extend_from_slice(self.rest());
         self.filling = buffer;
         self.start = 0;
-        self.cut = Bytes::new();
+        self.shared = Bytes::new();
     }
 
     /// The number of bytes to read after `held`. Reads stop at the end of a long frame, so that the
     /// next frame starts in its own buffer and need not be copied.
-    fn room(&self, held: &[u8], capacity: usize) -> usize {
+    fn read_limit(&self, held: &[u8], capacity: usize) -> usize {
         let free = capacity.saturating_sub(held.len());
         let Some(size) = length(held).and_then(|size| usize::try_from(size).ok()) else {
             return free;
@@ -296,11 +296,11 @@ impl Frames {
 
 fn poll_read_into(
     buffer: &mut Buffer,
-    room: usize,
+    limit: usize,
     stream: &mut (impl AsyncRead + Unpin),
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
-    let mut target = buffer.bytes_mut().limit(room);
+    let mut target = buffer.bytes_mut().limit(limit);
     pin!(stream.read_buf(&mut target)).poll(cx)
 }
 
@@ -309,7 +309,7 @@ fn length(bytes: &[u8]) -> Option<i32> {
 }
 
 /// Returns the length of the first frame if it is complete.
-fn whole_frame(bytes: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
+fn complete_frame(bytes: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
     let Some(length) = length(bytes) else { return Ok(None) };
     let Ok(size) = usize::try_from(length) else {
         return Err(FrameError::NegativeLength(length));

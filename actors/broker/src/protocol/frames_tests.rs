@@ -8,19 +8,19 @@ use proptest::prelude::*;
 use super::*;
 
 /// A stream that delivers one chunk per read.
-struct Pieces(Vec<Vec<u8>>);
+struct Chunks(Vec<Vec<u8>>);
 
-impl AsyncRead for Pieces {
+impl AsyncRead for Chunks {
     fn poll_read(
         mut self: std::pin::Pin<&mut Self>,
         _: &mut Context<'_>,
         buf: &mut tokio::io::ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(piece) = self.0.first_mut() {
-            let taken = piece.len().min(buf.remaining());
-            buf.put_slice(&piece[..taken]);
-            piece.drain(..taken);
-            if piece.is_empty() {
+        if let Some(chunk) = self.0.first_mut() {
+            let taken = chunk.len().min(buf.remaining());
+            buf.put_slice(&chunk[..taken]);
+            chunk.drain(..taken);
+            if chunk.is_empty() {
                 self.0.remove(0);
             }
         }
@@ -35,8 +35,8 @@ fn framed(body: &[u8]) -> Vec<u8> {
 }
 
 /// Reads all frames. With `handed_on`, a new reader takes over after each frame.
-fn read_all(pieces: Vec<Vec<u8>>, limit: usize, handed_on: bool) -> Result<Vec<Bytes>, FrameError> {
-    let mut stream = Pieces(pieces.into_iter().filter(|p| !p.is_empty()).collect());
+fn read_all(chunks: Vec<Vec<u8>>, limit: usize, handed_on: bool) -> Result<Vec<Bytes>, FrameError> {
+    let mut stream = Chunks(chunks.into_iter().filter(|p| !p.is_empty()).collect());
     let mut frames = Frames::new(limit);
     let mut all = Vec::new();
     loop {
@@ -50,7 +50,7 @@ fn read_all(pieces: Vec<Vec<u8>>, limit: usize, handed_on: bool) -> Result<Vec<B
                 frames = Frames::resume(limit, frames.take_rest());
             }
         }
-        frames.settle();
+        frames.compact();
         if read == 0 {
             return Ok(all);
         }
@@ -71,11 +71,11 @@ fn a_length_out_of_bounds_is_refused_before_anything_is_set_aside() {
 
 #[test]
 fn a_promised_length_sets_nothing_aside() {
-    let mut stream = Pieces(vec![99_000_000_i32.to_be_bytes().to_vec()]);
+    let mut stream = Chunks(vec![99_000_000_i32.to_be_bytes().to_vec()]);
     let mut frames = Frames::new(100_000_000);
     poll_fn(|cx| frames.poll_read(usize::MAX, &mut stream, cx)).now_or_never().unwrap().unwrap();
     assert_eq!(frames.next(), Ok(None));
-    frames.settle();
+    frames.compact();
     assert!(frames.held_bytes() <= 1_024, "{} bytes held", frames.held_bytes());
 }
 
@@ -85,20 +85,20 @@ fn what_is_set_aside_grows_with_what_is_known_of_a_frame() {
     let whole = [framed(&body), framed(b"next")].concat();
     for first in [1, 3, 4, 5, 9_000, 20_003] {
         for given_up in [false, true] {
-            let mut stream = Pieces(vec![whole[..first].to_vec(), whole[first..].to_vec()]);
+            let mut stream = Chunks(vec![whole[..first].to_vec(), whole[first..].to_vec()]);
             let mut frames = Frames::new(100_000);
             let mut cut = Vec::new();
             for turn in 0.. {
-                let most = frames.missing().unwrap_or(first);
+                let max = frames.missing().unwrap_or(first);
                 if turn != 2 || !given_up {
                     frames.reserve();
                 }
-                let read = poll_fn(|cx| frames.poll_read(most, &mut stream, cx));
+                let read = poll_fn(|cx| frames.poll_read(max, &mut stream, cx));
                 if read.now_or_never().unwrap().unwrap() == 0 {
                     break;
                 }
                 cut.extend(std::iter::from_fn(|| frames.next().unwrap()));
-                frames.settle();
+                frames.compact();
             }
             assert_eq!(cut, [&body[..], b"next"], "{first} {given_up}");
         }
@@ -107,7 +107,7 @@ fn what_is_set_aside_grows_with_what_is_known_of_a_frame() {
 
 #[test]
 fn a_long_frame_is_received_where_it_stays() {
-    let mut stream = Pieces((0..3).map(|i| framed(&vec![i; 1_000_000])).collect());
+    let mut stream = Chunks((0..3).map(|i| framed(&vec![i; 1_000_000])).collect());
     let mut frames = Frames::new(10_000_000);
     let mut places = Vec::new();
     while places.len() < 3 {
@@ -119,7 +119,7 @@ fn a_long_frame_is_received_where_it_stays() {
             assert!(frame.iter().all(|byte| usize::from(*byte) == places.len()));
             places.push(frame.as_ptr());
         }
-        frames.settle();
+        frames.compact();
         assert!(frames.held_bytes() < 1_100_000);
     }
     // The first frame sets the expected size, so the others reuse one pooled buffer.
@@ -130,7 +130,7 @@ fn a_long_frame_is_received_where_it_stays() {
 fn a_buffer_follows_what_has_arrived() {
     let mut start = 99_000_000_i32.to_be_bytes().to_vec();
     start.resize(300_000, 7);
-    let mut stream = Pieces(vec![framed(&vec![1; 1_500_000]), start]);
+    let mut stream = Chunks(vec![framed(&vec![1; 1_500_000]), start]);
     let mut frames = Frames::new(100_000_000);
     while frames.next().unwrap().is_none() {
         poll_fn(|cx| frames.poll_read(usize::MAX, &mut stream, cx))
@@ -138,7 +138,7 @@ fn a_buffer_follows_what_has_arrived() {
             .unwrap()
             .unwrap();
     }
-    frames.settle();
+    frames.compact();
     assert_eq!(frames.held_bytes(), 0);
     for _ in 0..9 {
         poll_fn(|cx| frames.poll_read(usize::MAX, &mut stream, cx))
@@ -146,7 +146,7 @@ fn a_buffer_follows_what_has_arrived() {
             .unwrap()
             .unwrap();
         assert_eq!(frames.next(), Ok(None));
-        frames.settle();
+        frames.compact();
     }
     assert!((300_000..310_000).contains(&frames.held_bytes()), "{}", frames.held_bytes());
     assert!(frames.filling.capacity() <= 300_000 * GROWTH);
@@ -154,11 +154,11 @@ fn a_buffer_follows_what_has_arrived() {
 
 #[test]
 fn an_idle_connection_holds_nothing() {
-    let mut stream = Pieces(vec![framed(&[7; 300])]);
+    let mut stream = Chunks(vec![framed(&[7; 300])]);
     let mut frames = Frames::new(1_000);
     poll_fn(|cx| frames.poll_read(usize::MAX, &mut stream, cx)).now_or_never().unwrap().unwrap();
     assert_eq!(frames.next().unwrap().unwrap().len(), 300);
-    frames.settle();
+    frames.compact();
     assert_eq!(frames.held_bytes(), 0);
 }
 
@@ -177,13 +177,13 @@ proptest! {
             .map(|(i, size)| vec![u8::try_from(i).unwrap(); *size])
             .collect();
         let mut stream: Vec<u8> = bodies.iter().flat_map(|b| framed(b)).collect();
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         for cut in cuts {
             let rest = stream.split_off(cut.min(stream.len()));
-            pieces.push(std::mem::replace(&mut stream, rest));
+            chunks.push(std::mem::replace(&mut stream, rest));
         }
-        pieces.push(stream);
-        let frames = read_all(pieces, 1_000_000, handed_on).unwrap();
+        chunks.push(stream);
+        let frames = read_all(chunks, 1_000_000, handed_on).unwrap();
         prop_assert_eq!(frames.len(), bodies.len());
         for (frame, body) in frames.iter().zip(&bodies) {
             prop_assert_eq!(&frame[..], &body[..]);

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use ottla_runtime::{
-    Cores, Credits, Epitaph, ReplyPort, monotonic_ms, run_interval, run_later, start_here, tell,
+    Cores, ExitNotice, MemoryBudget, ReplyPort, monotonic_ms, run_interval, run_later, start_here,
+    tell,
 };
 use ottla_wire::base::HashMap;
 
+use super::affinity::CoreAffinity;
 use super::connection::{CloseReason, Connection, Parts};
-use super::lodging::Lodging;
 use super::messages::{Adopt, Close, Closed, Drain, DrainAll};
 use super::outbox::Outbox;
 use super::transport::Transport;
@@ -21,7 +22,7 @@ use super::{ConnectionId, Dispatchers, Hosts, RequestCounts, buffers};
 /// The maximum interval between sweeps of the connections.
 const SWEEP_MS: u64 = 5_000;
 /// The time that a seemingly idle connection gets to read pending input before it is closed.
-const READ_FIRST: Duration = Duration::from_millis(10);
+const IDLE_GRACE: Duration = Duration::from_millis(10);
 
 /// The limits that apply to each connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +43,7 @@ pub struct ConnectionHandles {
     /// The arbiters, between which a connection can move.
     pub cores: Arc<Cores>,
     /// The memory budget of requests and responses.
-    pub credits: Arc<Credits>,
+    pub budget: Arc<MemoryBudget>,
     /// The request metrics, if they are exported.
     pub requests: Option<Arc<RequestCounts>>,
     /// The route to the request handlers.
@@ -67,10 +68,10 @@ pub struct ConnectionHost {
     connections: HashMap<ConnectionId, OpenConnection>,
     sweep: Option<SpawnHandle>,
     /// Whether another check for slow connections that hold memory is scheduled.
-    looks_again: bool,
+    recheck_scheduled: bool,
     draining: bool,
     drained: Option<ReplyPort<()>>,
-    _epitaph: Epitaph,
+    _exit_notice: ExitNotice,
 }
 
 impl ConnectionHost {
@@ -81,7 +82,7 @@ impl ConnectionHost {
         core: usize,
         hosts: Arc<Hosts>,
         rules: ConnectionRules,
-        epitaph: Epitaph,
+        exit_notice: ExitNotice,
     ) -> Self {
         Self {
             handles,
@@ -90,19 +91,19 @@ impl ConnectionHost {
             rules,
             connections: HashMap::default(),
             sweep: None,
-            looks_again: false,
+            recheck_scheduled: false,
             draining: false,
             drained: None,
-            _epitaph: epitaph,
+            _exit_notice: exit_notice,
         }
     }
 
     fn adopt(&mut self, adopt: Adopt, ctx: &mut Context<Self>) -> std::io::Result<()> {
         let transport = Arc::new(Transport::new(adopt.incoming)?);
         let (id, peer) = (adopt.info.id, adopt.info.peer);
-        let lodging = Lodging::new(self.core, adopt.moves);
-        let outbox = Outbox::new(Arc::clone(&transport), lodging);
-        let outbox = Arc::new(outbox.counted_in(self.handles.requests.clone()));
+        let affinity = CoreAffinity::new(self.core, adopt.moves);
+        let outbox = Outbox::new(Arc::clone(&transport), affinity);
+        let outbox = Arc::new(outbox.with_counts(self.handles.requests.clone()));
         let connection = Connection::new(Parts {
             info: adopt.info,
             handles: Arc::clone(&self.handles),
@@ -112,8 +113,8 @@ impl ConnectionHost {
             outbox: Arc::clone(&outbox),
             permit: adopt.permit,
             moves: adopt.moves,
-            settled: adopt.settled,
-            begun: adopt.begun,
+            assigned: adopt.assigned,
+            pending_input: adopt.pending_input,
             max_frame: self.rules.max_frame,
             max_in_flight: self.rules.max_in_flight,
             fit_send_buffer: self.rules.fit_send_buffer,
@@ -135,15 +136,15 @@ impl ConnectionHost {
                     && host.idle(max_idle_ms).next().is_some()
                 {
                     // If the machine was paused, let connections first read what arrived meanwhile.
-                    run_later(ctx, READ_FIRST, move |host, _| host.close_idle(max_idle_ms));
+                    run_later(ctx, IDLE_GRACE, move |host, _| host.close_idle(max_idle_ms));
                 }
-                host.make_room(ctx);
-                buffers::tidy();
+                host.close_slow_connections(ctx);
+                buffers::trim();
                 if host.connections.is_empty()
                     && let Some(sweep) = host.sweep.take()
                 {
                     // Trim again to free the remaining buffers too.
-                    buffers::tidy();
+                    buffers::trim();
                     ctx.cancel_future(sweep);
                 }
             }));
@@ -164,34 +165,34 @@ impl ConnectionHost {
 
     /// While connections wait for memory, closes those that hold memory but are too slow, and logs
     /// a warning. Repeats every second until none waits.
-    fn make_room(&mut self, ctx: &mut Context<Self>) {
-        if self.handles.credits.waiting() == 0 {
+    fn close_slow_connections(&mut self, ctx: &mut Context<Self>) {
+        if self.handles.budget.waiting() == 0 {
             return;
         }
-        if !std::mem::replace(&mut self.looks_again, true) {
+        if !std::mem::replace(&mut self.recheck_scheduled, true) {
             run_later(ctx, Duration::from_secs(1), |host, ctx| {
-                host.looks_again = false;
-                host.make_room(ctx);
+                host.recheck_scheduled = false;
+                host.close_slow_connections(ctx);
             });
         }
         let now = monotonic_ms();
-        let (mut closed, mut most) = (0, None);
+        let (mut closed, mut largest) = (0, None);
         for connection in self.connections.values() {
-            let (bytes, is_too_slow) = connection.outbox.held_up(now);
-            most = most.max(Some((bytes, connection.peer)));
+            let (bytes, is_too_slow) = connection.outbox.held_for_peer(now);
+            largest = largest.max(Some((bytes, connection.peer)));
             if is_too_slow {
                 closed += 1;
                 tell(&connection.addr, Close(CloseReason::TooSlow));
             }
         }
-        let credits = &self.handles.credits;
-        if let Some((bytes @ 1.., peer)) = most
-            && credits.may_say(now)
+        let budget = &self.handles.budget;
+        if let Some((bytes @ 1.., peer)) = largest
+            && budget.should_warn(now)
         {
             tracing::warn!(
-                waiting = credits.waiting(),
-                used = credits.used(),
-                limit = credits.limit(),
+                waiting = budget.waiting(),
+                used = budget.used(),
+                limit = budget.limit(),
                 closed,
                 %peer,
                 held_by_peer = bytes,
@@ -201,7 +202,7 @@ impl ConnectionHost {
         }
     }
 
-    fn answer_if_drained(&mut self) {
+    fn reply_if_drained(&mut self) {
         if self.connections.is_empty()
             && let Some(done) = self.drained.take()
         {
@@ -233,7 +234,7 @@ impl Handler<Closed> for ConnectionHost {
 
     fn handle(&mut self, Closed(id): Closed, _: &mut Self::Context) {
         self.connections.remove(&id);
-        self.answer_if_drained();
+        self.reply_if_drained();
     }
 }
 
@@ -251,6 +252,6 @@ impl Handler<DrainAll> for ConnectionHost {
                 tell(&connection.addr, Close(CloseReason::Stopping));
             }
         });
-        self.answer_if_drained();
+        self.reply_if_drained();
     }
 }

@@ -40,7 +40,7 @@ impl Hosts {
 
     /// The number of connections that have been assigned a core.
     #[must_use]
-    pub fn settled(&self) -> usize {
+    pub fn assigned(&self) -> usize {
         self.turn.load(Ordering::Relaxed)
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use ottla_runtime::serial;
 
 use super::Listener;
-use crate::changes::SetByHand;
+use crate::changes::ManualCommitLimiter;
 
 /// A connection id, never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,7 +45,7 @@ pub struct ConnectionInfo {
     /// Whether a permanent rejection of this client has been logged.
     warned: AtomicBool,
     /// When offsets were last set manually on this connection.
-    pub(crate) set_by_hand: SetByHand,
+    pub(crate) set_by_hand: ManualCommitLimiter,
 }
 
 impl ConnectionInfo {
@@ -66,12 +66,12 @@ impl ConnectionInfo {
             listener,
             software: OnceLock::new(),
             holds: AtomicBool::new(false),
-            set_by_hand: SetByHand::default(),
+            set_by_hand: ManualCommitLimiter::default(),
         }
     }
 
     /// Records that the client was rejected permanently. Returns true the first time.
-    pub(crate) fn is_first_refusal(&self) -> bool {
+    pub(crate) fn is_first_rejection(&self) -> bool {
         !self.warned.swap(true, Ordering::Relaxed)
     }
 
@@ -82,7 +82,7 @@ impl ConnectionInfo {
     }
 
     /// Returns and clears the flag that a handler on the same thread set with `hold_next`.
-    pub(super) fn takes_hold(&self) -> bool {
+    pub(super) fn take_hold(&self) -> bool {
         self.holds.load(Ordering::Relaxed) && self.holds.swap(false, Ordering::Relaxed)
     }
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use ottla_runtime::{Credits, LITTLE, MemoryPermit, Piece, Purpose};
+use ottla_runtime::{BASE_ALLOWANCE, MemoryBudget, MemoryGrant, MemoryPermit, Purpose};
 
 use super::frames::{FrameError, Frames};
-use super::messages::Begun;
+use super::messages::PendingInput;
 use super::socket::ReadEnd;
 use super::transport::Transport;
 
@@ -22,50 +22,56 @@ use super::transport::Transport;
 #[derive(Debug)]
 pub(super) struct Intake {
     frames: Frames,
-    credits: Arc<Credits>,
+    budget: Arc<MemoryBudget>,
     /// The permit for the bytes in `frames` beyond the small allowance of every connection.
-    paid: MemoryPermit,
+    permit: MemoryPermit,
     /// The memory grant for the rest of the partial frame.
-    piece: Option<Piece>,
+    grant: Option<MemoryGrant>,
     /// Whether the peer has sent more data that cannot be read for lack of memory.
-    waits: bool,
+    awaits_memory: bool,
     /// Whether the event loop's readiness state may miss data that has arrived.
-    forgotten: bool,
+    readiness_cleared: bool,
 }
 
 impl Intake {
     /// Creates an intake for frames up to `max_frame` bytes long, continuing after any input that
     /// was already received.
-    pub(super) fn new(max_frame: usize, credits: &Arc<Credits>, begun: Option<Begun>) -> Self {
-        let (frames, paid) = match begun {
-            Some(begun) => (Frames::resume(max_frame, begun.bytes), begun.memory),
-            None => (Frames::new(max_frame), credits.permit()),
+    pub(super) fn new(
+        max_frame: usize,
+        budget: &Arc<MemoryBudget>,
+        pending_input: Option<PendingInput>,
+    ) -> Self {
+        let (frames, permit) = match pending_input {
+            Some(pending_input) => {
+                (Frames::resume(max_frame, pending_input.bytes), pending_input.memory)
+            }
+            None => (Frames::new(max_frame), budget.permit()),
         };
         Self {
             frames,
-            credits: Arc::clone(credits),
-            paid,
-            piece: None,
-            waits: false,
-            forgotten: false,
+            budget: Arc::clone(budget),
+            permit,
+            grant: None,
+            awaits_memory: false,
+            readiness_cleared: false,
         }
     }
 
     /// Takes the bytes not yet returned as frames, for another connection actor.
-    pub(super) fn take_rest(&mut self) -> Begun {
-        self.piece = None;
-        let memory = std::mem::replace(&mut self.paid, self.credits.permit());
-        Begun { bytes: self.frames.take_rest(), memory }
+    pub(super) fn take_rest(&mut self) -> PendingInput {
+        self.grant = None;
+        let memory = std::mem::replace(&mut self.permit, self.budget.permit());
+        PendingInput { bytes: self.frames.take_rest(), memory }
     }
 
     /// Returns the next complete frame and its memory permit.
     pub(super) fn next(&mut self) -> Result<Option<(Bytes, MemoryPermit)>, FrameError> {
         let Some(frame) = self.frames.next()? else { return Ok(None) };
-        let mut memory = self.credits.permit();
+        let mut memory = self.budget.permit();
         memory.hold(frame.len());
-        if let Some(piece) = self.piece.take().filter(Piece::is_given) {
+        if let Some(grant) = self.grant.take().filter(MemoryGrant::is_granted) {
             // Hold the grant until the response, so that waiters do not outrun request processing.
-            memory.attach(piece);
+            memory.attach(grant);
         }
         Ok(Some((frame, memory)))
     }
@@ -78,18 +84,20 @@ impl Intake {
         is_idle: impl Fn() -> bool,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        self.waits = false;
-        let Some(most) = self.room(transport, is_idle, cx) else { return self.wait(transport, cx) };
-        self.frames.tight = self.credits.is_tight();
-        if most != usize::MAX && !self.is_between_frames() {
+        self.awaits_memory = false;
+        let Some(max) = self.read_limit(transport, is_idle, cx) else {
+            return self.wait(transport, cx);
+        };
+        self.frames.low_memory = self.budget.is_tight();
+        if max != usize::MAX && !self.is_between_frames() {
             self.frames.reserve();
         }
         match transport {
             Transport::Tcp(stream) => {
-                let mut end = ReadEnd { stream, forgotten: &mut self.forgotten };
-                self.frames.poll_read(most, &mut end, cx)
+                let mut end = ReadEnd { stream, readiness_cleared: &mut self.readiness_cleared };
+                self.frames.poll_read(max, &mut end, cx)
             }
-            Transport::Stream(stream) => self.frames.poll_read(most, &mut &*stream, cx),
+            Transport::Stream(stream) => self.frames.poll_read(max, &mut &*stream, cx),
         }
     }
 
@@ -99,7 +107,7 @@ impl Intake {
             transport.watch_peer(cx);
             return Poll::Pending;
         };
-        self.forgotten = true;
+        self.readiness_cleared = true;
         transport.await_more(cx);
         if transport.has_hung_up() && transport.arrived(cx) < missing {
             return Poll::Ready(Ok(0));
@@ -108,48 +116,48 @@ impl Intake {
     }
 
     /// The number of bytes that may be read, or `None` while there is no memory for them.
-    fn room(
+    fn read_limit(
         &mut self,
         transport: &Transport,
         is_idle: impl Fn() -> bool,
         cx: &mut Context<'_>,
     ) -> Option<usize> {
         let held = self.frames.held_bytes();
-        if self.piece.is_none() && self.credits.has_room(held) {
+        if self.grant.is_none() && self.budget.has_capacity(held) {
             return Some(usize::MAX);
         }
         let Some(missing) = self.frames.missing() else {
             // A connection with requests in flight is woken when they complete.
-            self.waits = !is_idle();
-            return (!self.waits).then_some(LITTLE);
+            self.awaits_memory = !is_idle();
+            return (!self.awaits_memory).then_some(BASE_ALLOWANCE);
         };
-        if self.piece.is_none() && held + missing <= LITTLE {
+        if self.grant.is_none() && held + missing <= BASE_ALLOWANCE {
             return Some(missing);
         }
         let arrived = transport.arrived(cx);
-        if arrived >= missing && self.credits.used() < self.credits.limit() {
+        if arrived >= missing && self.budget.used() < self.budget.limit() {
             // The frame has arrived completely, so it is held only while it is processed.
             return Some(missing);
         }
-        if self.piece.is_none() && arrived < missing.min(LITTLE) {
+        if self.grant.is_none() && arrived < missing.min(BASE_ALLOWANCE) {
             return None;
         }
-        let ask = || self.credits.ask(Purpose::Request, missing as u64);
-        let piece = self.piece.get_or_insert_with(ask);
-        self.waits = piece.poll_given(cx).is_pending();
-        (!self.waits).then_some(missing)
+        let ask = || self.budget.request_grant(Purpose::Request, missing as u64);
+        let grant = self.grant.get_or_insert_with(ask);
+        self.awaits_memory = grant.poll_granted(cx).is_pending();
+        (!self.awaits_memory).then_some(missing)
     }
 
     /// Resizes the buffer and updates the memory permit at the end of a poll.
-    pub(super) fn settle(&mut self) {
-        self.frames.settle();
-        self.count();
+    pub(super) fn compact(&mut self) {
+        self.frames.compact();
+        self.update_permit();
     }
 
     /// Updates the memory permit. The small allowance is not charged, so that many connections that
     /// each hold little cannot exhaust the shared budget.
-    pub(super) fn count(&mut self) {
-        self.paid.hold(self.frames.held_bytes().saturating_sub(LITTLE));
+    pub(super) fn update_permit(&mut self) {
+        self.permit.hold(self.frames.held_bytes().saturating_sub(BASE_ALLOWANCE));
     }
 
     /// The number of bytes buffered.
@@ -160,13 +168,13 @@ impl Intake {
     /// The bytes of a frame that the peer has yet to send. Zero unless much memory is held for the
     /// frame and the broker is not throttling the peer.
     pub(super) fn owed(&self) -> u64 {
-        let is_owed = !self.waits && self.frames.held_bytes() > LITTLE;
+        let is_owed = !self.awaits_memory && self.frames.held_bytes() > BASE_ALLOWANCE;
         self.frames.missing().filter(|_| is_owed).unwrap_or(0) as u64
     }
 
     /// Whether the connection is waiting for memory.
-    pub(super) fn waits(&self) -> bool {
-        self.waits
+    pub(super) fn awaits_memory(&self) -> bool {
+        self.awaits_memory
     }
 
     /// Whether nothing is held: the next byte starts a frame.
@@ -175,7 +183,7 @@ impl Intake {
     }
 
     /// Whether a complete frame is buffered.
-    pub(super) fn has_whole(&self) -> bool {
-        self.frames.has_whole()
+    pub(super) fn has_complete_frame(&self) -> bool {
+        self.frames.has_complete_frame()
     }
 }

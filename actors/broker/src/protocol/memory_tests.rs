@@ -44,7 +44,7 @@ fn beside_a_crowd_of_half_frames_everybody_is_served() {
             half.write_all(&long[..size]).await.unwrap();
             halves.push(half);
         }
-        until(|| !node.credits.has_room(0)).await;
+        until(|| !node.budget.has_capacity(0)).await;
         for id in 0..10 {
             let mut small = connect(address).await;
             small.write_all(&api_versions(4, id, "test")).await.unwrap();
@@ -63,7 +63,7 @@ fn beside_a_crowd_of_half_frames_everybody_is_served() {
         assert_eq!(response(&mut torn, 4).await.0, 1);
         assert_eq!(response(&mut torn, 4).await.0, 2);
         drop(halves);
-        until(|| node.credits.used() == 0 && node.credits.waiting() == 0).await;
+        until(|| node.budget.used() == 0 && node.budget.waiting() == 0).await;
     });
 }
 
@@ -83,7 +83,7 @@ fn slow_producers_that_want_thirty_times_the_memory_are_all_served() {
             }
         });
         join_all(clients).await;
-        until(|| node.credits.used() == 0 && node.credits.waiting() == 0).await;
+        until(|| node.budget.used() == 0 && node.budget.waiting() == 0).await;
     });
 }
 
@@ -94,10 +94,10 @@ fn a_frame_larger_than_all_memory_passes_and_one_that_drips_gives_way() {
     let rules = ConnectionRules { max_idle_ms: None, ..rules() };
     with_clock(clock, rules, LITTLE_MEMORY, |address, node, _| async move {
         let huge = long_request(3, 10_000_000);
-        let (begun, rest) = huge.split_at(5_000_000);
+        let (pending_input, rest) = huge.split_at(5_000_000);
         let mut drip = connect(address).await;
-        drip.write_all(begun).await.unwrap();
-        until(|| node.credits.used() + LITTLE as u64 >= 5_000_000).await;
+        drip.write_all(pending_input).await.unwrap();
+        until(|| node.budget.used() + BASE_ALLOWANCE as u64 >= 5_000_000).await;
         // While no other connection waits for memory, a slow sender is tolerated.
         time.advance(Duration::from_secs(60)).await;
         drip.write_all(&rest[..1]).await.unwrap();
@@ -107,7 +107,7 @@ fn a_frame_larger_than_all_memory_passes_and_one_that_drips_gives_way() {
             assert_eq!(response(&mut honest, 4).await.0, 3);
         };
         let passes = async {
-            until(|| node.credits.waiting() > 0).await;
+            until(|| node.budget.waiting() > 0).await;
             drip.write_all(&rest[1..2]).await.unwrap();
             while !is_closed_soon(&mut drip).await {
                 time.advance(Duration::from_secs(3)).await;

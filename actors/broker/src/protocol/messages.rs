@@ -21,14 +21,14 @@ pub(super) struct Adopt {
     /// The number of times the connection has moved to the core that produces its responses.
     pub(super) moves: u32,
     /// Whether this is the connection's assigned core, rather than just the core that accepted it.
-    pub(super) settled: bool,
+    pub(super) assigned: bool,
     /// The input already read from the connection.
-    pub(super) begun: Option<Begun>,
+    pub(super) pending_input: Option<PendingInput>,
 }
 
 /// Unprocessed request bytes that a moving connection takes along, with their memory permit.
 #[derive(Debug)]
-pub(super) struct Begun {
+pub(super) struct PendingInput {
     pub(super) bytes: Bytes,
     pub(super) memory: MemoryPermit,
 }

@@ -5,17 +5,18 @@
 //! order. A connection that lasts more than a few requests is assigned a core round-robin.
 
 mod acceptor;
+mod affinity;
 mod buffers;
 mod connection;
 mod counts;
 mod dispatch;
+mod fd_reserve;
 mod frames;
 mod host;
 mod hosts;
 mod info;
 mod intake;
 mod listener;
-mod lodging;
 mod messages;
 mod outbox;
 mod pipe;
@@ -23,7 +24,6 @@ mod quotas;
 mod server;
 mod short;
 mod socket;
-mod spare;
 mod stream;
 mod transport;
 mod writer;

@@ -11,10 +11,10 @@ use futures_util::task::AtomicWaker;
 use kafka_protocol::messages::ApiKey;
 use ottla_log::storage::LogSlice;
 use ottla_runtime::{Cores, MemoryPermit, RequestTicket, monotonic_ms};
-use ottla_wire::base::Pace;
+use ottla_wire::base::TransferProgress;
 use parking_lot::Mutex;
 
-use super::lodging::Lodging;
+use super::affinity::CoreAffinity;
 use super::short::copy_short;
 use super::transport::Transport;
 use super::writer::{is_small, send_whole};
@@ -48,9 +48,9 @@ impl Segment {
 
 /// Why a request will never get a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Lost {
+pub(super) enum RequestFailure {
     /// The request cannot be parsed.
-    Refused(RequestError),
+    Rejected(RequestError),
     /// The request's handler died.
     Unanswered(ApiKey),
 }
@@ -81,13 +81,13 @@ fn bytes_in_memory(segments: &[Segment]) -> usize {
 
 /// The number of consecutive requests with no other in flight after which a client counts as not
 /// pipelining.
-const PATIENCE: u8 = 16;
+const DIRECT_SEND_AFTER: u8 = 16;
 
 /// The state of a connection at the end of a poll of its I/O future.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TurnEnd {
+pub(super) struct PollEnd {
     /// Whether bytes were read or written.
-    pub(super) moved: bool,
+    pub(super) progressed: bool,
     /// Whether responses are waiting for the socket.
     pub(super) unsent: bool,
     /// Whether no request may start until another response completes.
@@ -95,7 +95,7 @@ pub(super) struct TurnEnd {
     /// Whether a request was started or a response was fully written.
     pub(super) done: bool,
     /// Whether the peer has closed its sending side.
-    pub(super) ended: bool,
+    pub(super) read_closed: bool,
     /// Whether reading is paused for lack of memory.
     pub(super) muted: bool,
     /// The memory held until the peer has sent or read `owed` bytes. `owed` is 0 if little is held.
@@ -105,14 +105,14 @@ pub(super) struct TurnEnd {
 
 /// The party that may write to the socket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Pen {
+enum WriteOwner {
     /// No owner: the only outstanding response may be sent by the thread that produces it.
     #[default]
     Free,
     /// The I/O future is being polled, and checks for new responses before it returns.
-    Turn,
+    Polling,
     /// The I/O future is waiting for the socket to become writable.
-    Pump,
+    AwaitingWritable,
 }
 
 #[derive(Default)]
@@ -120,27 +120,27 @@ struct State {
     /// The number of the request at the front of `responses`.
     front: u64,
     /// One slot per in-flight request; `None` while it is processed or its response is being sent.
-    answers: VecDeque<Option<Finished>>,
+    responses: VecDeque<Option<Finished>>,
     /// The failure of a request that will never get a response.
-    lost: Option<Lost>,
-    pen: Pen,
+    failure: Option<RequestFailure>,
+    owner: WriteOwner,
     /// The number of further requests that must find nothing in flight before responses are sent
     /// directly.
-    crowded: u8,
+    direct_send_countdown: u8,
     /// Whether a response was stored since the I/O future last collected them.
-    news: bool,
+    has_new: bool,
     /// Whether the I/O future must be woken by the next response, whichever thread sends it.
     awaited: bool,
     /// When bytes were last read or written, in monotonic milliseconds.
     progress_ms: u64,
     /// Whether the peer has closed its sending side.
-    ended: bool,
+    read_closed: bool,
     /// Whether reading is paused for lack of memory.
     muted: bool,
     /// The memory held until the peer makes progress, and its rate of progress.
     holds: u64,
-    pace: Option<Pace>,
-    lodging: Lodging,
+    pace: Option<TransferProgress>,
+    affinity: CoreAffinity,
     /// `None` once the connection is closed.
     transport: Option<Arc<Transport>>,
 }
@@ -158,10 +158,10 @@ pub(super) struct Outbox {
 
 impl Outbox {
     /// Creates the outbox of a connection that responds on `transport`.
-    pub(super) fn new(transport: Arc<Transport>, lodging: Lodging) -> Self {
+    pub(super) fn new(transport: Arc<Transport>, affinity: CoreAffinity) -> Self {
         let state = State {
             transport: Some(transport),
-            lodging,
+            affinity,
             progress_ms: monotonic_ms(),
             ..State::default()
         };
@@ -169,17 +169,21 @@ impl Outbox {
     }
 
     /// Records responses in `counts`.
-    pub(super) fn counted_in(self, counts: Option<Arc<RequestCounts>>) -> Self {
+    pub(super) fn with_counts(self, counts: Option<Arc<RequestCounts>>) -> Self {
         Self { counts, ..self }
     }
 
     /// Opens the response slot of the next request.
     pub(super) fn open(self: &Arc<Self>, api_key: ApiKey, ticket: RequestTicket) -> ReplySlot {
         let mut state = self.state.lock();
-        let ahead = state.answers.len();
-        state.crowded = if ahead > 0 { PATIENCE } else { state.crowded.saturating_sub(1) };
+        let ahead = state.responses.len();
+        state.direct_send_countdown = if ahead > 0 {
+            DIRECT_SEND_AFTER
+        } else {
+            state.direct_send_countdown.saturating_sub(1)
+        };
         let number = state.front + ahead as u64;
-        state.answers.push_back(None);
+        state.responses.push_back(None);
         drop(state);
         ReplySlot { number, api_key, core: None, open: Some((Arc::clone(self), ticket)) }
     }
@@ -187,15 +191,15 @@ impl Outbox {
     /// The number the next request will get.
     pub(super) fn next_number(&self) -> u64 {
         let state = self.state.lock();
-        state.front + state.answers.len() as u64
+        state.front + state.responses.len() as u64
     }
 
     /// Whether request `number` has its response.
-    pub(super) fn is_answered(&self, number: u64) -> bool {
+    pub(super) fn has_response(&self, number: u64) -> bool {
         let state = self.state.lock();
         let Some(index) = number.checked_sub(state.front) else { return true };
         let index = usize::try_from(index).unwrap_or(usize::MAX);
-        state.answers.get(index).is_some_and(Option::is_some)
+        state.responses.get(index).is_some_and(Option::is_some)
     }
 
     /// Moves the responses that are next in order to `out`, and takes write ownership for this
@@ -204,45 +208,45 @@ impl Outbox {
     /// # Errors
     /// Returns the failure of a request that will never get a response. The connection must then be
     /// closed.
-    pub(super) fn take(&self, out: &mut VecDeque<Finished>) -> Result<bool, Lost> {
+    pub(super) fn take(&self, out: &mut VecDeque<Finished>) -> Result<bool, RequestFailure> {
         let mut state = self.state.lock();
-        if let Some(lost) = &state.lost {
-            return Err(lost.clone());
+        if let Some(failure) = &state.failure {
+            return Err(failure.clone());
         }
-        state.pen = Pen::Turn;
-        state.news = false;
-        while let Some(Some(_)) = state.answers.front() {
-            out.extend(state.answers.pop_front().flatten());
+        state.owner = WriteOwner::Polling;
+        state.has_new = false;
+        while let Some(Some(_)) = state.responses.front() {
+            out.extend(state.responses.pop_front().flatten());
             state.front += 1;
         }
-        Ok(state.lodging.wants_to_move())
+        Ok(state.affinity.wants_to_move())
     }
 
     /// Ends a poll of the I/O future. Returns false if a response arrived meanwhile: another poll
     /// is then needed, after the core's other tasks, when there may be more to write.
-    pub(super) fn release(&self, end: &TurnEnd) -> bool {
+    pub(super) fn release(&self, end: &PollEnd) -> bool {
         let mut state = self.state.lock();
-        state.pen = if end.unsent { Pen::Pump } else { Pen::Free };
+        state.owner = if end.unsent { WriteOwner::AwaitingWritable } else { WriteOwner::Free };
         state.awaited = end.awaits;
-        if end.moved {
+        if end.progressed {
             state.progress_ms = monotonic_ms();
         }
-        (state.ended, state.muted, state.holds) = (end.ended, end.muted, end.holds);
+        (state.read_closed, state.muted, state.holds) = (end.read_closed, end.muted, end.holds);
         if end.owed == 0 {
             state.pace = None;
         } else {
             let now = monotonic_ms();
-            let goes_on = |pace: &mut Pace| !end.done && pace.note(now, end.owed);
+            let goes_on = |pace: &mut TransferProgress| !end.done && pace.update(now, end.owed);
             if !state.pace.as_mut().is_some_and(goes_on) {
-                state.pace = Some(Pace::new(now, end.owed));
+                state.pace = Some(TransferProgress::new(now, end.owed));
             }
         }
-        state.lost.is_none() && !state.news
+        state.failure.is_none() && !state.has_new
     }
 
     /// The number of requests that are being processed or are queued behind one that is.
     pub(super) fn in_flight(&self) -> usize {
-        self.state.lock().answers.len()
+        self.state.lock().responses.len()
     }
 
     /// Whether there was no I/O for `limit_ms` and the peer is the cause. A peer that waits for a
@@ -252,15 +256,16 @@ impl Outbox {
         if now_ms.saturating_sub(state.progress_ms) < limit_ms {
             return false;
         }
-        let is_busy = state.muted || state.pen != Pen::Pump && !state.answers.is_empty();
+        let is_busy = state.muted
+            || state.owner != WriteOwner::AwaitingWritable && !state.responses.is_empty();
         !is_busy
-            || state.ended
+            || state.read_closed
             || state.transport.as_ref().is_none_or(|transport| transport.has_hung_up())
     }
 
     /// Returns the memory held until the peer makes progress, and whether the peer is too slow to
     /// wait for.
-    pub(super) fn held_up(&self, now_ms: u64) -> (u64, bool) {
+    pub(super) fn held_for_peer(&self, now_ms: u64) -> (u64, bool) {
         let state = self.state.lock();
         (state.holds, state.pace.is_some_and(|pace| pace.is_too_slow(now_ms)))
     }
@@ -268,7 +273,7 @@ impl Outbox {
     /// Returns the core that this connection should move to, if any.
     pub(super) fn better_core(&self, busy: impl Fn(usize) -> Duration) -> Option<usize> {
         let mut state = self.state.lock();
-        if state.answers.is_empty() { state.lodging.decide(busy) } else { None }
+        if state.responses.is_empty() { state.affinity.decide(busy) } else { None }
     }
 
     /// Registers `waker` to be woken by the next response.
@@ -280,37 +285,37 @@ impl Outbox {
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         let transport = state.transport.take();
-        let answers = std::mem::take(&mut state.answers);
+        let responses = std::mem::take(&mut state.responses);
         // Releasing tickets wakes other connections, so do it outside the lock.
         drop(state);
-        if let Some(transport) = transport.as_ref().filter(|_| !answers.is_empty()) {
+        if let Some(transport) = transport.as_ref().filter(|_| !responses.is_empty()) {
             // Let handlers that are still waiting for data see that the client is gone.
             transport.shut_down();
         }
-        drop((answers, transport));
+        drop((responses, transport));
     }
 
-    fn answer(&self, number: u64, core: Option<usize>, finished: Finished) {
+    fn respond(&self, number: u64, core: Option<usize>, finished: Finished) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         // An in-process stream is written only by the I/O future, and stays on its core.
         let tcp = state.transport.as_ref().and_then(|transport| transport.tcp());
-        let alone = state.answers.len() == 1 && state.crowded == 0 && tcp.is_some();
-        state.lodging.note(core.filter(|_| alone));
+        let alone = state.responses.len() == 1 && state.direct_send_countdown == 0 && tcp.is_some();
+        state.affinity.record(core.filter(|_| alone));
         let index = number.checked_sub(state.front).and_then(|i| usize::try_from(i).ok());
-        let place = index.and_then(|i| state.answers.get_mut(i));
-        let (Some(place), Some(transport)) = (place, &state.transport) else {
+        let slot = index.and_then(|i| state.responses.get_mut(i));
+        let (Some(slot), Some(transport)) = (slot, &state.transport) else {
             drop(guard);
             return;
         };
-        if alone && state.pen == Pen::Free && is_small(&finished.segments) {
+        if alone && state.owner == WriteOwner::Free && is_small(&finished.segments) {
             let transport = Arc::clone(transport);
             drop(guard);
             return self.send_now(&transport, finished);
         }
-        *place = Some(finished);
-        state.news = true;
-        let wake = state.pen != Pen::Turn;
+        *slot = Some(finished);
+        state.has_new = true;
+        let wake = state.owner != WriteOwner::Polling;
         drop(guard);
         if wake {
             self.waker.wake();
@@ -323,19 +328,19 @@ impl Outbox {
         // Anything left unsent goes to the I/O future, which then hits the same error.
         let sent = transport.tcp().is_some_and(|tcp| send_whole(tcp, &mut finished.segments));
         let mut state = self.state.lock();
-        let mut wake = state.awaited || state.lodging.wants_to_move();
+        let mut wake = state.awaited || state.affinity.wants_to_move();
         if sent {
-            state.front += u64::from(state.answers.pop_front().is_some());
+            state.front += u64::from(state.responses.pop_front().is_some());
             state.progress_ms = monotonic_ms();
-            wake |= matches!(state.answers.front(), Some(Some(_)));
+            wake |= matches!(state.responses.front(), Some(Some(_)));
             drop(state);
             // Releasing memory wakes other connections, so do it outside the lock.
             drop(finished);
         } else {
-            if let Some(place) = state.answers.front_mut() {
-                *place = Some(finished);
+            if let Some(slot) = state.responses.front_mut() {
+                *slot = Some(finished);
             }
-            state.news = true;
+            state.has_new = true;
             wake = true;
             drop(state);
         }
@@ -344,8 +349,8 @@ impl Outbox {
         }
     }
 
-    fn lose(&self, lost: Lost) {
-        self.state.lock().lost.get_or_insert(lost);
+    fn fail(&self, failure: RequestFailure) {
+        self.state.lock().failure.get_or_insert(failure);
         self.waker.wake();
     }
 }
@@ -372,15 +377,15 @@ impl ReplySlot {
     pub fn send(mut self, mut segments: Vec<Segment>) {
         if let Some((outbox, mut ticket)) = self.open.take() {
             if let Some(counts) = &outbox.counts {
-                counts.answered(self.api_key, ticket.arrived().elapsed());
+                counts.record_response(self.api_key, ticket.arrived().elapsed());
             }
             copy_short(&mut segments);
-            if let Some(memory) = ticket.answer_mut() {
+            if let Some(memory) = ticket.response_permit_mut() {
                 // Replace the estimate with the actual size.
                 memory.hold(bytes_in_memory(&segments));
             }
             let core = self.core.or_else(Cores::here);
-            outbox.answer(self.number, core, Finished { segments, ticket });
+            outbox.respond(self.number, core, Finished { segments, ticket });
         }
     }
 
@@ -397,13 +402,13 @@ impl ReplySlot {
     /// Whether other requests may have to wait for the memory that this response holds.
     pub(crate) fn is_rationed(&mut self) -> bool {
         let ticket = self.open.as_mut().map(|(_, ticket)| ticket);
-        ticket.and_then(RequestTicket::answer_mut).is_some_and(|memory| memory.is_rationed())
+        ticket.and_then(RequestTicket::response_permit_mut).is_some_and(|memory| memory.has_grant())
     }
 
     /// Charges the response to `memory` until its last byte is written.
-    pub(crate) fn pay(&mut self, memory: MemoryPermit) {
+    pub(crate) fn charge(&mut self, memory: MemoryPermit) {
         if let Some((_, ticket)) = &mut self.open {
-            ticket.pay_answer(memory);
+            ticket.set_response_permit(memory);
         }
     }
 
@@ -418,9 +423,9 @@ impl ReplySlot {
     }
 
     /// Closes the connection because the request is invalid.
-    pub fn refuse(&mut self, error: RequestError) {
+    pub fn reject(&mut self, error: RequestError) {
         if let Some((outbox, _)) = self.open.take() {
-            outbox.lose(Lost::Refused(error));
+            outbox.fail(RequestFailure::Rejected(error));
         }
     }
 
@@ -434,7 +439,7 @@ impl ReplySlot {
 impl Drop for ReplySlot {
     fn drop(&mut self) {
         if let Some((outbox, _)) = self.open.take() {
-            outbox.lose(Lost::Unanswered(self.api_key));
+            outbox.fail(RequestFailure::Unanswered(self.api_key));
         }
     }
 }

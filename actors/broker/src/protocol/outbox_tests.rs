@@ -30,12 +30,12 @@ struct Fixture {
     wakes: Arc<Wakes>,
 }
 
-const QUIET: TurnEnd = TurnEnd {
-    moved: false,
+const QUIET: PollEnd = PollEnd {
+    progressed: false,
     unsent: false,
     awaits: false,
     done: false,
-    ended: false,
+    read_closed: false,
     muted: false,
     holds: 0,
     owed: 0,
@@ -51,7 +51,7 @@ impl Fixture {
     }
 
     fn with(transport: Transport, client: impl ByteStream + 'static) -> Self {
-        let outbox = Arc::new(Outbox::new(Arc::new(transport), Lodging::new(0, 0)));
+        let outbox = Arc::new(Outbox::new(Arc::new(transport), CoreAffinity::new(0, 0)));
         let fixture = Self { outbox, client: Box::new(client), wakes: Arc::default() };
         fixture.outbox.register(&Waker::from(Arc::clone(&fixture.wakes)));
         fixture
@@ -120,7 +120,7 @@ fn a_lone_answer_is_sent_by_the_thread_that_gives_it() {
         assert!(!fixture.woken());
         // The I/O future is still woken if it is waiting for the response.
         fixture.taken();
-        assert!(fixture.outbox.release(&TurnEnd { awaits: true, ..QUIET }));
+        assert!(fixture.outbox.release(&PollEnd { awaits: true, ..QUIET }));
         fixture.open().send(bytes("two"));
         fixture.receive(b"two").await;
         assert!(fixture.woken());
@@ -139,7 +139,7 @@ fn answers_of_a_client_that_does_not_wait_are_left_to_the_pump() {
         assert!(fixture.woken());
         assert_eq!(fixture.taken().len(), 2);
         assert!(fixture.outbox.release(&QUIET));
-        for _ in 1..PATIENCE {
+        for _ in 1..DIRECT_SEND_AFTER {
             fixture.open().send(bytes("more"));
             assert_eq!(fixture.taken().len(), 1);
             assert!(fixture.outbox.release(&QUIET));
@@ -174,7 +174,7 @@ fn while_the_pump_writes_nobody_else_does() {
         fixture.open().send(bytes("in its turn"));
         assert!(!fixture.outbox.release(&QUIET), "there is something to write");
         assert_eq!(fixture.taken().len(), 1);
-        assert!(fixture.outbox.release(&TurnEnd { unsent: true, ..QUIET }));
+        assert!(fixture.outbox.release(&PollEnd { unsent: true, ..QUIET }));
         fixture.open().send(bytes("behind it"));
         assert!(fixture.woken());
         assert_eq!(fixture.taken().len(), 1);

@@ -16,19 +16,19 @@ const CAPACITY: usize = 1024 * 1024;
 /// The maximum pipes per core, including those in use. A connection that gets none uses `sendfile`.
 const PER_CORE: usize = 16;
 /// The maximum idle pipes kept per core.
-const KEPT: usize = 4;
+const MAX_IDLE: usize = 4;
 
 struct Pool {
     idle: Vec<Ends>,
-    lent: usize,
+    in_use: usize,
     /// The maximum pipes in use: lower than [`PER_CORE`] once the OS has failed to provide one.
-    most: usize,
+    max_in_use: usize,
 }
 
 thread_local! {
     /// This core's pipe pool.
     static POOL: RefCell<Pool> =
-        const { RefCell::new(Pool { idle: Vec::new(), lent: 0, most: PER_CORE }) };
+        const { RefCell::new(Pool { idle: Vec::new(), in_use: 0, max_in_use: PER_CORE }) };
 }
 
 #[derive(Debug)]
@@ -59,14 +59,14 @@ impl Pipe {
     /// provides none.
     pub(super) fn borrow() -> Option<Self> {
         POOL.with_borrow_mut(|pool| {
-            if pool.lent >= pool.most {
+            if pool.in_use >= pool.max_in_use {
                 return None;
             }
             let Some(ends) = pool.idle.pop().or_else(Ends::new) else {
-                pool.most = pool.lent;
+                pool.max_in_use = pool.in_use;
                 return None;
             };
-            pool.lent += 1;
+            pool.in_use += 1;
             Some(Self { ends: Some(ends), held: 0 })
         })
     }
@@ -110,7 +110,7 @@ pub(super) fn close_idle() {
     _ = POOL.try_with(|pool| {
         let mut pool = pool.borrow_mut();
         pool.idle.clear();
-        pool.most = PER_CORE;
+        pool.max_in_use = PER_CORE;
     });
 }
 
@@ -120,8 +120,8 @@ impl Drop for Pipe {
         // The thread-local may already be destroyed if the thread is exiting.
         _ = POOL.try_with(|pool| {
             let mut pool = pool.borrow_mut();
-            pool.lent = pool.lent.saturating_sub(1);
-            if self.held == 0 && pool.idle.len() < KEPT {
+            pool.in_use = pool.in_use.saturating_sub(1);
+            if self.held == 0 && pool.idle.len() < MAX_IDLE {
                 pool.idle.push(ends);
             }
         });

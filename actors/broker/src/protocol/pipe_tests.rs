@@ -15,7 +15,7 @@ fn a_core_lends_a_bounded_number() {
     assert!(!lent.is_empty() && lent.len() <= PER_CORE, "{}", lent.len());
     assert!(Pipe::borrow().is_none());
     drop(lent);
-    assert!(kept() <= KEPT);
+    assert!(kept() <= MAX_IDLE);
     assert!(Pipe::borrow().is_some());
 }
 

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::Listener;
 
 /// How often a broker at its connection limit checks whether the limit was raised.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 struct Counts {
@@ -32,7 +32,7 @@ struct Counts {
 pub struct ConnectionQuotas {
     settings: Arc<ArcSwap<Settings>>,
     counts: Mutex<Counts>,
-    room: Notify,
+    capacity_available: Notify,
     moves: AtomicU64,
 }
 
@@ -43,14 +43,14 @@ impl ConnectionQuotas {
         Arc::new(Self {
             settings,
             counts: Mutex::default(),
-            room: Notify::new(),
+            capacity_available: Notify::new(),
             moves: AtomicU64::new(0),
         })
     }
 
     /// Whether `listener` may accept one more connection.
     #[must_use]
-    pub fn has_room(&self, listener: &Listener) -> bool {
+    pub fn has_capacity(&self, listener: &Listener) -> bool {
         let total = usize::try_from(self.settings.load().max_connections).unwrap_or(0);
         let counts = self.counts.lock();
         let of_listener = counts.per_listener.get(&listener.name).copied().unwrap_or(0);
@@ -58,20 +58,20 @@ impl ConnectionQuotas {
     }
 
     /// Waits until `listener` may accept one more connection.
-    pub async fn room(&self, listener: &Listener) {
+    pub async fn capacity_available(&self, listener: &Listener) {
         loop {
-            let room = self.room.notified();
-            if self.has_room(listener) {
+            let room = self.capacity_available.notified();
+            if self.has_capacity(listener) {
                 return;
             }
             // A timeout is also a reason to check again.
-            drop(tokio::time::timeout(LOOK_AGAIN, room).await);
+            drop(tokio::time::timeout(RECHECK_INTERVAL, room).await);
         }
     }
 
     /// Counts an accept against `max.connection.creation.rate`. Returns the delay before the next
     /// accept if this second's quota is used up.
-    pub fn pace(&self, now_ms: u64) -> Option<Duration> {
+    pub fn throttle(&self, now_ms: u64) -> Option<Duration> {
         let rate = self.settings.load().max_connection_creation_rate.max(1);
         let mut counts = self.counts.lock();
         let (second, accepted) = &mut counts.this_second;
@@ -99,7 +99,7 @@ impl ConnectionQuotas {
 
     /// The IP address with the most connections, and their number.
     #[must_use]
-    pub fn greediest(&self) -> Option<(IpAddr, usize)> {
+    pub fn busiest_peer(&self) -> Option<(IpAddr, usize)> {
         let counts = self.counts.lock();
         counts.per_ip.iter().map(|(ip, count)| (*ip, *count)).max_by_key(|(_, count)| *count)
     }
@@ -150,7 +150,7 @@ pub struct ConnectionPermit {
 impl ConnectionPermit {
     /// Records a move to the core that produces the connection's responses. The connection stays
     /// counted.
-    pub(super) fn note_move(&self) {
+    pub(super) fn record_move(&self) {
         self.quotas.moves.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -162,7 +162,7 @@ impl Drop for ConnectionPermit {
         uncount(&mut counts.per_ip, &self.ip);
         uncount(&mut counts.per_listener, &self.listener.name);
         drop(counts);
-        self.quotas.room.notify_waiters();
+        self.quotas.capacity_available.notify_waiters();
     }
 }
 

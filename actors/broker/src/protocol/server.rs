@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use actix::Addr;
 use ottla_client::ByteStream;
-use ottla_runtime::{Child, Guardian, LastResort, ReplyPort, Route, tell};
+use ottla_runtime::{Child, LastResort, ReplyPort, Route, Supervisor, tell};
 use parking_lot::Mutex;
 
 use super::acceptor::{Acceptor, AcceptorParts, admit};
@@ -29,13 +29,13 @@ impl Server {
     /// Starts accepting on `sockets`, which must already be bound.
     #[must_use]
     pub fn start(
-        guardian: &Guardian,
+        supervisor: &Supervisor,
         handles: ConnectionHandles,
         quotas: Arc<ConnectionQuotas>,
         sockets: Vec<(std::net::TcpListener, Arc<Listener>)>,
         rules: ConnectionRules,
     ) -> Self {
-        let hosts = start_hosts(guardian, &Arc::new(handles), rules);
+        let hosts = start_hosts(supervisor, &Arc::new(handles), rules);
         let acceptors = sockets.into_iter().map(|(socket, listener)| {
             let parts = AcceptorParts {
                 socket,
@@ -43,7 +43,7 @@ impl Server {
                 quotas: Arc::clone(&quotas),
                 hosts: Arc::clone(&hosts),
             };
-            start_acceptor(guardian, parts)
+            start_acceptor(supervisor, parts)
         });
         let acceptors = acceptors.collect();
         Self { acceptors, hosts, quotas }
@@ -60,11 +60,11 @@ impl Server {
         stream: Box<dyn ByteStream + Send>,
         peer: SocketAddr,
     ) {
-        self.quotas.room(listener).await;
+        self.quotas.capacity_available(listener).await;
         let Some((info, permit)) = admit(&self.quotas, listener, peer) else { return };
         let incoming = Incoming::Stream(stream);
         // A stream cannot move, so its core is assigned right away.
-        let adopt = Adopt { incoming, info, permit, moves: 0, settled: true, begun: None };
+        let adopt = Adopt { incoming, info, permit, moves: 0, assigned: true, pending_input: None };
         if let Some(host) = self.hosts.get(self.hosts.next_core()) {
             tell(&host.addr, adopt);
         }
@@ -83,8 +83,8 @@ impl Server {
 
     /// The number of connections that have lasted long enough to be assigned a core.
     #[must_use]
-    pub fn settled(&self) -> usize {
-        self.hosts.settled()
+    pub fn assigned(&self) -> usize {
+        self.hosts.assigned()
     }
 
     /// The number of times a connection has moved to the core that produces its responses.
@@ -110,7 +110,7 @@ impl Server {
 }
 
 fn start_hosts(
-    guardian: &Guardian,
+    supervisor: &Supervisor,
     handles: &Arc<ConnectionHandles>,
     rules: ConnectionRules,
 ) -> Arc<Hosts> {
@@ -120,24 +120,24 @@ fn start_hosts(
         let published = Arc::clone(&hosts);
         let all = Arc::clone(&hosts);
         let name = format!("host {core}");
-        let child = Child::new(name, core, LastResort::KeepTrying, move |_, epitaph| {
-            ConnectionHost::new(Arc::clone(&owner), core, Arc::clone(&all), rules, epitaph)
+        let child = Child::new(name, core, LastResort::KeepTrying, move |_, exit_notice| {
+            ConnectionHost::new(Arc::clone(&owner), core, Arc::clone(&all), rules, exit_notice)
         });
-        guardian.start(child.publish(move |route| published.publish(core, route)));
+        supervisor.start(child.publish(move |route| published.publish(core, route)));
     }
     hosts
 }
 
-fn start_acceptor(guardian: &Guardian, parts: AcceptorParts) -> AcceptorSlot {
+fn start_acceptor(supervisor: &Supervisor, parts: AcceptorParts) -> AcceptorSlot {
     let current = Arc::new(Mutex::new(None));
     let published = Arc::clone(&current);
     let name = format!("acceptor {}", parts.listener.name);
     let parts = Arc::new(parts);
-    let child = Child::new(name, 0, LastResort::KeepTrying, move |_, epitaph| {
-        Acceptor::new(Arc::clone(&parts), epitaph)
+    let child = Child::new(name, 0, LastResort::KeepTrying, move |_, exit_notice| {
+        Acceptor::new(Arc::clone(&parts), exit_notice)
     });
     let publish = move |route: Route<Acceptor>| *published.lock() = Some(route.addr);
-    guardian.start(child.publish(publish));
+    supervisor.start(child.publish(publish));
     current
 }
 

@@ -10,14 +10,14 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use ottla_config::Settings;
-use ottla_runtime::{Clock, LITTLE, monotonic_ms};
+use ottla_runtime::{BASE_ALLOWANCE, Clock, monotonic_ms};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::super::*;
 use super::*;
 use crate::node::Node;
-use crate::test_kit::node_by;
+use crate::test_kit::node_with_clock;
 
 #[path = "memory_tests.rs"]
 mod memory_tests;
@@ -56,7 +56,7 @@ fn with_clock<F: Future<Output = ()>>(
     test: impl FnOnce(SocketAddr, Arc<Node>, Arc<Server>) -> F,
 ) {
     actix::System::new().block_on(async {
-        let node = node_by(clock, 2, Settings::with(settings.iter().copied()).unwrap());
+        let node = node_with_clock(clock, 2, Settings::with(settings.iter().copied()).unwrap());
         let sockets = SocketOptions { send_buffer: None, receive_buffer: None, backlog: 50 };
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let socket = bind(any, &sockets).unwrap();
@@ -194,7 +194,7 @@ fn connections_that_stay_are_given_cores_in_turn_and_lose_nothing() {
                 assert_eq!(response(&mut visitor, 4).await.0, id);
             }
         }
-        assert_eq!(server.settled(), 0);
+        assert_eq!(server.assigned(), 0);
         // Two of four consecutive connections move off the accepting core, taking along complete
         // requests and a partial one.
         let burst: Vec<u8> = (0..100).flat_map(|id| api_versions(4, id, "test")).collect();
@@ -203,7 +203,7 @@ fn connections_that_stay_are_given_cores_in_turn_and_lose_nothing() {
         for settled in 1..=4 {
             let mut client = TcpStream::connect(address).await.unwrap();
             client.write_all(most).await.unwrap();
-            until(|| server.settled() == settled).await;
+            until(|| server.assigned() == settled).await;
             clients.push(client);
         }
         for client in &mut clients {
@@ -212,10 +212,10 @@ fn connections_that_stay_are_given_cores_in_turn_and_lose_nothing() {
                 assert_eq!(response(client, 4).await.0, id);
             }
         }
-        assert_eq!((server.settled(), server.moves()), (4, 0));
+        assert_eq!((server.assigned(), server.moves()), (4, 0));
         until(|| server.connections() == 4).await;
         drop(clients);
-        until(|| server.connections() == 0 && node.credits.used() == 0).await;
+        until(|| server.connections() == 0 && node.budget.used() == 0).await;
     });
 }
 
@@ -242,18 +242,18 @@ fn more_than_a_few_at_once_are_given_cores_as_they_come() {
     with_server(rules(), |address, node, server| async move {
         // While the acceptor's core is blocked, connections wait in the backlog.
         let (release, held) = std::sync::mpsc::channel::<()>();
-        let (holding, begun) = tokio::sync::oneshot::channel();
+        let (holding, pending_input) = tokio::sync::oneshot::channel();
         node.cores.run_on(0, move || {
             holding.send(()).unwrap();
             assert!(held.recv().is_err());
         });
-        begun.await.unwrap();
+        pending_input.await.unwrap();
         let mut clients = Vec::new();
         for _ in 0..20 {
             clients.push(TcpStream::connect(address).await.unwrap());
         }
         drop(release);
-        until(|| server.settled() == 12).await;
+        until(|| server.assigned() == 12).await;
         assert_eq!(server.connections(), 20);
         for client in &mut clients {
             client.write_all(&api_versions(4, 7, "test")).await.unwrap();
@@ -342,10 +342,10 @@ fn promised_bytes_set_nothing_aside() {
             clients.push(client);
         }
         // Each connection has a small uncharged allowance.
-        until(|| node.credits.used() >= 200 * (5_004 - LITTLE as u64)).await;
-        assert!(node.credits.used() < 200 * 65_536, "{}", node.credits.used());
+        until(|| node.budget.used() >= 200 * (5_004 - BASE_ALLOWANCE as u64)).await;
+        assert!(node.budget.used() < 200 * 65_536, "{}", node.budget.used());
         drop(clients);
-        until(|| node.credits.used() == 0).await;
+        until(|| node.budget.used() == 0).await;
     });
 }
 
@@ -369,7 +369,7 @@ fn a_peer_that_never_reads_is_not_read_any_further() {
             }
             assert!(written < 1 << 30);
         }
-        assert!(node.credits.used() < 1024 * 1024, "{}", node.credits.used());
+        assert!(node.budget.used() < 1024 * 1024, "{}", node.budget.used());
         assert_eq!(server.connections(), 1);
         let mut other = TcpStream::connect(address).await.unwrap();
         other.write_all(&api_versions(4, 9, "test")).await.unwrap();

@@ -12,9 +12,9 @@ use super::Segment;
 const SHORT: usize = 8 * 1024;
 /// The copy allowance per file range, for responses with many ranges such as a follower's fetch of
 /// many partitions.
-const FOR_EACH_RANGE: usize = 2 * 1024;
+const PER_RANGE: usize = 2 * 1024;
 /// The largest response that is ever copied: a client that does not read keeps the copy in memory.
-const MOST: usize = 64 * 1024;
+const MAX_COPIED: usize = 64 * 1024;
 
 /// Copies a short response into one buffer. If a file cannot be read, the response is left as it
 /// is: the sender hits the same error and closes the connection.
@@ -24,7 +24,7 @@ pub(super) fn copy_short(segments: &mut Vec<Segment>) {
     }
     let length = segments.iter().map(Segment::len).fold(0, usize::saturating_add);
     let ranges = segments.iter().filter(|segment| matches!(segment, Segment::File(_))).count();
-    if length <= (ranges * FOR_EACH_RANGE).clamp(SHORT, MOST)
+    if length <= (ranges * PER_RANGE).clamp(SHORT, MAX_COPIED)
         && let Ok(whole) = copied(segments, length)
     {
         segments.clear();
@@ -36,10 +36,10 @@ fn copied(segments: &[Segment], length: usize) -> io::Result<Bytes> {
     let mut whole = vec![0; length];
     let mut rest = whole.as_mut_slice();
     for segment in segments {
-        let (place, behind) = rest.split_at_mut(segment.len());
+        let (target, behind) = rest.split_at_mut(segment.len());
         match segment {
-            Segment::Bytes(bytes) => place.copy_from_slice(bytes),
-            Segment::File(slice) => slice.read_into(place)?,
+            Segment::Bytes(bytes) => target.copy_from_slice(bytes),
+            Segment::File(slice) => slice.read_into(target)?,
         }
         rest = behind;
     }

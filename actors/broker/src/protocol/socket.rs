@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 pub(super) struct ReadEnd<'a> {
     pub(super) stream: &'a TcpStream,
     /// Whether unread bytes may remain although readiness was cleared; see [`await_more`].
-    pub(super) forgotten: &'a mut bool,
+    pub(super) readiness_cleared: &'a mut bool,
 }
 
 impl AsyncRead for ReadEnd<'_> {
@@ -22,25 +22,25 @@ impl AsyncRead for ReadEnd<'_> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, forgotten } = &mut *self;
-        if **forgotten {
-            let room = buf.remaining();
+        let Self { stream, readiness_cleared } = &mut *self;
+        if **readiness_cleared {
+            let capacity = buf.remaining();
             match rustix::net::recv(*stream, buf.initialize_unfilled(), RecvFlags::DONTWAIT) {
                 Ok((read, _)) => {
                     buf.advance(read);
-                    **forgotten = read == room;
+                    **readiness_cleared = read == capacity;
                     return Poll::Ready(Ok(()));
                 }
-                Err(rustix::io::Errno::WOULDBLOCK) => **forgotten = false,
+                Err(rustix::io::Errno::WOULDBLOCK) => **readiness_cleared = false,
                 Err(error) => return Poll::Ready(Err(error.into())),
             }
         }
         loop {
             ready!(stream.poll_read_ready(cx))?;
-            let room = buf.remaining();
+            let capacity = buf.remaining();
             match stream.try_read_buf(buf) {
                 Ok(read) => {
-                    if 0 < read && read < room {
+                    if 0 < read && read < capacity {
                         // A short read drained the socket. Clear readiness so that the next poll
                         // waits instead of making another system call. New data sets it again.
                         let empty = || Err::<(), _>(io::ErrorKind::WouldBlock.into());

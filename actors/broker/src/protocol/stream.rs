@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::BufMut;
 use ottla_client::ByteStream;
-use ottla_runtime::LITTLE;
+use ottla_runtime::BASE_ALLOWANCE;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
@@ -25,7 +25,7 @@ pub(super) struct AnyStream {
 
 struct Inner {
     stream: Box<dyn ByteStream + Send>,
-    /// The read-ahead bytes, at most [`LITTLE`]. They precede the stream's next bytes.
+    /// The read-ahead bytes, at most [`BASE_ALLOWANCE`]. They precede the stream's next bytes.
     ahead: Vec<u8>,
 }
 
@@ -35,12 +35,12 @@ impl AnyStream {
         Self { inner, ended: watch::Sender::new(false) }
     }
 
-    /// Reads ahead and returns the number of bytes buffered. Unless that is already [`LITTLE`], the
+    /// Reads ahead and returns the number of bytes buffered. Unless that is already [`BASE_ALLOWANCE`], the
     /// task is woken when more arrive or the stream ends.
-    pub(super) fn look_ahead(&self, cx: &mut Context<'_>) -> usize {
+    pub(super) fn read_ahead(&self, cx: &mut Context<'_>) -> usize {
         let Inner { stream, ahead } = &mut *self.inner.lock();
-        while ahead.len() < LITTLE && !self.has_ended() {
-            let room = LITTLE - ahead.len();
+        while ahead.len() < BASE_ALLOWANCE && !self.has_ended() {
+            let room = BASE_ALLOWANCE - ahead.len();
             match pin!(stream.read_buf(&mut (&mut *ahead).limit(room))).poll(cx) {
                 Poll::Ready(Ok(1..)) => {}
                 // No data follows an error either, and the writer hits the error too.

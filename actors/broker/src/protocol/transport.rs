@@ -56,7 +56,7 @@ impl Transport {
     pub(super) fn arrived(&self, cx: &mut Context<'_>) -> usize {
         match self {
             Self::Tcp(socket) => socket::arrived(socket),
-            Self::Stream(stream) => stream.look_ahead(cx),
+            Self::Stream(stream) => stream.read_ahead(cx),
         }
     }
 
@@ -72,7 +72,7 @@ impl Transport {
     /// Watches for a disconnect while nothing is read. For a socket, the event loop does that.
     pub(super) fn watch_peer(&self, cx: &mut Context<'_>) {
         if let Self::Stream(stream) = self {
-            stream.look_ahead(cx);
+            stream.read_ahead(cx);
         }
     }
 

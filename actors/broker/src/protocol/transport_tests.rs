@@ -29,7 +29,7 @@ fn pipelined_requests_are_answered_in_order() {
         };
         tokio::join!(reading, async { writer.write_all(&burst).await.unwrap() });
         // The connection was assigned a core and never moves.
-        assert_eq!((server.settled(), server.moves()), (1, 0));
+        assert_eq!((server.assigned(), server.moves()), (1, 0));
     });
 }
 
@@ -38,9 +38,9 @@ fn who_hangs_up_is_gone_and_who_sends_no_more_gets_its_answers() {
     with_server(rules(), |_, node, server| async move {
         let mut half = connect(&server, 100_000).await;
         half.write_all(&long_request(1, 90_000)[..50_000]).await.unwrap();
-        until(|| node.credits.used() > 0).await;
+        until(|| node.budget.used() > 0).await;
         drop((half, connect(&server, 10).await));
-        until(|| server.connections() == 0 && node.credits.used() == 0).await;
+        until(|| server.connections() == 0 && node.budget.used() == 0).await;
         let mut client = connect(&server, 100_000).await;
         for id in 0..100 {
             client.write_all(&api_versions(4, id, "test")).await.unwrap();
@@ -65,7 +65,7 @@ fn long_frames_get_through_little_memory() {
             assert_eq!(response(&mut client, 4).await.0, 4);
         });
         join_all(clients).await;
-        until(|| node.credits.used() == 0 && node.credits.waiting() == 0).await;
+        until(|| node.budget.used() == 0 && node.budget.waiting() == 0).await;
     });
 }
 

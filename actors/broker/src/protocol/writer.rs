@@ -69,7 +69,7 @@ pub(super) enum Written {
     /// All responses were written.
     All,
     /// This poll's limit is reached, although the socket would accept more.
-    Enough,
+    Yielded,
 }
 
 /// The responses to be written next, in order.
@@ -89,7 +89,7 @@ pub(super) struct Writer {
     /// Whether the socket's send buffer may be tuned to its peer and has not been yet.
     fit_buffer: Cell<bool>,
     /// The value of `sent` at which the current poll ends.
-    turn_ends: u64,
+    poll_ends_at: u64,
 }
 
 impl Writer {
@@ -100,8 +100,8 @@ impl Writer {
     }
 
     /// Resets the byte limit at the start of a poll.
-    pub(super) fn begin_turn(&mut self) {
-        self.turn_ends = self.sent + CALL_BYTES as u64;
+    pub(super) fn begin_poll(&mut self) {
+        self.poll_ends_at = self.sent + CALL_BYTES as u64;
     }
 
     /// Bytes written since the connection opened.
@@ -115,8 +115,8 @@ impl Writer {
     }
 
     /// The unsent bytes in memory that no other memory permit covers.
-    pub(super) fn unpaid_bytes(&self) -> usize {
-        let unpaid = self.queue.iter().filter(|reply| !reply.ticket.has_paid_answer());
+    pub(super) fn uncharged_bytes(&self) -> usize {
+        let unpaid = self.queue.iter().filter(|reply| !reply.ticket.has_response_permit());
         self.copied.len() + unpaid.map(Finished::bytes_in_memory).sum::<usize>()
     }
 
@@ -133,7 +133,7 @@ impl Writer {
     ) -> Poll<io::Result<Written>> {
         for _ in 0..CALLS {
             let Some(is_file) = self.front_is_file() else { break };
-            if self.sent >= self.turn_ends {
+            if self.sent >= self.poll_ends_at {
                 break;
             }
             let sent = match transport {
@@ -152,7 +152,7 @@ impl Writer {
             }
         }
         if self.front_is_file().is_some() {
-            return Poll::Ready(Ok(Written::Enough));
+            return Poll::Ready(Ok(Written::Yielded));
         }
         if let Transport::Stream(stream) = transport {
             ready!(stream.poll_flush(cx))?;
@@ -189,21 +189,21 @@ impl Writer {
         &'a self,
         slots: &'b mut [IoSlice<'a>; VECTOR],
     ) -> (&'b [IoSlice<'a>], usize, bool) {
-        let (mut count, mut room, mut is_before_file) = (0, CALL_BYTES, false);
+        let (mut count, mut remaining, mut is_before_file) = (0, CALL_BYTES, false);
         for (slot, segment) in slots.iter_mut().zip(self.unsent()) {
             let Segment::Bytes(bytes) = segment else {
                 is_before_file = true;
                 break;
             };
-            let piece = bytes.get(..room).unwrap_or(bytes);
-            *slot = IoSlice::new(piece);
+            let chunk = bytes.get(..remaining).unwrap_or(bytes);
+            *slot = IoSlice::new(chunk);
             count += 1;
-            room -= piece.len();
-            if room == 0 {
+            remaining -= chunk.len();
+            if remaining == 0 {
                 break;
             }
         }
-        (slots.get(..count).unwrap_or_default(), CALL_BYTES - room, is_before_file)
+        (slots.get(..count).unwrap_or_default(), CALL_BYTES - remaining, is_before_file)
     }
 
     fn send_bytes(&self, stream: &TcpStream) -> io::Result<usize> {
@@ -241,10 +241,15 @@ impl Writer {
         let mut position = slice.position;
         let Some(pipe) = &mut self.pipe else {
             let count = length.min(CALL_BYTES);
-            return not_cut(rustix::fs::sendfile(stream, file, Some(&mut position), count)?);
+            return check_not_truncated(rustix::fs::sendfile(
+                stream,
+                file,
+                Some(&mut position),
+                count,
+            )?);
         };
         if pipe.held() == 0 {
-            not_cut(pipe.fill(file, position, length)?)?;
+            check_not_truncated(pipe.fill(file, position, length)?)?;
         }
         let more = pipe.held() < length;
         let sent = pipe.drain(stream, more)?;
@@ -322,7 +327,7 @@ fn copy_next(copied: &mut Bytes, slice: &LogSlice) -> io::Result<()> {
 }
 
 /// A file that ends before the range does was truncated, so the declared bytes cannot be sent.
-fn not_cut(bytes: usize) -> io::Result<usize> {
+fn check_not_truncated(bytes: usize) -> io::Result<usize> {
     if bytes == 0 { Err(io::Error::from(io::ErrorKind::UnexpectedEof)) } else { Ok(bytes) }
 }
 

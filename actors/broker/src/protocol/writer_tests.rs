@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_log::storage::crash::CrashDisk;
 use ottla_log::storage::{Disk, DiskFile, LogSlice, OpenMode, RealDisk};
-use ottla_runtime::{Credits, RequestTicket, blocking};
+use ottla_runtime::{MemoryBudget, RequestTicket, blocking};
 use ottla_wire::base::Offset;
 use tokio::io::{AsyncRead, AsyncReadExt, BufStream, DuplexStream};
 
@@ -60,7 +60,7 @@ fn turn(
     server: &Transport,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<Written>> {
-    writer.begin_turn();
+    writer.begin_poll();
     writer.poll_write(server, cx)
 }
 
@@ -135,7 +135,7 @@ fn a_stream_that_stalls_holds_little_of_a_file_and_that_is_counted() {
         let stalled = poll_fn(|cx| Poll::Ready(turn(&mut writer, &server, cx))).await;
         assert!(stalled.is_pending());
         assert!((1..=COPIED as usize).contains(&writer.unsent_bytes()));
-        assert_eq!(writer.unsent_bytes(), writer.unpaid_bytes());
+        assert_eq!(writer.unsent_bytes(), writer.uncharged_bytes());
     });
 }
 
@@ -213,8 +213,8 @@ fn a_file_that_was_cut_short_ends_the_connection() {
 #[test]
 fn a_ticket_is_freed_after_the_last_byte() {
     run(async {
-        let credits = Credits::new(1_000);
-        let mut permit = credits.permit();
+        let budget = MemoryBudget::new(1_000);
+        let mut permit = budget.permit();
         permit.hold(600);
         let mut writer = Writer::default();
         let large = Segment::Bytes(Bytes::from(vec![1; 50_000_000]));
@@ -226,7 +226,7 @@ fn a_ticket_is_freed_after_the_last_byte() {
             while poll_fn(|cx| turn(&mut writer, &server, cx)).await.unwrap() != Written::All {}
         };
         assert!(tokio::time::timeout(Duration::from_millis(50), stalled).await.is_err());
-        assert_eq!(credits.used(), 600);
+        assert_eq!(budget.used(), 600);
         let mut read = Vec::new();
         let writing = async {
             while poll_fn(|cx| turn(&mut writer, &server, cx)).await.unwrap() != Written::All {}
@@ -234,7 +234,7 @@ fn a_ticket_is_freed_after_the_last_byte() {
         };
         let (_, read_bytes) = futures_util::join!(writing, client.read_to_end(&mut read));
         assert_eq!(read_bytes.unwrap(), 50_000_000);
-        assert_eq!(credits.used(), 0);
+        assert_eq!(budget.used(), 0);
     });
 }
 

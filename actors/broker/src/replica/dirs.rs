@@ -52,12 +52,12 @@ impl<'a> Placement<'a> {
         partition: &TopicPartition,
         assigned: Uuid,
     ) -> Option<Arc<StorageDir>> {
-        let wished = self.relocations.take_wish(partition).filter(|dir| {
+        let wished = self.relocations.take_preferred_dir(partition).filter(|dir| {
             // a log that is here already stays where it is
             let has = |dir: &Arc<StorageDir>| dir.log_dir().has_partition_dir(partition);
             dir.is_online() && self.storage.dirs().iter().all(|dir| matches!(has(dir), Ok(false)))
         });
-        let found = self.storage.holder(partition).filter(|dir| dir.is_online());
+        let found = self.storage.dir_at_startup(partition).filter(|dir| dir.is_online());
         let dir = match wished.as_ref().or(found) {
             Some(found) => found,
             None if !assigned.is_nil() && !self.is_gone(assigned) => {

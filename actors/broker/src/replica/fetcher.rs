@@ -9,7 +9,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use ottla_config::Settings;
 use ottla_metadata::MetadataImage;
-use ottla_runtime::{Child, Epitaph, Guardian, LastResort};
+use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor};
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -34,7 +34,7 @@ pub(crate) struct FetcherHandles {
 /// What the fetchers of one broker are to do; kept outside the actors, so that it outlives them.
 pub(crate) struct Fetchers {
     handles: Arc<FetcherHandles>,
-    guardian: Guardian,
+    supervisor: Supervisor,
     /// The effective settings.
     dynamic: Arc<ArcSwap<Settings>>,
     sources: BTreeMap<Source, Arc<Orders>>,
@@ -73,11 +73,11 @@ impl Fetchers {
     /// An empty set; fetchers are started under `guardian` as partitions need them.
     pub(crate) fn new(
         handles: FetcherHandles,
-        guardian: Guardian,
+        supervisor: Supervisor,
         dynamic: Arc<ArcSwap<Settings>>,
     ) -> Self {
         let (handles, throttle) = (Arc::new(handles), Arc::new(Throttle::new(Side::Follower)));
-        Self { handles, guardian, dynamic, sources: BTreeMap::new(), lanes: None, throttle }
+        Self { handles, supervisor, dynamic, sources: BTreeMap::new(), lanes: None, throttle }
     }
 
     /// A partition of this broker is as `spec` says.
@@ -92,7 +92,7 @@ impl Fetchers {
             }
         }
         if follows {
-            let start = || start(&self.guardian, &self.handles, source, &self.throttle);
+            let start = || start(&self.supervisor, &self.handles, source, &self.throttle);
             let orders = self.sources.entry(source).or_insert_with(start);
             let in_sync = spec.leadership.isr.contains(&self.handles.broker_id);
             let order = Order { topic_id: spec.topic_id, epoch, in_sync };
@@ -114,7 +114,7 @@ fn lane_of(spec: &PartitionSpec, lanes: u32) -> u32 {
 }
 
 fn start(
-    guardian: &Guardian,
+    supervisor: &Supervisor,
     handles: &Arc<FetcherHandles>,
     source: Source,
     throttle: &Arc<Throttle>,
@@ -123,16 +123,17 @@ fn start(
     let (handles_of, orders_of) = (Arc::clone(handles), Arc::clone(&orders));
     let throttle = Arc::clone(throttle);
     let Source { leader, lane } = source;
-    let core = (leader.0.unsigned_abs() + lane) as usize % guardian.cores().count();
+    let core = (leader.0.unsigned_abs() + lane) as usize % supervisor.cores().count();
     let name = format!("fetcher {lane} from broker {leader}");
-    let child = Child::new(name, core, LastResort::KeepTrying, move |_, epitaph| ReplicaFetcher {
-        handles: Arc::clone(&handles_of),
-        source,
-        orders: Arc::clone(&orders_of),
-        throttle: Arc::clone(&throttle),
-        _epitaph: epitaph,
-    });
-    guardian.start(child);
+    let child =
+        Child::new(name, core, LastResort::KeepTrying, move |_, exit_notice| ReplicaFetcher {
+            handles: Arc::clone(&handles_of),
+            source,
+            orders: Arc::clone(&orders_of),
+            throttle: Arc::clone(&throttle),
+            _exit_notice: exit_notice,
+        });
+    supervisor.start(child);
     orders
 }
 
@@ -176,7 +177,7 @@ struct ReplicaFetcher {
     source: Source,
     orders: Arc<Orders>,
     throttle: Arc<Throttle>,
-    _epitaph: Epitaph,
+    _exit_notice: ExitNotice,
 }
 
 impl Actor for ReplicaFetcher {

@@ -6,7 +6,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use ottla_config::Settings;
 use ottla_metadata::{ImageDelta, MetadataImage, ResourceType};
-use ottla_runtime::{Epitaph, ReplyPort, log_levels};
+use ottla_runtime::{ExitNotice, ReplyPort, log_levels};
 use ottla_wire::base::{BrokerId, Bug, Offset, TopicId};
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -47,7 +47,7 @@ pub struct ReplicaManager {
     /// Whether an image was carried out: only then does a delta say all that changed.
     current: bool,
     fetchers: Arc<Mutex<Fetchers>>,
-    _epitaph: Epitaph,
+    _exit_notice: ExitNotice,
 }
 
 impl ReplicaManager {
@@ -55,9 +55,9 @@ impl ReplicaManager {
     pub(crate) fn new(
         handles: ReplicaHandles,
         fetchers: Arc<Mutex<Fetchers>>,
-        epitaph: Epitaph,
+        exit_notice: ExitNotice,
     ) -> Self {
-        Self { handles, current: false, fetchers, _epitaph: epitaph }
+        Self { handles, current: false, fetchers, _exit_notice: exit_notice }
     }
 
     /// Puts dynamic settings of brokers in force.
@@ -150,7 +150,7 @@ async fn carry_out(handles: &ReplicaHandles, plan: Plan) -> Vec<(TopicId, i32, U
         }
         let partition = spec.partition.clone();
         let led = &spec.leadership;
-        let is_lost = placement.is_gone(directory) && !Bug::LostDiskLeads.is_planted();
+        let is_lost = placement.is_gone(directory) && !Bug::EmptyDiskLeader.is_planted();
         if led.leader == handles.broker_id && led.replicas.len() > 1 && is_lost {
             // the cluster has yet to hear of the loss: whoever followed this one would lose it, too
             continue;

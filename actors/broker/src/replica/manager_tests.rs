@@ -263,15 +263,15 @@ async fn a_manager_that_panics_is_rebuilt_beside_what_runs() {
     // one more manager of the same node: what holds for it holds for the broker's own
     let starts = Arc::new(AtomicUsize::new(0));
     let (managed, counted) = (Arc::clone(&node), Arc::clone(&starts));
-    let child = Child::new("manager", 0, LastResort::EndBroker, move |_, epitaph| {
+    let child = Child::new("manager", 0, LastResort::StopBroker, move |_, exit_notice| {
         counted.fetch_add(1, Ordering::Relaxed);
         ReplicaManager::new(
             managed.replica_handles(),
             Arc::new(Mutex::new(managed.fetchers())),
-            epitaph,
+            exit_notice,
         )
     });
-    let manager = node.guardian.start(child);
+    let manager = node.supervisor.start(child);
     tell(&manager, PanicNow);
     let deadline = Instant::now() + Duration::from_secs(30);
     while starts.load(Ordering::Relaxed) < 2 {
@@ -302,6 +302,6 @@ async fn a_broker_without_a_log_directory_says_that_it_is_lost() {
     ]);
     // refused or not answered well: the directory has failed under it
     drop(broker.node().controller.create_topics(topic).await);
-    broker.lost().await;
+    broker.fatal_error().await;
     broker.stop().await;
 }

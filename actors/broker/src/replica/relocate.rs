@@ -12,9 +12,10 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
 use ottla_config::Settings;
-use ottla_log::partition::Refusal;
+use ottla_log::partition::PartitionError;
 use ottla_log::storage::relocation::{
-    Change, Directory, Found, LogCopy, Next, Pursuit, Verdict, Wanted, decide,
+    Change, DirMoveDecision, DirMoveRequest, Directory, Found, FutureLog, MoveProgress, Next,
+    decide,
 };
 use ottla_log::storage::{LogSlice, StorageError};
 use ottla_metadata::MetadataImage;
@@ -22,7 +23,7 @@ use ottla_runtime::{Cores, ReplyPort, blocking, new_id, now, sleep};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 
 use crate::controller::{ControllerHandle, Wish};
-use crate::partition::{Partitions, ReadForCopy, Relocate, Relocated, Relocation};
+use crate::partition::{Partitions, ReadForFutureReplica, Relocate, Relocated, Relocation};
 use crate::storage::replies::ReadReply;
 use crate::storage::{Storage, StorageDir};
 
@@ -76,24 +77,24 @@ pub(crate) fn send(
         here => here.map(state),
     };
     let relocations = handles.partitions.relocations();
-    match decide(Wanted { partition, directory, is_known, here }) {
-        Verdict::Move(Dir(goal)) => {
-            if let Some(relocation) = relocations.aim(partition, &goal) {
+    match decide(DirMoveRequest { partition, directory, is_known, here }) {
+        DirMoveDecision::Move(Dir(goal)) => {
+            if let Some(relocation) = relocations.set_target(partition, &goal) {
                 let end = handles.partitions.high_watermark(partition).unwrap_or_default();
-                relocation.stands(0, Offset::ZERO, end);
+                relocation.set_progress(0, Offset::ZERO, end);
                 begin(handles, partition.clone(), relocation, None);
             }
             Ok(())
         }
-        Verdict::Stay(Dir(here)) => {
-            relocations.call_off(partition, &here);
+        DirMoveDecision::Stay(Dir(here)) => {
+            relocations.cancel(partition, &here);
             Ok(())
         }
-        Verdict::Remember(Dir(dir), error) => {
-            relocations.wish(partition, &dir);
+        DirMoveDecision::Remember(Dir(dir), error) => {
+            relocations.set_preferred_dir(partition, &dir);
             Err(error)
         }
-        Verdict::Refuse(error) => Err(error),
+        DirMoveDecision::Reject(error) => Err(error),
     }
 }
 
@@ -124,8 +125,8 @@ pub(super) fn go_on(handles: &RelocationHandles, image: &MetadataImage) {
             }
             let relocations = handles.partitions.relocations();
             let is_elsewhere = here.is_some_and(|here| here.id() != dir.id());
-            let goes_on = is_elsewhere && !relocations.is_under_way(&partition);
-            match if goes_on { relocations.aim(&partition, dir) } else { None } {
+            let goes_on = is_elsewhere && !relocations.is_in_progress(&partition);
+            match if goes_on { relocations.set_target(&partition, dir) } else { None } {
                 Some(relocation) => {
                     begin(handles, partition, relocation, Some((Arc::clone(dir), path)));
                 }
@@ -164,9 +165,9 @@ struct Mover {
 
 /// A copy that is being made.
 struct Copying {
-    copy: LogCopy,
+    copy: FutureLog,
     to: Arc<StorageDir>,
-    pursuit: Pursuit,
+    pursuit: MoveProgress,
 }
 
 /// Why a replica stays where it is.
@@ -187,11 +188,11 @@ impl From<StorageError> for Stuck {
 
 impl Mover {
     async fn run(mut self) {
-        let turns = Arc::clone(&self.handles.partitions.relocations().turns);
+        let turns = Arc::clone(&self.handles.partitions.relocations().copy_permits);
         // the semaphore is never closed
         let _turn = turns.acquire_owned().await;
         loop {
-            let goal = self.relocation.goal();
+            let goal = self.relocation.target();
             let Err(stuck) = self.step(&goal).await else { continue };
             match stuck {
                 Stuck::Soon => {
@@ -250,12 +251,12 @@ impl Mover {
         let copy = on_helper(move || {
             let of = (&spec.partition, spec.topic_id);
             let settings = (Arc::clone(&spec.log), spec.records.clone());
-            LogCopy::open(&log_dir, of, settings, found, (now(), new_id()))
+            FutureLog::open(&log_dir, of, settings, found, (now(), new_id()))
         });
         let copy = copy.await??;
         let (partition, to) = (&self.partition, goal.log_dir().path().display());
         tracing::info!(%partition, %to, from = copy.end().0, "log dir reassignment started");
-        self.copy = Some(Copying { copy, to: Arc::clone(goal), pursuit: Pursuit::new() });
+        self.copy = Some(Copying { copy, to: Arc::clone(goal), pursuit: MoveProgress::new() });
         Ok(())
     }
 
@@ -270,18 +271,18 @@ impl Mover {
         let Copying { mut copy, to, mut pursuit } = copying;
         let (reply, answer) = ReplyPort::oneshot();
         let (end, last_epoch) = (copy.end(), copy.last_epoch());
-        let read = ReadForCopy { end, last_epoch, max_bytes: PIECE, reply };
+        let read = ReadForFutureReplica { end, last_epoch, max_bytes: PIECE, reply };
         self.handles.partitions.send(&self.partition, read);
         let answer: ReadReply = answer.await;
         let (found, records, limit) = match answer {
             Ok(read) => match read.diverging {
-                Some((epoch, end)) => (Found::Parted(epoch, end), None, read.limit),
+                Some((epoch, end)) => (Found::Diverging(epoch, end), None, read.limit),
                 None => (Found::Records, read.records, read.limit),
             },
-            Err(Refusal::OffsetOutOfRange { log_start, .. }) => {
-                (Found::Outside(log_start), None, log_start)
+            Err(PartitionError::OffsetOutOfRange { log_start, .. }) => {
+                (Found::OutOfRange(log_start), None, log_start)
             }
-            Err(Refusal::Damaged { from, .. }) => {
+            Err(PartitionError::Damaged { from, .. }) => {
                 self.copy = Some(Copying { copy, to, pursuit });
                 return Err(Stuck::Error(format!("corrupt records from offset {from}")));
             }
@@ -301,7 +302,7 @@ impl Mover {
             // a log whose last records were lost ends behind what can be read
             pursuit.on_appended(bytes.into(), copy.end() >= limit || bytes == 0);
         }
-        self.relocation.stands(copy.bytes(), copy.end(), limit);
+        self.relocation.set_progress(copy.bytes(), copy.end(), limit);
         self.copy = Some(Copying { copy, to, pursuit });
         changed?;
         self.pause(bytes);
@@ -326,7 +327,7 @@ impl Mover {
         let relocate = Relocate { copy: Box::new(copy), to: Arc::clone(&to), reply };
         self.handles.partitions.send(&self.partition, relocate);
         let answer: Option<Relocated> = answer.await;
-        if let Some(Relocated::NotNow(copy)) = answer {
+        if let Some(Relocated::RetryLater(copy)) = answer {
             self.copy = Some(Copying { copy: *copy, to, pursuit });
             return Err(Stuck::Soon);
         }
@@ -375,7 +376,7 @@ impl Mover {
 }
 
 fn take_over(
-    copy: &mut LogCopy,
+    copy: &mut FutureLog,
     change: Change,
     records: Option<LogSlice>,
 ) -> Result<(), StorageError> {

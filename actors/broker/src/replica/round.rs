@@ -21,14 +21,14 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::{ClientError, Connection};
-use ottla_log::partition::Refusal;
-use ottla_runtime::{Answer, ReplyPort, monotonic_ms, sleep, timeout};
+use ottla_log::partition::PartitionError;
+use ottla_runtime::{ReplyFuture, ReplyPort, monotonic_ms, sleep, timeout};
 use ottla_wire::base::{HashMap, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
 
 use super::fetcher::{FetcherHandles, Order, Orders, Source};
 use crate::partition::Replicate;
-use crate::storage::Step;
-use crate::storage::replies::{ReplicateReply, Standing};
+use crate::storage::FollowerAction;
+use crate::storage::replies::{LogPosition, ReplicateReply};
 use crate::throttle::{Limit, Throttle};
 
 /// The version of Fetch that names topics by id and says who asks in a field of its own.
@@ -52,7 +52,7 @@ const UNREGISTERED: Duration = Duration::from_millis(20);
 struct Followed {
     order: Order,
     /// Where it stands; not known at first, and after an error.
-    standing: Option<Standing>,
+    standing: Option<LogPosition>,
     /// It is left alone until then.
     rests_until_ms: u64,
 }
@@ -217,11 +217,11 @@ impl Round {
         &self,
         partition: &TopicPartition,
         epoch: LeaderEpoch,
-        step: Step,
+        action: FollowerAction,
         (committed, leader_start): (Offset, Offset),
-    ) -> Answer<ReplicateReply> {
+    ) -> ReplyFuture<ReplicateReply> {
         let (reply, answer) = ReplyPort::oneshot();
-        let replicate = Replicate { epoch, step, committed, leader_start, reply };
+        let replicate = Replicate { epoch, action, committed, leader_start, reply };
         self.handles.partitions.send(partition, replicate);
         answer
     }
@@ -235,7 +235,7 @@ impl Round {
         });
         let asked = unknown.map(|(partition, epoch)| {
             let none = (Offset::NONE, Offset::NONE);
-            let answer = self.step(partition, epoch, Step::Look, none);
+            let answer = self.step(partition, epoch, FollowerAction::ReportPosition, none);
             let partition = partition.clone();
             async move { (partition, answer.await) }
         });
@@ -374,7 +374,7 @@ impl Round {
         let cluster = self.handles.controller.cluster().ok_or(ClientError::Disconnected)?;
         // The leader keeps one session for each name.
         let name = format!("ottla-replica-{}", self.source.lane);
-        let opened = Connection::make(cluster.transport(), place, &name, CONNECT);
+        let opened = Connection::connect(cluster.transport(), place, &name, CONNECT);
         timeout(CONNECT, opened).await.unwrap_or(Err(ClientError::TimedOut))
     }
 
@@ -403,7 +403,8 @@ impl Round {
                     continue;
                 };
                 // the leader only says what is committed
-                let is_at_rest = matches!(&step, Step::Append(records) if records.is_empty());
+                let is_at_rest =
+                    matches!(&step, FollowerAction::Append(records) if records.is_empty());
                 let standing = self.step(&partition, followed.order.epoch, step, bounds);
                 taken.push(async move { (partition, is_at_rest, standing.await) });
             }
@@ -423,24 +424,25 @@ impl Round {
         partition: &TopicPartition,
         followed: &Followed,
         data: PartitionData,
-    ) -> Result<Option<Step>, ClientError> {
+    ) -> Result<Option<FollowerAction>, ClientError> {
         let error = ResponseError::try_from_code(data.error_code);
         let diverging = &data.diverging_epoch;
         match error {
-            None if diverging.end_offset >= 0 => {
-                Ok(Some(Step::Cut(LeaderEpoch(diverging.epoch), Offset(diverging.end_offset))))
-            }
-            None => Ok(Some(Step::Append(data.records.unwrap_or_default()))),
+            None if diverging.end_offset >= 0 => Ok(Some(FollowerAction::Truncate(
+                LeaderEpoch(diverging.epoch),
+                Offset(diverging.end_offset),
+            ))),
+            None => Ok(Some(FollowerAction::Append(data.records.unwrap_or_default()))),
             Some(ResponseError::OffsetOutOfRange) => {
                 let start = self.leader_start(partition, followed.order.epoch).await?;
                 if start.is_none() {
-                    self.stands(partition.clone(), Err(Refusal::LEADER_UNKNOWN));
+                    self.stands(partition.clone(), Err(PartitionError::LEADER_UNKNOWN));
                 }
-                Ok(start.map(Step::Restart))
+                Ok(start.map(FollowerAction::TruncateFullyAndStartAt))
             }
             Some(error) => {
                 tracing::debug!(%partition, ?error, "replica fetcher: fetch rejected");
-                self.stands(partition.clone(), Err(Refusal::LEADER_UNKNOWN));
+                self.stands(partition.clone(), Err(PartitionError::LEADER_UNKNOWN));
                 Ok(None)
             }
         }

@@ -36,7 +36,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::broker::{Broker, Manner};
+use crate::broker::{Broker, StartOptions};
 use crate::node::Node;
 use crate::partition::testing::batch;
 use crate::protocol::Server;
@@ -67,9 +67,9 @@ impl<S: ByteStream> Client<S> {
         self.0.read_exact(&mut frame).await.unwrap();
         let mut frame = Bytes::from(frame);
         ResponseHeader::decode(&mut frame, key.response_header_version(version)).unwrap();
-        let answer = A::decode(&mut frame, version).unwrap();
+        let response = A::decode(&mut frame, version).unwrap();
         assert!(frame.is_empty(), "{key:?} version {version}");
-        answer
+        response
     }
 
     async fn call<R: Encodable, A: Decodable>(
@@ -96,8 +96,8 @@ impl<S: ByteStream> Client<S> {
 
     async fn produce(&mut self, version: i16, topic: &Topic, partition: i32) -> (i16, i64) {
         let request = produce(version, topic, partition, -1, batch(2));
-        let answer: ProduceResponse = self.call(ApiKey::Produce, version, &request).await;
-        let partition = &answer.responses[0].partition_responses[0];
+        let response: ProduceResponse = self.call(ApiKey::Produce, version, &request).await;
+        let partition = &response.responses[0].partition_responses[0];
         (partition.error_code, partition.base_offset)
     }
 
@@ -134,13 +134,13 @@ fn fetch(version: i16, topic: &Topic, from: &[(i32, i64)]) -> FetchRequest {
             .with_fetch_offset(*offset)
             .with_partition_max_bytes(1 << 20)
     });
-    let mut asked = FetchTopic::default().with_partitions(partitions.collect());
+    let mut requested = FetchTopic::default().with_partitions(partitions.collect());
     if version >= 13 {
-        asked.topic_id = topic.id;
+        requested.topic_id = topic.id;
     } else {
-        asked.topic = name(topic.name);
+        requested.topic = name(topic.name);
     }
-    let topics = if from.is_empty() { Vec::new() } else { vec![asked] };
+    let topics = if from.is_empty() { Vec::new() } else { vec![requested] };
     let mut request = FetchRequest::default()
         .with_max_wait_ms(0)
         .with_min_bytes(1)
@@ -152,8 +152,8 @@ fn fetch(version: i16, topic: &Topic, from: &[(i32, i64)]) -> FetchRequest {
     request
 }
 
-fn offsets(answer: &FetchResponse) -> Vec<i64> {
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+fn offsets(response: &FetchResponse) -> Vec<i64> {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let records = partitions.filter_map(|partition| partition.records.as_ref());
     let mut offsets = Vec::new();
     for bytes in records {
@@ -164,25 +164,25 @@ fn offsets(answer: &FetchResponse) -> Vec<i64> {
 }
 
 /// The broker internals that a test may inspect.
-struct Inside {
+struct Internals {
     node: Arc<Node>,
     server: Arc<Server>,
     bound: SocketAddr,
 }
 
-impl Inside {
+impl Internals {
     async fn client(&self) -> Client {
         Client(TcpStream::connect(self.bound).await.unwrap())
     }
 }
 
 fn with_broker<F: Future<Output = ()>>(test: impl FnOnce(Client, Topic) -> F) {
-    with_inside(&[("log.segment.bytes", "1048576")], |_, client, topic| test(client, topic));
+    with_internals(&[("log.segment.bytes", "1048576")], |_, client, topic| test(client, topic));
 }
 
-fn with_inside<F: Future<Output = ()>>(
+fn with_internals<F: Future<Output = ()>>(
     settings: &[(&str, &str)],
-    test: impl FnOnce(Inside, Client, Topic) -> F,
+    test: impl FnOnce(Internals, Client, Topic) -> F,
 ) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data").to_string_lossy().into_owned();
@@ -193,10 +193,10 @@ fn with_inside<F: Future<Output = ()>>(
         let broker = Broker::start(settings, Arc::new(RealDisk)).await.unwrap();
         let bound = broker.listeners()[0].bound;
         let server = Arc::clone(broker.server().unwrap());
-        let inside = Inside { node: Arc::clone(broker.node()), server, bound };
-        let mut client = inside.client().await;
+        let internals = Internals { node: Arc::clone(broker.node()), server, bound };
+        let mut client = internals.client().await;
         let topic = Topic { name: "t", id: client.create("t", 3).await };
-        let test = test(inside, client, topic);
+        let test = test(internals, client, topic);
         let done = tokio::time::timeout(Duration::from_secs(30), test).await;
         assert!(done.is_ok(), "the test timed out");
         broker.stop().await;
@@ -211,8 +211,9 @@ fn fetches_and_idle_connections_go_by_the_clock_of_their_broker() {
     let settings = Arc::new(Settings::with(settings).unwrap());
     actix_rt::System::new().block_on(async {
         let clock = Clock::still();
-        let manner = Manner { clock: clock.clone(), ..Manner::default() };
-        let broker = Broker::start_as(settings, Arc::new(RealDisk), manner).await.unwrap();
+        let manner = StartOptions { clock: clock.clone(), ..StartOptions::default() };
+        let broker =
+            Broker::start_with_options(settings, Arc::new(RealDisk), manner).await.unwrap();
         let bound = broker.listeners()[0].bound;
         let mut client = Client(TcpStream::connect(bound).await.unwrap());
         let topic = Topic { name: "t", id: client.create("t", 1).await };
@@ -229,8 +230,8 @@ fn fetches_and_idle_connections_go_by_the_clock_of_their_broker() {
                 break;
             }
         }
-        let answer: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
-        assert!(offsets(&answer).is_empty());
+        let response: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
+        assert!(offsets(&response).is_empty());
         // Exceed `connections.max.idle.ms`.
         for passed in 0.. {
             // Likewise, the connection may not have noticed yet that it is idle.
@@ -255,9 +256,9 @@ fn every_version_of_produce_and_fetch() {
         }
         let all: Vec<i64> = (0..11).map(|at| at * 2).collect();
         for version in 4..=18 {
-            let answer = client.fetch(version, &fetch(version, &topic, &[(0, 0)])).await;
-            assert_eq!(offsets(&answer), all, "version {version}");
-            let partition = &answer.responses[0].partitions[0];
+            let response = client.fetch(version, &fetch(version, &topic, &[(0, 0)])).await;
+            assert_eq!(offsets(&response), all, "version {version}");
+            let partition = &response.responses[0].partitions[0];
             assert_eq!((partition.error_code, partition.high_watermark), (0, 22));
         }
     });
@@ -273,16 +274,16 @@ fn what_is_not_there_is_refused_as_kafka_does() {
         assert_eq!(client.produce(13, &stranger, 0).await, (unknown_id, -1));
         assert_eq!(client.produce(13, &topic, 8).await, (unknown, -1));
         for (version, code) in [(12, unknown), (13, unknown_id)] {
-            let answer = client.fetch(version, &fetch(version, &stranger, &[(0, 0)])).await;
-            assert_eq!(answer.responses[0].partitions[0].error_code, code);
+            let response = client.fetch(version, &fetch(version, &stranger, &[(0, 0)])).await;
+            assert_eq!(response.responses[0].partitions[0].error_code, code);
         }
-        let answer = client.fetch(12, &fetch(12, &topic, &[(0, 5)])).await;
+        let response = client.fetch(12, &fetch(12, &topic, &[(0, 5)])).await;
         let code = ResponseError::OffsetOutOfRange.code();
-        assert_eq!(answer.responses[0].partitions[0].error_code, code);
+        assert_eq!(response.responses[0].partitions[0].error_code, code);
         let request = produce(9, &topic, 0, 2, batch(1));
-        let answer: ProduceResponse = client.call(ApiKey::Produce, 9, &request).await;
+        let response: ProduceResponse = client.call(ApiKey::Produce, 9, &request).await;
         let code = ResponseError::InvalidRequiredAcks.code();
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, code);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, code);
     });
 }
 
@@ -308,16 +309,16 @@ fn a_long_poll_ends_with_its_time_or_with_data() {
         let waiting = waiting.with_max_wait_ms(20_000);
         client.send(ApiKey::Fetch, 12, &waiting).await;
         assert_eq!(producer.produce(12, &topic, 1).await, (0, 0));
-        let answer: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
-        assert_eq!(offsets(&answer), [0]);
+        let response: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
+        assert_eq!(offsets(&response), [0]);
         // One batch does not satisfy this fetch's `min_bytes`.
         let size = i32::try_from(batch(2).len()).unwrap();
         let waiting = fetch(12, &topic, &[(0, 0), (2, 0)]).with_max_wait_ms(20_000);
         client.send(ApiKey::Fetch, 12, &waiting.with_min_bytes(size + 1)).await;
         assert_eq!(producer.produce(12, &topic, 0).await, (0, 0));
         assert_eq!(producer.produce(12, &topic, 2).await, (0, 0));
-        let answer: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
-        assert_eq!(offsets(&answer), [0, 0]);
+        let response: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
+        assert_eq!(offsets(&response), [0, 0]);
     });
 }
 
@@ -327,14 +328,14 @@ fn a_long_poll_of_an_older_segment_has_nothing_to_wait_for() {
         let records = 40_000;
         for base in [0, records] {
             let request = produce(9, &topic, 0, -1, batch(records));
-            let answer: ProduceResponse = client.call(ApiKey::Produce, 9, &request).await;
-            let offset = answer.responses[0].partition_responses[0].base_offset;
+            let response: ProduceResponse = client.call(ApiKey::Produce, 9, &request).await;
+            let offset = response.responses[0].partition_responses[0].base_offset;
             assert_eq!(usize::try_from(offset), Ok(base));
         }
         // The rest of the older segment is below `min_bytes`, and no append can add to it.
         let waiting = fetch(12, &topic, &[(0, 0)]).with_max_wait_ms(60_000);
-        let answer = client.fetch(12, &waiting.with_min_bytes(5_000_000)).await;
-        assert_eq!(offsets(&answer), [0]);
+        let response = client.fetch(12, &waiting.with_min_bytes(5_000_000)).await;
+        assert_eq!(offsets(&response), [0]);
     });
 }
 
@@ -397,9 +398,9 @@ fn offsets_are_listed_and_deleted() {
         for (version, timestamp) in
             [(1, -1), (1, -2), (7, -3), (8, -4), (9, -5), (6, -3), (10, 0), (10, i64::MAX)]
         {
-            let answer: ListOffsetsResponse =
+            let response: ListOffsetsResponse =
                 client.call(ApiKey::ListOffsets, version, &list(timestamp)).await;
-            let partition = &answer.topics[0].partitions[0];
+            let partition = &response.topics[0].partitions[0];
             found.push((partition.error_code, partition.offset));
         }
         assert_eq!(found[..2], [(0, 6), (0, 0)]);
@@ -410,13 +411,13 @@ fn offsets_are_listed_and_deleted() {
             DeleteRecordsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
         let request = DeleteRecordsRequest::default().with_topics(vec![topic]);
         for version in 0..=2 {
-            let answer: DeleteRecordsResponse =
+            let response: DeleteRecordsResponse =
                 client.call(ApiKey::DeleteRecords, version, &request).await;
-            let partition = &answer.topics[0].partitions[0];
+            let partition = &response.topics[0].partitions[0];
             assert_eq!((partition.error_code, partition.low_watermark), (0, 4));
         }
-        let answer: ListOffsetsResponse = client.call(ApiKey::ListOffsets, 10, &list(-2)).await;
-        assert_eq!(answer.topics[0].partitions[0].offset, 4);
+        let response: ListOffsetsResponse = client.call(ApiKey::ListOffsets, 10, &list(-2)).await;
+        assert_eq!(response.topics[0].partitions[0].offset, 4);
     });
 }
 
@@ -429,42 +430,43 @@ fn producers_epochs_and_directories() {
             let request = InitProducerIdRequest::default()
                 .with_transactional_id(None)
                 .with_transaction_timeout_ms(1000);
-            let answer: InitProducerIdResponse =
+            let response: InitProducerIdResponse =
                 client.call(ApiKey::InitProducerId, version, &request).await;
-            assert_eq!((answer.error_code, answer.producer_epoch), (0, 0));
-            ids.push(answer.producer_id.0);
+            assert_eq!((response.error_code, response.producer_epoch), (0, 0));
+            ids.push(response.producer_id.0);
         }
         assert!(ids.windows(2).all(|pair| pair[0] < pair[1]));
         let partition = OffsetForLeaderPartition::default()
             .with_partition(0)
             .with_current_leader_epoch(-1)
             .with_leader_epoch(0);
-        let asked =
+        let requested =
             OffsetForLeaderTopic::default().with_topic(name("t")).with_partitions(vec![partition]);
-        let request = OffsetForLeaderEpochRequest::default().with_topics(vec![asked]);
+        let request = OffsetForLeaderEpochRequest::default().with_topics(vec![requested]);
         for version in 2..=4 {
-            let answer: OffsetForLeaderEpochResponse =
+            let response: OffsetForLeaderEpochResponse =
                 client.call(ApiKey::OffsetForLeaderEpoch, version, &request).await;
-            let partition = &answer.topics[0].partitions[0];
+            let partition = &response.topics[0].partitions[0];
             assert_eq!((partition.error_code, partition.end_offset), (0, 2));
         }
         for version in 1..=4 {
             let request = DescribeLogDirsRequest::default().with_topics(None);
-            let answer: DescribeLogDirsResponse =
+            let response: DescribeLogDirsResponse =
                 client.call(ApiKey::DescribeLogDirs, version, &request).await;
-            let dir = &answer.results[0];
+            let dir = &response.results[0];
             let topic = dir.topics.iter().find(|topic| topic.name.as_str() == "t").unwrap();
             let sizes: Vec<_> = topic.partitions.iter().map(|p| p.partition_size > 0).collect();
             assert_eq!((dir.error_code, sizes), (0, vec![true, false, false]));
             assert!(version < 4 || dir.total_bytes > 0 && dir.usable_bytes > 0);
         }
-        let asked = kafka_protocol::messages::describe_producers_request::TopicRequest::default()
-            .with_name(name("t"))
-            .with_partition_indexes(vec![0, 9]);
-        let request = DescribeProducersRequest::default().with_topics(vec![asked]);
-        let answer: DescribeProducersResponse =
+        let requested =
+            kafka_protocol::messages::describe_producers_request::TopicRequest::default()
+                .with_name(name("t"))
+                .with_partition_indexes(vec![0, 9]);
+        let request = DescribeProducersRequest::default().with_topics(vec![requested]);
+        let response: DescribeProducersResponse =
             client.call(ApiKey::DescribeProducers, 0, &request).await;
-        let codes: Vec<i16> = answer.topics[0].partitions.iter().map(|p| p.error_code).collect();
+        let codes: Vec<i16> = response.topics[0].partitions.iter().map(|p| p.error_code).collect();
         assert_eq!(codes, [0, ResponseError::UnknownTopicOrPartition.code()]);
     });
 }

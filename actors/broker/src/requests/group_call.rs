@@ -41,9 +41,9 @@ pub(super) fn forward<T: Encodable + Codes>(
 ) {
     let caller = caller(&request, fresh_id);
     let node = Arc::clone(&request.node);
-    node.call_group(group_id, caller, what, move |answer| {
+    node.call_group(group_id, caller, what, move |reply| {
         let version = request.header.version;
-        match convert(answer, version) {
+        match convert(reply, version) {
             Some(response) => request.respond(&response),
             // Dropping the request closes the connection.
             None => tracing::error!("group coordinator returned a response of the wrong type"),

@@ -23,7 +23,7 @@ use kafka_protocol::messages::produce_response::{
 };
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_log::partition::Refusal;
+use ottla_log::partition::PartitionError;
 use ottla_log::storage::{AppendInfo, AppendOrigin};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{Join, ReplyPort, now};
@@ -32,13 +32,13 @@ use ottla_wire::codec::produce::{
     ProducedTopic, SingleProduce, SingleProduced, decode_single, encode_single,
 };
 
-use super::beside::aside;
+use super::offload::run_on_worker;
 use super::targets::{self, Target};
-use super::{Request, told};
+use super::{Request, advertise};
 use crate::node::Node;
 use crate::partition::messages::Append;
 use crate::protocol::Segment;
-use crate::storage::replies::{AppendRefused, AppendReply};
+use crate::storage::replies::{AppendRejected, AppendReply};
 
 /// The first version that allows zstd (KIP-110).
 const ZSTD: i16 = 7;
@@ -68,9 +68,9 @@ fn handle_single(request: Request, single: SingleProduce) {
         }
         ProducedTopic::Id(id) => targets::by_id(&node.image.load(), *id, partition),
     };
-    let zstd_refused = version < ZSTD && is_zstd(&records);
+    let zstd_rejected = version < ZSTD && is_zstd(&records);
     let origin = origin(&request);
-    let reply = ReplyPort::new(move |answer: AppendReply| match answer {
+    let reply = ReplyPort::new(move |result: AppendReply| match result {
         Ok(_) if acks == 0 => request.reply.none(),
         Ok(info) => {
             let produced = SingleProduced {
@@ -83,18 +83,24 @@ fn handle_single(request: Request, single: SingleProduce) {
             let bytes = encode_single(correlation_id, version, &topic, &produced);
             request.reply.send(vec![Segment::Bytes(bytes)]);
         }
-        Err(refused) => {
+        Err(rejected) => {
             let image = request.node.image.load_full();
-            answer_all(request, &image, acks, &[named(&topic, partition)], vec![Err(refused)]);
+            respond_all(
+                request,
+                &image,
+                acks,
+                &[topic_data_for(&topic, partition)],
+                vec![Err(rejected)],
+            );
         }
     });
-    if zstd_refused {
+    if zstd_rejected {
         return reply.send(Err(no_zstd()));
     }
     let timeout_ms = u32::try_from(timeout_ms).unwrap_or(0);
     let records = records.into();
     let append = Append { records, acks, timeout_ms, origin, reply };
-    if takes_long(&append) {
+    if needs_offload(&append) {
         session.hold_next();
         return append_checked(node, vec![(target, append)]);
     }
@@ -102,23 +108,23 @@ fn handle_single(request: Request, single: SingleProduce) {
 }
 
 /// Batches with more bytes to validate than this, a few milliseconds' work, are offloaded.
-const LONG: usize = 4 << 20;
+const OFFLOAD_BYTES: usize = 4 << 20;
 
-fn takes_long(append: &Append) -> bool {
-    append.records.bytes_to_check() > LONG
+fn needs_offload(append: &Append) -> bool {
+    append.records.bytes_to_check() > OFFLOAD_BYTES
 }
 
 /// Sends the appends in order, validating large ones on a worker thread first. The connection's
 /// next request waits meanwhile, which preserves ordering.
-fn append_checked(node: Arc<Node>, appends: Vec<(Result<Target, Refusal>, Append)>) {
+fn append_checked(node: Arc<Node>, appends: Vec<(Result<Target, PartitionError>, Append)>) {
     actix_rt::spawn(async move {
         for (target, mut append) in appends {
             let spec = target.as_ref().ok().and_then(|it| node.partitions.spec(&it.partition));
-            if let Some(spec) = spec.filter(|_| takes_long(&append)) {
+            if let Some(spec) = spec.filter(|_| needs_offload(&append)) {
                 let Append { records, .. } = &mut append;
                 let records = std::mem::replace(records, Bytes::new().into());
                 let rules = spec.records.validation.clone();
-                let checked = aside(move || records.checked(&rules, now().wall_ms)).await;
+                let checked = run_on_worker(move || records.checked(&rules, now().wall_ms)).await;
                 // Dropping the append drops its reply port, which reports the error.
                 let Ok(checked) = checked else { continue };
                 append.records = checked;
@@ -129,7 +135,7 @@ fn append_checked(node: Arc<Node>, appends: Vec<(Result<Target, Refusal>, Append
 }
 
 /// Rebuilds a single-partition request as the general codec would decode it, without its records.
-fn named(topic: &ProducedTopic, partition: i32) -> TopicProduceData {
+fn topic_data_for(topic: &ProducedTopic, partition: i32) -> TopicProduceData {
     let partition = PartitionProduceData::default().with_index(partition);
     let data = TopicProduceData::default().with_partition_data(vec![partition]);
     match topic {
@@ -141,9 +147,9 @@ fn named(topic: &ProducedTopic, partition: i32) -> TopicProduceData {
     }
 }
 
-fn no_zstd() -> AppendRefused {
+fn no_zstd() -> AppendRejected {
     let code = ResponseError::UnsupportedCompressionType;
-    AppendRefused { code, ..Refusal::UnknownPartition.into() }
+    AppendRejected { code, ..PartitionError::UnknownPartition.into() }
 }
 
 fn handle_any(mut request: Request) {
@@ -164,7 +170,7 @@ fn handle_any(mut request: Request) {
     }
     let timeout_ms = u32::try_from(timeout_ms).unwrap_or(0);
     let session = Arc::clone(&request.session);
-    let done = move |answers| answer_all(request, &image, acks, &topic_data, answers);
+    let done = move |results| respond_all(request, &image, acks, &topic_data, results);
     let ports = Join::ports(appends.len(), done);
     let appends = appends.into_iter().zip(ports).filter_map(|((target, records), reply)| {
         if version < ZSTD && is_zstd(&records) {
@@ -175,7 +181,7 @@ fn handle_any(mut request: Request) {
         Some((target, append))
     });
     let appends: Vec<_> = appends.collect();
-    if appends.iter().any(|(_, append)| takes_long(append)) {
+    if appends.iter().any(|(_, append)| needs_offload(append)) {
         session.hold_next();
         return append_checked(node, appends);
     }
@@ -204,7 +210,7 @@ fn resolve(
     id: TopicId,
     partition: i32,
     by_id: bool,
-) -> Result<Target, Refusal> {
+) -> Result<Target, PartitionError> {
     if by_id {
         targets::by_id(image, id, partition)
     } else {
@@ -213,44 +219,44 @@ fn resolve(
 }
 
 /// Sends the response for all partitions. Runs on the thread that completed the last append.
-fn answer_all(
+fn respond_all(
     request: Request,
     image: &MetadataImage,
     acks: i16,
     topics: &[TopicProduceData],
-    answers: Vec<AppendReply>,
+    results: Vec<AppendReply>,
 ) {
     if acks == 0 {
-        match answers.into_iter().find_map(Result::err) {
+        match results.into_iter().find_map(Result::err) {
             None => request.reply.none(),
             // No response can carry the error. Like Kafka, close the connection, which makes the
             // client refresh its metadata.
-            Some(refused) => {
-                let code = refused.code;
+            Some(rejected) => {
+                let code = rejected.code;
                 tracing::info!(%code, "closing connection: produce with acks=0 failed");
             }
         }
         return;
     }
     let version = request.header.version;
-    let mut answers = answers.into_iter();
+    let mut results = results.into_iter();
     let mut leaders = Vec::new();
     let responses = topics
         .iter()
         .map(|topic| {
-            let partitions = topic.partition_data.iter().zip(&mut answers);
-            let partitions = partitions.map(|(asked, answer)| match answer {
-                Ok(info) => appended(asked.index, &info),
-                Err(refused) => {
-                    if refused.code == ResponseError::MessageTooLarge {
+            let partitions = topic.partition_data.iter().zip(&mut results);
+            let partitions = partitions.map(|(requested, result)| match result {
+                Ok(info) => appended(requested.index, &info),
+                Err(rejected) => {
+                    if rejected.code == ResponseError::MessageTooLarge {
                         let by_id = image.topic_by_id(topic.topic_id);
                         let name = by_id.map_or(topic.name.as_str(), |it| &it.name);
                         request.warn_once(format_args!(
                             "batch too large: exceeds max.message.bytes of {name}"
                         ));
                     }
-                    leaders.push(refused.leader);
-                    failed(asked.index, refused, version)
+                    leaders.push(rejected.leader);
+                    failed(requested.index, rejected, version)
                 }
             });
             let response =
@@ -277,16 +283,16 @@ fn appended(index: i32, info: &AppendInfo) -> PartitionProduceResponse {
         .with_log_start_offset(info.log_start.0)
 }
 
-fn failed(index: i32, refused: AppendRefused, version: i16) -> PartitionProduceResponse {
+fn failed(index: i32, rejected: AppendRejected, version: i16) -> PartitionProduceResponse {
     let mut response = PartitionProduceResponse::default()
         .with_index(index)
-        .with_error_code(refused.code.code())
+        .with_error_code(rejected.code.code())
         .with_base_offset(-1)
         .with_log_append_time_ms(-1)
-        .with_log_start_offset(refused.log_start.0);
+        .with_log_start_offset(rejected.log_start.0);
     if version >= RECORD_ERRORS {
-        response.error_message = refused.message.map(StrBytes::from_string);
-        let records = refused.record_errors.into_iter().map(|(index, message)| {
+        response.error_message = rejected.message.map(StrBytes::from_string);
+        let records = rejected.record_errors.into_iter().map(|(index, message)| {
             BatchIndexAndErrorMessage::default()
                 .with_batch_index(index)
                 .with_batch_index_error_message(message.map(StrBytes::from_string))
@@ -294,8 +300,8 @@ fn failed(index: i32, refused: AppendRefused, version: i16) -> PartitionProduceR
         response.record_errors = records.collect();
     }
     if version >= LEADERS
-        && refused.code == ResponseError::NotLeaderOrFollower
-        && let Some((leader, epoch)) = refused.leader
+        && rejected.code == ResponseError::NotLeaderOrFollower
+        && let Some((leader, epoch)) = rejected.leader
     {
         response.current_leader =
             LeaderIdAndEpoch::default().with_leader_id(leader.0.into()).with_leader_epoch(epoch.0);
@@ -311,7 +317,7 @@ fn endpoints(
     let leaders = targets::leaders(leaders.into_iter());
     let endpoint = |id: BrokerId| {
         let (endpoint, rack) = targets::leader_endpoint(image, request, id)?;
-        let host = told::host(&request.node, request.peer, id, endpoint);
+        let host = advertise::host(&request.node, request.peer, id, endpoint);
         Some(
             NodeEndpoint::default()
                 .with_node_id(id.0.into())

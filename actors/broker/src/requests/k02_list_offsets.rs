@@ -39,24 +39,25 @@ async fn serve(request: Request, body: ListOffsetsRequest) {
     let version = request.header.version;
     let isolation = Isolation::from_wire(body.isolation_level);
     let image = request.node.image.load_full();
-    let refused = refused(&body.topics, version);
+    let rejected = validate(&body.topics, version);
     // Skip rejected partitions: a timestamp lookup may have to decompress a large batch.
-    let asked = partitions(&body.topics).zip(&refused).filter(|(_, refused)| refused.is_none());
-    let (ports, answers) = targets::gather(asked.clone().count());
-    for (((topic, partition), _), reply) in asked.zip(ports) {
+    let requested =
+        partitions(&body.topics).zip(&rejected).filter(|(_, rejected)| rejected.is_none());
+    let (ports, replies) = targets::gather(requested.clone().count());
+    for (((topic, partition), _), reply) in requested.zip(ports) {
         let target = targets::by_name(&image, topic.name.as_str(), partition.partition_index);
         let timestamp = partition.timestamp;
         let current_leader_epoch = LeaderEpoch(partition.current_leader_epoch);
         let message = ListOffset { timestamp, isolation, current_leader_epoch, reply };
         targets::deliver(&request.node, &target, message);
     }
-    let Ok(answers) = answers.await else { return };
-    let (mut answers, mut refused) = (answers.into_iter(), refused.into_iter());
+    let Ok(replies) = replies.await else { return };
+    let (mut replies, mut rejected) = (replies.into_iter(), rejected.into_iter());
     let one = |partition: &ListOffsetsPartition| {
         let index = partition.partition_index;
-        match refused.next().flatten() {
+        match rejected.next().flatten() {
             Some(code) => failed(index, code),
-            None => answers.next().map_or_else(
+            None => replies.next().map_or_else(
                 || failed(index, ResponseError::UnknownServerError),
                 |answer| partition_response(index, version, answer),
             ),
@@ -74,23 +75,23 @@ fn partitions(
 
 /// The errors known before any lookup, in partition order: every entry of a duplicated partition,
 /// and special timestamps that the version does not support.
-fn refused(topics: &[ListOffsetsTopic], version: i16) -> Vec<Option<ResponseError>> {
+fn validate(topics: &[ListOffsetsTopic], version: i16) -> Vec<Option<ResponseError>> {
     let mut named: HashMap<(&str, i32), bool> = HashMap::default();
     for (topic, partition) in partitions(topics) {
-        let place = (topic.name.as_str(), partition.partition_index);
-        named.entry(place).and_modify(|twice| *twice = true).or_default();
+        let key = (topic.name.as_str(), partition.partition_index);
+        named.entry(key).and_modify(|twice| *twice = true).or_default();
     }
-    let refused = |(topic, partition): (&ListOffsetsTopic, &ListOffsetsPartition)| {
-        let place = (topic.name.as_str(), partition.partition_index);
+    let rejected = |(topic, partition): (&ListOffsetsTopic, &ListOffsetsPartition)| {
+        let key = (topic.name.as_str(), partition.partition_index);
         let too_new =
             SPECIAL.iter().any(|(code, since)| partition.timestamp == *code && version < *since);
-        if named.get(&place).is_some_and(|twice| *twice) {
+        if named.get(&key).is_some_and(|twice| *twice) {
             Some(ResponseError::InvalidRequest)
         } else {
             too_new.then_some(ResponseError::UnsupportedVersion)
         }
     };
-    partitions(topics).map(refused).collect()
+    partitions(topics).map(rejected).collect()
 }
 
 fn responses(
@@ -108,10 +109,10 @@ fn responses(
 fn partition_response(
     index: i32,
     version: i16,
-    answer: ListOffsetReply,
+    reply: ListOffsetReply,
 ) -> ListOffsetsPartitionResponse {
     let response = ListOffsetsPartitionResponse::default().with_partition_index(index);
-    match answer {
+    match reply {
         Ok(Some(found)) => response
             .with_timestamp(found.timestamp)
             .with_offset(found.offset.0)
@@ -154,7 +155,7 @@ mod tests {
         ];
         let (twice, new) = (ResponseError::InvalidRequest, ResponseError::UnsupportedVersion);
         let expected = [Some(twice), Some(twice), Some(twice), Some(new), Some(twice), None];
-        assert_eq!(refused(&topics, 6), expected);
-        assert_eq!(refused(&topics, 7)[3], None);
+        assert_eq!(validate(&topics, 6), expected);
+        assert_eq!(validate(&topics, 7)[3], None);
     }
 }

@@ -30,23 +30,23 @@ use ottla_metadata::{
 use ottla_wire::base::{BrokerId, TopicName};
 use uuid::Uuid;
 
-use super::beside::aside;
-use super::{Request, told};
+use super::offload::run_on_worker;
+use super::{Request, advertise};
 use crate::node::Node;
 
 /// Responds from the metadata image, after auto-creating topics if that is requested and allowed.
 pub(crate) fn handle(request: Request) {
-    request.when_settled(describe);
+    request.after_failover(describe);
 }
 
 fn describe(mut request: Request) {
     let Ok(body) = request.decode::<MetadataRequest>() else { return };
     let version = request.header.version;
-    if let Some(code) = refused_whole(&body, version) {
-        let response = whole_error(&body, code);
+    if let Some(code) = request_error(&body, version) {
+        let response = error_response(&body, code);
         return request.respond(&response);
     }
-    let many = body.topics.as_ref().is_some_and(|topics| topics.len() > MANY);
+    let many = body.topics.as_ref().is_some_and(|topics| topics.len() > MAX_INLINE_NAMES);
     if !many {
         let missing = missing(&request, &body);
         if missing.is_empty() {
@@ -60,14 +60,14 @@ fn describe(mut request: Request) {
             let missing = missing(&request, &body);
             (request, body, missing)
         };
-        if let Ok((request, body, missing)) = aside(look).await {
+        if let Ok((request, body, missing)) = run_on_worker(look).await {
             create(request, body, missing).await;
         }
     });
 }
 
 /// Requests with more topic names than this are looked up on a worker thread.
-const MANY: usize = 1_000;
+const MAX_INLINE_NAMES: usize = 1_000;
 /// The approximate size in bytes of a topic or partition in a response.
 const STEP_BYTES: usize = 64;
 
@@ -77,7 +77,7 @@ async fn create(request: Request, body: MetadataRequest, missing: Vec<TopicName>
         match request.node.controller.auto_create(missing).await {
             Ok(created) => {
                 let created = created.iter().filter(|(_, outcome)| outcome.is_ok());
-                created.for_each(|(topic, _)| request.asker().created_by_asking(topic));
+                created.for_each(|(topic, _)| request.requester().auto_created(topic));
             }
             // The controller has already logged which topics it rejected, and why.
             Err(error) => tracing::debug!(%error, "automatic topic creation failed"),
@@ -89,9 +89,9 @@ async fn create(request: Request, body: MetadataRequest, missing: Vec<TopicName>
 /// Responds once the memory budget covers the estimated response size.
 fn respond(request: Request, body: MetadataRequest) {
     let bytes = estimate(&request, &body);
-    request.when_room(bytes, move |request| {
-        request.beside(bytes / STEP_BYTES, move |request| {
-            let response = answer(&request, &body);
+    request.with_memory(bytes, move |request| {
+        request.offload_if_long(bytes / STEP_BYTES, move |request| {
+            let response = build_response(&request, &body);
             request.respond(&response);
         });
     });
@@ -104,24 +104,24 @@ fn estimate(request: &Request, body: &MetadataRequest) -> usize {
         let partition = |partition: &PartitionImage| 32 + 8 * partition.replicas.len();
         64 + topic.name.len() + topic.partitions.iter().map(partition).sum::<usize>()
     };
-    if asks_for_all(body, request.header.version) {
+    if is_all_topics(body, request.header.version) {
         return image.topics().map(|found| topic(found)).sum();
     }
-    let asked = body.topics.as_deref().unwrap_or_default().iter().map(|asked| {
-        let name = asked.name.as_ref().map_or("", |name| -> &str { name });
-        let found = image.topic(name).or_else(|| image.topic_by_id(asked.topic_id));
+    let requested = body.topics.as_deref().unwrap_or_default().iter().map(|requested| {
+        let name = requested.name.as_ref().map_or("", |name| -> &str { name });
+        let found = image.topic(name).or_else(|| image.topic_by_id(requested.topic_id));
         found.map_or(64 + name.len(), |found| topic(found))
     });
-    asked.sum()
+    requested.sum()
 }
 
-fn asks_for_all(body: &MetadataRequest, version: i16) -> bool {
+fn is_all_topics(body: &MetadataRequest, version: i16) -> bool {
     body.topics.as_ref().is_none_or(|topics| version == 0 && topics.is_empty())
 }
 
 /// Returns the error that fails the whole request, if any. Topic ids are allowed from version 12;
 /// before that, every topic needs a name.
-fn refused_whole(body: &MetadataRequest, version: i16) -> Option<ResponseError> {
+fn request_error(body: &MetadataRequest, version: i16) -> Option<ResponseError> {
     let topics = body.topics.as_deref().unwrap_or_default();
     if version < 12 && topics.iter().any(|t| t.name.is_none() || !t.topic_id.is_nil()) {
         return Some(ResponseError::InvalidRequest);
@@ -130,7 +130,7 @@ fn refused_whole(body: &MetadataRequest, version: i16) -> Option<ResponseError> 
     topics.iter().any(nothing).then_some(ResponseError::UnknownServerError)
 }
 
-fn whole_error(body: &MetadataRequest, code: ResponseError) -> MetadataResponse {
+fn error_response(body: &MetadataRequest, code: ResponseError) -> MetadataResponse {
     let topics = body.topics.as_deref().unwrap_or_default().iter().map(|topic| {
         MetadataResponseTopic::default()
             .with_error_code(code.code())
@@ -159,7 +159,7 @@ fn missing(request: &Request, body: &MetadataRequest) -> Vec<TopicName> {
     names.into_iter().filter(wanted).map(TopicName::from).collect()
 }
 
-fn answer(request: &Request, body: &MetadataRequest) -> MetadataResponse {
+fn build_response(request: &Request, body: &MetadataRequest) -> MetadataResponse {
     let image = request.node.image.load();
     let version = request.header.version;
     let view = View {
@@ -174,7 +174,7 @@ fn answer(request: &Request, body: &MetadataRequest) -> MetadataResponse {
         },
     };
     let topics = match &body.topics {
-        Some(topics) if !asks_for_all(body, version) => view.asked(topics),
+        Some(topics) if !is_all_topics(body, version) => view.requested(topics),
         _ => view.all(),
     };
     let cluster_operations = match body.include_cluster_authorized_operations {
@@ -184,9 +184,9 @@ fn answer(request: &Request, body: &MetadataRequest) -> MetadataResponse {
     // librdkafka ignores a partition's new leader if the old one disappears from the broker list in
     // the same response, and only retries a second later.
     let seeks_leaders = body.topics.as_ref().is_some_and(|topics| !topics.is_empty());
-    let with_just_gone = seeks_leaders && request.session.is_librdkafka();
+    let with_recently_fenced = seeks_leaders && request.session.is_librdkafka();
     MetadataResponse::default()
-        .with_brokers(view.brokers(with_just_gone))
+        .with_brokers(view.brokers(with_recently_fenced))
         .with_cluster_id(Some(StrBytes::from_string(request.node.cluster_id.to_string())))
         .with_controller_id(WireBroker(view.controller().0))
         .with_topics(topics)
@@ -211,8 +211,8 @@ fn text(s: &str) -> StrBytes {
 }
 
 impl View<'_> {
-    fn brokers(&self, with_just_gone: bool) -> Vec<MetadataResponseBroker> {
-        let cluster = self.node.controller.cluster().filter(|_| with_just_gone);
+    fn brokers(&self, with_recently_fenced: bool) -> Vec<MetadataResponseBroker> {
+        let cluster = self.node.controller.cluster().filter(|_| with_recently_fenced);
         self.image
             .brokers()
             .filter(|broker| {
@@ -222,7 +222,7 @@ impl View<'_> {
                 let endpoint = broker.endpoint(self.listener)?;
                 let broker = MetadataResponseBroker::default()
                     .with_node_id(WireBroker(broker.id.0))
-                    .with_host(text(told::host(self.node, self.peer, broker.id, endpoint)))
+                    .with_host(text(advertise::host(self.node, self.peer, broker.id, endpoint)))
                     .with_port(i32::from(endpoint.port))
                     .with_rack(broker.rack.as_deref().map(text));
                 Some(broker)
@@ -244,7 +244,7 @@ impl View<'_> {
     }
 
     /// Describes the requested topics. If any is requested by id, names are ignored.
-    fn asked(&self, topics: &[MetadataRequestTopic]) -> Vec<MetadataResponseTopic> {
+    fn requested(&self, topics: &[MetadataRequestTopic]) -> Vec<MetadataResponseTopic> {
         let ids: Vec<Uuid> = topics.iter().map(|t| t.topic_id).filter(|id| !id.is_nil()).collect();
         if !ids.is_empty() {
             let ids: BTreeSet<Uuid> = ids.into_iter().collect();

@@ -21,7 +21,7 @@ use ottla_wire::base::HashMap;
 use uuid::Uuid;
 
 use super::{Request, group_call};
-use crate::changes::Asker;
+use crate::changes::Requester;
 
 /// Rejects unknown partitions and forwards the rest to the group coordinator.
 pub(crate) fn handle(mut request: Request) {
@@ -31,25 +31,25 @@ pub(crate) fn handle(mut request: Request) {
         return request.respond(&OffsetCommitResponse::default().with_topics(unknown));
     }
     let group_id = body.group_id.clone();
-    let by_hand = by_hand(&request, &body);
+    let manual = manual_commit(&request, &body);
     let what = group::Request::Commit(body);
-    group_call::forward(request, &group_id, Uuid::nil(), what, move |answer, _| {
-        let Response::Commit(answer) = answer else { return None };
-        if let Some((asker, group, offsets)) = by_hand {
-            asker.set_offsets(&group, &offsets, &answer);
+    group_call::forward(request, &group_id, Uuid::nil(), what, move |response, _| {
+        let Response::Commit(response) = response else { return None };
+        if let Some((asker, group, offsets)) = manual {
+            asker.set_offsets(&group, &offsets, &response);
         }
-        Some(merge(answer, unknown))
+        Some(merge(response, unknown))
     });
 }
 
 /// The requester, group id and offsets of a manual offset commit.
-type ByHand = (Asker, String, Vec<(String, i32, i64)>);
+type ManualCommit = (Requester, String, Vec<(String, i32, i64)>);
 
 /// Returns what to log about offsets committed by a non-member. Rate-limited: an administrator sets
 /// offsets once, but a consumer without group management commits this way all the time.
-fn by_hand(request: &Request, body: &OffsetCommitRequest) -> Option<ByHand> {
+fn manual_commit(request: &Request, body: &OffsetCommitRequest) -> Option<ManualCommit> {
     let is_member = body.generation_id_or_member_epoch >= 0 || !body.member_id.is_empty();
-    if is_member || !request.session.set_by_hand.is_news(monotonic_ms()) {
+    if is_member || !request.session.set_by_hand.should_log(monotonic_ms()) {
         return None;
     }
     let offsets = body.topics.iter().flat_map(|topic| {
@@ -57,7 +57,7 @@ fn by_hand(request: &Request, body: &OffsetCommitRequest) -> Option<ByHand> {
         let parts = topic.partitions.iter();
         parts.map(move |it| (name.to_owned(), it.partition_index, it.committed_offset))
     });
-    Some((request.asker(), body.group_id.to_string(), offsets.collect()))
+    Some((request.requester(), body.group_id.to_string(), offsets.collect()))
 }
 
 /// Removes unknown partitions from a request, which may become empty. Known topics get their ids,
@@ -92,24 +92,24 @@ fn split_unknown(
 
 /// Merges into one entry per topic with rejected partitions first, as Kafka does.
 fn merge(
-    mut answer: OffsetCommitResponse,
+    mut response: OffsetCommitResponse,
     unknown: Vec<OffsetCommitResponseTopic>,
 ) -> OffsetCommitResponse {
-    let answered = std::mem::replace(&mut answer.topics, unknown);
-    let names = answer.topics.iter().map(|topic| topic.name.clone());
-    let mut places: HashMap<TopicName, usize> = HashMap::default();
-    for (place, name) in names.enumerate() {
+    let answered = std::mem::replace(&mut response.topics, unknown);
+    let names = response.topics.iter().map(|topic| topic.name.clone());
+    let mut positions: HashMap<TopicName, usize> = HashMap::default();
+    for (position, name) in names.enumerate() {
         // For a duplicated topic, use its first entry.
-        places.entry(name).or_insert(place);
+        positions.entry(name).or_insert(position);
     }
     for topic in answered {
-        match places.get(&topic.name).and_then(|place| answer.topics.get_mut(*place)) {
+        match positions.get(&topic.name).and_then(|position| response.topics.get_mut(*position)) {
             Some(refused) => refused.partitions.extend(topic.partitions),
             None => {
-                places.insert(topic.name.clone(), answer.topics.len());
-                answer.topics.push(topic);
+                positions.insert(topic.name.clone(), response.topics.len());
+                response.topics.push(topic);
             }
         }
     }
-    answer
+    response
 }

@@ -43,9 +43,9 @@ pub(crate) fn handle(mut request: Request) {
     add_ids(&mut groups, &request.node.image.load());
     let caller = group_call::caller(&request, Uuid::nil());
     let node = Arc::clone(&request.node);
-    let join = Join::new(groups.len(), move |answers: Vec<Option<Fetched>>| {
+    let join = Join::new(groups.len(), move |replies: Vec<Option<Fetched>>| {
         let version = request.header.version;
-        request.respond(&response(answers.into_iter().flatten().collect(), version));
+        request.respond(&response(replies.into_iter().flatten().collect(), version));
     });
     for (index, group) in groups.into_iter().enumerate() {
         let (join, group_id) = (Arc::clone(&join), group.group_id.clone());
@@ -53,7 +53,7 @@ pub(crate) fn handle(mut request: Request) {
         let what = group::Request::Fetch { group, stable };
         node.call_group(&group_id, caller.clone(), what, move |answer| {
             let answer = match answer {
-                Response::Fetch(answer) => Some(Fetched { answer, wanted }),
+                Response::Fetch(answer) => Some(Fetched { response: answer, wanted }),
                 _ => None,
             };
             join.fill(index, answer);
@@ -70,7 +70,7 @@ fn add_ids(groups: &mut [OffsetFetchRequestGroup], image: &MetadataImage) {
 
 /// One group's response, and the topics that were requested.
 struct Fetched {
-    answer: OffsetFetchResponseGroup,
+    response: OffsetFetchResponseGroup,
     wanted: Option<Vec<OffsetFetchRequestTopics>>,
 }
 
@@ -87,26 +87,26 @@ fn single(body: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     OffsetFetchRequestGroup::default().with_group_id(body.group_id).with_topics(topics)
 }
 
-fn response(answers: Vec<Fetched>, version: i16) -> OffsetFetchResponse {
+fn response(replies: Vec<Fetched>, version: i16) -> OffsetFetchResponse {
     if version >= BATCHED {
-        let groups = answers.into_iter().map(|fetched| fetched.answer).collect();
+        let groups = replies.into_iter().map(|fetched| fetched.response).collect();
         return OffsetFetchResponse::default().with_groups(groups);
     }
-    let Some(Fetched { answer, wanted }) = answers.into_iter().next() else {
+    let Some(Fetched { response, wanted }) = replies.into_iter().next() else {
         let code = ResponseError::UnknownServerError.code();
         return OffsetFetchResponse::default().with_error_code(code);
     };
-    if answer.error_code != 0 && version < TOP_LEVEL_ERROR {
+    if response.error_code != 0 && version < TOP_LEVEL_ERROR {
         let wanted = wanted.unwrap_or_default();
-        let topics = wanted.iter().map(|topic| refused(topic, answer.error_code));
+        let topics = wanted.iter().map(|topic| failed_topic(topic, response.error_code));
         return OffsetFetchResponse::default().with_topics(topics.collect());
     }
-    let topics = answer.topics.into_iter().map(older).collect();
-    OffsetFetchResponse::default().with_error_code(answer.error_code).with_topics(topics)
+    let topics = response.topics.into_iter().map(legacy_topic).collect();
+    OffsetFetchResponse::default().with_error_code(response.error_code).with_topics(topics)
 }
 
 /// Converts a topic to the form used by older responses.
-fn older(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
+fn legacy_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partition = |partition: OffsetFetchResponsePartitions| {
         OffsetFetchResponsePartition::default()
             .with_partition_index(partition.partition_index)
@@ -121,7 +121,7 @@ fn older(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
 }
 
 /// Builds a topic response in which every partition has the group's error.
-fn refused(topic: &OffsetFetchRequestTopics, code: i16) -> OffsetFetchResponseTopic {
+fn failed_topic(topic: &OffsetFetchRequestTopics, code: i16) -> OffsetFetchResponseTopic {
     let partitions = topic.partition_indexes.iter().map(|index| {
         OffsetFetchResponsePartition::default()
             .with_partition_index(*index)

@@ -19,9 +19,9 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::group::{OFFSETS_TOPIC, partition_for};
-use ottla_metadata::{BrokerEndpoint, MetadataImage, Refusal};
+use ottla_metadata::{ApiError, BrokerEndpoint, MetadataImage};
 
-use super::{Request, no_transactions, told};
+use super::{Request, advertise, no_transactions};
 
 /// The first version whose request has several keys.
 const BATCHED: i16 = 4;
@@ -37,28 +37,28 @@ const NO_NODE: i32 = -1;
 
 /// Looks up the coordinators, creating the offsets topic first if necessary.
 pub(crate) fn handle(request: Request) {
-    request.when_settled(look_up);
+    request.after_failover(look_up);
 }
 
 fn look_up(mut request: Request) {
     let Ok(body) = request.decode::<FindCoordinatorRequest>() else { return };
     let exists = request.node.image.load().topic(OFFSETS_TOPIC).is_some();
     if exists || body.key_type != GROUP {
-        return answer(request, &body);
+        return find_and_respond(request, &body);
     }
     actix::spawn(async move {
         let created = request.node.controller.auto_create(vec![Arc::from(OFFSETS_TOPIC)]).await;
         let refusal = match created {
             Ok(outcomes) => outcomes.into_iter().find_map(|(_, outcome)| outcome.err()),
-            Err(error) => Some(Refusal::new(error.code(), error.to_string())),
+            Err(error) => Some(ApiError::new(error.code(), error.to_string())),
         };
-        let Some(refusal) = refusal else { return answer(request, &body) };
+        let Some(refusal) = refusal else { return find_and_respond(request, &body) };
         tracing::warn!(code = ?refusal.code, reason = %refusal, "cannot create the offsets topic");
         // The brokers needed for the replicas may still register.
         if refusal.code.is_retriable() || refusal.code == ResponseError::InvalidReplicationFactor {
-            answer(request, &body);
+            find_and_respond(request, &body);
         } else {
-            refuse(request, &body, refusal);
+            reject(request, &body, refusal);
         }
     });
 }
@@ -68,7 +68,7 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE_PARTITION: i8 = 2;
 
-fn answer(request: Request, body: &FindCoordinatorRequest) {
+fn find_and_respond(request: Request, body: &FindCoordinatorRequest) {
     let version = request.header.version;
     let refusal = match body.key_type {
         GROUP => {
@@ -78,13 +78,13 @@ fn answer(request: Request, body: &FindCoordinatorRequest) {
             return respond(request, body, "", |key| {
                 let (leader, endpoint) = find(&image, &listener.name, key)?;
                 let broker = ottla_wire::base::BrokerId(leader);
-                let host = told::host(&node, peer, broker, &endpoint).to_owned();
+                let host = advertise::host(&node, peer, broker, &endpoint).to_owned();
                 Ok((leader, BrokerEndpoint { host, ..endpoint }))
             });
         }
         TRANSACTION => {
-            let code = no_transactions::refuse(&request);
-            Refusal::new(code, no_transactions::REASON)
+            let code = no_transactions::reject(&request);
+            ApiError::new(code, no_transactions::REASON)
         }
         SHARE_PARTITION if version >= SHARE => {
             return respond(request, body, NO_SHARE_GROUPS, |key| match is_share_key(key) {
@@ -92,14 +92,14 @@ fn answer(request: Request, body: &FindCoordinatorRequest) {
                 false => Err(ResponseError::InvalidRequest),
             });
         }
-        SHARE_PARTITION => Refusal::new(ResponseError::InvalidRequest, ""),
-        _ => Refusal::new(ResponseError::InvalidRequest, INVALID_REQUEST),
+        SHARE_PARTITION => ApiError::new(ResponseError::InvalidRequest, ""),
+        _ => ApiError::new(ResponseError::InvalidRequest, INVALID_REQUEST),
     };
-    refuse(request, body, refusal);
+    reject(request, body, refusal);
 }
 
 /// Responds with the same error for every key.
-fn refuse(request: Request, body: &FindCoordinatorRequest, refusal: Refusal) {
+fn reject(request: Request, body: &FindCoordinatorRequest, refusal: ApiError) {
     let message = refusal.message.unwrap_or_default();
     respond(request, body, &message, |_| Err(refusal.code));
 }

@@ -25,10 +25,10 @@ pub(crate) fn handle(mut request: Request) {
     group_call::forward(request, &group_id, new_id(), group::Request::Join(body), response);
 }
 
-fn response(answer: Response, version: i16) -> Option<JoinGroupResponse> {
-    let Response::Join(mut answer) = answer else { return None };
-    if version < 7 && answer.protocol_name.is_none() {
-        answer.protocol_name = Some(StrBytes::default());
+fn response(reply: Response, version: i16) -> Option<JoinGroupResponse> {
+    let Response::Join(mut reply) = reply else { return None };
+    if version < 7 && reply.protocol_name.is_none() {
+        reply.protocol_name = Some(StrBytes::default());
     }
-    Some(answer)
+    Some(reply)
 }

@@ -21,13 +21,13 @@ pub(crate) fn handle(mut request: Request) {
     group_call::forward(request, &group_id, Uuid::nil(), what, response);
 }
 
-fn response(answer: Response, _: i16) -> Option<HeartbeatResponse> {
-    let Response::Heartbeat(answer) = answer else { return None };
+fn response(reply: Response, _: i16) -> Option<HeartbeatResponse> {
+    let Response::Heartbeat(reply) = reply else { return None };
     // As in Kafka, heartbeats succeed while the coordinator is loading, so that members need not
     // rejoin.
     let loading = ResponseError::CoordinatorLoadInProgress.code();
-    match answer.error_code == loading {
-        true => Some(answer.with_error_code(0)),
-        false => Some(answer),
+    match reply.error_code == loading {
+        true => Some(reply.with_error_code(0)),
+        false => Some(reply),
     }
 }

@@ -29,13 +29,13 @@ pub(crate) fn handle(mut request: Request) {
     group_call::forward(request, &group_id, Uuid::nil(), what, response);
 }
 
-fn response(answer: Response, version: i16) -> Option<LeaveGroupResponse> {
-    let Response::Leave(mut answer) = answer else { return None };
+fn response(reply: Response, version: i16) -> Option<LeaveGroupResponse> {
+    let Response::Leave(mut reply) = reply else { return None };
     if version < BATCHED {
-        let members = std::mem::take(&mut answer.members);
-        if let Some(member) = members.first().filter(|_| answer.error_code == 0) {
-            answer.error_code = member.error_code;
+        let members = std::mem::take(&mut reply.members);
+        if let Some(member) = members.first().filter(|_| reply.error_code == 0) {
+            reply.error_code = member.error_code;
         }
     }
-    Some(answer)
+    Some(reply)
 }

@@ -22,7 +22,7 @@ pub(crate) fn handle(mut request: Request) {
     group_call::forward(request, &group_id, Uuid::nil(), what, response);
 }
 
-fn response(answer: Response, _: i16) -> Option<SyncGroupResponse> {
-    let Response::Sync(answer) = answer else { return None };
-    Some(answer)
+fn response(reply: Response, _: i16) -> Option<SyncGroupResponse> {
+    let Response::Sync(reply) = reply else { return None };
+    Some(reply)
 }

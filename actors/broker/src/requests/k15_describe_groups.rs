@@ -28,8 +28,8 @@ pub(crate) fn handle(mut request: Request) {
     let caller = group_call::caller(&request, Uuid::nil());
     let node = Arc::clone(&request.node);
     let operations = body.include_authorized_operations;
-    let join = Join::new(body.groups.len(), move |answers: Vec<Option<DescribedGroup>>| {
-        let mut groups: Vec<DescribedGroup> = answers.into_iter().flatten().collect();
+    let join = Join::new(body.groups.len(), move |replies: Vec<Option<DescribedGroup>>| {
+        let mut groups: Vec<DescribedGroup> = replies.into_iter().flatten().collect();
         for group in groups.iter_mut().filter(|group| operations && group.error_code == 0) {
             group.authorized_operations = ALL_OPERATIONS;
         }
@@ -38,12 +38,12 @@ pub(crate) fn handle(mut request: Request) {
     for (index, group) in body.groups.iter().enumerate() {
         let join = Arc::clone(&join);
         let what = group::Request::Describe(Arc::from(group.as_str()));
-        node.call_group(group, caller.clone(), what, move |answer| {
-            let answer = match answer {
-                Response::Describe(answer) => Some(answer),
+        node.call_group(group, caller.clone(), what, move |reply| {
+            let reply = match reply {
+                Response::Describe(reply) => Some(reply),
                 _ => None,
             };
-            join.fill(index, answer);
+            join.fill(index, reply);
         });
     }
 }

@@ -18,7 +18,7 @@ use crate::protocol::ClientSoftware;
 /// Responds with the supported APIs and their versions.
 pub(crate) fn handle(mut request: Request) {
     if !Api::find(ApiKey::ApiVersions).is_some_and(|api| api.serves(request.header.version)) {
-        return refuse_version(request);
+        return reject_version(request);
     }
     let Ok(body) = request.decode::<ApiVersionsRequest>() else { return };
     if request.header.version >= 3 {
@@ -26,7 +26,7 @@ pub(crate) fn handle(mut request: Request) {
             name: body.client_software_name.to_string(),
             version: body.client_software_version.to_string(),
         };
-        if !is_software_word(&software.name) || !is_software_word(&software.version) {
+        if !is_valid_software_name(&software.name) || !is_valid_software_name(&software.version) {
             let code = ResponseError::InvalidRequest.code();
             return request.respond(&ApiVersionsResponse::default().with_error_code(code));
         }
@@ -40,7 +40,7 @@ pub(crate) fn handle(mut request: Request) {
 
 /// Rejects an unsupported version with a version 0 response that lists the versions of ApiVersions
 /// itself.
-fn refuse_version(request: Request) {
+fn reject_version(request: Request) {
     let response = ApiVersionsResponse::default()
         .with_error_code(ResponseError::UnsupportedVersion.code())
         .with_api_keys(Api::find(ApiKey::ApiVersions).map(row).into_iter().collect());
@@ -58,7 +58,7 @@ fn row(api: &Api) -> ApiVersion {
 
 /// Kafka's rule for names and versions of client software: letters and digits, with `-` and `.`
 /// inside.
-fn is_software_word(word: &str) -> bool {
+fn is_valid_software_name(word: &str) -> bool {
     let edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     edge(word.chars().next())
         && edge(word.chars().next_back())

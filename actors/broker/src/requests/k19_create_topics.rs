@@ -22,7 +22,7 @@ pub(crate) fn handle(mut request: Request) {
         let response = match request.node.controller.create_topics(body).await {
             Ok(response) => {
                 if is_real {
-                    request.asker().created(&response);
+                    request.requester().created(&response);
                 }
                 response
             }

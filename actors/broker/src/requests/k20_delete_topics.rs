@@ -22,25 +22,26 @@ pub(crate) fn handle(mut request: Request) {
         let response = deletion_disabled(&body, request.header.version);
         return request.respond(&response);
     }
-    let asked = body.clone();
+    let requested = body.clone();
     actix::spawn(async move {
         let response = match request.node.controller.delete_topics(body).await {
             Ok(response) => {
-                request.asker().deleted(&response);
+                request.requester().deleted(&response);
                 response
             }
-            Err(error) => failed(&asked, error),
+            Err(error) => failed(&requested, error),
         };
         request.respond(&response);
     });
 }
 
-fn failed(asked: &DeleteTopicsRequest, error: ControllerError) -> DeleteTopicsResponse {
+fn failed(requested: &DeleteTopicsRequest, error: ControllerError) -> DeleteTopicsResponse {
     let failed = DeletableTopicResult::default()
         .with_error_code(error.code().code())
         .with_error_message(Some(StrBytes::from_string(error.to_string())));
-    let by_name = asked.topic_names.iter().map(|name| failed.clone().with_name(Some(name.clone())));
-    let by_state = asked
+    let by_name =
+        requested.topic_names.iter().map(|name| failed.clone().with_name(Some(name.clone())));
+    let by_state = requested
         .topics
         .iter()
         .map(|topic| failed.clone().with_name(topic.name.clone()).with_topic_id(topic.topic_id));

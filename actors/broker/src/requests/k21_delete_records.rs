@@ -15,17 +15,17 @@ use crate::storage::replies::DeleteRecordsReply;
 /// Responds once every partition has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DeleteRecordsRequest>() else { return };
-    each_once(&mut body);
+    dedup(&mut body);
     actix_rt::spawn(serve(request, body));
 }
 
 /// Keeps one entry per partition, with the last offset requested, as Kafka does.
-fn each_once(body: &mut DeleteRecordsRequest) {
+fn dedup(body: &mut DeleteRecordsRequest) {
     let mut offsets = HashMap::default();
     for topic in &body.topics {
         for partition in &topic.partitions {
-            let place = (topic.name.clone(), partition.partition_index);
-            offsets.insert(place, partition.offset);
+            let key = (topic.name.clone(), partition.partition_index);
+            offsets.insert(key, partition.offset);
         }
     }
     for topic in &mut body.topics {
@@ -39,19 +39,20 @@ fn each_once(body: &mut DeleteRecordsRequest) {
 
 async fn serve(request: Request, body: DeleteRecordsRequest) {
     let image = request.node.image.load_full();
-    let (ports, answers) = targets::gather(body.topics.iter().map(|t| t.partitions.len()).sum());
-    let asked =
+    let (ports, replies) = targets::gather(body.topics.iter().map(|t| t.partitions.len()).sum());
+    let requested =
         body.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
-    for ((topic, partition), reply) in asked.zip(ports) {
+    for ((topic, partition), reply) in requested.zip(ports) {
         let target = targets::by_name(&image, topic.name.as_str(), partition.partition_index);
         let message = DeleteRecords { before: Offset(partition.offset), reply };
         targets::deliver(&request.node, &target, message);
     }
-    let Ok(answers) = answers.await else { return };
-    let mut answers = answers.into_iter();
+    let Ok(replies) = replies.await else { return };
+    let mut replies = replies.into_iter();
     let topics = body.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(&mut answers);
-        let results = partitions.map(|(asked, answer)| result(asked.partition_index, answer));
+        let partitions = topic.partitions.iter().zip(&mut replies);
+        let results =
+            partitions.map(|(requested, outcome)| result(requested.partition_index, outcome));
         DeleteRecordsTopicResult::default().with_partitions(results.collect()).with_name(topic.name)
     });
     let response = DeleteRecordsResponse::default().with_topics(topics.collect());
@@ -59,13 +60,13 @@ async fn serve(request: Request, body: DeleteRecordsRequest) {
         let done = topic.partitions.iter().filter(|it| it.error_code == 0);
         done.map(|it| (topic.name.as_str(), it.partition_index, it.low_watermark))
     });
-    request.asker().deleted_records(begins);
+    request.requester().deleted_records(begins);
     request.respond(&response);
 }
 
-fn result(index: i32, answer: DeleteRecordsReply) -> DeleteRecordsPartitionResult {
+fn result(index: i32, outcome: DeleteRecordsReply) -> DeleteRecordsPartitionResult {
     let result = DeleteRecordsPartitionResult::default().with_partition_index(index);
-    match answer {
+    match outcome {
         Ok(low) => result.with_low_watermark(low.0),
         Err(refusal) => result.with_low_watermark(-1).with_error_code(refusal.code().code()),
     }

@@ -20,7 +20,7 @@ pub(crate) fn handle(mut request: Request) {
 }
 
 async fn serve(request: Request, body: InitProducerIdRequest) {
-    let answer = match check(&request, &body) {
+    let result = match check(&request, &body) {
         Ok(()) => {
             let ids = &request.node.producer_ids;
             ids.next(&request.node.controller).await.map_err(|error| match error.code() {
@@ -31,7 +31,7 @@ async fn serve(request: Request, body: InitProducerIdRequest) {
         }
         Err(code) => Err(code),
     };
-    request.respond(&match answer {
+    request.respond(&match result {
         // Without transactions the producer's current epoch is irrelevant: it gets a new id.
         Ok(id) => response(id, 0, 0),
         Err(code) => response(ProducerId::NONE, -1, code.code()),
@@ -45,7 +45,7 @@ fn check(request: &Request, body: &InitProducerIdRequest) -> Result<(), Response
     match &body.transactional_id {
         None => Ok(()),
         Some(id) if id.is_empty() => Err(ResponseError::InvalidRequest),
-        Some(_) => Err(no_transactions::refuse(request)),
+        Some(_) => Err(no_transactions::reject(request)),
     }
 }
 

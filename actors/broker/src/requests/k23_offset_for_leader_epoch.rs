@@ -24,20 +24,20 @@ pub(crate) fn handle(mut request: Request) {
 
 async fn serve(request: Request, body: OffsetForLeaderEpochRequest) {
     let image = request.node.image.load_full();
-    let (ports, answers) = targets::gather(body.topics.iter().map(|t| t.partitions.len()).sum());
-    let asked =
+    let (ports, replies) = targets::gather(body.topics.iter().map(|t| t.partitions.len()).sum());
+    let requested =
         body.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
-    for ((topic, partition), reply) in asked.zip(ports) {
+    for ((topic, partition), reply) in requested.zip(ports) {
         let target = targets::by_name(&image, topic.topic.as_str(), partition.partition);
         let epoch = LeaderEpoch(partition.leader_epoch);
         let current_leader_epoch = LeaderEpoch(partition.current_leader_epoch);
         targets::deliver(&request.node, &target, EpochEnd { epoch, current_leader_epoch, reply });
     }
-    let Ok(answers) = answers.await else { return };
-    let mut answers = answers.into_iter();
+    let Ok(replies) = replies.await else { return };
+    let mut replies = replies.into_iter();
     let topics = body.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(&mut answers);
-        let results = partitions.map(|(asked, answer)| end(asked.partition, answer));
+        let partitions = topic.partitions.iter().zip(&mut replies);
+        let results = partitions.map(|(requested, outcome)| end(requested.partition, outcome));
         OffsetForLeaderTopicResult::default()
             .with_partitions(results.collect())
             .with_topic(topic.topic)
@@ -46,9 +46,9 @@ async fn serve(request: Request, body: OffsetForLeaderEpochRequest) {
     request.respond(&response);
 }
 
-fn end(partition: i32, answer: EpochEndReply) -> EpochEndOffset {
+fn end(partition: i32, outcome: EpochEndReply) -> EpochEndOffset {
     let end = EpochEndOffset::default().with_partition(partition);
-    match answer {
+    match outcome {
         Ok(Some((epoch, offset))) => end.with_leader_epoch(epoch.0).with_end_offset(offset.0),
         // The epoch is unknown.
         Ok(None) => end.with_leader_epoch(-1).with_end_offset(-1),

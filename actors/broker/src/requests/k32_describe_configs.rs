@@ -17,7 +17,7 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::Scope;
-use ottla_metadata::{ConfigResource, MetadataImage, Refusal, ResourceType, validate_topic_name};
+use ottla_metadata::{ApiError, ConfigResource, MetadataImage, ResourceType, validate_topic_name};
 use ottla_wire::base::{HashMap, HashSet};
 
 use super::Request;
@@ -32,7 +32,7 @@ const SETTINGS: usize = 100;
 const SETTING_BYTES: usize = 300;
 
 /// A requested resource and the setting names requested for it; `None` means all.
-struct Asked {
+struct RequestedResource {
     kind: i8,
     name: StrBytes,
     keys: Option<HashSet<StrBytes>>,
@@ -41,12 +41,13 @@ struct Asked {
 /// Responds from the metadata image and the effective settings.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DescribeConfigsRequest>() else { return };
-    let asked = each_once(std::mem::take(&mut body.resources));
-    let steps = asked.len().saturating_mul(SETTINGS);
-    request.when_room(steps.saturating_mul(SETTING_BYTES), move |request| {
-        request.beside(steps, move |request| {
+    let requested = dedup(std::mem::take(&mut body.resources));
+    let steps = requested.len().saturating_mul(SETTINGS);
+    request.with_memory(steps.saturating_mul(SETTING_BYTES), move |request| {
+        request.offload_if_long(steps, move |request| {
             let image = request.node.image.load_full();
-            let results = asked.iter().map(|resource| describe(&request, &image, resource, &body));
+            let results =
+                requested.iter().map(|resource| describe(&request, &image, resource, &body));
             let response = DescribeConfigsResponse::default().with_results(results.collect());
             request.respond(&response);
         });
@@ -55,20 +56,20 @@ pub(crate) fn handle(mut request: Request) {
 
 /// Deduplicates resources in order of first appearance, merging their requested keys. Otherwise
 /// each few-byte duplicate would describe all settings again.
-fn each_once(resources: Vec<DescribeConfigsResource>) -> Vec<Asked> {
-    let mut places: HashMap<(i8, StrBytes), usize> = HashMap::default();
-    let mut all: Vec<Asked> = Vec::new();
+fn dedup(resources: Vec<DescribeConfigsResource>) -> Vec<RequestedResource> {
+    let mut positions: HashMap<(i8, StrBytes), usize> = HashMap::default();
+    let mut all: Vec<RequestedResource> = Vec::new();
     for resource in resources {
         let DescribeConfigsResource { resource_type: kind, resource_name: name, .. } = resource;
         let keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
-        let at = *places.entry((kind, name.clone())).or_insert(all.len());
+        let at = *positions.entry((kind, name.clone())).or_insert(all.len());
         match (all.get_mut(at), keys) {
             (None, keys) => {
                 let keys = keys.map(|keys| keys.into_iter().collect());
-                all.push(Asked { kind, name, keys });
+                all.push(RequestedResource { kind, name, keys });
             }
-            (Some(asked), None) => asked.keys = None,
-            (Some(asked), Some(more)) => asked.keys.iter_mut().for_each(|keys| {
+            (Some(requested), None) => requested.keys = None,
+            (Some(requested), Some(more)) => requested.keys.iter_mut().for_each(|keys| {
                 keys.extend(more.iter().cloned());
             }),
         }
@@ -79,15 +80,15 @@ fn each_once(resources: Vec<DescribeConfigsResource>) -> Vec<Asked> {
 fn describe(
     request: &Request,
     image: &MetadataImage,
-    asked: &Asked,
+    requested: &RequestedResource,
     body: &DescribeConfigsRequest,
 ) -> DescribeConfigsResult {
     let result = DescribeConfigsResult::default()
-        .with_resource_type(asked.kind)
-        .with_resource_name(asked.name.clone())
+        .with_resource_type(requested.kind)
+        .with_resource_name(requested.name.clone())
         .with_error_message(Some(StrBytes::default()));
-    match entries(&request.node, image, asked) {
-        Ok(entries) => result.with_configs(shown(entries, asked, body)),
+    match entries(&request.node, image, requested) {
+        Ok(entries) => result.with_configs(shown(entries, requested, body)),
         Err(refusal) => result
             .with_error_code(refusal.code.code())
             .with_error_message(Some(text(refusal.message.unwrap_or_default()))),
@@ -98,14 +99,18 @@ fn text(text: String) -> StrBytes {
     StrBytes::from_string(text)
 }
 
-fn invalid<T>(text: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal::new(ResponseError::InvalidRequest, text))
+fn invalid<T>(text: impl Into<String>) -> Result<T, ApiError> {
+    Err(ApiError::new(ResponseError::InvalidRequest, text))
 }
 
-fn entries(node: &Node, image: &MetadataImage, asked: &Asked) -> Result<Vec<Entry>, Refusal> {
-    let name = asked.name.to_string();
-    let Some(kind) = ResourceType::from_code(asked.kind) else {
-        return invalid(format!("unknown resource type {}", asked.kind));
+fn entries(
+    node: &Node,
+    image: &MetadataImage,
+    requested: &RequestedResource,
+) -> Result<Vec<Entry>, ApiError> {
+    let name = requested.name.to_string();
+    let Some(kind) = ResourceType::from_code(requested.kind) else {
+        return invalid(format!("unknown resource type {}", requested.kind));
     };
     let settings = node.dynamic.load();
     let own = |kind| -> Arc<BTreeMap<String, String>> {
@@ -115,7 +120,7 @@ fn entries(node: &Node, image: &MetadataImage, asked: &Asked) -> Result<Vec<Entr
         ResourceType::Topic => {
             validate_topic_name(&name)?;
             if image.topic(&name).is_none() {
-                return Err(Refusal::bare(ResponseError::UnknownTopicOrPartition));
+                return Err(ApiError::bare(ResponseError::UnknownTopicOrPartition));
             }
             Ok(topic_entries(&settings, &own(kind)))
         }
@@ -137,7 +142,7 @@ fn entries(node: &Node, image: &MetadataImage, asked: &Asked) -> Result<Vec<Entr
     }
 }
 
-fn this_broker(node: &Node, name: &str) -> Result<(), Refusal> {
+fn this_broker(node: &Node, name: &str) -> Result<(), ApiError> {
     match name.parse::<i32>() {
         Ok(id) if id == node.broker_id.0 => Ok(()),
         Ok(id) => invalid(format!("this is broker {}, not {id}", node.broker_id)),
@@ -148,11 +153,12 @@ fn this_broker(node: &Node, name: &str) -> Result<(), Refusal> {
 /// Returns the requested entries at the requested level of detail.
 fn shown(
     entries: Vec<Entry>,
-    asked: &Asked,
+    requested: &RequestedResource,
     request: &DescribeConfigsRequest,
 ) -> Vec<DescribeConfigsResourceResult> {
     let key = |entry: &Entry| StrBytes::from_string(entry.name.clone());
-    let wanted = |entry: &Entry| asked.keys.as_ref().is_none_or(|keys| keys.contains(&key(entry)));
+    let wanted =
+        |entry: &Entry| requested.keys.as_ref().is_none_or(|keys| keys.contains(&key(entry)));
     entries
         .into_iter()
         .filter(wanted)
@@ -191,7 +197,7 @@ mod tests {
                 .with_resource_name(StrBytes::from_static_str(name))
                 .with_configuration_keys(keys.map(Iterator::collect))
         };
-        let asked = each_once(vec![
+        let requested = dedup(vec![
             resource(2, "b", Some(&["x"])),
             resource(4, "b", Some(&["x"])),
             resource(2, "a", None),
@@ -199,7 +205,7 @@ mod tests {
             resource(2, "a", Some(&["x"])),
             resource(4, "b", Some(&[])),
         ]);
-        let seen: Vec<_> = asked
+        let seen: Vec<_> = requested
             .iter()
             .map(|it| (it.kind, &*it.name, it.keys.as_ref().map(HashSet::len)))
             .collect();

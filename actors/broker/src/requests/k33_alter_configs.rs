@@ -4,7 +4,7 @@
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_metadata::{Refusal, ResourceAlteration, read_replace};
+use ottla_metadata::{ApiError, ResourceAlteration, read_replace};
 
 use super::Request;
 use crate::changes::setting;
@@ -22,12 +22,12 @@ pub(crate) fn handle(mut request: Request) {
     });
     let resources: Vec<_> = resources.collect();
     actix::spawn(async move {
-        let asked = resources.len();
+        let requested = resources.len();
         let outcome = request.node.controller.alter_configs(resources, body.validate_only).await;
         let results = outcome.unwrap_or_else(|error| {
-            vec![Err(Refusal::new(error.code(), error.to_string())); asked]
+            vec![Err(ApiError::new(error.code(), error.to_string())); requested]
         });
-        let asker = request.asker();
+        let asker = request.requester();
         let responses = body.resources.into_iter().zip(results).map(|(resource, result)| {
             if result.is_ok() && !body.validate_only {
                 let kind = resource.resource_type;

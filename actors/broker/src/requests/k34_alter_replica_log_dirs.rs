@@ -41,7 +41,7 @@ pub(crate) fn handle(mut request: Request) {
             sent.push(format!("{partition} to {path}"));
         }
     }
-    request.asker().moved("log directory reassignment started", sent.into_iter());
+    request.requester().partitions_changed("log directory reassignment started", sent.into_iter());
     let results = topics.into_iter().map(|(name, partitions)| {
         AlterReplicaLogDirTopicResult::default()
             .with_topic_name(StrBytes::from_string(name).into())

@@ -18,7 +18,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{HashMap, HashSet, TopicPartition};
 
 use super::Request;
-use crate::partition::FutureLog;
+use crate::partition::FutureReplicaView;
 use crate::storage::{DirListing, LogSize};
 
 /// Responds once every storage actor has replied.
@@ -40,9 +40,9 @@ async fn serve(request: Request, body: DescribeLogDirsRequest) {
     });
     let node = std::sync::Arc::clone(&request.node);
     let mut listed = node.storage.list(&node.settings.log_dirs).await;
-    let futures = settle(&mut listed, node.partitions.relocations().list());
+    let futures = reconcile(&mut listed, node.partitions.relocations().list());
     let steps = listed.iter().flat_map(|dir| &dir.logs).map(Vec::len).sum();
-    request.beside(steps, move |request| {
+    request.offload_if_long(steps, move |request| {
         let results = listed.into_iter().map(|dir| describe(dir, &futures, &wanted)).collect();
         request.respond(&DescribeLogDirsResponse::default().with_results(results));
     });
@@ -51,7 +51,7 @@ async fn serve(request: Request, body: DescribeLogDirsRequest) {
 /// Corrects for moves that complete while the directories are listed one by one. A future replica
 /// that has just replaced its log may be open in neither directory: it is listed in the new one. A
 /// future replica already listed in its destination is no longer a future replica.
-fn settle(listed: &mut [DirListing], futures: Vec<FutureLog>) -> Vec<FutureLog> {
+fn reconcile(listed: &mut [DirListing], futures: Vec<FutureReplicaView>) -> Vec<FutureReplicaView> {
     let mut left = Vec::new();
     for future in futures {
         let has = |dir: &DirListing| {
@@ -67,18 +67,22 @@ fn settle(listed: &mut [DirListing], futures: Vec<FutureLog>) -> Vec<FutureLog> 
         }
         let dir = listed.iter_mut().find(|dir| is_in(&future, &dir.path));
         if let Some(logs) = dir.and_then(|dir| dir.logs.as_mut()) {
-            let FutureLog { partition, bytes, .. } = future;
+            let FutureReplicaView { partition, bytes, .. } = future;
             logs.push(LogSize { partition, bytes, lag: 0 });
         }
     }
     left
 }
 
-fn is_in(future: &FutureLog, path: &Path) -> bool {
+fn is_in(future: &FutureReplicaView, path: &Path) -> bool {
     std::path::absolute(future.dir.log_dir().path()).is_ok_and(|dir| dir == path)
 }
 
-fn describe(dir: DirListing, futures: &[FutureLog], wanted: &Wanted) -> DescribeLogDirsResult {
+fn describe(
+    dir: DirListing,
+    futures: &[FutureReplicaView],
+    wanted: &Wanted,
+) -> DescribeLogDirsResult {
     let path = dir.path;
     let Some(logs) = dir.logs else { return offline(&path) };
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
@@ -86,7 +90,7 @@ fn describe(dir: DirListing, futures: &[FutureLog], wanted: &Wanted) -> Describe
         topics.entry(log.partition.topic.to_string()).or_default().push(partition(&log));
     }
     for future in futures.iter().filter(|it| is_in(it, &path) && is_wanted(wanted, &it.partition)) {
-        topics.entry(future.partition.topic.to_string()).or_default().push(copy(future));
+        topics.entry(future.partition.topic.to_string()).or_default().push(future_replica(future));
     }
     let (total, usable) = space(&path);
     let topics = topics.into_iter().map(|(name, partitions)| {
@@ -115,11 +119,11 @@ fn partition(log: &LogSize) -> DescribeLogDirsPartition {
 }
 
 /// Describes a future replica, which is being copied to the directory.
-fn copy(future: &FutureLog) -> DescribeLogDirsPartition {
+fn future_replica(future: &FutureReplicaView) -> DescribeLogDirsPartition {
     DescribeLogDirsPartition::default()
         .with_partition_index(future.partition.partition)
         .with_partition_size(i64::try_from(future.bytes).unwrap_or(i64::MAX))
-        .with_offset_lag(future.missing)
+        .with_offset_lag(future.offset_lag)
         .with_is_future_key(true)
 }
 

@@ -11,12 +11,12 @@ use crate::controller::ControllerError;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<CreatePartitionsRequest>() else { return };
     let names: Vec<_> = body.topics.iter().map(|topic| topic.name.clone()).collect();
-    let asked = (!body.validate_only).then(|| body.clone());
+    let requested = (!body.validate_only).then(|| body.clone());
     actix::spawn(async move {
         let response = match request.node.controller.create_partitions(body).await {
             Ok(response) => {
-                if let Some(asked) = &asked {
-                    request.asker().added_partitions(asked, &response);
+                if let Some(requested) = &requested {
+                    request.requester().added_partitions(requested, &response);
                 }
                 response
             }

@@ -22,9 +22,9 @@ pub(crate) fn handle(mut request: Request) {
     body.groups_names.retain(|group| seen.insert(group.clone()));
     let caller = group_call::caller(&request, Uuid::nil());
     let node = Arc::clone(&request.node);
-    let (count, asker) = (body.groups_names.len(), request.asker());
-    let join = Join::new(count, move |answers: Vec<Option<DeletableGroupResult>>| {
-        let results = answers.into_iter().flatten().collect();
+    let (count, asker) = (body.groups_names.len(), request.requester());
+    let join = Join::new(count, move |replies: Vec<Option<DeletableGroupResult>>| {
+        let results = replies.into_iter().flatten().collect();
         request.respond(&DeleteGroupsResponse::default().with_results(results));
     });
     for (index, group) in body.groups_names.into_iter().enumerate() {
@@ -32,8 +32,8 @@ pub(crate) fn handle(mut request: Request) {
         let what = group::Request::Delete(Arc::from(group.as_str()));
         let result = DeletableGroupResult::default().with_group_id(group.clone());
         let (asker, name) = (asker.clone(), group.clone());
-        node.call_group(&group, caller.clone(), what, move |answer| {
-            let answer = match answer {
+        node.call_group(&group, caller.clone(), what, move |reply| {
+            let reply = match reply {
                 Response::Delete(Ok(())) => {
                     asker.deleted_group(&name);
                     Some(result)
@@ -41,7 +41,7 @@ pub(crate) fn handle(mut request: Request) {
                 Response::Delete(Err(error)) => Some(result.with_error_code(error.code())),
                 _ => None,
             };
-            join.fill(index, answer);
+            join.fill(index, reply);
         });
     }
 }

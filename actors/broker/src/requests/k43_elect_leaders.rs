@@ -12,7 +12,7 @@ use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaE
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
 use super::Request;
-use super::moves::{asked_within, message};
+use super::admin::{message, request_timeout};
 use crate::controller::{Move, MoveKind};
 
 /// Runs an election for each listed partition, or for all partitions if the list is null.
@@ -47,7 +47,7 @@ pub(crate) fn handle(mut request: Request) {
             &request.node.controller,
             request.node.image.load_full(),
             moves.clone(),
-            asked_within(body.timeout_ms),
+            request_timeout(body.timeout_ms),
         )
         .await;
         let mut response = ElectLeadersResponse::default();
@@ -59,7 +59,7 @@ pub(crate) fn handle(mut request: Request) {
         });
         let elected = moves.iter().zip(&results).filter(|(_, result)| result.is_ok());
         let elected = elected.map(|(it, _)| format!("{}-{}", it.topic, it.partition));
-        request.asker().moved("leaders elected", elected);
+        request.requester().partitions_changed("leaders elected", elected);
         for (it, result) in moves.into_iter().zip(results) {
             let refusal = result.err();
             let is_needless =
@@ -76,7 +76,7 @@ pub(crate) fn handle(mut request: Request) {
                 Some(topic) => topic.partition_result.push(result),
                 None => topics.push(
                     ReplicaElectionResult::default()
-                        .with_topic(super::moves::name(&it.topic))
+                        .with_topic(super::admin::name(&it.topic))
                         .with_partition_result(vec![result]),
                 ),
             }

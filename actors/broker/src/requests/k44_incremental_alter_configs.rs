@@ -9,7 +9,7 @@ use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsRe
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::log_level;
-use ottla_metadata::{Refusal, ResourceAlteration, ResourceType, read_incremental};
+use ottla_metadata::{ApiError, ResourceAlteration, ResourceType, read_incremental};
 use ottla_runtime::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels};
 
 use super::Request;
@@ -27,16 +27,16 @@ pub(crate) fn handle(mut request: Request) {
         loggers.into_iter().map(|it| alter_logger(&request, it, body.validate_only)).collect();
     let others: Vec<_> = others.into_iter().map(alteration).collect();
     actix::spawn(async move {
-        let asked = others.len();
-        let outcome = match asked {
+        let requested = others.len();
+        let outcome = match requested {
             0 => Ok(Vec::new()),
             _ => request.node.controller.alter_configs(others, body.validate_only).await,
         };
         let others = outcome.unwrap_or_else(|error| {
-            vec![Err(Refusal::new(error.code(), error.to_string())); asked]
+            vec![Err(ApiError::new(error.code(), error.to_string())); requested]
         });
         let (mut loggers, mut others) = (loggers.into_iter(), others.into_iter());
-        let asker = request.asker();
+        let asker = request.requester();
         let responses = body.resources.into_iter().filter_map(|resource| {
             let result = if is_logger(&&resource) { loggers.next() } else { others.next() }?;
             if result.is_ok() && !body.validate_only {
@@ -81,8 +81,8 @@ fn alter_logger(
     request: &Request,
     resource: &AlterConfigsResource,
     validate_only: bool,
-) -> Result<(), Refusal> {
-    let invalid = |text: String| Refusal::new(ResponseError::InvalidRequest, text);
+) -> Result<(), ApiError> {
+    let invalid = |text: String| ApiError::new(ResponseError::InvalidRequest, text);
     let expected = request.node.broker_id;
     match resource.resource_name.parse::<i32>() {
         Ok(id) if id == expected.0 => {}
@@ -116,15 +116,15 @@ fn level_of(
     name: &str,
     operation: i8,
     value: Option<&str>,
-) -> Result<(&'static str, Option<&'static str>), Refusal> {
-    let refuse = |code, text| Err(Refusal::new(code, text));
+) -> Result<(&'static str, Option<&'static str>), ApiError> {
+    let reject = |code, text| Err(ApiError::new(code, text));
     if name == ROOT_LOGGER && operation == DELETE {
         let text = "cannot delete the root logger's level: set another level instead".to_owned();
-        return refuse(ResponseError::InvalidRequest, text);
+        return reject(ResponseError::InvalidRequest, text);
     }
     let known = std::iter::once(ROOT_LOGGER).chain(LOGGERS).find(|logger| *logger == name);
     let Some(logger) = known.filter(|_| levels.is_some()) else {
-        return refuse(ResponseError::InvalidConfig, format!("unknown logger {name}"));
+        return reject(ResponseError::InvalidConfig, format!("unknown logger {name}"));
     };
     match (operation, value.and_then(log_level)) {
         (DELETE, _) => Ok((logger, None)),
@@ -135,11 +135,11 @@ fn level_of(
                 "invalid log level {value} for {name}: expected ERROR, WARN, INFO, DEBUG, TRACE \
                  or OFF"
             );
-            refuse(ResponseError::InvalidConfig, text)
+            reject(ResponseError::InvalidConfig, text)
         }
         _ => {
             let text = "log levels support only the set and delete operations".to_owned();
-            refuse(ResponseError::InvalidRequest, text)
+            reject(ResponseError::InvalidRequest, text)
         }
     }
 }

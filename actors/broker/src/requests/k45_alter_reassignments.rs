@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 use ottla_wire::base::BrokerId;
 
 use super::Request;
-use super::moves::{asked_within, message};
+use super::admin::{message, request_timeout};
 use crate::controller::{Move, MoveKind};
 
 /// Responds once the reassignments have started. They complete in the background.
@@ -43,7 +43,7 @@ pub(crate) fn handle(mut request: Request) {
             &request.node.controller,
             request.node.image.load_full(),
             moves,
-            asked_within(body.timeout_ms),
+            request_timeout(body.timeout_ms),
         )
         .await
         {
@@ -60,7 +60,9 @@ pub(crate) fn handle(mut request: Request) {
         });
         let begun = all.zip(&done).filter(|(_, result)| result.is_ok());
         let begun = begun.map(|((topic, index), _)| format!("{topic}-{index}"));
-        request.asker().moved("partition reassignment started or cancelled", begun);
+        request
+            .requester()
+            .partitions_changed("partition reassignment started or cancelled", begun);
         let mut refusals = done.into_iter().map(Result::err);
         let mut one = |index| {
             let refusal = refusals.next().flatten();

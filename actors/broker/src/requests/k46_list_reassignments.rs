@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 use ottla_wire::base::{BrokerId, HashMap, HashSet};
 
 use super::Request;
-use super::moves::name;
+use super::admin::name;
 
 /// Responds from the metadata image, for the listed partitions or for all.
 pub(crate) fn handle(mut request: Request) {

@@ -18,12 +18,12 @@ pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<OffsetDeleteRequest>() else { return };
     let unknown = split_unknown(&mut body, &request.node.image.load());
     let group_id = body.group_id.clone();
-    let (asker, group) = (request.asker(), group_id.clone());
+    let (asker, group) = (request.requester(), group_id.clone());
     let what = group::Request::DeleteOffsets(body);
-    group_call::forward(request, &group_id, Uuid::nil(), what, move |answer, _| {
-        let Response::DeleteOffsets(answer) = answer else { return None };
-        asker.deleted_offsets(&group, &answer);
-        Some(merge(answer, unknown))
+    group_call::forward(request, &group_id, Uuid::nil(), what, move |response, _| {
+        let Response::DeleteOffsets(response) = response else { return None };
+        asker.deleted_offsets(&group, &response);
+        Some(merge(response, unknown))
     });
 }
 
@@ -56,27 +56,27 @@ fn split_unknown(
 
 /// Merges the unknown partitions into the response, unless it has a group-level error.
 fn merge(
-    mut answer: OffsetDeleteResponse,
+    mut response: OffsetDeleteResponse,
     unknown: Vec<OffsetDeleteResponseTopic>,
 ) -> OffsetDeleteResponse {
-    if answer.error_code != 0 {
-        return answer;
+    if response.error_code != 0 {
+        return response;
     }
-    let answered = std::mem::replace(&mut answer.topics, unknown);
-    let names = answer.topics.iter().map(|topic| topic.name.clone());
-    let mut places: HashMap<TopicName, usize> = HashMap::default();
-    for (place, name) in names.enumerate() {
+    let answered = std::mem::replace(&mut response.topics, unknown);
+    let names = response.topics.iter().map(|topic| topic.name.clone());
+    let mut positions: HashMap<TopicName, usize> = HashMap::default();
+    for (position, name) in names.enumerate() {
         // For a duplicated topic, use its first entry.
-        places.entry(name).or_insert(place);
+        positions.entry(name).or_insert(position);
     }
     for topic in answered {
-        match places.get(&topic.name).and_then(|place| answer.topics.get_mut(*place)) {
+        match positions.get(&topic.name).and_then(|position| response.topics.get_mut(*position)) {
             Some(refused) => refused.partitions.extend(topic.partitions),
             None => {
-                places.insert(topic.name.clone(), answer.topics.len());
-                answer.topics.push(topic);
+                positions.insert(topic.name.clone(), response.topics.len());
+                response.topics.push(topic);
             }
         }
     }
-    answer
+    response
 }

@@ -21,16 +21,16 @@ use ottla_wire::base::BrokerId;
 use uuid::Uuid;
 
 use super::Request;
-use super::moves::name;
+use super::admin::name;
 use crate::node::Node;
 
 /// The first version whose response has each voter's timestamps.
-const TIMES: i16 = 1;
+const TIMESTAMPS: i16 = 1;
 /// The first version whose response has the voters' endpoints.
 const ADDRESSES: i16 = 2;
 
 /// The quorum status of a standalone node, which is its own only voter.
-fn alone(node: &Node) -> Standing {
+fn standalone_status(node: &Node) -> Standing {
     let (image, me) = (node.image.load(), node.broker_id.0);
     let committed = image.offset().0 + 1;
     let voters = vec![(me, committed, 0)];
@@ -52,7 +52,7 @@ pub(crate) fn handle(mut request: Request) {
         let version = request.header.version;
         let found = match request.node.controller.cluster() {
             Some(cluster) => cluster.standing().await,
-            None => Some(alone(&request.node)),
+            None => Some(standalone_status(&request.node)),
         };
         let partition = |index: i32| {
             let partition = PartitionData::default().with_partition_index(index);
@@ -75,7 +75,7 @@ pub(crate) fn handle(mut request: Request) {
                     None => state,
                 };
                 let heard_ms = if *silent_ms < 0 { -1 } else { wall_ms - silent_ms };
-                match version >= TIMES {
+                match version >= TIMESTAMPS {
                     true => {
                         state.with_last_fetch_timestamp(heard_ms).with_last_caught_up_timestamp(
                             if *end < found.committed { -1 } else { heard_ms },

@@ -10,9 +10,9 @@ use super::Request;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<EnvelopeRequest>() else { return };
     let Some(cluster) = request.node.controller.cluster() else { return };
-    let answer = cluster.answer(&body);
+    let response = cluster.answer(&body);
     actix_rt::spawn(async move {
-        let answer = answer.await;
-        request.respond(&answer);
+        let response = response.await;
+        request.respond(&response);
     });
 }

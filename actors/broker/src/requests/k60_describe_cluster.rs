@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::{ALL_CLUSTER_OPERATIONS, OPERATIONS_OMITTED};
 
-use super::{Request, told};
+use super::{Request, advertise};
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
@@ -22,12 +22,12 @@ const CONTROLLERS: i8 = 2;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeClusterRequest>() else { return };
     let response = match body.endpoint_type {
-        BROKERS => answer(&request, &body),
-        CONTROLLERS => refused(
+        BROKERS => build_response(&request, &body),
+        CONTROLLERS => error_response(
             ResponseError::MismatchedEndpointType,
             "this is a broker endpoint, not a controller endpoint".to_owned(),
         ),
-        other => refused(
+        other => error_response(
             ResponseError::UnsupportedEndpointType,
             format!("unknown endpoint type {other}"),
         ),
@@ -35,7 +35,7 @@ pub(crate) fn handle(mut request: Request) {
     request.respond(&response);
 }
 
-fn refused(code: ResponseError, text: String) -> DescribeClusterResponse {
+fn error_response(code: ResponseError, text: String) -> DescribeClusterResponse {
     DescribeClusterResponse::default()
         .with_error_code(code.code())
         .with_error_message(Some(StrBytes::from_string(text)))
@@ -43,13 +43,13 @@ fn refused(code: ResponseError, text: String) -> DescribeClusterResponse {
         .with_cluster_authorized_operations(OPERATIONS_OMITTED)
 }
 
-fn answer(request: &Request, body: &DescribeClusterRequest) -> DescribeClusterResponse {
+fn build_response(request: &Request, body: &DescribeClusterRequest) -> DescribeClusterResponse {
     let image = request.node.image.load();
     let visible = image.brokers().filter(|b| !b.fenced || body.include_fenced_brokers);
     let brokers = visible
         .filter_map(|broker| {
             let endpoint = broker.endpoint(&request.listener.name)?;
-            let host = told::host(&request.node, request.peer, broker.id, endpoint);
+            let host = advertise::host(&request.node, request.peer, broker.id, endpoint);
             let described = DescribeClusterBroker::default()
                 .with_broker_id(WireBroker(broker.id.0))
                 .with_host(StrBytes::from_string(host.to_owned()))

@@ -25,29 +25,29 @@ pub(crate) fn handle(mut request: Request) {
 async fn serve(request: Request, body: DescribeProducersRequest) {
     let image = request.node.image.load_full();
     let count = body.topics.iter().map(|topic| topic.partition_indexes.len()).sum();
-    let (ports, answers) = targets::gather(count);
-    let asked = body
+    let (ports, replies) = targets::gather(count);
+    let requested = body
         .topics
         .iter()
         .flat_map(|topic| topic.partition_indexes.iter().map(move |p| (topic, *p)));
-    for ((topic, partition), reply) in asked.zip(ports) {
+    for ((topic, partition), reply) in requested.zip(ports) {
         let target = targets::by_name(&image, topic.name.as_str(), partition);
         targets::deliver(&request.node, &target, DescribeProducers { reply });
     }
-    let Ok(answers) = answers.await else { return };
-    let mut answers = answers.into_iter();
+    let Ok(replies) = replies.await else { return };
+    let mut replies = replies.into_iter();
     let topics = body.topics.into_iter().map(|topic| {
-        let partitions = topic.partition_indexes.iter().zip(&mut answers);
-        let partitions = partitions.map(|(index, answer)| describe(*index, answer)).collect();
+        let partitions = topic.partition_indexes.iter().zip(&mut replies);
+        let partitions = partitions.map(|(index, outcome)| describe(*index, outcome)).collect();
         TopicResponse::default().with_partitions(partitions).with_name(topic.name)
     });
     let response = DescribeProducersResponse::default().with_topics(topics.collect());
     request.respond(&response);
 }
 
-fn describe(index: i32, answer: DescribeProducersReply) -> PartitionResponse {
+fn describe(index: i32, outcome: DescribeProducersReply) -> PartitionResponse {
     let response = PartitionResponse::default().with_partition_index(index);
-    match answer {
+    match outcome {
         Ok(producers) => response.with_active_producers(producers.iter().map(producer).collect()),
         Err(refusal) => response.with_error_code(refusal.code().code()),
     }

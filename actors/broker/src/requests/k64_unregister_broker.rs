@@ -2,13 +2,13 @@
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use ottla_metadata::{Refusal, unregister_broker};
+use ottla_metadata::{ApiError, unregister_broker};
 use ottla_quorum::Part;
 use ottla_runtime::timeout;
 use ottla_wire::base::BrokerId;
 
 use super::Request;
-use super::moves::{UNSAID_MS, asked_within, message};
+use super::admin::{DEFAULT_TIMEOUT_MS, message, request_timeout};
 use crate::controller::Wish;
 
 /// Unregisters the broker and removes the node from the metadata quorum.
@@ -20,10 +20,10 @@ pub(crate) fn handle(mut request: Request) {
         let done = match decided {
             Ok(()) => {
                 let forgotten = request.node.controller.insist(Wish::Forget(broker));
-                let forgotten = timeout(asked_within(UNSAID_MS), forgotten).await;
+                let forgotten = timeout(request_timeout(DEFAULT_TIMEOUT_MS), forgotten).await;
                 (forgotten == Some(true))
                     .then_some(())
-                    .ok_or_else(|| Refusal::bare(ResponseError::RequestTimedOut))
+                    .ok_or_else(|| ApiError::bare(ResponseError::RequestTimedOut))
             }
             refused => refused,
         };

@@ -39,7 +39,7 @@ pub(crate) fn handle(mut request: Request) {
     };
     let image = request.node.image.load_full();
     let steps = image.topic_count() + image.configs().count();
-    request.beside(steps, move |request| {
+    request.offload_if_long(steps, move |request| {
         let listed = types.into_iter().flat_map(|kind| list(&image, kind));
         request.respond(&response.with_config_resources(listed.collect()));
     });

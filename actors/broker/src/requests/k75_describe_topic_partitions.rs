@@ -28,9 +28,9 @@ pub(crate) fn handle(mut request: Request) {
     let image = request.node.image.load_full();
     if is_valid(&body) {
         let steps = if body.topics.is_empty() { image.topic_count() } else { body.topics.len() };
-        return request.beside(steps, move |request| {
-            let most = request.node.dynamic.load().max_request_partition_size_limit.max(1);
-            let response = page(&image, &request.listener.name, &body, most);
+        return request.offload_if_long(steps, move |request| {
+            let max = request.node.dynamic.load().max_request_partition_size_limit.max(1);
+            let response = page(&image, &request.listener.name, &body, max);
             request.respond(&response);
         });
     }
@@ -52,7 +52,11 @@ fn is_valid(body: &DescribeTopicPartitionsRequest) -> bool {
 }
 
 /// The topic names to describe, sorted: the requested ones, or enough of all topics to fill a page.
-fn names(image: &MetadataImage, body: &DescribeTopicPartitionsRequest, room: usize) -> Vec<String> {
+fn names(
+    image: &MetadataImage,
+    body: &DescribeTopicPartitionsRequest,
+    remaining: usize,
+) -> Vec<String> {
     let from = body.cursor.as_ref().map_or("", |cursor| &*cursor.topic_name);
     let listed: BTreeSet<&str> = body.topics.iter().map(|topic| &**topic.name).collect();
     if !listed.is_empty() {
@@ -60,10 +64,10 @@ fn names(image: &MetadataImage, body: &DescribeTopicPartitionsRequest, room: usi
     }
     // Every topic adds at least one partition, except perhaps the cursor's. One more is needed for
     // the next cursor.
-    let most = room.saturating_add(2);
+    let max = remaining.saturating_add(2);
     let mut first = BinaryHeap::new();
     for name in image.topics().map(|topic| &*topic.name).filter(|name| *name >= from) {
-        if first.len() < most {
+        if first.len() < max {
             first.push(name);
         } else if let Some(mut last) = first.peek_mut()
             && name < *last
@@ -78,18 +82,18 @@ fn page(
     image: &MetadataImage,
     listener: &str,
     body: &DescribeTopicPartitionsRequest,
-    most: i32,
+    max: i32,
 ) -> DescribeTopicPartitionsResponse {
-    let limit = body.response_partition_limit.clamp(1, most);
-    let mut room = usize::try_from(limit).unwrap_or(1);
+    let limit = body.response_partition_limit.clamp(1, max);
+    let mut remaining = usize::try_from(limit).unwrap_or(1);
     let mut topics = Vec::new();
     let mut next = None;
-    for name in names(image, body, room) {
+    for name in names(image, body, remaining) {
         let first = match &body.cursor {
             Some(cursor) if *cursor.topic_name == *name => cursor.partition_index,
             _ => 0,
         };
-        if room == 0 {
+        if remaining == 0 {
             next = Some((name, 0));
             break;
         }
@@ -97,8 +101,8 @@ fn page(
             topics.push(unknown(&name));
             continue;
         };
-        let (described, more) = describe(image, listener, topic, first, room);
-        room -= described.partitions.len();
+        let (described, more) = describe(image, listener, topic, first, remaining);
+        remaining -= described.partitions.len();
         topics.push(described);
         if let Some(index) = more {
             next = Some((name, index));
@@ -136,12 +140,12 @@ fn describe(
     listener: &str,
     topic: &TopicImage,
     first: i32,
-    room: usize,
+    remaining: usize,
 ) -> (Topic, Option<i32>) {
     let skip = usize::try_from(first).unwrap_or(0);
     let rest = topic.partitions.iter().zip(0..).skip(skip);
     let partitions: Vec<Partition> = rest
-        .take(room)
+        .take(remaining)
         .map(|(partition, index)| {
             let view = image.partition_view(partition, listener);
             Partition::default()
@@ -151,7 +155,7 @@ fn describe(
                 .with_leader_epoch(partition.leader_epoch.0)
                 .with_replica_nodes(wire(&partition.replicas))
                 .with_isr_nodes(wire(&partition.isr))
-                .with_eligible_leader_replicas(Some(wire(image.eligible(topic.id, index))))
+                .with_eligible_leader_replicas(Some(wire(image.elr(topic.id, index))))
                 .with_last_known_elr(Some(Vec::new()))
                 .with_offline_replicas(wire(&view.offline_replicas))
         })

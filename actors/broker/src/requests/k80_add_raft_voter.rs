@@ -5,8 +5,8 @@ use ottla_quorum::Part;
 use ottla_wire::base::BrokerId;
 
 use super::Request;
-use super::moves::message;
-use super::parts::{check_cluster, give_part};
+use super::admin::message;
+use super::voters::{change_role, check_cluster};
 
 /// Promotes the node. Its endpoint is the one that the node itself reported.
 pub(crate) fn handle(mut request: Request) {
@@ -14,7 +14,7 @@ pub(crate) fn handle(mut request: Request) {
     actix_rt::spawn(async move {
         let what = (BrokerId(body.voter_id), Part::Voter);
         let done = match check_cluster(&request, body.cluster_id.as_ref()) {
-            Ok(()) => give_part(&request, what, body.timeout_ms).await,
+            Ok(()) => change_role(&request, what, body.timeout_ms).await,
             refused => refused,
         };
         let response = AddRaftVoterResponse::default()

@@ -6,8 +6,8 @@ use ottla_quorum::Part;
 use ottla_wire::base::BrokerId;
 
 use super::Request;
-use super::moves::{UNSAID_MS, message};
-use super::parts::{check_cluster, give_part};
+use super::admin::{DEFAULT_TIMEOUT_MS, message};
+use super::voters::{change_role, check_cluster};
 
 /// Demotes the voter to an observer.
 pub(crate) fn handle(mut request: Request) {
@@ -15,7 +15,7 @@ pub(crate) fn handle(mut request: Request) {
     actix_rt::spawn(async move {
         let what = (BrokerId(body.voter_id), Part::Observer);
         let done = match check_cluster(&request, body.cluster_id.as_ref()) {
-            Ok(()) => give_part(&request, what, UNSAID_MS).await,
+            Ok(()) => change_role(&request, what, DEFAULT_TIMEOUT_MS).await,
             refused => refused,
         };
         let response = RemoveRaftVoterResponse::default()

@@ -3,7 +3,8 @@
 //! Each `kNN_name.rs` exports `handle`, which runs on the connection's core. It sends messages and
 //! returns, or spawns a future. The response goes through [`Request::reply`].
 
-mod beside;
+mod admin;
+mod advertise;
 mod codes;
 mod group_call;
 mod k00_produce;
@@ -46,12 +47,11 @@ mod k74_list_config_resources;
 mod k75_describe_topic_partitions;
 mod k80_add_raft_voter;
 mod k81_remove_raft_voter;
-mod moves;
 mod no_transactions;
-mod parts;
+mod offload;
 mod table;
 mod targets;
-mod told;
+mod voters;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -67,15 +67,15 @@ pub use ottla_wire::codec::RequestHeader;
 use ottla_wire::codec::{self, WireError};
 pub use table::dispatchers;
 
-use crate::changes::Asker;
+use crate::changes::Requester;
 use crate::node::Node;
 use crate::protocol::{ConnectionId, ConnectionInfo, Listener, ReplySlot, RequestError, Segment};
 
 /// Responses up to this size are built without reserving memory.
-const SMALL_ANSWER: usize = 64 * 1024;
+const SMALL_RESPONSE: usize = 64 * 1024;
 
 /// The interval for checking whether a leader failover has completed.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// One in-flight request.
 pub struct Request {
@@ -109,7 +109,7 @@ impl Request {
     pub fn decode<T: Decodable + HeaderVersion + 'static>(&mut self) -> Result<T, RequestError> {
         codec::decode(&mut self.body, self.header.version).map_err(|error| {
             let error = RequestError::Body(self.header.api_key, error);
-            self.reply.refuse(error.clone());
+            self.reply.reject(error.clone());
             error
         })
     }
@@ -126,50 +126,50 @@ impl Request {
     /// let bytes = 64 + 400 * names.len();
     /// request.with_memory(bytes, move |request| request.respond(&describe(&request, &names)));
     /// ```
-    pub fn when_room(mut self, bytes: usize, answer: impl FnOnce(Self) + 'static) {
-        if bytes <= SMALL_ANSWER {
-            return answer(self);
+    pub fn with_memory(mut self, bytes: usize, build: impl FnOnce(Self) + 'static) {
+        if bytes <= SMALL_RESPONSE {
+            return build(self);
         }
-        if let Some(memory) = self.node.credits.try_take(bytes) {
-            self.reply.pay(memory);
-            return answer(self);
+        if let Some(memory) = self.node.budget.try_take(bytes) {
+            self.reply.charge(memory);
+            return build(self);
         }
         actix_rt::spawn(async move {
-            let credits = Arc::clone(&self.node.credits);
-            let memory = credits.take(Purpose::Answer, bytes).await;
-            self.reply.pay(memory);
-            answer(self);
+            let budget = Arc::clone(&self.node.budget);
+            let memory = budget.take(Purpose::Response, bytes).await;
+            self.reply.charge(memory);
+            build(self);
         });
     }
 
     /// Continues at once or, if a broker has just died, when its partitions have new leaders. The
     /// client then gets the new leaders instead of retrying a second later.
-    pub(crate) fn when_settled(self, go_on: fn(Self)) {
+    pub(crate) fn after_failover(self, proceed: fn(Self)) {
         let is_settled = |node: &Node| {
             let cluster = node.controller.cluster();
             cluster.is_none_or(|cluster| !cluster.is_unsettled(&node.image.load()))
         };
         if is_settled(&self.node) {
-            return go_on(self);
+            return proceed(self);
         }
         actix_rt::spawn(async move {
             while !is_settled(&self.node) {
-                sleep(LOOK_AGAIN).await;
+                sleep(FAILOVER_POLL_INTERVAL).await;
             }
-            go_on(self);
+            proceed(self);
         });
     }
 
     /// The client that sent this request, for the log of changes.
-    pub(crate) fn asker(&self) -> Asker {
-        Asker::client(self.header.client_id.as_deref().unwrap_or_default(), self.peer)
+    pub(crate) fn requester(&self) -> Requester {
+        Requester::client(self.header.client_id.as_deref().unwrap_or_default(), self.peer)
     }
 
     /// Logs why a client is rejected permanently, once for each connection: many clients do not
     /// pass the error on to their application, and some retry without end.
     pub(crate) fn warn_once(&self, why: fmt::Arguments<'_>) {
-        if self.session.is_first_refusal() {
-            self.asker().rejected(why);
+        if self.session.is_first_rejection() {
+            self.requester().rejected(why);
         }
     }
 
@@ -177,7 +177,7 @@ impl Request {
     pub fn respond<T: Encodable + Codes>(self, response: &T) {
         let RequestHeader { api_key, version, correlation_id, .. } = self.header;
         if let Some(counts) = &self.node.requests {
-            response.each_code(&mut |code| counts.told(api_key, code));
+            response.each_code(&mut |code| counts.record_error(api_key, code));
         }
         match encode(api_key, version, correlation_id, response) {
             Ok(bytes) => self.reply.send(vec![Segment::Bytes(bytes)]),

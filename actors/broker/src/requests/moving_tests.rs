@@ -64,8 +64,8 @@ fn a_connection_moves_to_its_partition_and_loses_nothing() {
         }
         let mut offsets = Vec::new();
         for _ in 0..3 {
-            let answer: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
-            offsets.push(answer.responses[0].partition_responses[0].base_offset);
+            let response: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+            offsets.push(response.responses[0].partition_responses[0].base_offset);
         }
         assert_eq!([offsets[1] - offsets[0], offsets[2] - offsets[1]], [2, 2]);
         drop(client);
@@ -115,9 +115,9 @@ fn a_client_with_many_requests_in_flight_stays_and_is_answered_in_order() {
             }
             for _ in 0..4 {
                 for (partition, next) in (0..).zip(&mut next) {
-                    let answer: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
-                    let answer = &answer.responses[0].partition_responses[0];
-                    assert_eq!((answer.index, answer.base_offset), (partition, *next));
+                    let response: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+                    let response = &response.responses[0].partition_responses[0];
+                    assert_eq!((response.index, response.base_offset), (partition, *next));
                     *next += 2;
                 }
             }

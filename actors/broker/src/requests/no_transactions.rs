@@ -10,7 +10,7 @@ pub(super) const REASON: &str = "this broker does not support transactions: leav
      transactional.id unset (in Kafka Streams set processing.guarantee to at_least_once)";
 
 /// Logs the reason and returns the error code that makes this client fail at once.
-pub(super) fn refuse(request: &Request) -> ResponseError {
+pub(super) fn reject(request: &Request) -> ResponseError {
     request.warn_once(format_args!("{REASON}"));
     // librdkafka and clients built on it treat no other code as fatal. They also display the
     // message.

@@ -29,51 +29,67 @@ pub(crate) struct Entry(ApiKey, Stage, Handler);
 
 /// The supported APIs, sorted by key. A key without a row is not advertised.
 static TABLE: &[Entry] = &[
-    Entry(ApiKey::Produce, Stage::Two, k00_produce::handle),
-    Entry(ApiKey::Fetch, Stage::One, k01_fetch::handle),
-    Entry(ApiKey::ListOffsets, Stage::One, k02_list_offsets::handle),
-    Entry(ApiKey::Metadata, Stage::One, k03_metadata::handle),
-    Entry(ApiKey::OffsetCommit, Stage::One, k08_offset_commit::handle),
-    Entry(ApiKey::OffsetFetch, Stage::One, k09_offset_fetch::handle),
-    Entry(ApiKey::FindCoordinator, Stage::One, k10_find_coordinator::handle),
-    Entry(ApiKey::JoinGroup, Stage::One, k11_join_group::handle),
-    Entry(ApiKey::Heartbeat, Stage::One, k12_heartbeat::handle),
-    Entry(ApiKey::LeaveGroup, Stage::One, k13_leave_group::handle),
-    Entry(ApiKey::SyncGroup, Stage::One, k14_sync_group::handle),
-    Entry(ApiKey::DescribeGroups, Stage::One, k15_describe_groups::handle),
-    Entry(ApiKey::ListGroups, Stage::One, k16_list_groups::handle),
-    Entry(ApiKey::ApiVersions, Stage::One, k18_api_versions::handle),
-    Entry(ApiKey::CreateTopics, Stage::One, k19_create_topics::handle),
-    Entry(ApiKey::DeleteTopics, Stage::One, k20_delete_topics::handle),
-    Entry(ApiKey::DeleteRecords, Stage::One, k21_delete_records::handle),
-    Entry(ApiKey::InitProducerId, Stage::One, k22_init_producer_id::handle),
-    Entry(ApiKey::OffsetForLeaderEpoch, Stage::One, k23_offset_for_leader_epoch::handle),
-    Entry(ApiKey::DescribeConfigs, Stage::One, k32_describe_configs::handle),
-    Entry(ApiKey::AlterConfigs, Stage::One, k33_alter_configs::handle),
-    Entry(ApiKey::AlterReplicaLogDirs, Stage::One, k34_alter_replica_log_dirs::handle),
-    Entry(ApiKey::DescribeLogDirs, Stage::One, k35_describe_log_dirs::handle),
-    Entry(ApiKey::CreatePartitions, Stage::One, k37_create_partitions::handle),
-    Entry(ApiKey::DeleteGroups, Stage::One, k42_delete_groups::handle),
-    Entry(ApiKey::ElectLeaders, Stage::One, k43_elect_leaders::handle),
-    Entry(ApiKey::IncrementalAlterConfigs, Stage::One, k44_incremental_alter_configs::handle),
-    Entry(ApiKey::AlterPartitionReassignments, Stage::One, k45_alter_reassignments::handle),
-    Entry(ApiKey::ListPartitionReassignments, Stage::One, k46_list_reassignments::handle),
-    Entry(ApiKey::OffsetDelete, Stage::One, k47_offset_delete::handle),
-    Entry(ApiKey::DescribeQuorum, Stage::One, k55_describe_quorum::handle),
-    Entry(ApiKey::DescribeCluster, Stage::One, k60_describe_cluster::handle),
-    Entry(ApiKey::DescribeProducers, Stage::One, k61_describe_producers::handle),
-    Entry(ApiKey::UnregisterBroker, Stage::One, k64_unregister_broker::handle),
-    Entry(ApiKey::ConsumerGroupHeartbeat, Stage::One, k68_consumer_group_heartbeat::handle),
-    Entry(ApiKey::ListConfigResources, Stage::One, k74_list_config_resources::handle),
-    Entry(ApiKey::DescribeTopicPartitions, Stage::One, k75_describe_topic_partitions::handle),
-    Entry(ApiKey::AddRaftVoter, Stage::One, k80_add_raft_voter::handle),
-    Entry(ApiKey::RemoveRaftVoter, Stage::One, k81_remove_raft_voter::handle),
+    Entry(ApiKey::Produce, Stage::AfterHandler, k00_produce::handle),
+    Entry(ApiKey::Fetch, Stage::AfterResponse, k01_fetch::handle),
+    Entry(ApiKey::ListOffsets, Stage::AfterResponse, k02_list_offsets::handle),
+    Entry(ApiKey::Metadata, Stage::AfterResponse, k03_metadata::handle),
+    Entry(ApiKey::OffsetCommit, Stage::AfterResponse, k08_offset_commit::handle),
+    Entry(ApiKey::OffsetFetch, Stage::AfterResponse, k09_offset_fetch::handle),
+    Entry(ApiKey::FindCoordinator, Stage::AfterResponse, k10_find_coordinator::handle),
+    Entry(ApiKey::JoinGroup, Stage::AfterResponse, k11_join_group::handle),
+    Entry(ApiKey::Heartbeat, Stage::AfterResponse, k12_heartbeat::handle),
+    Entry(ApiKey::LeaveGroup, Stage::AfterResponse, k13_leave_group::handle),
+    Entry(ApiKey::SyncGroup, Stage::AfterResponse, k14_sync_group::handle),
+    Entry(ApiKey::DescribeGroups, Stage::AfterResponse, k15_describe_groups::handle),
+    Entry(ApiKey::ListGroups, Stage::AfterResponse, k16_list_groups::handle),
+    Entry(ApiKey::ApiVersions, Stage::AfterResponse, k18_api_versions::handle),
+    Entry(ApiKey::CreateTopics, Stage::AfterResponse, k19_create_topics::handle),
+    Entry(ApiKey::DeleteTopics, Stage::AfterResponse, k20_delete_topics::handle),
+    Entry(ApiKey::DeleteRecords, Stage::AfterResponse, k21_delete_records::handle),
+    Entry(ApiKey::InitProducerId, Stage::AfterResponse, k22_init_producer_id::handle),
+    Entry(ApiKey::OffsetForLeaderEpoch, Stage::AfterResponse, k23_offset_for_leader_epoch::handle),
+    Entry(ApiKey::DescribeConfigs, Stage::AfterResponse, k32_describe_configs::handle),
+    Entry(ApiKey::AlterConfigs, Stage::AfterResponse, k33_alter_configs::handle),
+    Entry(ApiKey::AlterReplicaLogDirs, Stage::AfterResponse, k34_alter_replica_log_dirs::handle),
+    Entry(ApiKey::DescribeLogDirs, Stage::AfterResponse, k35_describe_log_dirs::handle),
+    Entry(ApiKey::CreatePartitions, Stage::AfterResponse, k37_create_partitions::handle),
+    Entry(ApiKey::DeleteGroups, Stage::AfterResponse, k42_delete_groups::handle),
+    Entry(ApiKey::ElectLeaders, Stage::AfterResponse, k43_elect_leaders::handle),
+    Entry(
+        ApiKey::IncrementalAlterConfigs,
+        Stage::AfterResponse,
+        k44_incremental_alter_configs::handle,
+    ),
+    Entry(
+        ApiKey::AlterPartitionReassignments,
+        Stage::AfterResponse,
+        k45_alter_reassignments::handle,
+    ),
+    Entry(ApiKey::ListPartitionReassignments, Stage::AfterResponse, k46_list_reassignments::handle),
+    Entry(ApiKey::OffsetDelete, Stage::AfterResponse, k47_offset_delete::handle),
+    Entry(ApiKey::DescribeQuorum, Stage::AfterResponse, k55_describe_quorum::handle),
+    Entry(ApiKey::DescribeCluster, Stage::AfterResponse, k60_describe_cluster::handle),
+    Entry(ApiKey::DescribeProducers, Stage::AfterResponse, k61_describe_producers::handle),
+    Entry(ApiKey::UnregisterBroker, Stage::AfterResponse, k64_unregister_broker::handle),
+    Entry(
+        ApiKey::ConsumerGroupHeartbeat,
+        Stage::AfterResponse,
+        k68_consumer_group_heartbeat::handle,
+    ),
+    Entry(ApiKey::ListConfigResources, Stage::AfterResponse, k74_list_config_resources::handle),
+    Entry(
+        ApiKey::DescribeTopicPartitions,
+        Stage::AfterResponse,
+        k75_describe_topic_partitions::handle,
+    ),
+    Entry(ApiKey::AddRaftVoter, Stage::AfterResponse, k80_add_raft_voter::handle),
+    Entry(ApiKey::RemoveRaftVoter, Stage::AfterResponse, k81_remove_raft_voter::handle),
 ];
 
 /// The APIs served on the controller listener.
 static CONTROLLERS: &[Entry] = &[
-    Entry(ApiKey::ApiVersions, Stage::One, k18_api_versions::handle),
-    Entry(ApiKey::Envelope, Stage::Two, k58_envelope::handle),
+    Entry(ApiKey::ApiVersions, Stage::AfterResponse, k18_api_versions::handle),
+    Entry(ApiKey::Envelope, Stage::AfterHandler, k58_envelope::handle),
 ];
 
 /// Returns the APIs served on a listener.
@@ -89,12 +105,12 @@ pub(crate) fn advertised(
     served: &'static [Entry],
     client: &ConnectionInfo,
 ) -> impl Iterator<Item = &'static Api> {
-    let find = if client.is_librdkafka() { answered } else { Api::find };
+    let find = if client.is_librdkafka() { handled_versions } else { Api::find };
     served.iter().filter_map(move |row| find(row.0))
 }
 
 /// The versions of an API that get a response, even if it is always an error.
-fn answered(key: ApiKey) -> Option<&'static Api> {
+fn handled_versions(key: ApiKey) -> Option<&'static Api> {
     let refused = &k68_consumer_group_heartbeat::API;
     if key == refused.key { Some(refused) } else { Api::find(key) }
 }
@@ -122,7 +138,7 @@ impl Dispatcher for TableDispatcher {
         let found = self.served.binary_search_by_key(&(key as i16), |row| row.0 as i16);
         let handler = found.map_err(|_| RequestError::NotServed(key))?;
         // APIs that only controllers use have a single version.
-        let serves = answered(key).map_or(version == 0, |api| api.serves(version));
+        let serves = handled_versions(key).map_or(version == 0, |api| api.serves(version));
         if !serves && key != ApiKey::ApiVersions {
             return Err(RequestError::UnsupportedVersion(key, version));
         }
@@ -150,6 +166,6 @@ mod tests {
     #[test]
     fn the_table_is_in_order_and_every_row_has_its_versions() {
         assert!(TABLE.windows(2).all(|two| (two[0].0 as i16) < two[1].0 as i16));
-        assert!(TABLE.iter().all(|row| answered(row.0).is_some()));
+        assert!(TABLE.iter().all(|row| handled_versions(row.0).is_some()));
     }
 }

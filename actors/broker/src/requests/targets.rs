@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_log::partition::{Refusal, TopicRef};
+use ottla_log::partition::{PartitionError, TopicRef};
 use ottla_metadata::{BrokerEndpoint, MetadataImage, TopicImage};
 use ottla_runtime::{Join, Reply, ReplyPort};
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
@@ -16,7 +16,7 @@ use crate::node::Node;
 pub(super) struct Target {
     pub(super) partition: TopicPartition,
     /// The error to return while this broker has no actor for the partition.
-    pub(super) missing: Refusal,
+    pub(super) missing: PartitionError,
 }
 
 /// Finds a partition of a topic given by name.
@@ -24,8 +24,8 @@ pub(super) fn by_name(
     image: &MetadataImage,
     topic: &str,
     partition: i32,
-) -> Result<Target, Refusal> {
-    target(image.topic(topic), partition, Refusal::UnknownPartition)
+) -> Result<Target, PartitionError> {
+    target(image.topic(topic), partition, PartitionError::UnknownPartition)
 }
 
 /// Finds a partition of a topic given by id.
@@ -33,8 +33,8 @@ pub(super) fn by_id(
     image: &MetadataImage,
     topic: TopicId,
     partition: i32,
-) -> Result<Target, Refusal> {
-    target(image.topic_by_id(topic), partition, Refusal::UnknownTopicId)
+) -> Result<Target, PartitionError> {
+    target(image.topic_by_id(topic), partition, PartitionError::UnknownTopicId)
 }
 
 /// Finds a partition of a topic given by name or id, as in a fetch.
@@ -42,7 +42,7 @@ pub(super) fn by_ref(
     image: &MetadataImage,
     topic: &TopicRef,
     partition: i32,
-) -> Result<Target, Refusal> {
+) -> Result<Target, PartitionError> {
     match topic {
         TopicRef::Name(name) => by_name(image, name, partition),
         TopicRef::Id(id) => by_id(image, *id, partition),
@@ -52,19 +52,19 @@ pub(super) fn by_ref(
 fn target(
     topic: Option<&Arc<TopicImage>>,
     partition: i32,
-    unknown: Refusal,
-) -> Result<Target, Refusal> {
+    unknown: PartitionError,
+) -> Result<Target, PartitionError> {
     let topic = topic.ok_or(unknown)?;
-    let index = usize::try_from(partition).map_err(|_| Refusal::UnknownPartition)?;
-    let found = topic.partitions.get(index).ok_or(Refusal::UnknownPartition)?;
+    let index = usize::try_from(partition).map_err(|_| PartitionError::UnknownPartition)?;
+    let found = topic.partitions.get(index).ok_or(PartitionError::UnknownPartition)?;
     Ok(Target {
         partition: TopicPartition { topic: Arc::clone(&topic.name), partition },
-        missing: Refusal::NotLeader { leader: found.leader, epoch: found.leader_epoch },
+        missing: PartitionError::NotLeader { leader: found.leader, epoch: found.leader_epoch },
     })
 }
 
 /// Sends a message to the target partition, or rejects it if the lookup failed.
-pub(super) fn deliver<M>(node: &Node, target: &Result<Target, Refusal>, message: M)
+pub(super) fn deliver<M>(node: &Node, target: &Result<Target, PartitionError>, message: M)
 where
     M: crate::partition::Refusable + actix::Message + Send + 'static,
     M::Result: Send,
@@ -81,9 +81,9 @@ pub(super) fn gather<T: Reply>(
     count: usize,
 ) -> (impl Iterator<Item = ReplyPort<T>>, oneshot::Receiver<Vec<T>>) {
     let (sender, receiver) = oneshot::channel();
-    let ports = Join::ports(count, move |answers| {
+    let ports = Join::ports(count, move |replies| {
         // The request may have been dropped; its operations took effect regardless.
-        drop(sender.send(answers));
+        drop(sender.send(replies));
     });
     (ports, receiver)
 }

@@ -4,29 +4,29 @@
 use actix::{Context, Handler};
 use kafka_protocol::error::ResponseError;
 use ottla_log::partition::SequenceError;
-use ottla_log::storage::{AppendError, AppendInfo, AppendOutcome, Trouble};
+use ottla_log::storage::{AppendError, AppendInfo, AppendOutcome, ErrorClass};
 use ottla_runtime::{now, tell};
 use ottla_wire::base::{Bug, Offset, Tick};
 
 use super::StorageActor;
 use super::data::NOT_OPEN;
 use super::events::LogAppended;
-use super::lending::Errand;
 use super::messages::{AckPort, AppendLog, LogId, WriteOut};
-use super::replies::AppendRefused;
-use super::slot::{Answer, Slot, Synced};
+use super::offload::OffloadTask;
+use super::replies::AppendRejected;
+use super::slot::{PendingReply, Slot, WriteReply};
 
 /// The maximum number of appends per write.
-const TOGETHER: usize = 64;
+const MAX_APPENDS_PER_WRITE: usize = 64;
 
 /// The maximum bytes per combined write, because other logs wait meanwhile.
-const TOGETHER_BYTES: usize = 1 << 20;
+const MAX_BYTES_PER_WRITE: usize = 1 << 20;
 
 impl Handler<AppendLog> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: AppendLog, _: &mut Context<Self>) {
-        self.soon(msg.log, move |this| this.append(msg));
+        self.run_or_defer(msg.log, move |this| this.append(msg));
     }
 }
 
@@ -34,7 +34,7 @@ impl Handler<WriteOut> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: WriteOut, _: &mut Context<Self>) {
-        self.soon(msg.0, move |this| this.write_some(msg.0));
+        self.run_or_defer(msg.0, move |this| this.write_some(msg.0));
     }
 }
 
@@ -47,7 +47,7 @@ impl StorageActor {
         slot.inbox.push(msg);
         match (slot.inbox.len(), &self.me) {
             (1, Some(me)) => tell(me, WriteOut(id)),
-            (TOGETHER.., _) | (_, None) => self.write_some(id),
+            (MAX_APPENDS_PER_WRITE.., _) | (_, None) => self.write_some(id),
             _ => {}
         }
     }
@@ -56,7 +56,7 @@ impl StorageActor {
     /// groups. If the disk is slow, offloads all of them to a worker instead.
     pub(super) fn write_some(&mut self, id: LogId) {
         let now = now();
-        let lends = self.lends(now);
+        let should_offload = self.should_offload(now);
         let Some(slot) = self.slots.get_mut(id) else { return };
         if slot.dirty.is_held || slot.inbox.is_empty() {
             return;
@@ -65,15 +65,15 @@ impl StorageActor {
         if slot.inbox.iter().any(|append| append.context.origin.is_client()) {
             self.appending.note(now);
         }
-        if lends {
-            return self.lend(id, Errand::Write);
+        if should_offload {
+            return self.offload(id, OffloadTask::Write);
         }
-        let work = self.dir.pace().begin(now);
+        let work = self.dir.slow_disk_detector().begin(now);
         let written = slot.write(now, &mut self.outcomes);
         if let (false, Some(me)) = (slot.inbox.is_empty(), &self.me) {
             tell(me, WriteOut(id));
         }
-        self.dir.pace().end(work);
+        self.dir.slow_disk_detector().end(work);
         self.written(id, written);
     }
 
@@ -94,7 +94,7 @@ impl StorageActor {
         if written.flush {
             self.flush(id);
         }
-        self.hand_over(id);
+        self.maybe_write_back(id);
         if written.failed {
             self.check_health();
         }
@@ -109,7 +109,7 @@ impl StorageActor {
 }
 
 /// The error message for producers when the disk is full.
-const NO_ROOM: &str =
+const DISK_FULL_MESSAGE: &str =
     "the broker's disk is full: writes are accepted again when there is free space";
 
 /// The follow-up work that a write requires.
@@ -146,7 +146,7 @@ impl Slot {
         let mut written = Written::default();
         if let Some(AppendLog { records, context, ack, .. }) = self.inbox.pop() {
             let outcome = self.log.append_as_leader(now, records, context);
-            self.answer(outcome, ack, &mut written);
+            self.respond(outcome, ack, &mut written);
         }
         written
     }
@@ -155,9 +155,9 @@ impl Slot {
     fn write_together(&mut self, now: Tick, outcomes: &mut Vec<AppendOutcome>) -> Written {
         let mut written = Written::default();
         let mut bytes = 0;
-        let small = self.inbox.iter().take(TOGETHER).take_while(|append| {
+        let small = self.inbox.iter().take(MAX_APPENDS_PER_WRITE).take_while(|append| {
             bytes += append.records.size();
-            bytes <= TOGETHER_BYTES
+            bytes <= MAX_BYTES_PER_WRITE
         });
         let count = small.count().max(1);
         let mut acks = Vec::with_capacity(count);
@@ -167,19 +167,19 @@ impl Slot {
         });
         self.log.append_gathered(now, appends, outcomes);
         for (outcome, ack) in outcomes.drain(..).zip(acks) {
-            self.answer(outcome, ack, &mut written);
+            self.respond(outcome, ack, &mut written);
         }
         written
     }
 
-    fn answer(&mut self, outcome: AppendOutcome, ack: AckPort, written: &mut Written) {
+    fn respond(&mut self, outcome: AppendOutcome, ack: AckPort, written: &mut Written) {
         written.failed |= matches!(outcome, Err(AppendError::Storage(_)));
-        let result = outcome.map_err(|error| refused(error, self));
-        written.flush |= self.answer_in_order(LogAppended { result, ack });
+        let result = outcome.map_err(|error| rejection(error, self));
+        written.flush |= self.respond_in_order(LogAppended { result, ack });
     }
 
     /// Rejects the queued appends, which will never be written.
-    pub(super) fn refuse_inbox(&mut self) {
+    pub(super) fn reject_inbox(&mut self) {
         for append in self.inbox.drain(..) {
             append.ack.reply.send(Err(NOT_OPEN.into()));
         }
@@ -187,32 +187,32 @@ impl Slot {
 
     /// Replies to an append, after any earlier ones that wait for an fsync. Returns true if an
     /// fsync is needed.
-    pub(super) fn answer_in_order(&mut self, appended: LogAppended) -> bool {
+    pub(super) fn respond_in_order(&mut self, appended: LogAppended) -> bool {
         let (upto, rolled) = match &appended.result {
             Ok(AppendInfo { last_offset, rolled, .. }) => (last_offset.plus(1), *rolled),
             Err(_) => (Offset::ZERO, false),
         };
-        self.answer_when_synced(upto, Answer::Appended(appended)) || rolled
+        self.respond_when_synced(upto, WriteReply::Appended(appended)) || rolled
     }
 
     /// Sends a reply, never before earlier ones. If `flush.messages` is reached, holds it until the
     /// log is fsynced up to `upto`. Returns true if an fsync is needed.
-    pub(super) fn answer_when_synced(&mut self, upto: Offset, answer: Answer) -> bool {
+    pub(super) fn respond_when_synced(&mut self, upto: Offset, reply: WriteReply) -> bool {
         let log = self.log.log();
         let due =
             log.unflushed_records() > 0 && log.unflushed_records() >= log.config().flush_messages;
-        if (due || !self.waiting.is_empty()) && !Bug::EarlyAnswer.is_planted() {
+        if (due || !self.waiting.is_empty()) && !Bug::AckBeforeFsync.is_planted() {
             let upto = if due { upto } else { Offset::ZERO };
-            self.waiting.push_back(Synced { upto, answer });
+            self.waiting.push_back(PendingReply { upto, reply });
         } else {
-            answer.give(&*self.partition);
+            reply.send(&*self.partition);
         }
         due
     }
 }
 
 /// Builds the error for the client, and logs it as an error if the broker is at fault.
-fn refused(error: AppendError, slot: &Slot) -> AppendRefused {
+fn rejection(error: AppendError, slot: &Slot) -> AppendRejected {
     let code = match &error {
         AppendError::Invalid(invalid) => invalid.response_error(),
         AppendError::Sequence(SequenceError::OutOfOrder { .. }) => {
@@ -226,9 +226,9 @@ fn refused(error: AppendError, slot: &Slot) -> AppendRefused {
         AppendError::Storage(_) => ResponseError::KafkaStorageError,
     };
     let partition = slot.log.log().partition();
-    let may_pass = matches!(&error, AppendError::Storage(error) if error.may_pass());
+    let is_transient = matches!(&error, AppendError::Storage(error) if error.may_pass());
     // The directory logs transient errors once, not for every request.
-    if code == ResponseError::KafkaStorageError && !may_pass {
+    if code == ResponseError::KafkaStorageError && !is_transient {
         tracing::error!(%partition, %error, "append failed");
     } else {
         tracing::debug!(%partition, %error, "append rejected");
@@ -239,11 +239,11 @@ fn refused(error: AppendError, slot: &Slot) -> AppendRefused {
             let at_fault = records.map(|r| (r.batch_index(), Some(r.message(partition))));
             (invalid.message(partition), at_fault.collect())
         }
-        AppendError::Storage(error) if error.trouble() == Some(Trouble::Full) => {
-            (Some(NO_ROOM.to_owned()), Vec::new())
+        AppendError::Storage(error) if error.trouble() == Some(ErrorClass::Full) => {
+            (Some(DISK_FULL_MESSAGE.to_owned()), Vec::new())
         }
         _ => (None, Vec::new()),
     };
     let log_start = slot.log.log().log_start_offset();
-    AppendRefused { code, message, record_errors, leader: None, log_start }
+    AppendRejected { code, message, record_errors, leader: None, log_start }
 }

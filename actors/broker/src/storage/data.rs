@@ -1,7 +1,7 @@
 //! Reads and offset lookups.
 
 use actix::{Context, Handler};
-use ottla_log::partition::Refusal;
+use ottla_log::partition::PartitionError;
 use ottla_log::storage::{ColdRange, LogRead, PartitionLog, StorageError};
 use ottla_runtime::now;
 use ottla_wire::base::Offset;
@@ -15,20 +15,20 @@ use super::slot::Slot;
 use super::{StorageActor, messages};
 
 /// The error for a log that is not open here.
-pub(super) const NOT_OPEN: Refusal = messages::FAILED;
+pub(super) const NOT_OPEN: PartitionError = messages::FAILED;
 
 impl Handler<ReadLog> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: ReadLog, _: &mut Context<Self>) {
-        self.soon(msg.log, move |this| this.read_when_warm(msg));
+        self.run_or_defer(msg.log, move |this| this.read_when_warm(msg));
     }
 }
 
 impl StorageActor {
     /// Reads once the data is in the page cache; a worker thread does the waiting for the disk.
     pub(super) fn read_when_warm(&mut self, mut msg: ReadLog) {
-        let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_nothing(msg) };
+        let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
         // On an error, go on: the read itself hits it again and handles it.
         let cold = slot.log.cold_read(now(), msg.start, msg.max_bytes, self.appending);
         let Ok(cold) = cold else { return self.read(msg, None) };
@@ -36,7 +36,7 @@ impl StorageActor {
         msg.max_bytes = cold.max_bytes;
         let Some(range) = cold.range else { return self.read(msg, None) };
         self.handles.used(msg.log, &mut self.slots);
-        self.push_job(Job::Warm(range, Box::new(msg)));
+        self.push_job(Job::Prefetch(range, Box::new(msg)));
     }
 
     /// Continues a read after a prefetch. After an index it checks again for cold data; after
@@ -52,12 +52,12 @@ impl StorageActor {
 
     /// Performs a read whose pages appear to be cached, or that a worker has prefetched.
     fn read(&mut self, msg: ReadLog, range: Option<&ColdRange>) {
-        let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_nothing(msg) };
+        let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
         let find = |log: &mut PartitionLog| {
             log.read_after(msg.start, msg.last_fetched_epoch, msg.max_bytes, msg.plan.limit)
         };
         let read = match range {
-            Some(range) => slot.log.read_held(range, find),
+            Some(range) => slot.log.read_buffered(range, find),
             None => find(&mut slot.log),
         };
         let limit = msg.plan.limit;
@@ -66,10 +66,10 @@ impl StorageActor {
         if let (Some(range), Ok(LogRead::Records(slice))) = (range, &read)
             && let Some(missed) = range.missed(slice)
         {
-            return self.push_job(Job::Warm(missed, Box::new(msg)));
+            return self.push_job(Job::Prefetch(missed, Box::new(msg)));
         }
         let (msg, read) = match read {
-            Err(error) => match self.puzzle(msg.log, &error, msg) {
+            Err(error) => match self.defer_for_scan(msg.log, &error, msg) {
                 Some(msg) => (msg, Err(error)),
                 None => return,
             },
@@ -92,7 +92,7 @@ impl StorageActor {
 
     /// Handles a read of a log that is not open here. If the log moved to another directory during
     /// the prefetch, its partition retries there.
-    fn read_nothing(&self, msg: ReadLog) {
+    fn read_unopened(&self, msg: ReadLog) {
         match self.moved.iter().find(|(log, _)| *log == msg.log) {
             Some((_, partition)) => partition.notify(msg),
             None => msg.reply.send(Err(NOT_OPEN)),
@@ -102,13 +102,19 @@ impl StorageActor {
     /// Maps a storage error to the reader's error. An unreadable file takes the directory offline,
     /// as in Kafka. Corruption does not, nor does a resource shortage, for which the reader gets a
     /// retriable error.
-    pub(super) fn read_failed(&mut self, log: messages::LogId, error: StorageError) -> Refusal {
+    pub(super) fn read_failed(
+        &mut self,
+        log: messages::LogId,
+        error: StorageError,
+    ) -> PartitionError {
         match error {
             StorageError::OffsetOutOfRange { requested, start, .. } => {
-                return Refusal::OffsetOutOfRange { requested, log_start: start };
+                return PartitionError::OffsetOutOfRange { requested, log_start: start };
             }
             // Corruption is logged once when it is found, not for every reader.
-            StorageError::Damaged { from, next, .. } => return Refusal::Damaged { from, next },
+            StorageError::Damaged { from, next, .. } => {
+                return PartitionError::Damaged { from, next };
+            }
             _ => {}
         }
         if !error.may_pass() {
@@ -116,9 +122,9 @@ impl StorageActor {
             let partition = self.slots.get_mut(log).map(name).unwrap_or_default();
             tracing::error!(partition, %error, "read failed");
         }
-        self.dir.log_dir().health().judge(error);
+        self.dir.log_dir().health().handle_error(error);
         self.check_health();
-        Refusal::StorageError
+        PartitionError::StorageError
     }
 }
 
@@ -126,7 +132,7 @@ impl Handler<FindOffset> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: FindOffset, _: &mut Context<Self>) {
-        self.soon(msg.log, move |this| this.find(msg));
+        self.run_or_defer(msg.log, move |this| this.find(msg));
     }
 }
 
@@ -142,7 +148,7 @@ impl StorageActor {
                 msg.reply.send(Ok(visible.or(earliest)));
             }
             Err(error) => {
-                let Some(msg) = self.puzzle(msg.log, &error, msg) else { return };
+                let Some(msg) = self.defer_for_scan(msg.log, &error, msg) else { return };
                 let refusal = self.read_failed(msg.log, error);
                 msg.reply.send(Err(refusal));
             }
@@ -154,7 +160,7 @@ impl Handler<MoveLogStart> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: MoveLogStart, _: &mut Context<Self>) {
-        self.soon(msg.log, move |this| this.move_log_start_in_order(msg));
+        self.run_or_defer(msg.log, move |this| this.move_log_start_in_order(msg));
     }
 }
 
@@ -167,7 +173,7 @@ impl StorageActor {
         // Only one is pending at a time: a later one goes further, and the earlier gets the lost
         // reply.
         let id = msg.log;
-        slot.moving = Some((slot.log.log().log_end_offset(), msg));
+        slot.pending_log_start = Some((slot.log.log().log_end_offset(), msg));
         self.flush(id);
     }
 
@@ -177,7 +183,7 @@ impl StorageActor {
         match slot.log.advance_log_start(msg.to) {
             Ok(start) => {
                 slot.partition.notify(LogStartMoved(start));
-                self.dir.log_dir().note_log(slot.log.log());
+                self.dir.log_dir().update_log_checkpoints(slot.log.log());
                 msg.reply.send(Ok(start));
             }
             Err(error) => {
@@ -192,7 +198,7 @@ impl Handler<FindEpochEnd> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: FindEpochEnd, _: &mut Context<Self>) {
-        self.soon(msg.log, move |this| this.find_epoch_end(msg));
+        self.run_or_defer(msg.log, move |this| this.find_epoch_end(msg));
     }
 }
 
@@ -208,7 +214,7 @@ impl Handler<ListProducers> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: ListProducers, _: &mut Context<Self>) {
-        self.soon(msg.log, move |this| this.list_producers(msg));
+        self.run_or_defer(msg.log, move |this| this.list_producers(msg));
     }
 }
 

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::StorageActor;
+use super::disk_latency::SlowDiskDetector;
 use super::events::{LogLost, LogOwner};
-use super::lending::Loans;
-use super::pace::Pace;
+use super::offload::OffloadedLogs;
 use super::write_back::Dirty;
 
 /// Called once when a directory goes offline, with its `directory.id`.
@@ -28,11 +28,11 @@ pub struct StorageDir {
     /// The logs opened since the process started; when reopened, they no longer count as clean.
     opened: Mutex<HashSet<TopicPartition>>,
     /// The partitions whose logs have moved from here to another directory.
-    left: Mutex<HashSet<TopicPartition>>,
-    pace: Pace,
+    moved_out: Mutex<HashSet<TopicPartition>>,
+    slow_disk_detector: SlowDiskDetector,
     dirty: Arc<Dirty>,
-    loans: Loans,
-    told: AtomicBool,
+    offloaded: OffloadedLogs,
+    offline_notified: AtomicBool,
     watch: Mutex<Option<OfflineWatch>>,
 }
 
@@ -40,15 +40,15 @@ impl StorageDir {
     /// Creates the shared state. Once `dirty` bytes await write-back, logs wait for the disk.
     pub(super) fn new(log_dir: Arc<LogDir>, cores: usize, dirty: u64) -> Arc<Self> {
         Arc::new(Self {
-            pace: Pace::of(Arc::clone(&log_dir.env().disk)),
+            slow_disk_detector: SlowDiskDetector::of(Arc::clone(&log_dir.env().disk)),
             log_dir,
             actors: (0..cores).map(|_| ArcSwapOption::empty()).collect(),
             attached: (0..cores).map(|_| Mutex::default()).collect(),
             opened: Mutex::default(),
-            left: Mutex::default(),
+            moved_out: Mutex::default(),
             dirty: Dirty::new(dirty),
-            loans: Loans::default(),
-            told: AtomicBool::new(false),
+            offloaded: OffloadedLogs::default(),
+            offline_notified: AtomicBool::new(false),
             watch: Mutex::default(),
         })
     }
@@ -124,28 +124,28 @@ impl StorageDir {
 
     /// Records that a partition's log has moved away, so that an attach here does not create a new,
     /// empty log.
-    pub(super) fn leaves(&self, partition: &TopicPartition) {
-        self.left.lock().insert(partition.clone());
+    pub(super) fn mark_moved_out(&self, partition: &TopicPartition) {
+        self.moved_out.lock().insert(partition.clone());
     }
 
     /// Records that a partition's log belongs in this directory.
-    pub(crate) fn takes_in(&self, partition: &TopicPartition) {
-        self.left.lock().remove(partition);
+    pub(crate) fn mark_moved_in(&self, partition: &TopicPartition) {
+        self.moved_out.lock().remove(partition);
     }
 
     /// Whether a partition's log has moved to another directory.
-    pub(super) fn has_left(&self, partition: &TopicPartition) -> bool {
-        self.left.lock().contains(partition)
+    pub(super) fn has_moved_out(&self, partition: &TopicPartition) -> bool {
+        self.moved_out.lock().contains(partition)
     }
 
     /// Waits until a partition's log is no longer offloaded to a worker thread.
     pub(crate) async fn await_return(&self, partition: &TopicPartition) {
-        self.loans.await_return(partition).await;
+        self.offloaded.await_return(partition).await;
     }
 
     /// The slow-disk detector.
-    pub(super) fn pace(&self) -> &Pace {
-        &self.pace
+    pub(super) fn slow_disk_detector(&self) -> &SlowDiskDetector {
+        &self.slow_disk_detector
     }
 
     /// The count of dirty bytes: written by the logs but possibly not on disk yet.
@@ -154,8 +154,8 @@ impl StorageDir {
     }
 
     /// The logs that are offloaded to workers.
-    pub(super) fn loans(&self) -> &Loans {
-        &self.loans
+    pub(super) fn offloaded(&self) -> &OffloadedLogs {
+        &self.offloaded
     }
 
     /// Sets the callback for when the directory goes offline; calls it immediately if it already
@@ -169,7 +169,7 @@ impl StorageDir {
     }
 
     /// Takes the directory offline after a storage actor has exceeded its restart limit.
-    pub(super) fn give_up(&self) {
+    pub(super) fn fail_permanently(&self) {
         let source = std::io::Error::other("its storage actor panicked too often");
         let path = self.log_dir.path().to_owned();
         self.log_dir.health().fail(StorageError::Io { action: "serve", path, source });
@@ -178,11 +178,11 @@ impl StorageDir {
                 partition.notify(LogLost::Failed);
             }
         }
-        self.failed();
+        self.notify_offline();
     }
 
-    pub(super) fn failed(&self) {
-        if !self.told.swap(true, Ordering::AcqRel) {
+    pub(super) fn notify_offline(&self) {
+        if !self.offline_notified.swap(true, Ordering::AcqRel) {
             let watch = self.watch.lock().clone();
             if let Some(watch) = watch {
                 watch(self.id());

@@ -8,7 +8,7 @@ use ottla_runtime::{ReplyPort, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::replies::{AppendReply, ReplicateReply};
-use super::{AckPort, Leaving, LogId, ReadLog, StorageActor};
+use super::{AckPort, LogId, PendingSwap, ReadLog, StorageActor};
 
 /// The address of the actor that a log belongs to. A trait, so that storage does not depend on the
 /// partition actor.
@@ -19,7 +19,7 @@ pub(crate) trait LogOwner:
     + Notify<LogFollowed>
     + Notify<LogStartMoved>
     + Notify<LogLost>
-    + Notify<LogLeft>
+    + Notify<SwapResult>
     + Notify<ReadLog>
     + Send
     + Sync
@@ -81,7 +81,7 @@ pub(crate) struct LogStartMoved(pub(crate) Offset);
 #[rtype(result = "()")]
 pub(crate) enum LogLost {
     /// Attach again: the storage actor has restarted, or a transient failure to open may be over.
-    Rebuilt,
+    Reattach,
     /// The log directory is offline.
     Failed,
 }
@@ -100,11 +100,11 @@ pub(crate) struct LogFollowed {
 /// Storage → partition, tell: the reply to `SwapLog`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) enum LogLeft {
+pub(crate) enum SwapResult {
     /// The log is in the new directory.
-    Gone,
+    Swapped,
     /// The log is busy: retry later.
-    NotNow(Box<Leaving>),
+    RetryLater(Box<PendingSwap>),
     /// The swap failed and the log has not moved.
     Failed,
 }

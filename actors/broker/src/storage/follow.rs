@@ -9,23 +9,23 @@ use ottla_wire::base::{Bug, LeaderEpoch, Offset};
 use super::StorageActor;
 use super::data::NOT_OPEN;
 use super::events::{LogAppended, LogFollowed};
-use super::lending::Errand;
 use super::messages::{AckPort, LogId};
-use super::replies::{ReplicateReply, Standing};
-use super::slot::{Answer, Slot};
+use super::offload::OffloadTask;
+use super::replies::{LogPosition, ReplicateReply};
+use super::slot::{Slot, WriteReply};
 
 /// An action that a follower applies to its log.
 #[derive(Clone, Debug)]
-pub(crate) enum Step {
+pub(crate) enum FollowerAction {
     /// Only report the log position.
-    Look,
+    ReportPosition,
     /// Append these batches.
     Append(Bytes),
     /// Truncate, because the log diverges from the leader's. Holds the leader's largest epoch not
     /// above the last local one, and that epoch's end offset.
-    Cut(LeaderEpoch, Offset),
+    Truncate(LeaderEpoch, Offset),
     /// Discard the whole log and restart at this offset, since the leader has nothing before it.
-    Restart(Offset),
+    TruncateFullyAndStartAt(Offset),
 }
 
 /// Partition → storage, tell: apply a follower action; the reply is `LogFollowed`.
@@ -34,7 +34,7 @@ pub(crate) enum Step {
 pub(crate) struct FollowLog {
     pub(crate) log: LogId,
     pub(crate) epoch: LeaderEpoch,
-    pub(crate) step: Step,
+    pub(crate) action: FollowerAction,
     pub(crate) committed: Offset,
     pub(crate) leader_start: Offset,
     pub(crate) reply: ReplyPort<ReplicateReply>,
@@ -61,7 +61,7 @@ impl Handler<FollowLog> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: FollowLog, _: &mut Context<Self>) {
-        self.soon(msg.log, move |this| this.follow(msg));
+        self.run_or_defer(msg.log, move |this| this.follow(msg));
     }
 }
 
@@ -69,7 +69,7 @@ impl Handler<BeginEpoch> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: BeginEpoch, _: &mut Context<Self>) {
-        self.soon(msg.log, move |this| this.begin_epoch(&msg));
+        self.run_or_defer(msg.log, move |this| this.begin_epoch(&msg));
     }
 }
 
@@ -82,11 +82,11 @@ impl StorageActor {
         if !msg.writes {
             return;
         }
-        let flush = match slot.log.mark_lost_end(now(), msg.epoch) {
+        let flush = match slot.log.mark_lost_tail(now(), msg.epoch) {
             Ok(None) => return,
             Ok(Some(info)) => {
                 let ack = AckPort { acks: 1, deadline_ms: 0, reply: ReplyPort::new(drop) };
-                slot.answer_in_order(LogAppended { result: Ok(info), ack })
+                slot.respond_in_order(LogAppended { result: Ok(info), ack })
             }
             Err(error) => {
                 self.read_failed(msg.log, error);
@@ -104,26 +104,26 @@ impl StorageActor {
         let (id, now) = (msg.log, now());
         // First write the appends that were queued while this broker was the leader.
         self.write_out(id);
-        let lends = self.lends(now);
+        let should_offload = self.should_offload(now);
         let Some(slot) = self.slots.get_mut(id) else { return msg.reply.send(Err(NOT_OPEN)) };
         // With a full disk, report no position: the leader would count on this replica as soon as
         // it did.
-        if slot.log.check_room().is_err() {
+        if slot.log.check_free_space().is_err() {
             return msg.reply.send(Err(NOT_OPEN));
         }
         // Truncation waits for fsyncs, so it is offloaded.
-        let waits = match &msg.step {
-            Step::Cut(..) | Step::Restart(_) => true,
-            Step::Append(records) => slot.log.begins_inside(records).is_some(),
-            Step::Look => Bug::CutToOwnMark.is_planted(),
-        } || slot.log.log().lost_end().is_some();
+        let waits = match &msg.action {
+            FollowerAction::Truncate(..) | FollowerAction::TruncateFullyAndStartAt(_) => true,
+            FollowerAction::Append(records) => slot.log.begins_inside(records).is_some(),
+            FollowerAction::ReportPosition => Bug::TruncateToHighWatermark.is_planted(),
+        } || slot.log.log().lost_tail_start().is_some();
         slot.following = Some(msg);
-        if waits || lends {
-            return self.lend(id, Errand::Follow);
+        if waits || should_offload {
+            return self.offload(id, OffloadTask::Follow);
         }
-        let work = self.dir.pace().begin(now);
+        let work = self.dir.slow_disk_detector().begin(now);
         let followed = slot.follow(self.dir.log_dir());
-        self.dir.pace().end(work);
+        self.dir.slow_disk_detector().end(work);
         self.followed(id, followed);
     }
 
@@ -141,17 +141,18 @@ impl StorageActor {
         };
         let Some(slot) = self.slots.get_mut(id) else { return message.reply.send(Err(NOT_OPEN)) };
         let FollowLog { epoch, committed, reply, .. } = message;
-        let result = result.map(|()| slot.standing());
+        let result = result.map(|()| slot.position());
         let log_start = slot.log.log().log_start_offset();
-        let answer = Answer::Followed(LogFollowed { epoch, log_start, committed, result, reply });
+        let answer =
+            WriteReply::Followed(LogFollowed { epoch, log_start, committed, result, reply });
         let end = slot.log.log().log_end_offset();
-        let flush = slot.answer_when_synced(end, answer) || rolled;
+        let flush = slot.respond_when_synced(end, answer) || rolled;
         self.sweep.touched(id, slot);
         self.handles.used(id, &mut self.slots);
         if flush {
             self.flush(id);
         }
-        self.hand_over(id);
+        self.maybe_write_back(id);
     }
 }
 
@@ -161,27 +162,28 @@ impl Slot {
         let message = self.following.take()?;
         let (now, mut rolled) = (now(), false);
         // Truncate a tail that was lost in a power failure; it is fetched from the leader again.
-        let lost_end = self.log.log().lost_end();
+        let lost_end = self.log.log().lost_tail_start();
         let begun = lost_end.map_or(Ok(()), |end| self.log.truncate_in(dir, now, end).map(drop));
-        let result = begun.and_then(|()| match &message.step {
-            Step::Look if Bug::CutToOwnMark.is_planted() => {
+        let result = begun.and_then(|()| match &message.action {
+            FollowerAction::ReportPosition if Bug::TruncateToHighWatermark.is_planted() => {
                 let mark = self.high_watermark.get().unwrap_or_default();
                 self.log.truncate_in(dir, now, mark).map(drop)
             }
-            Step::Look => Ok(()),
-            Step::Append(records) => {
+            FollowerAction::ReportPosition => Ok(()),
+            FollowerAction::Append(records) => {
                 let begun = self.log.begins_inside(records);
-                let begun = begun.map_or(Ok(()), |at| self.log.restart_at(dir, now, at));
+                let begun =
+                    begun.map_or(Ok(()), |at| self.log.truncate_fully_and_start_at(dir, now, at));
                 begun.and_then(|()| self.log.append_as_follower(now, records)).map(|done| {
                     rolled = done.rolled;
-                    if let Some(damage) = done.damage {
+                    if let Some(damage) = done.corruption {
                         let partition = self.log.log().partition();
                         tracing::warn!(%partition, %damage, "corrupt records from the leader");
                     }
                 })
             }
-            Step::Cut(epoch, end) => {
-                let common = self.log.common_end(*epoch, *end);
+            FollowerAction::Truncate(epoch, end) => {
+                let common = self.log.truncation_offset(*epoch, *end);
                 let (partition, end) =
                     (self.log.log().partition(), self.log.log().log_end_offset());
                 let (end, to) = (end.0, common.0);
@@ -194,10 +196,10 @@ impl Slot {
                 }
                 self.log.truncate_in(dir, now, common).map(drop)
             }
-            Step::Restart(at) => {
+            FollowerAction::TruncateFullyAndStartAt(at) => {
                 let partition = self.log.log().partition();
                 tracing::info!(%partition, at = at.0, "truncating fully: behind leader's start");
-                self.log.restart_at(dir, now, *at)
+                self.log.truncate_fully_and_start_at(dir, now, *at)
             }
         });
         let result = result.and_then(|()| {
@@ -210,13 +212,13 @@ impl Slot {
         Some(Followed { message, result, rolled })
     }
 
-    fn standing(&self) -> Standing {
-        Standing {
+    fn position(&self) -> LogPosition {
+        LogPosition {
             end: self.log.log().log_end_offset(),
             last_epoch: self
                 .log
                 .last_epoch()
-                .filter(|_| !Bug::KeepsOtherHistory.is_planted())
+                .filter(|_| !Bug::KeepsDivergentRecords.is_planted())
                 .unwrap_or(LeaderEpoch::NONE),
         }
     }

@@ -12,7 +12,7 @@ use super::messages::LogId;
 use super::slot::{Slot, Slots};
 
 /// The minimum open-file limit of a storage actor, regardless of the process limit.
-const LEAST: usize = 16;
+const MIN_LIMIT: usize = 16;
 
 /// The logs with open files, in second-chance (CLOCK) eviction order.
 pub(super) struct Handles {
@@ -20,7 +20,7 @@ pub(super) struct Handles {
     /// The current limit on open files.
     limit: usize,
     /// The limit while the process has enough file descriptors.
-    most: usize,
+    max_limit: usize,
     /// The process's count of file descriptor shortages at the last check.
     shortages: u64,
     order: VecDeque<LogId>,
@@ -47,8 +47,14 @@ impl Slot {
 
 impl Handles {
     pub(super) fn new(limit: usize) -> Self {
-        let most = limit.max(LEAST);
-        Self { open: 0, limit: most, most, shortages: shortages(), order: VecDeque::new() }
+        let max_limit = limit.max(MIN_LIMIT);
+        Self {
+            open: 0,
+            limit: max_limit,
+            max_limit,
+            shortages: shortages(),
+            order: VecDeque::new(),
+        }
     }
 
     /// Records a use of a log, which may have opened files.
@@ -61,11 +67,11 @@ impl Handles {
         if !std::mem::replace(&mut slot.handles.listed, true) {
             self.order.push_back(id);
         }
-        self.keep_within(slots);
+        self.enforce_limit(slots);
     }
 
     /// Removes a dropped log's files from the count.
-    pub(super) fn gone(&mut self, slot: &Slot) {
+    pub(super) fn remove(&mut self, slot: &Slot) {
         self.open = self.open.saturating_sub(slot.handles.counted);
     }
 
@@ -73,10 +79,10 @@ impl Handles {
     pub(super) fn adapt(&mut self, slots: &mut Slots) {
         let shortages = shortages();
         if std::mem::replace(&mut self.shortages, shortages) != shortages {
-            self.limit = (self.open.min(self.limit) / 2).max(LEAST);
-            self.keep_within(slots);
-        } else if self.limit < self.most {
-            self.limit = (self.limit + self.limit / 16).min(self.most);
+            self.limit = (self.open.min(self.limit) / 2).max(MIN_LIMIT);
+            self.enforce_limit(slots);
+        } else if self.limit < self.max_limit {
+            self.limit = (self.limit + self.limit / 16).min(self.max_limit);
         }
     }
 
@@ -86,7 +92,7 @@ impl Handles {
         slot.handles.counted = now;
     }
 
-    fn keep_within(&mut self, slots: &mut Slots) {
+    fn enforce_limit(&mut self, slots: &mut Slots) {
         // Two passes: a recently used log gets a second chance.
         for _ in 0..self.order.len() * 2 {
             if self.open <= self.limit {
@@ -107,7 +113,7 @@ impl Handles {
     fn close_oldest(&mut self, slots: &mut Slots, unsynced: bool) {
         let Some(oldest) = self.order.pop_front() else { return };
         let Some(slot) = slots.get_mut(oldest) else {
-            if slots.lent(oldest).is_some() {
+            if slots.offloaded(oldest).is_some() {
                 self.order.push_back(oldest);
             }
             return;

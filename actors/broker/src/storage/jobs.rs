@@ -17,24 +17,24 @@ use super::{StorageActor, StorageDir};
 
 /// The concurrent cold reads per directory and core. One keeps a fast disk busy; four would take
 /// CPU from producers.
-const WARMERS: usize = 1;
+const MAX_PREFETCHES: usize = 1;
 
 /// The concurrent write-backs per directory and core: enough to keep the disk busy without delaying
 /// other I/O for long.
-const WRITERS: usize = 4;
+const MAX_WRITE_BACKS: usize = 4;
 
 /// The concurrently offloaded logs per directory and core. The kernel may throttle each heavy
 /// writer for a long time, and other logs must not queue behind it.
-const LOANS: usize = 64;
+const MAX_OFFLOADS: usize = 64;
 
 /// The jobs of one storage actor. They are bounded by its logs, each with at most one fsync and one
 /// open outstanding, and by the requests that wait for cold reads.
 pub(super) struct Jobs {
     opens: Lane,
     write_backs: Lane,
-    warms: Lane,
-    looks: Lane,
-    loans: Lane,
+    prefetches: Lane,
+    scans: Lane,
+    offloads: Lane,
     others: Lane,
 }
 
@@ -54,10 +54,10 @@ impl Jobs {
     pub(super) fn new(recovery_threads: usize) -> Self {
         Self {
             opens: Lane::new(recovery_threads),
-            write_backs: Lane::new(WRITERS),
-            warms: Lane::new(WARMERS),
-            looks: Lane::new(1),
-            loans: Lane::new(LOANS),
+            write_backs: Lane::new(MAX_WRITE_BACKS),
+            prefetches: Lane::new(MAX_PREFETCHES),
+            scans: Lane::new(1),
+            offloads: Lane::new(MAX_OFFLOADS),
             others: Lane::new(1),
         }
     }
@@ -84,9 +84,9 @@ impl Jobs {
         match name {
             LaneName::Open => &mut self.opens,
             LaneName::WriteBack => &mut self.write_backs,
-            LaneName::Warm => &mut self.warms,
-            LaneName::Look => &mut self.looks,
-            LaneName::Lend => &mut self.loans,
+            LaneName::Prefetch => &mut self.prefetches,
+            LaneName::Scan => &mut self.scans,
+            LaneName::Offload => &mut self.offloads,
             LaneName::Other => &mut self.others,
         }
     }
@@ -98,9 +98,9 @@ impl JobDone {
         match self {
             Self::Opened(_) => LaneName::Open,
             Self::WrittenBack(..) => LaneName::WriteBack,
-            Self::Warmed(..) => LaneName::Warm,
-            Self::Looked(..) => LaneName::Look,
-            Self::GivenBack(..) => LaneName::Lend,
+            Self::Prefetched(..) => LaneName::Prefetch,
+            Self::Scanned(..) => LaneName::Scan,
+            Self::OffloadDone(..) => LaneName::Offload,
             Self::Panicked(lane) => *lane,
             _ => LaneName::Other,
         }
@@ -116,7 +116,7 @@ impl Lane {
             let (me, dir) = (Arc::clone(me), Arc::clone(dir));
             actix_rt::spawn(async move {
                 if let Job::Open(attach) = &job {
-                    dir.loans().await_return(&attach.spec.partition).await;
+                    dir.offloaded().await_return(&attach.spec.partition).await;
                 }
                 let done = blocking(move || job.run(&dir)).await;
                 tell(&me, done.unwrap_or(JobDone::Panicked(lane)));
@@ -130,9 +130,9 @@ impl Job {
         match self {
             Self::Open(_) => LaneName::Open,
             Self::WriteBack(..) => LaneName::WriteBack,
-            Self::Warm(..) => LaneName::Warm,
-            Self::Look(..) => LaneName::Look,
-            Self::Lend(_) => LaneName::Lend,
+            Self::Prefetch(..) => LaneName::Prefetch,
+            Self::Scan(..) => LaneName::Scan,
+            Self::Offload(_) => LaneName::Offload,
             _ => LaneName::Other,
         }
     }
@@ -144,21 +144,21 @@ impl Job {
                 JobDone::Opened(Box::new(Opened { attach: *attach, log }))
             }
             Self::WriteBack(log, job) => JobDone::WrittenBack(log, job.run()),
-            Self::Warm(mut range, read) => {
+            Self::Prefetch(mut range, read) => {
                 if let Err(error) = range.warm() {
                     tracing::debug!(%error, "cannot prefetch records");
                 }
-                JobDone::Warmed(range, read)
+                JobDone::Prefetched(range, read)
             }
-            Self::Look(log, job) => JobDone::Looked(log, Box::new(job.run())),
-            Self::Lend(loan) => {
-                let (loan, done) = loan.run();
-                JobDone::GivenBack(loan, done)
+            Self::Scan(log, job) => JobDone::Scanned(log, Box::new(job.run())),
+            Self::Offload(offload_job) => {
+                let (offload_job, done) = offload_job.run();
+                JobDone::OffloadDone(offload_job, done)
             }
             Self::Flush(log, job) => JobDone::Flushed(log, job.run()),
             Self::Sweep(deletions, checkpoints) => {
                 let deleted = deletions.into_iter().try_for_each(|job| job.run());
-                dir.log_dir().health().look_after_room();
+                dir.log_dir().health().maintain_free_space();
                 let written = deleted.and_then(|()| {
                     if checkpoints { dir.log_dir().write_checkpoints() } else { Ok(()) }
                 });
@@ -184,22 +184,22 @@ impl Job {
 
 fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError> {
     let spec = &attach.spec;
-    if dir.has_left(&spec.partition) {
+    if dir.has_moved_out(&spec.partition) {
         let path = dir.log_dir().partition_dir(&spec.partition);
         return Err(StorageError::Io { action: "open", path, source: ErrorKind::NotFound.into() });
     }
     let log_dir = dir.log_dir();
     let path = log_dir.partition_dir(&spec.partition);
     let disk = &*log_dir.env().disk;
-    let mut there = log_dir.has_partition_dir(&spec.partition)?;
-    let found = if there { read_partition_metadata(disk, &path)? } else { None };
+    let mut exists = log_dir.has_partition_dir(&spec.partition)?;
+    let found = if exists { read_partition_metadata(disk, &path)? } else { None };
     if let Some(other) = found.filter(|found| *found != spec.topic_id) {
         // The log belongs to a deleted topic of the same name, whose removal was undone by a power
         // loss.
-        let kept = log_dir.set_aside(&spec.partition, new_id())?;
+        let kept = log_dir.mark_stray(&spec.partition, new_id())?;
         let (partition, kept) = (&spec.partition, kept.display());
         tracing::warn!(%partition, topic_id = %other, %kept, "quarantined another topic's log");
-        there = false;
+        exists = false;
     }
     let mut state = log_dir.state_of(&spec.partition);
     // A log that this process opened before can be trusted only up to its last checkpoint.
@@ -214,11 +214,11 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
         progress: log_dir.progress(),
     };
     // Offsets of deleted records are not reused, even if the directory is gone.
-    if !there {
-        log_dir.begin_anew(&spec.partition)?;
+    if !exists {
+        log_dir.clear_stale_checkpoints(&spec.partition)?;
         open.state.end = Offset::ZERO;
     }
-    let log = if !there && open.state.log_start == Offset::ZERO {
+    let log = if !exists && open.state.log_start == Offset::ZERO {
         PartitionLog::create(&open, spec.rules.clone())?
     } else {
         PartitionLog::open(&open, spec.rules.clone())?.0
@@ -230,18 +230,18 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
 }
 
 /// With at least this many changed logs, the whole file system is synced instead of each file.
-const MANY: usize = 64;
+const SYNCFS_THRESHOLD: usize = 64;
 
 /// Closes and fsyncs the logs one by one, to keep few files open. Their checkpoints are updated
 /// only afterwards.
 fn close_all(log_dir: &LogDir, mut logs: Vec<Closing>) -> Result<(), StorageError> {
     let disk = &log_dir.env().disk;
     let changed = logs.iter().filter(|closing| closing.log.is_changed()).count();
-    let at_once = changed >= MANY && disk.syncs_file_system();
+    let at_once = changed >= SYNCFS_THRESHOLD && disk.syncs_file_system();
     for Closing { log, .. } in &mut logs {
         if let Some(job) = log.close(now())? {
             let upto = if at_once {
-                job.give_back()?;
+                job.release_excess()?;
                 job.upto
             } else {
                 job.run()?
@@ -253,10 +253,14 @@ fn close_all(log_dir: &LogDir, mut logs: Vec<Closing>) -> Result<(), StorageErro
     if at_once {
         log_dir.sync_file_system()?;
     }
-    for Closing { log, high } in &logs {
-        log_dir.note_log(log.log());
-        if high.is_some() {
-            log_dir.note(Checkpoint::HighWatermark, log.log().partition(), *high);
+    for Closing { log, high_watermark } in &logs {
+        log_dir.update_log_checkpoints(log.log());
+        if high_watermark.is_some() {
+            log_dir.update_checkpoint(
+                Checkpoint::HighWatermark,
+                log.log().partition(),
+                *high_watermark,
+            );
         }
     }
     Ok(())

@@ -46,8 +46,8 @@ impl StorageActor {
             Ok(None) => self.release_synced(id),
             Err(_) => {
                 // The shortage may be transient: retry on the next tick.
-                if !self.sweep.later.contains(&id) {
-                    self.sweep.later.push(id);
+                if !self.sweep.flush_retries.contains(&id) {
+                    self.sweep.flush_retries.push(id);
                 }
                 self.check_health();
             }
@@ -73,8 +73,8 @@ impl StorageActor {
     /// Replies to the appends whose fsync is done; the rest wait for the next one.
     fn release_synced(&mut self, id: LogId) {
         let Some(slot) = self.slots.get_mut(id) else { return };
-        while let Some(answer) = slot.pop_synced() {
-            answer.give(&*slot.partition);
+        while let Some(response) = slot.pop_synced() {
+            response.send(&*slot.partition);
         }
         let moving = slot.take_synced_move();
         if slot.awaits_sync() && !slot.flushing || slot.flush_again {
@@ -96,10 +96,10 @@ impl StorageActor {
             };
         }
         let attach = later.unwrap_or(attach);
-        if log.is_err() && self.dir.has_left(&name) {
+        if log.is_err() && self.dir.has_moved_out(&name) {
             // The log has moved, and its partition already knows the new directory.
             self.dir.detach(self.core, &name);
-            return attach.partition.notify(LogLost::Rebuilt);
+            return attach.partition.notify(LogLost::Reattach);
         }
         match log {
             Ok(log) if !self.closed => {
@@ -113,12 +113,12 @@ impl StorageActor {
                 if let Some(slot) = self.slots.get_mut(id) {
                     self.sweep.touched(id, slot);
                 }
-                self.answer(&*attach.partition, Some((id, bounds)));
+                self.send_attached(&*attach.partition, Some((id, bounds)));
             }
-            Ok(_) => self.answer(&*attach.partition, None),
+            Ok(_) => self.send_attached(&*attach.partition, None),
             Err(error) if error.may_pass() => {
                 tracing::warn!(partition = %name, %error, "cannot open the log yet, will retry");
-                self.dir.log_dir().health().judge(error);
+                self.dir.log_dir().health().handle_error(error);
                 if let Some(storage) = self.me.clone() {
                     attach.partition.notify(NotOpenYet { storage });
                 }
@@ -126,8 +126,8 @@ impl StorageActor {
             }
             Err(error) => {
                 tracing::error!(partition = %name, %error, "cannot open the log");
-                self.dir.log_dir().health().judge(error);
-                self.answer(&*attach.partition, None);
+                self.dir.log_dir().health().handle_error(error);
+                self.send_attached(&*attach.partition, None);
                 self.check_health();
             }
         }
@@ -141,7 +141,7 @@ impl StorageActor {
             let is_elsewhere = self.moved.iter().any(|(log, _)| *log == id);
             return reply.send((!is_elsewhere).then_some(()));
         };
-        self.handles.gone(&slot);
+        self.handles.remove(&slot);
         self.release(slot.log, delete, reply);
     }
 
@@ -164,7 +164,7 @@ impl StorageActor {
         }
         match log.close(now) {
             Ok(job) => {
-                self.dir.log_dir().note_log(log.log());
+                self.dir.log_dir().update_log_checkpoints(log.log());
                 self.push_job(Job::Release(job, reply));
             }
             Err(_) => {
@@ -197,7 +197,7 @@ impl StorageActor {
         reply.send(Some(()));
     }
 
-    fn answer(
+    fn send_attached(
         &self,
         partition: &dyn super::events::LogOwner,
         log: Option<(LogId, ottla_log::partition::LogBounds)>,
@@ -215,7 +215,7 @@ impl StorageActor {
         self.check_health();
         for (_, later) in std::mem::take(&mut self.opening) {
             if let Some(attach) = later {
-                self.answer(&*attach.partition, None);
+                self.send_attached(&*attach.partition, None);
             }
         }
         for partition in self.dir.attached(self.core) {
@@ -231,7 +231,7 @@ impl Handler<Attach> for StorageActor {
         let name = &msg.spec.partition;
         self.dir.attach(self.core, name, &msg.partition);
         match self.slots.by_name(name) {
-            Some(id) => self.soon(id, move |this| this.attach(msg)),
+            Some(id) => self.run_or_defer(id, move |this| this.attach(msg)),
             None => self.attach(msg),
         }
     }
@@ -240,7 +240,7 @@ impl Handler<Attach> for StorageActor {
 impl StorageActor {
     fn attach(&mut self, msg: Attach) {
         if self.closed {
-            return self.answer(&*msg.partition, None);
+            return self.send_attached(&*msg.partition, None);
         }
         let name = &msg.spec.partition;
         let known = self.slots.by_name(name);
@@ -252,7 +252,7 @@ impl StorageActor {
             let same = slot.topic_id == msg.spec.topic_id;
             slot.partition = Arc::clone(&msg.partition);
             slot.high_watermark = Arc::clone(&msg.high_watermark);
-            return self.answer(&*msg.partition, same.then_some((id, bounds)));
+            return self.send_attached(&*msg.partition, same.then_some((id, bounds)));
         }
         if let Some(later) = self.opening.get_mut(name) {
             *later = Some(msg);
@@ -273,7 +273,7 @@ impl Handler<JobDone> for StorageActor {
         match msg {
             JobDone::Opened(opened) => self.opened(*opened),
             JobDone::Flushed(id, result) => {
-                self.soon(id, move |this| this.flushed(id, result));
+                self.run_or_defer(id, move |this| this.flushed(id, result));
             }
             JobDone::Swept(result) => {
                 self.sweep.running = false;
@@ -285,14 +285,16 @@ impl Handler<JobDone> for StorageActor {
             JobDone::Closed(good, reply) => reply.send(Some(good)),
             JobDone::Released(reply) => reply.send(Some(())),
             JobDone::WrittenBack(id, result) => {
-                self.soon(id, move |this| this.handed_over(id, result));
+                self.run_or_defer(id, move |this| this.write_back_done(id, result));
             }
-            JobDone::Warmed(range, read) => {
-                self.soon(read.log, move |this| this.read_warmed(&range, *read));
+            JobDone::Prefetched(range, read) => {
+                self.run_or_defer(read.log, move |this| this.read_warmed(&range, *read));
             }
-            JobDone::Looked(id, found) => self.soon(id, move |this| this.looked(id, *found)),
-            JobDone::GivenBack(loan, done) => self.given_back(loan, done),
-            JobDone::Panicked(LaneName::Lend) => {
+            JobDone::Scanned(id, found) => {
+                self.run_or_defer(id, move |this| this.scan_done(id, *found))
+            }
+            JobDone::OffloadDone(offload_job, done) => self.offload_done(offload_job, done),
+            JobDone::Panicked(LaneName::Offload) => {
                 panic!("a worker thread panicked on an offloaded log")
             }
             JobDone::Panicked(_) => self.job_panicked(),
@@ -304,7 +306,7 @@ impl Handler<Reconfigure> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: Reconfigure, _: &mut Context<Self>) {
-        self.soon(msg.log, move |this| this.reconfigure(msg));
+        self.run_or_defer(msg.log, move |this| this.reconfigure(msg));
     }
 }
 
@@ -322,7 +324,7 @@ impl Handler<Release> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: Release, _: &mut Context<Self>) {
-        self.soon(msg.log, move |this| this.release_open(msg.log, msg.delete, msg.reply));
+        self.run_or_defer(msg.log, move |this| this.release_open(msg.log, msg.delete, msg.reply));
     }
 }
 
@@ -332,7 +334,8 @@ impl Handler<Evict> for StorageActor {
     fn handle(&mut self, msg: Evict, _: &mut Context<Self>) {
         if let Some(id) = self.slots.by_name(&msg.partition) {
             let Evict { delete, reply, .. } = msg;
-            return self.soon(id, move |this| this.release_open(id, delete.is_some(), reply));
+            return self
+                .run_or_defer(id, move |this| this.release_open(id, delete.is_some(), reply));
         }
         if let Some(later) = self.opening.get_mut(&msg.partition) {
             // Any partition actor with a later attach request is dead too.
@@ -340,7 +343,7 @@ impl Handler<Evict> for StorageActor {
             self.evicted.insert(msg.partition.clone(), msg);
             return;
         }
-        if self.dir.has_left(&msg.partition) {
+        if self.dir.has_moved_out(&msg.partition) {
             // The log has moved, so the caller must retry in the new directory.
             return msg.reply.send(None);
         }
@@ -352,7 +355,7 @@ impl Handler<CloseAll> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: CloseAll, _: &mut Context<Self>) {
-        if self.slots.any_lent() {
+        if self.slots.any_offloaded() {
             self.close_later = Some(msg);
         } else {
             self.close_all(msg);
@@ -368,7 +371,8 @@ impl StorageActor {
         self.write_all_out();
         // A failed write may have taken the directory offline just now.
         let good = !std::mem::replace(&mut self.closed, true) && self.opening.is_empty();
-        let closing = |slot: Slot| Closing { log: slot.log, high: slot.high_watermark.get() };
+        let closing =
+            |slot: Slot| Closing { log: slot.log, high_watermark: slot.high_watermark.get() };
         let logs = self.slots.drain().0.into_iter().map(closing).collect();
         self.push_job(Job::Close(logs, good, msg.0));
     }

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use actix::Message;
-use ottla_log::partition::{ReadPlan, Refusal};
+use ottla_log::partition::{PartitionError, ReadPlan};
 use ottla_log::storage::{
-    AppendContext, ColdRange, DeleteJob, FlushJob, LogConfig, LookFound, LookJob, OffsetQuery,
-    PartitionLog, PartitionLogRules, StorageError, WriteBackJob,
+    AppendContext, ColdRange, DeleteJob, FlushJob, LogConfig, OffsetQuery, PartitionLog,
+    PartitionLogRules, ScanJob, ScanResult, StorageError, WriteBackJob,
 };
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::record::Records;
 
 use super::events::LogOwner;
-use super::lending::{Done, Loan};
+use super::offload::{OffloadJob, OffloadResult};
 use super::replies::{
     AppendReply, DeleteRecordsReply, DescribeProducersReply, EpochEndReply, ListOffsetReply,
     ReadReply,
@@ -265,17 +265,17 @@ pub(super) enum JobDone {
     /// A write-back of a log has completed.
     WrittenBack(LogId, Result<u64, StorageError>),
     /// The data for a read, or part of it, was prefetched.
-    Warmed(ColdRange, Box<ReadLog>),
+    Prefetched(ColdRange, Box<ReadLog>),
     /// A segment was scanned for corruption.
-    Looked(LogId, Box<LookFound>),
+    Scanned(LogId, Box<ScanResult>),
     /// A worker returns an offloaded log.
-    GivenBack(Loan, Done),
+    OffloadDone(OffloadJob, OffloadResult),
     /// A job panicked.
     Panicked(LaneName),
 }
 
 /// A request that hit possible corruption and is retried after the segment scan.
-pub(super) enum Puzzled {
+pub(super) enum AwaitingScan {
     /// A read.
     Read(Box<ReadLog>),
     /// An offset lookup.
@@ -291,7 +291,7 @@ pub(super) struct Opened {
 pub(super) struct Closing {
     pub(super) log: PartitionLog,
     /// The high watermark, if known.
-    pub(super) high: Option<Offset>,
+    pub(super) high_watermark: Option<Offset>,
 }
 
 /// A job queue. Jobs wait only for others in the same lane.
@@ -302,11 +302,11 @@ pub(super) enum LaneName {
     /// Write-back of dirty data.
     WriteBack,
     /// Prefetching cold records into the page cache.
-    Warm,
+    Prefetch,
     /// Scanning segments for corruption.
-    Look,
+    Scan,
     /// Tasks on offloaded logs.
-    Lend,
+    Offload,
     /// Everything else.
     Other,
 }
@@ -318,11 +318,11 @@ pub(super) enum Job {
     /// Write back a log's dirty data.
     WriteBack(LogId, WriteBackJob),
     /// Prefetch the data for a read into the page cache.
-    Warm(ColdRange, Box<ReadLog>),
+    Prefetch(ColdRange, Box<ReadLog>),
     /// Scan a segment for corruption.
-    Look(LogId, LookJob),
+    Scan(LogId, ScanJob),
     /// Run a task on an offloaded log.
-    Lend(Loan),
+    Offload(OffloadJob),
     /// Fsync a log.
     Flush(LogId, FlushJob),
     /// Delete files and, if the flag is set, write the directory's checkpoints.
@@ -334,4 +334,4 @@ pub(super) enum Job {
 }
 
 /// The error for a failed directory.
-pub(super) const FAILED: Refusal = Refusal::StorageError;
+pub(super) const FAILED: PartitionError = PartitionError::StorageError;

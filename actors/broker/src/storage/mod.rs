@@ -7,24 +7,24 @@
 //! rest of the broker serves on.
 
 mod append;
-mod damage;
+mod corruption;
 mod data;
 mod dir;
+mod disk_latency;
 pub(crate) mod events;
 mod follow;
 mod handles;
 mod jobs;
-mod leaving;
-mod lending;
 mod lifecycle;
 mod listing;
 pub mod messages;
-mod pace;
+mod offload;
 pub mod replies;
 mod set;
 mod slot;
 #[cfg(test)]
 pub(crate) mod slow_disk;
+mod swap;
 mod sweep;
 mod write_back;
 
@@ -33,20 +33,20 @@ use std::sync::Arc;
 
 use actix::{Actor, Addr, Context};
 pub use dir::{OfflineWatch, StorageDir};
-pub(crate) use follow::{BeginEpoch, FollowLog, Step};
+pub(crate) use follow::{BeginEpoch, FollowLog, FollowerAction};
 use jobs::Jobs;
-pub(crate) use leaving::{LeaveLog, Leaving};
 pub use listing::DirListing;
 use messages::DirectoryFailed;
 pub use messages::{
     AckPort, AppendLog, Attach, CloseAll, Evict, FindEpochEnd, FindOffset, HighWatermark, ListLogs,
     ListProducers, LogId, LogSize, LogSpec, MoveLogStart, ReadLog, Reconfigure, Release,
 };
-use ottla_log::storage::{AppendOutcome, Appending};
-use ottla_runtime::{Epitaph, now, run_interval, tell};
+use ottla_log::storage::{AppendActivity, AppendOutcome};
+use ottla_runtime::{ExitNotice, now, run_interval, tell};
 use ottla_wire::base::{HashMap, TopicPartition};
-pub use set::{AllOffline, Storage, StorageOptions, room_rules};
+pub use set::{AllOffline, Storage, StorageOptions, free_space_rules};
 use slot::{Slot, Slots};
+pub(crate) use swap::{PendingSwap, SwapLog};
 
 use self::events::{LogLost, LogOwner};
 
@@ -74,15 +74,20 @@ pub struct StorageActor {
     /// A scratch buffer, reused between writes.
     outcomes: Vec<AppendOutcome>,
     /// Tracks recent appends, so that cold reads can yield to them.
-    appending: Appending,
+    appending: AppendActivity,
     /// A pending clean shutdown, deferred until every offloaded log is back.
     close_later: Option<CloseAll>,
     closed: bool,
-    _epitaph: Epitaph,
+    _exit_notice: ExitNotice,
 }
 
 impl StorageActor {
-    fn new(dir: Arc<StorageDir>, core: usize, options: StorageOptions, epitaph: Epitaph) -> Self {
+    fn new(
+        dir: Arc<StorageDir>,
+        core: usize,
+        options: StorageOptions,
+        exit_notice: ExitNotice,
+    ) -> Self {
         Self {
             dir,
             core,
@@ -96,34 +101,34 @@ impl StorageActor {
             sweep: sweep::Sweep::new(),
             moved: VecDeque::new(),
             outcomes: Vec::new(),
-            appending: Appending::default(),
+            appending: AppendActivity::default(),
             close_later: None,
             closed: false,
-            _epitaph: epitaph,
+            _exit_notice: exit_notice,
         }
     }
 
     /// Handles a failed directory: drops every log and notifies the partitions and the other
     /// storage actors.
-    fn fail(&mut self, told_by_other: bool) {
+    fn fail(&mut self, notified_by_peer: bool) {
         if self.closed {
             return;
         }
         self.closed = true;
-        let (slots, lent) = self.slots.drain();
+        let (slots, offloaded) = self.slots.drain();
         for mut slot in slots {
-            slot.refuse_inbox();
+            slot.reject_inbox();
             slot.partition.notify(LogLost::Failed);
         }
-        for lent in lent {
-            lent.partition.notify(LogLost::Failed);
-            lent.refuse(self);
+        for offloaded in offloaded {
+            offloaded.partition.notify(LogLost::Failed);
+            offloaded.fail_deferred(self);
         }
         if let Some(CloseAll(reply)) = self.close_later.take() {
             reply.send(Some(false));
         }
-        if !told_by_other {
-            self.dir.failed();
+        if !notified_by_peer {
+            self.dir.notify_offline();
             for other in self.dir.others(self.core) {
                 tell(&other, DirectoryFailed);
             }
@@ -145,7 +150,7 @@ impl Actor for StorageActor {
         self.me = self.dir.storage(self.core);
         // Partitions that were attached before a restart must attach again.
         for partition in self.dir.attached(self.core) {
-            partition.notify(LogLost::Rebuilt);
+            partition.notify(LogLost::Reattach);
         }
         self.sweep.begin(now(), self.options.retention_check_ms);
         run_interval(ctx, sweep::PERIOD, Self::tick);
@@ -153,4 +158,4 @@ impl Actor for StorageActor {
 }
 
 /// The replies that wait for an fsync, and all replies queued behind them.
-type Waiting = VecDeque<slot::Synced>;
+type Waiting = VecDeque<slot::PendingReply>;

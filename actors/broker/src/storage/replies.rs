@@ -2,16 +2,16 @@
 //! request, so the types live in the lower of the two.
 
 use kafka_protocol::error::ResponseError;
-use ottla_log::partition::{ReadPlan, Refusal};
+use ottla_log::partition::{PartitionError, ReadPlan};
 use ottla_log::storage::{AppendInfo, FoundOffset, LogSlice};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Retriable};
 
 /// The answer to `Append`.
-pub type AppendReply = Result<AppendInfo, AppendRefused>;
+pub type AppendReply = Result<AppendInfo, AppendRejected>;
 
 /// Why an append was rejected, ready for the produce response.
 #[derive(Clone, Debug)]
-pub struct AppendRefused {
+pub struct AppendRejected {
     /// Returns the Kafka error code.
     pub code: ResponseError,
     /// The error message, for errors that have one in Kafka.
@@ -24,8 +24,8 @@ pub struct AppendRefused {
     pub log_start: Offset,
 }
 
-impl From<Refusal> for AppendRefused {
-    fn from(refusal: Refusal) -> Self {
+impl From<PartitionError> for AppendRejected {
+    fn from(refusal: PartitionError) -> Self {
         Self {
             code: refusal.code(),
             message: None,
@@ -36,14 +36,14 @@ impl From<Refusal> for AppendRefused {
     }
 }
 
-impl Retriable for AppendRefused {
+impl Retriable for AppendRejected {
     fn no_response() -> Self {
-        Refusal::no_response().into()
+        PartitionError::no_response().into()
     }
 }
 
 /// The answer to `Read`.
-pub type ReadReply = Result<ReadOutcome, Refusal>;
+pub type ReadReply = Result<ReadOutcome, PartitionError>;
 
 /// The result of a read.
 #[derive(Clone, Debug)]
@@ -81,14 +81,14 @@ impl ReadOutcome {
 }
 
 /// The answer to `ListOffset`; none if no record is like that.
-pub type ListOffsetReply = Result<Option<FoundOffset>, Refusal>;
+pub type ListOffsetReply = Result<Option<FoundOffset>, PartitionError>;
 
 /// The answer to `DeleteRecords`: the low watermark.
-pub type DeleteRecordsReply = Result<Offset, Refusal>;
+pub type DeleteRecordsReply = Result<Offset, PartitionError>;
 
 /// The answer to `EpochEnd`: the largest epoch not above the one asked for and where it ends;
 /// none if that is not known.
-pub type EpochEndReply = Result<Option<(LeaderEpoch, Offset)>, Refusal>;
+pub type EpochEndReply = Result<Option<(LeaderEpoch, Offset)>, PartitionError>;
 
 /// The state of one producer in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,14 +108,14 @@ pub struct ProducerInfo {
 }
 
 /// The answer to `DescribeProducers`.
-pub type DescribeProducersReply = Result<Vec<ProducerInfo>, Refusal>;
+pub type DescribeProducersReply = Result<Vec<ProducerInfo>, PartitionError>;
 
 /// The answer to `Replicate`.
-pub(crate) type ReplicateReply = Result<Standing, Refusal>;
+pub(crate) type ReplicateReply = Result<LogPosition, PartitionError>;
 
 /// A follower's log end offset and the leader epoch of its last record (-1 if there is none).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct LogPosition {
     pub(crate) end: Offset,
     pub(crate) last_epoch: LeaderEpoch,
 }

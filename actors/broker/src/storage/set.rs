@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use actix::Addr;
 use ottla_config::Settings;
-use ottla_log::storage::{LogDir, RoomRules};
-use ottla_runtime::{Answer, Child, Guardian, LastResort, ReplyPort, Route, blocking, tell};
+use ottla_log::storage::{FreeSpaceConfig, LogDir};
+use ottla_runtime::{Child, LastResort, ReplyFuture, ReplyPort, Route, Supervisor, blocking, tell};
 use ottla_wire::base::TopicPartition;
 use uuid::Uuid;
 
@@ -63,10 +63,10 @@ impl StorageOptions {
 
 /// Returns the free space limits from the broker's settings.
 #[must_use]
-pub fn room_rules(settings: &Settings) -> RoomRules {
+pub fn free_space_rules(settings: &Settings) -> FreeSpaceConfig {
     let bytes = |value: i64| u64::try_from(value).unwrap_or(0);
-    RoomRules {
-        least_free: bytes(settings.ottla_disk_min_free_bytes),
+    FreeSpaceConfig {
+        min_free: bytes(settings.ottla_disk_min_free_bytes),
         reserve: bytes(settings.ottla_disk_reserve_bytes),
     }
 }
@@ -91,8 +91,8 @@ pub struct Storage {
 impl Storage {
     /// Starts a storage actor for each directory and core.
     #[must_use]
-    pub fn start(guardian: &Guardian, dirs: Vec<LogDir>, options: StorageOptions) -> Arc<Self> {
-        let cores = guardian.cores().count();
+    pub fn start(supervisor: &Supervisor, dirs: Vec<LogDir>, options: StorageOptions) -> Arc<Self> {
+        let cores = supervisor.cores().count();
         let mut options = options;
         options.open_files /= (dirs.len() * cores).max(1);
         let count = dirs.len() as u64;
@@ -103,7 +103,7 @@ impl Storage {
         let dirs: Vec<_> = dirs.into_iter().map(start).collect();
         for dir in &dirs {
             for core in 0..cores {
-                start_actor(guardian, dir, core, options);
+                start_actor(supervisor, dir, core, options);
             }
         }
         Arc::new(Self { dirs })
@@ -123,7 +123,7 @@ impl Storage {
 
     /// Returns the directory that held a partition when the broker started.
     #[must_use]
-    pub fn holder(&self, partition: &TopicPartition) -> Option<&Arc<StorageDir>> {
+    pub fn dir_at_startup(&self, partition: &TopicPartition) -> Option<&Arc<StorageDir>> {
         self.dirs.iter().find(|dir| dir.log_dir().partitions().binary_search(partition).is_ok())
     }
 
@@ -132,7 +132,7 @@ impl Storage {
     ///
     /// # Errors
     /// Every directory is offline.
-    pub fn place(&self) -> Result<&Arc<StorageDir>, AllOffline> {
+    pub fn next_log_dir(&self) -> Result<&Arc<StorageDir>, AllOffline> {
         let online = self.dirs.iter().filter(|dir| dir.is_online());
         online.min_by_key(|dir| dir.log_count()).ok_or(AllOffline)
     }
@@ -165,19 +165,24 @@ impl Storage {
     }
 }
 
-fn close(storage: &Arc<Addr<StorageActor>>) -> Answer<Option<bool>> {
-    let (reply, answer) = ReplyPort::oneshot();
+fn close(storage: &Arc<Addr<StorageActor>>) -> ReplyFuture<Option<bool>> {
+    let (reply, response) = ReplyPort::oneshot();
     tell(storage, CloseAll(reply));
-    answer
+    response
 }
 
-fn start_actor(guardian: &Guardian, dir: &Arc<StorageDir>, core: usize, options: StorageOptions) {
+fn start_actor(
+    supervisor: &Supervisor,
+    dir: &Arc<StorageDir>,
+    core: usize,
+    options: StorageOptions,
+) {
     let name = format!("storage {} on core {core}", dir.log_dir().path().display());
     let (owner, published, given_up) = (Arc::clone(dir), Arc::clone(dir), Arc::clone(dir));
-    let offline = LastResort::offline(move |_| given_up.give_up());
-    let child = Child::new(name, core, offline, move |_, epitaph| {
-        StorageActor::new(Arc::clone(&owner), core, options, epitaph)
+    let offline = LastResort::offline(move |_| given_up.fail_permanently());
+    let child = Child::new(name, core, offline, move |_, exit_notice| {
+        StorageActor::new(Arc::clone(&owner), core, options, exit_notice)
     });
     let publish = move |route: Route<StorageActor>| published.publish(core, route.addr);
-    guardian.start(child.mailbox(MAILBOX).publish(publish));
+    supervisor.start(child.mailbox(MAILBOX).publish(publish));
 }

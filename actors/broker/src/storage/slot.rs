@@ -11,10 +11,10 @@ use super::Waiting;
 use super::events::{LogAppended, LogFollowed, LogOwner};
 use super::follow::FollowLog;
 use super::handles::HandleUse;
-use super::leaving::Leaving;
-use super::lending::Lent;
-use super::messages::{AppendLog, HighWatermark, LogId, LogSize, MoveLogStart, Puzzled};
-use super::write_back::{Dirty, Share};
+use super::messages::{AppendLog, AwaitingScan, HighWatermark, LogId, LogSize, MoveLogStart};
+use super::offload::Offloaded;
+use super::swap::PendingSwap;
+use super::write_back::{Dirty, DirtyShare};
 
 /// One open log.
 pub(super) struct Slot {
@@ -31,30 +31,30 @@ pub(super) struct Slot {
     /// The queued appends, to be written together.
     pub(super) inbox: Vec<AppendLog>,
     /// This log's share of the directory's dirty bytes.
-    pub(super) dirty: Share,
+    pub(super) dirty: DirtyShare,
     /// Whether the log is listed for the next checkpoint.
     pub(super) touched: bool,
     /// Whether the log is listed for the next `flush.ms` check.
     pub(super) unsynced: bool,
     /// A pending advance of the log start offset, applied once the log is fsynced up to this
     /// offset.
-    pub(super) moving: Option<(Offset, MoveLogStart)>,
+    pub(super) pending_log_start: Option<(Offset, MoveLogStart)>,
     /// The requests that wait for a corruption scan.
-    pub(super) puzzled: Vec<Puzzled>,
+    pub(super) awaiting_scan: Vec<AwaitingScan>,
     /// The pending follower action.
     pub(super) following: Option<FollowLog>,
     /// The future replica that is about to replace this log.
-    pub(super) leaving: Option<Box<Leaving>>,
+    pub(super) pending_swap: Option<Box<PendingSwap>>,
 }
 
 /// The reply to a partition after a write.
-pub(super) enum Answer {
+pub(super) enum WriteReply {
     Appended(LogAppended),
     Followed(LogFollowed),
 }
 
-impl Answer {
-    pub(super) fn give(self, partition: &dyn LogOwner) {
+impl WriteReply {
+    pub(super) fn send(self, partition: &dyn LogOwner) {
         match self {
             Self::Appended(appended) => partition.notify(appended),
             Self::Followed(followed) => partition.notify(followed),
@@ -63,9 +63,9 @@ impl Answer {
 }
 
 /// A reply that is held until the log is fsynced up to an offset.
-pub(super) struct Synced {
+pub(super) struct PendingReply {
     pub(super) upto: Offset,
-    pub(super) answer: Answer,
+    pub(super) reply: WriteReply,
 }
 
 impl Slot {
@@ -86,52 +86,52 @@ impl Slot {
             waiting: VecDeque::new(),
             handles: HandleUse::default(),
             inbox: Vec::new(),
-            dirty: Share::new(dirty),
+            dirty: DirtyShare::new(dirty),
             touched: false,
             unsynced: false,
-            moving: None,
-            puzzled: Vec::new(),
+            pending_log_start: None,
+            awaiting_scan: Vec::new(),
             following: None,
-            leaving: None,
+            pending_swap: None,
         }
     }
 
     /// Whether a reply waits for an fsync.
     pub(super) fn awaits_sync(&self) -> bool {
-        !self.waiting.is_empty() || self.moving.is_some()
+        !self.waiting.is_empty() || self.pending_log_start.is_some()
     }
 
     /// Takes the pending advance of the log start offset, if its fsync is done.
     pub(super) fn take_synced_move(&mut self) -> Option<MoveLogStart> {
         let reached = self.log.log().recovery_point();
-        self.moving.take_if(|(upto, _)| *upto <= reached).map(|(_, message)| message)
+        self.pending_log_start.take_if(|(upto, _)| *upto <= reached).map(|(_, message)| message)
     }
 
     /// Takes the next reply whose fsync is done.
-    pub(super) fn pop_synced(&mut self) -> Option<Answer> {
+    pub(super) fn pop_synced(&mut self) -> Option<WriteReply> {
         let first = self.waiting.front()?;
         if first.upto > self.log.log().recovery_point() {
             return None;
         }
-        self.waiting.pop_front().map(|synced| synced.answer)
+        self.waiting.pop_front().map(|synced| synced.reply)
     }
 }
 
 /// The slots, by id and by partition.
 #[derive(Default)]
 pub(super) struct Slots {
-    slots: Vec<Option<(u64, Place)>>,
+    slots: Vec<Option<(u64, SlotState)>>,
     free: Vec<u32>,
     names: HashMap<TopicPartition, LogId>,
     /// The number of offloaded slots.
-    lent: usize,
+    offloaded: usize,
 }
 
 /// Whether a slot is on the core or offloaded.
-enum Place {
+enum SlotState {
     Here(Box<Slot>),
     /// The slot is with a worker thread.
-    Lent(Box<Lent>),
+    Offloaded(Box<Offloaded>),
 }
 
 impl Slots {
@@ -143,62 +143,66 @@ impl Slots {
             self.slots.push(None);
             u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
         });
-        if let Some(place) = self.slots.get_mut(index as usize) {
-            *place = Some((serial, Place::Here(Box::new(slot))));
+        if let Some(state) = self.slots.get_mut(index as usize) {
+            *state = Some((serial, SlotState::Here(Box::new(slot))));
         }
         let id = LogId { index, serial };
         self.names.insert(name, id);
         id
     }
 
-    fn place(&mut self, id: LogId) -> Option<&mut Place> {
+    fn state_mut(&mut self, id: LogId) -> Option<&mut SlotState> {
         match self.slots.get_mut(id.index as usize) {
-            Some(Some((serial, place))) if *serial == id.serial => Some(place),
+            Some(Some((serial, state))) if *serial == id.serial => Some(state),
             _ => None,
         }
     }
 
     /// Returns the slot, unless it is removed or offloaded.
     pub(super) fn get_mut(&mut self, id: LogId) -> Option<&mut Slot> {
-        match self.place(id) {
-            Some(Place::Here(slot)) => Some(slot),
+        match self.state_mut(id) {
+            Some(SlotState::Here(slot)) => Some(slot),
             _ => None,
         }
     }
 
     /// Returns the placeholder of an offloaded slot.
-    pub(super) fn lent(&mut self, id: LogId) -> Option<&mut Lent> {
-        match self.place(id) {
-            Some(Place::Lent(lent)) => Some(lent),
+    pub(super) fn offloaded(&mut self, id: LogId) -> Option<&mut Offloaded> {
+        match self.state_mut(id) {
+            Some(SlotState::Offloaded(offloaded)) => Some(offloaded),
             _ => None,
         }
     }
 
     /// Whether any slot is offloaded.
-    pub(super) fn any_lent(&self) -> bool {
-        self.lent > 0
+    pub(super) fn any_offloaded(&self) -> bool {
+        self.offloaded > 0
     }
 
     /// Takes a slot out for offloading and leaves a placeholder.
-    pub(super) fn lend(&mut self, id: LogId) -> Option<Box<Slot>> {
-        let place = self.place(id)?;
-        let Place::Here(slot) = place else { return None };
-        let lent = Place::Lent(Box::new(Lent::of(slot)));
-        let Place::Here(slot) = std::mem::replace(place, lent) else { return None };
-        self.lent += 1;
+    pub(super) fn take_for_offload(&mut self, id: LogId) -> Option<Box<Slot>> {
+        let state = self.state_mut(id)?;
+        let SlotState::Here(slot) = state else { return None };
+        let offloaded = SlotState::Offloaded(Box::new(Offloaded::of(slot)));
+        let SlotState::Here(slot) = std::mem::replace(state, offloaded) else { return None };
+        self.offloaded += 1;
         Some(slot)
     }
 
     /// Puts an offloaded slot back and returns its placeholder. Returns the slot as the error if
     /// the placeholder is gone.
-    pub(super) fn put_back(&mut self, id: LogId, slot: Box<Slot>) -> Result<Box<Lent>, Box<Slot>> {
-        let Some(place @ Place::Lent(_)) = self.place(id) else { return Err(slot) };
-        match std::mem::replace(place, Place::Here(slot)) {
-            Place::Lent(lent) => {
-                self.lent -= 1;
-                Ok(lent)
+    pub(super) fn put_back(
+        &mut self,
+        id: LogId,
+        slot: Box<Slot>,
+    ) -> Result<Box<Offloaded>, Box<Slot>> {
+        let Some(state @ SlotState::Offloaded(_)) = self.state_mut(id) else { return Err(slot) };
+        match std::mem::replace(state, SlotState::Here(slot)) {
+            SlotState::Offloaded(offloaded) => {
+                self.offloaded -= 1;
+                Ok(offloaded)
             }
-            Place::Here(slot) => Err(slot),
+            SlotState::Here(slot) => Err(slot),
         }
     }
 
@@ -209,7 +213,7 @@ impl Slots {
     /// Removes a slot; `None` if it is already removed or is offloaded.
     pub(super) fn remove(&mut self, id: LogId) -> Option<Slot> {
         self.get_mut(id)?;
-        let (_, Place::Here(slot)) = self.slots.get_mut(id.index as usize)?.take()? else {
+        let (_, SlotState::Here(slot)) = self.slots.get_mut(id.index as usize)?.take()? else {
             return None;
         };
         self.free.push(id.index);
@@ -218,27 +222,27 @@ impl Slots {
     }
 
     /// Removes all slots and the placeholders of the offloaded ones.
-    pub(super) fn drain(&mut self) -> (Vec<Slot>, Vec<Lent>) {
+    pub(super) fn drain(&mut self) -> (Vec<Slot>, Vec<Offloaded>) {
         self.names.clear();
         self.free.clear();
-        self.lent = 0;
-        let (mut here, mut lent) = (Vec::new(), Vec::new());
-        for (_, place) in self.slots.drain(..).flatten() {
-            match place {
-                Place::Here(slot) => here.push(*slot),
-                Place::Lent(kept) => lent.push(*kept),
+        self.offloaded = 0;
+        let (mut here, mut offloaded) = (Vec::new(), Vec::new());
+        for (_, state) in self.slots.drain(..).flatten() {
+            match state {
+                SlotState::Here(slot) => here.push(*slot),
+                SlotState::Offloaded(kept) => offloaded.push(*kept),
             }
         }
-        (here, lent)
+        (here, offloaded)
     }
 
     /// The size of every log.
     pub(super) fn sizes(&self) -> Vec<LogSize> {
         let known = self.names.iter().filter_map(|(partition, id)| {
-            let (_, place) = self.slots.get(id.index as usize)?.as_ref()?;
-            Some(match place {
-                Place::Here(slot) => Lent::of(slot).size(partition),
-                Place::Lent(lent) => lent.size(partition),
+            let (_, state) = self.slots.get(id.index as usize)?.as_ref()?;
+            Some(match state {
+                SlotState::Here(slot) => Offloaded::of(slot).size(partition),
+                SlotState::Offloaded(offloaded) => offloaded.size(partition),
             })
         });
         known.collect()

@@ -47,7 +47,7 @@ fn is_heavy(path: &Path) -> bool {
 }
 
 impl DiskLayer for SlowDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &ScratchDisk
     }
 

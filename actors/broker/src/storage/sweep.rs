@@ -11,8 +11,8 @@ use ottla_runtime::now;
 use ottla_wire::base::Tick;
 
 use super::events::{LogLost, LogOwner, LogStartMoved};
-use super::lending::Errand;
 use super::messages::{Job, LogId};
+use super::offload::OffloadTask;
 use super::{Slot, StorageActor};
 
 /// The interval between housekeeping ticks.
@@ -33,7 +33,7 @@ pub(super) struct Sweep {
     /// The logs with files that await deletion.
     deleting: Vec<LogId>,
     /// The logs whose fsync could not be started and is retried.
-    pub(super) later: Vec<LogId>,
+    pub(super) flush_retries: Vec<LogId>,
     /// The partitions whose logs failed to open with a transient error.
     pub(super) reopen: Vec<Arc<dyn LogOwner>>,
     /// Whether a sweep job is running on a worker thread.
@@ -49,7 +49,7 @@ impl Sweep {
             touched: Vec::new(),
             unsynced: Vec::new(),
             deleting: Vec::new(),
-            later: Vec::new(),
+            flush_retries: Vec::new(),
             reopen: Vec::new(),
             running: false,
         }
@@ -80,11 +80,11 @@ impl StorageActor {
         }
         let now = now();
         self.handles.adapt(&mut self.slots);
-        for id in std::mem::take(&mut self.sweep.later) {
-            self.soon(id, move |this| this.flush(id));
+        for id in std::mem::take(&mut self.sweep.flush_retries) {
+            self.run_or_defer(id, move |this| this.flush(id));
         }
         for partition in std::mem::take(&mut self.sweep.reopen) {
-            partition.notify(LogLost::Rebuilt);
+            partition.notify(LogLost::Reattach);
         }
         self.flush_overdue(now);
         self.retain(now);
@@ -96,7 +96,7 @@ impl StorageActor {
         let slots = &mut self.slots;
         let mut due = Vec::new();
         self.sweep.unsynced.retain(|id| {
-            let Some(slot) = slots.get_mut(*id) else { return slots.lent(*id).is_some() };
+            let Some(slot) = slots.get_mut(*id) else { return slots.offloaded(*id).is_some() };
             slot.unsynced = slot.log.log().awaits_timed_flush();
             if slot.log.log().flush_due(now) && due.len() < SLICE {
                 due.push(*id);
@@ -111,7 +111,7 @@ impl StorageActor {
     fn retain(&mut self, now: Tick) {
         if self.sweep.pending.is_empty() {
             // When the disk is full, run retention without waiting for the next interval.
-            if now.monotonic_ms < self.sweep.retention_at && !self.lacks_room() {
+            if now.monotonic_ms < self.sweep.retention_at && !self.is_disk_full() {
                 return;
             }
             let interval = self.options.retention_check_ms.max(1);
@@ -120,20 +120,20 @@ impl StorageActor {
         }
         for _ in 0..SLICE {
             let Some(id) = self.sweep.pending.pop_front() else { return };
-            self.soon(id, move |this| this.retain_log(id));
+            self.run_or_defer(id, move |this| this.retain_log(id));
         }
     }
 
     /// Applies retention to a log; offloads it if the disk is slow, since renames may block.
     fn retain_log(&mut self, id: LogId) {
         let now = now();
-        if self.lends(now) {
-            return self.lend(id, Errand::Retain);
+        if self.should_offload(now) {
+            return self.offload(id, OffloadTask::Retain);
         }
         let Some(slot) = self.slots.get_mut(id) else { return };
-        let work = self.dir.pace().begin(now);
+        let work = self.dir.slow_disk_detector().begin(now);
         let retained = slot.retain(now);
-        self.dir.pace().end(work);
+        self.dir.slow_disk_detector().end(work);
         self.retained(id, retained);
     }
 
@@ -151,7 +151,7 @@ impl StorageActor {
         }
         if let Err(error) = retained
             && !error.may_pass()
-            && !self.look_into(id, &error)
+            && !self.start_scan(id, &error)
         {
             let slot = self.slots.get_mut(id);
             let partition = slot.map(|slot| slot.log.log().partition().to_string());
@@ -159,23 +159,23 @@ impl StorageActor {
         }
     }
 
-    fn lacks_room(&self) -> bool {
-        self.dir.log_dir().health().is_refusing()
+    fn is_disk_full(&self) -> bool {
+        self.dir.log_dir().health().is_rejecting()
     }
 
     fn sweep_files(&mut self, now: Tick) {
         if self.sweep.running {
             return;
         }
-        let lacks_room = self.lacks_room();
+        let is_disk_full = self.is_disk_full();
         // On a full disk, skip the deletion delay. Readers already have their files open, so only
         // the chance to undo a mistaken deletion is lost.
-        let due = if lacks_room { Tick { monotonic_ms: u64::MAX, ..now } } else { now };
+        let due = if is_disk_full { Tick { monotonic_ms: u64::MAX, ..now } } else { now };
         let log_dir = Arc::clone(self.dir.log_dir());
         let slots = &mut self.slots;
         let mut deletions = Vec::new();
         self.sweep.deleting.retain(|id| {
-            let Some(slot) = slots.get_mut(*id) else { return slots.lent(*id).is_some() };
+            let Some(slot) = slots.get_mut(*id) else { return slots.offloaded(*id).is_some() };
             deletions.extend(slot.log.take_deletions(due));
             slot.log.has_deletions()
         });
@@ -183,14 +183,14 @@ impl StorageActor {
         if checkpoint {
             self.sweep.checkpoint_at = now.monotonic_ms.saturating_add(self.options.checkpoint_ms);
             self.note_touched();
-            self.hand_over_rests();
+            self.write_back_idle_logs();
         }
         // Core 0 is responsible for the directory's own files.
         let writes = self.core == 0;
         if writes {
             deletions.extend(log_dir.take_deletions(due));
         }
-        if !deletions.is_empty() || (checkpoint || lacks_room) && writes {
+        if !deletions.is_empty() || (checkpoint || is_disk_full) && writes {
             self.sweep.running = true;
             self.push_job(Job::Sweep(deletions, checkpoint && writes));
         }
@@ -201,16 +201,16 @@ impl StorageActor {
         let log_dir = self.dir.log_dir();
         for id in std::mem::take(&mut self.sweep.touched) {
             let Some(slot) = self.slots.get_mut(id) else {
-                if self.slots.lent(id).is_some() {
+                if self.slots.offloaded(id).is_some() {
                     self.sweep.touched.push(id);
                 }
                 continue;
             };
             let log = slot.log.log();
-            log_dir.note_log(log);
+            log_dir.update_log_checkpoints(log);
             let high = slot.high_watermark.get();
             if high.is_some() {
-                log_dir.note(Checkpoint::HighWatermark, log.partition(), high);
+                log_dir.update_checkpoint(Checkpoint::HighWatermark, log.partition(), high);
             }
             // The high watermark will still advance, so check this log again.
             slot.touched = high.is_none_or(|high| high < log.log_end_offset());
@@ -225,7 +225,7 @@ impl Slot {
     /// Deletes segments that exceed time or size retention, and notifies the partition of the new
     /// log start offset.
     pub(super) fn retain(&mut self, now: Tick) -> Result<(), StorageError> {
-        self.log.rest_indexes();
+        self.log.evict_idle_indexes();
         self.log.expire_producers(now);
         let Some(high) = self.high_watermark.get() else { return Ok(()) };
         let before = self.log.log().log_start_offset();

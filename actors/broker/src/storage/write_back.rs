@@ -17,7 +17,7 @@ use super::messages::{Job, LogId};
 const STEP: u64 = 4 << 20;
 
 /// The maximum bytes per write-back, so that held appends do not wait long.
-const MOST: u32 = 8 << 20;
+const MAX_WRITE_BACK_BYTES: u32 = 8 << 20;
 
 /// The dirty bytes of a directory: written by its logs but possibly not on disk yet.
 pub(super) struct Dirty {
@@ -44,14 +44,14 @@ impl Dirty {
         self.bytes.load(Ordering::Relaxed) >= self.limit
     }
 
-    fn is_much(&self) -> bool {
+    fn is_near_limit(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) >= self.limit / 4 * 3
     }
 
     /// Returns the dirty bytes at which a log starts write-back. It drops as the directory fills,
     /// because many small writers add up.
     fn due(&self) -> u64 {
-        if self.is_much() {
+        if self.is_near_limit() {
             self.grain()
         } else if self.bytes.load(Ordering::Relaxed) >= self.limit / 2 {
             self.step()
@@ -62,7 +62,7 @@ impl Dirty {
 }
 
 /// One log's share of the directory's dirty bytes.
-pub(super) struct Share {
+pub(super) struct DirtyShare {
     of: Arc<Dirty>,
     counted: u64,
     /// Whether a write-back is in flight; at most one per log.
@@ -71,7 +71,7 @@ pub(super) struct Share {
     pub(super) is_held: bool,
 }
 
-impl Share {
+impl DirtyShare {
     pub(super) fn new(of: &Arc<Dirty>) -> Self {
         Self { of: Arc::clone(of), counted: 0, running: false, is_held: false }
     }
@@ -86,7 +86,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for DirtyShare {
     fn drop(&mut self) {
         self.count(0);
     }
@@ -94,7 +94,7 @@ impl Drop for Share {
 
 impl StorageActor {
     /// Updates a log's dirty byte count and starts a write-back if it is high enough.
-    pub(super) fn hand_over(&mut self, id: LogId) {
+    pub(super) fn maybe_write_back(&mut self, id: LogId) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         let (dirty, share) = (slot.log.log().dirty_bytes(), &mut slot.dirty);
         if dirty < share.counted + share.of.grain() {
@@ -102,25 +102,25 @@ impl StorageActor {
         }
         share.count(dirty);
         let due = share.of.due();
-        self.hand_over_from(id, due);
+        self.write_back_if_due(id, due);
     }
 
     /// If the directory is near its limit, writes back all logs: idle ones would otherwise keep
     /// their share forever.
-    pub(super) fn hand_over_rests(&mut self) {
-        if !self.dir.dirty().is_much() {
+    pub(super) fn write_back_idle_logs(&mut self) {
+        if !self.dir.dirty().is_near_limit() {
             return;
         }
         for id in self.slots.ids() {
             if let Some(slot) = self.slots.get_mut(id) {
                 slot.dirty.count(slot.log.log().dirty_bytes());
             }
-            self.hand_over_from(id, 1);
+            self.write_back_if_due(id, 1);
         }
     }
 
     /// Starts a write-back if the log has at least `due` dirty bytes.
-    fn hand_over_from(&mut self, id: LogId, due: u64) {
+    fn write_back_if_due(&mut self, id: LogId, due: u64) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         let share = &mut slot.dirty;
         let begins = !share.running && share.counted >= due;
@@ -128,13 +128,13 @@ impl StorageActor {
         // Held appends resume when the write-back completes.
         share.is_held = share.running && share.of.is_full();
         if begins {
-            let job = slot.log.take_write_back_job(MOST);
+            let job = slot.log.take_write_back_job(MAX_WRITE_BACK_BYTES);
             self.push_job(Job::WriteBack(id, job));
         }
     }
 
     /// Handles a completed write-back.
-    pub(super) fn handed_over(&mut self, id: LogId, result: Result<u64, StorageError>) {
+    pub(super) fn write_back_done(&mut self, id: LogId, result: Result<u64, StorageError>) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         slot.dirty.running = false;
         match result {
@@ -142,7 +142,7 @@ impl StorageActor {
                 slot.log.written_back(upto);
                 slot.dirty.count(slot.log.log().dirty_bytes());
                 let due = slot.dirty.of.due();
-                self.hand_over_from(id, due);
+                self.write_back_if_due(id, due);
                 self.write_some(id);
             }
             Err(error) => {

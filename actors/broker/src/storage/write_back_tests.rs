@@ -68,7 +68,7 @@ fn what_an_idle_log_has_is_handed_over_when_a_directory_has_much() {
             rig.append(&idle, 1, batch(100)).await.expect("appended");
         }
         let kept = bytes();
-        while !dirty.is_much() {
+        while !dirty.is_near_limit() {
             rig.append(&heavy, 1, batch(100)).await.expect("appended");
         }
         let much = bytes();

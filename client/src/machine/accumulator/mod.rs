@@ -14,16 +14,15 @@
 //! was accepted. Memory is bounded by permits that the waiter `W` carries: a record's permit is
 //! released once its waiter is returned.
 
-mod answers;
 mod batch;
 mod config;
 mod error;
 mod queue;
+mod responses;
 mod sending;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use answers::PartitionAnswer;
 use batch::Batch;
 use bytes::Bytes;
 pub use config::AccumulatorConfig;
@@ -33,6 +32,7 @@ use ottla_wire::base::{
 };
 use ottla_wire::record::Header;
 use queue::Queue;
+pub use responses::PartitionResponse;
 
 use super::{Metadata, Partitioner};
 
@@ -148,11 +148,11 @@ struct Waiting<W> {
 
 /// The state of the producer id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Identity {
+enum ProducerIdState {
     /// The producer is not idempotent.
     NotNeeded,
     Missing,
-    Asked,
+    Requested,
     Known(ProducerId, ProducerEpoch),
 }
 
@@ -168,13 +168,13 @@ pub struct Accumulator<W> {
     requests: HashMap<u64, (BrokerId, Vec<TopicPartition>)>,
     /// The number of in-flight requests per broker.
     in_flight: HashMap<BrokerId, usize>,
-    identity: Identity,
+    identity: ProducerIdState,
     next_number: u64,
     next_request: u64,
     /// Counts the incomplete records and batches, by the number of their first record.
     outstanding: BTreeMap<u64, usize>,
     /// Records numbered below this do not linger.
-    hurried: u64,
+    no_linger_before: u64,
     /// The time of the last poll.
     polled_ms: u64,
     /// Pending flushes as (record number, token). Each waits for all records below its number.
@@ -186,7 +186,8 @@ impl<W> Accumulator<W> {
     /// key.
     #[must_use]
     pub fn new(config: AccumulatorConfig, seed: u64) -> Self {
-        let identity = if config.idempotent { Identity::Missing } else { Identity::NotNeeded };
+        let identity =
+            if config.idempotent { ProducerIdState::Missing } else { ProducerIdState::NotNeeded };
         let (strategy, ignore) = (config.strategy, config.ignore_keys);
         Self {
             partitioner: Partitioner::new(strategy, config.batch_size, ignore, seed),
@@ -200,7 +201,7 @@ impl<W> Accumulator<W> {
             next_number: 0,
             next_request: 0,
             outstanding: BTreeMap::new(),
-            hurried: 0,
+            no_linger_before: 0,
             polled_ms: 0,
             flushes: Vec::new(),
         }
@@ -230,9 +231,9 @@ impl<W> Accumulator<W> {
         let number = self.next_number;
         self.next_number += 1;
         *self.outstanding.entry(number).or_insert(0) += 1;
-        self.place_waiting(now, metadata, &record.topic);
+        self.append_waiting(now, metadata, &record.topic);
         let waiting = Unresolved { number, accepted_ms: now.monotonic_ms, record, waiter };
-        if let Some(waiting) = self.place(now, metadata, waiting) {
+        if let Some(waiting) = self.append_record(now, metadata, waiting) {
             let topic = TopicName::from(waiting.record.topic.as_str());
             out.push(Output::NeedMetadata(TopicName::clone(&topic)));
             let partitions = partitions_of(metadata, &topic);
@@ -259,7 +260,7 @@ impl<W> Accumulator<W> {
         }
         let topics: Vec<TopicName> = self.unresolved.keys().cloned().collect();
         for topic in topics {
-            self.place_waiting(now, metadata, &topic);
+            self.append_waiting(now, metadata, &topic);
         }
         self.finish_flushes(out);
     }
@@ -267,14 +268,15 @@ impl<W> Accumulator<W> {
     /// Batches the records that wait for a topic, if its partition count has changed. Metadata may
     /// arrive before [`Self::on_metadata`] is called, and new records must not overtake the waiting
     /// ones.
-    fn place_waiting(&mut self, now: Tick, metadata: &Metadata, topic: &str) {
+    fn append_waiting(&mut self, now: Tick, metadata: &Metadata, topic: &str) {
         let partitions = partitions_of(metadata, topic);
         let changed = self.unresolved.get(topic).is_some_and(|one| one.partitions != partitions);
         if !changed {
             return;
         }
         let Some((topic, waiting)) = self.unresolved.remove_entry(topic) else { return };
-        let left = waiting.records.into_iter().filter_map(|one| self.place(now, metadata, one));
+        let left =
+            waiting.records.into_iter().filter_map(|one| self.append_record(now, metadata, one));
         let records: Vec<_> = left.collect();
         if !records.is_empty() {
             self.unresolved.insert(topic, Waiting { partitions, records });
@@ -288,21 +290,21 @@ impl<W> Accumulator<W> {
 
     /// Sets the producer id and epoch that a broker assigned.
     pub fn on_producer_id(&mut self, id: ProducerId, epoch: ProducerEpoch) {
-        self.identity = Identity::Known(id, epoch);
+        self.identity = ProducerIdState::Known(id, epoch);
     }
 
     /// Handles a failed producer id request. A retriable error causes another request; any other
     /// fails all records.
-    pub fn on_producer_id_refused(&mut self, error: ProduceError, out: &mut Outputs<W>) {
-        self.identity = Identity::Missing;
+    pub fn on_producer_id_error(&mut self, error: ProduceError, out: &mut Outputs<W>) {
+        self.identity = ProducerIdState::Missing;
         if !error.is_retriable() {
             self.abort(error, out);
         }
     }
 
     /// Makes all lingering batches ready to send.
-    pub fn hurry(&mut self) {
-        self.hurried = self.next_number;
+    pub fn skip_linger(&mut self) {
+        self.no_linger_before = self.next_number;
         for partition in &self.busy {
             if let Some(queue) = self.partitions.get_mut(partition) {
                 queue.close_open();
@@ -312,7 +314,7 @@ impl<W> Accumulator<W> {
 
     /// Makes all records ready to send. [`Output::Flushed`] is emitted once they have completed.
     pub fn on_flush(&mut self, token: u64, out: &mut Outputs<W>) {
-        self.hurry();
+        self.skip_linger();
         self.flushes.push((self.next_number, token));
         self.finish_flushes(out);
     }
@@ -324,7 +326,7 @@ impl<W> Accumulator<W> {
         }
         for (partition, mut queue) in std::mem::take(&mut self.partitions) {
             for batch in queue.take_all() {
-                self.done(&partition, batch, Err(error), out);
+                self.complete_batch(&partition, batch, Err(error), out);
             }
         }
         self.busy.clear();
@@ -335,7 +337,7 @@ impl<W> Accumulator<W> {
 
     /// Appends a record to its partition's batch. Returns the record if its topic or partition is
     /// unknown.
-    fn place(
+    fn append_record(
         &mut self,
         now: Tick,
         metadata: &Metadata,
@@ -370,7 +372,7 @@ impl<W> Accumulator<W> {
         let full = queue.close_full(self.config.batch_size);
         if joined {
             // From here on, the record is tracked under the batch's number.
-            self.settle(number);
+            self.untrack(number);
         }
         self.busy.insert(partition);
         self.partitioner.produced(name, index, weight, full || !joined);
@@ -379,20 +381,20 @@ impl<W> Accumulator<W> {
 
     fn fail(&mut self, records: Vec<Unresolved<W>>, error: ProduceError, out: &mut Outputs<W>) {
         for record in records {
-            self.settle(record.number);
+            self.untrack(record.number);
             out.push(Output::Done { waiter: record.waiter, result: Err(error) });
         }
     }
 
     /// Completes every record of a batch.
-    fn done(
+    fn complete_batch(
         &mut self,
         partition: &TopicPartition,
         batch: Batch<W>,
         result: Result<(Offset, i64), ProduceError>,
         out: &mut Outputs<W>,
     ) {
-        self.settle(batch.number());
+        self.untrack(batch.number());
         for (delta, (waiter, timestamp)) in (0..).zip(batch.into_waiters()) {
             let result = result.map(|(base, appended)| RecordMetadata {
                 partition: partition.clone(),
@@ -403,7 +405,7 @@ impl<W> Accumulator<W> {
         }
     }
 
-    fn settle(&mut self, number: u64) {
+    fn untrack(&mut self, number: u64) {
         if let Some(count) = self.outstanding.get_mut(&number) {
             *count -= 1;
             if *count == 0 {

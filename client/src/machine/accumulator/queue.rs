@@ -8,7 +8,7 @@ use super::NewRecord;
 use super::batch::{Batch, Sequence, after};
 
 /// The number of batches per producer that a leader retains for deduplication (KIP-98).
-const REMEMBERED: u64 = 5;
+const DEDUP_WINDOW: u64 = 5;
 
 /// The batches of one partition: those waiting to be sent, of which the last may be open, and those
 /// in flight.
@@ -19,15 +19,21 @@ pub(super) struct Queue<W> {
     /// The producer id, epoch and next sequence for this partition.
     next: Option<Sequence>,
     /// The number of distinct batches sent so far, not counting retries.
-    turns: u64,
+    next_send_index: u64,
     /// Whether the leader's sequence state differs, so that the epoch must be bumped once nothing
     /// is in flight.
-    pub(super) bump: bool,
+    pub(super) needs_epoch_bump: bool,
 }
 
 impl<W> Default for Queue<W> {
     fn default() -> Self {
-        Self { waiting: VecDeque::new(), sent: Vec::new(), next: None, turns: 0, bump: false }
+        Self {
+            waiting: VecDeque::new(),
+            sent: Vec::new(),
+            next: None,
+            next_send_index: 0,
+            needs_epoch_bump: false,
+        }
     }
 }
 
@@ -87,19 +93,19 @@ impl<W> Queue<W> {
         let oldest = self.sent.iter().all(|(_, sent)| sent.key() > head.key());
         // A retried batch may already be written. The leader detects the duplicate only while few
         // batches follow it, so nothing new is sent behind a retry.
-        let again = |sent: &Batch<W>| sent.sequence.is_some() && sent.attempts > 1;
+        let is_retry = |sent: &Batch<W>| sent.sequence.is_some() && sent.attempts > 1;
         // Until the leader has seen the first batch it accepts any sequence, so a batch that
         // overtook the first would stay out of order.
         let first = |sent: &Batch<W>| sent.sequence.is_some_and(|sequence| sequence.base == 0);
-        let alone = |(_, sent): &(u64, Batch<W>)| again(sent) || first(sent);
+        let alone = |(_, sent): &(u64, Batch<W>)| is_retry(sent) || first(sent);
         // A batch that may be retried must stay within the leader's deduplication window, even if a
         // new leader acknowledges later batches first.
         let forgotten = |(_, sent): &(u64, Batch<W>)| {
-            sent.sequence.is_some() && self.turns - sent.turn >= REMEMBERED
+            sent.sequence.is_some() && self.next_send_index - sent.send_index >= DEDUP_WINDOW
         };
         let may_follow =
             head.sequence.is_none() && !self.sent.iter().any(|it| alone(it) || forgotten(it));
-        !self.bump && self.sent.len() < max_in_flight && (oldest || may_follow)
+        !self.needs_epoch_bump && self.sent.len() < max_in_flight && (oldest || may_follow)
     }
 
     /// Moves the oldest batch into request `id`, assigning its sequence if the producer is
@@ -112,8 +118,8 @@ impl<W> Queue<W> {
             && batch.sequence.is_none()
         {
             batch.sequence = Some(self.take_sequence(identity, batch.len()));
-            batch.turn = self.turns;
-            self.turns += 1;
+            batch.send_index = self.next_send_index;
+            self.next_send_index += 1;
         }
         self.sent.push((id, batch));
     }
@@ -136,8 +142,8 @@ impl<W> Queue<W> {
 
     /// Removes and returns the in-flight batch of request `id`.
     pub(super) fn take_sent(&mut self, id: u64) -> Option<Batch<W>> {
-        let place = self.sent.iter().position(|(request, _)| *request == id)?;
-        Some(self.sent.remove(place).1)
+        let index = self.sent.iter().position(|(request, _)| *request == id)?;
+        Some(self.sent.remove(index).1)
     }
 
     /// Whether all older batches have completed.
@@ -147,14 +153,14 @@ impl<W> Queue<W> {
     }
 
     /// Re-enqueues a batch at its original position.
-    pub(super) fn put_back(&mut self, mut batch: Batch<W>) {
+    pub(super) fn reenqueue(&mut self, mut batch: Batch<W>) {
         batch.is_open = false;
-        let place = self.waiting.partition_point(|other| other.key() < batch.key());
-        self.waiting.insert(place, batch);
+        let index = self.waiting.partition_point(|other| other.key() < batch.key());
+        self.waiting.insert(index, batch);
     }
 
     /// Clears the retry backoff of the oldest batch.
-    pub(super) fn no_wait(&mut self, now_ms: u64) {
+    pub(super) fn clear_backoff(&mut self, now_ms: u64) {
         if let Some(head) = self.waiting.front_mut() {
             head.retry_at = now_ms;
         }
@@ -168,8 +174,8 @@ impl<W> Queue<W> {
 
     /// Bumps the producer epoch and resets the sequences. Returns false if the epochs are
     /// exhausted.
-    pub(super) fn begin_anew(&mut self) -> bool {
-        self.bump = false;
+    pub(super) fn bump_epoch(&mut self) -> bool {
+        self.needs_epoch_bump = false;
         for batch in &mut self.waiting {
             batch.sequence = None;
         }

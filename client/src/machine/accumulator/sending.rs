@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_wire::base::{BrokerId, Tick, TopicPartition};
 
-use super::{Accumulator, Identity, Output, Outputs, PartitionBatch, ProduceError};
+use super::{Accumulator, Output, Outputs, PartitionBatch, ProduceError, ProducerIdState};
 use crate::machine::Metadata;
 
 /// The limit on in-flight batches per partition for an idempotent producer. The leader retains that
@@ -20,14 +20,14 @@ impl<W> Accumulator<W> {
         if self.busy.is_empty() {
             return;
         }
-        if self.identity == Identity::Missing {
-            self.identity = Identity::Asked;
+        if self.identity == ProducerIdState::Missing {
+            self.identity = ProducerIdState::Requested;
             out.push(Output::NeedProducerId);
         }
-        if self.identity == Identity::Asked {
+        if self.identity == ProducerIdState::Requested {
             return;
         }
-        self.begin_anew();
+        self.maybe_bump_epochs();
         let mut ready = self.ready(now, metadata, out);
         while !ready.is_empty() {
             ready.retain(|node, partitions| self.send_one(*node, partitions, out));
@@ -60,13 +60,13 @@ impl<W> Accumulator<W> {
 
     fn max_in_flight(&self) -> usize {
         match self.identity {
-            Identity::NotNeeded => self.config.max_in_flight,
+            ProducerIdState::NotNeeded => self.config.max_in_flight,
             _ => self.config.max_in_flight.min(MAX_IDEMPOTENT_IN_FLIGHT),
         }
     }
 
     fn ready_at(&self, batches: usize, head: &super::Batch<W>) -> u64 {
-        let lingers = head.is_open && batches == 1 && head.number() >= self.hurried;
+        let lingers = head.is_open && batches == 1 && head.number() >= self.no_linger_before;
         let linger = if lingers { self.config.linger_ms } else { 0 };
         head.created_ms.saturating_add(linger).max(head.retry_at)
     }
@@ -87,7 +87,7 @@ impl<W> Accumulator<W> {
                 let queue = self.partitions.get_mut(&partition);
                 for batch in queue.map(|queue| queue.take_older_than(limit)).unwrap_or_default() {
                     let error = ProduceError::TimedOut(batch.last_error);
-                    self.done(&partition, batch, Err(error), out);
+                    self.complete_batch(&partition, batch, Err(error), out);
                 }
             }
         }
@@ -97,11 +97,11 @@ impl<W> Accumulator<W> {
     }
 
     /// Bumps the epoch of partitions that need it and have nothing in flight.
-    fn begin_anew(&mut self) {
+    fn maybe_bump_epochs(&mut self) {
         for queue in self.partitions.values_mut() {
-            if queue.bump && queue.in_flight() == 0 && !queue.begin_anew() {
+            if queue.needs_epoch_bump && queue.in_flight() == 0 && !queue.bump_epoch() {
                 // The epochs are exhausted, so the next poll requests a new producer id.
-                self.identity = Identity::Missing;
+                self.identity = ProducerIdState::Missing;
             }
         }
     }
@@ -142,13 +142,13 @@ impl<W> Accumulator<W> {
         partitions: &[TopicPartition],
         out: &mut Outputs<W>,
     ) -> bool {
-        let under_way = self.in_flight.entry(node).or_insert(0);
-        if *under_way >= self.config.max_in_flight {
+        let in_flight = self.in_flight.entry(node).or_insert(0);
+        if *in_flight >= self.config.max_in_flight {
             return false;
         }
         let id = self.next_request;
         let identity = match self.identity {
-            Identity::Known(id, epoch) => Some((id, epoch)),
+            ProducerIdState::Known(id, epoch) => Some((id, epoch)),
             _ => None,
         };
         let (mut size, mut batches) = (0, Vec::new());
@@ -166,7 +166,7 @@ impl<W> Accumulator<W> {
                 self.busy.remove(partition);
             }
         }
-        *under_way += 1;
+        *in_flight += 1;
         self.next_request += 1;
         let sent = batches.iter().map(|batch| batch.partition.clone()).collect();
         self.requests.insert(id, (node, sent));

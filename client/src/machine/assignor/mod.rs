@@ -105,12 +105,12 @@ fn by_name(a: &Member, b: &Member) -> std::cmp::Ordering {
     }
 }
 
-fn nothing_for(members: &[&Member]) -> Assignment {
+fn empty_assignment(members: &[&Member]) -> Assignment {
     members.iter().map(|member| (member.id.clone(), Vec::new())).collect()
 }
 
 /// All partitions of all subscribed topics, sorted by topic and index.
-fn wanted(partitions: &PartitionCounts, members: &[&Member]) -> Vec<TopicPartition> {
+fn subscribed_partitions(partitions: &PartitionCounts, members: &[&Member]) -> Vec<TopicPartition> {
     let topics: BTreeSet<&TopicName> = members.iter().flat_map(|m| &m.topics).collect();
     let counted = topics.into_iter().filter_map(|topic| Some((topic, *partitions.get(topic)?)));
     let all = counted.flat_map(|(topic, count)| {

@@ -180,12 +180,12 @@ pub fn encode_assignment(partitions: &[TopicPartition]) -> Bytes {
     let mut grouped: Vec<assigned::TopicPartition> = Vec::new();
     let mut places: BTreeMap<&TopicName, usize> = BTreeMap::new();
     for partition in partitions {
-        let place = *places.entry(&partition.topic).or_insert_with(|| {
+        let index = *places.entry(&partition.topic).or_insert_with(|| {
             let topic = text(&partition.topic).into();
             grouped.push(assigned::TopicPartition::default().with_topic(topic));
             grouped.len() - 1
         });
-        if let Some(group) = grouped.get_mut(place) {
+        if let Some(group) = grouped.get_mut(index) {
             group.partitions.push(partition.partition);
         }
     }

@@ -4,23 +4,24 @@ use std::collections::BTreeSet;
 
 use ottla_wire::base::{TopicName, TopicPartition};
 
-use super::{Assignment, Member, PartitionCounts, nothing_for};
+use super::{Assignment, Member, PartitionCounts, empty_assignment};
 
 /// `members` must already be in assignment order.
 pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assignment {
-    let mut assignment = nothing_for(members);
+    let mut assignment = empty_assignment(members);
     let topics: BTreeSet<&TopicName> = members.iter().flat_map(|m| &m.topics).collect();
     for topic in topics {
         let Some(count) = partitions.get(topic).and_then(|count| usize::try_from(*count).ok())
         else {
             continue;
         };
-        let takers: Vec<&&Member> = members.iter().filter(|m| m.topics.contains(topic)).collect();
-        let (each, extra) = (count / takers.len(), count % takers.len());
+        let subscribers: Vec<&&Member> =
+            members.iter().filter(|m| m.topics.contains(topic)).collect();
+        let (each, extra) = (count / subscribers.len(), count % subscribers.len());
         let mut next = 0;
-        for (place, member) in takers.iter().enumerate() {
+        for (position, member) in subscribers.iter().enumerate() {
             // The first members each take one of the remaining partitions.
-            let share = each + usize::from(place < extra);
+            let share = each + usize::from(position < extra);
             let taken = (next..next + share).filter_map(|index| i32::try_from(index).ok());
             let taken = taken.map(|index| TopicPartition::new(TopicName::clone(topic), index));
             assignment.entry(member.id.clone()).or_default().extend(taken);

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::base::TopicPartition;
 
-use super::{Assignment, Member, PartitionCounts, wanted};
+use super::{Assignment, Member, PartitionCounts, subscribed_partitions};
 
 /// The partitions of each member, by its index in the member list.
 struct Shares<'a> {
@@ -18,28 +18,29 @@ struct Shares<'a> {
 }
 
 impl Shares<'_> {
-    fn load(&self, place: usize) -> usize {
-        self.held.get(place).map_or(0, Vec::len)
+    fn load(&self, index: usize) -> usize {
+        self.held.get(index).map_or(0, Vec::len)
     }
 
-    fn give(&mut self, place: usize, partition: TopicPartition) {
-        if let Some(held) = self.held.get_mut(place) {
+    fn give(&mut self, index: usize, partition: TopicPartition) {
+        if let Some(held) = self.held.get_mut(index) {
             held.push(partition);
         }
     }
 
     /// The least loaded member that subscribes to this partition's topic. The first wins a tie.
     fn least_loaded(&self, partition: &TopicPartition) -> Option<usize> {
-        let takers = self.members.iter().enumerate();
-        let takers = takers.filter(|(_, member)| member.topics.contains(&partition.topic));
-        takers.map(|(place, _)| place).min_by_key(|place| self.load(*place))
+        let subscribers = self.members.iter().enumerate();
+        let subscribers =
+            subscribers.filter(|(_, member)| member.topics.contains(&partition.topic));
+        subscribers.map(|(index, _)| index).min_by_key(|index| self.load(*index))
     }
 }
 
 /// `members` must already be in assignment order.
 pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assignment {
-    let all = wanted(partitions, members);
-    let mut shares = Shares { members, held: rightful(&all, members) };
+    let all = subscribed_partitions(partitions, members);
+    let mut shares = Shares { members, held: retainable(&all, members) };
     let first = members.first().map(|member| &member.topics);
     let equal = members.iter().all(|member| Some(&member.topics) == first);
     if equal {
@@ -49,15 +50,15 @@ pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assig
     let mut left: Vec<TopicPartition> =
         all.iter().filter(|partition| !taken.contains(partition)).cloned().collect();
     // Assign the partitions with the fewest subscribers first.
-    let takers = |partition: &TopicPartition| {
+    let subscribers = |partition: &TopicPartition| {
         members.iter().filter(|member| member.topics.contains(&partition.topic)).count()
     };
     if !equal {
-        left.sort_by_cached_key(takers);
+        left.sort_by_cached_key(subscribers);
     }
     for partition in left {
-        if let Some(place) = shares.least_loaded(&partition) {
-            shares.give(place, partition);
+        if let Some(index) = shares.least_loaded(&partition) {
+            shares.give(index, partition);
         }
     }
     if !equal {
@@ -69,29 +70,29 @@ pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assig
 
 /// The partitions that each member may keep: they exist, it still subscribes to them, and no member
 /// of a later generation claims them. Two claims from the same generation cancel out.
-fn rightful(all: &[TopicPartition], members: &[&Member]) -> Vec<Vec<TopicPartition>> {
+fn retainable(all: &[TopicPartition], members: &[&Member]) -> Vec<Vec<TopicPartition>> {
     let mut claims: BTreeMap<&TopicPartition, (i32, Option<usize>)> = BTreeMap::new();
-    for (place, member) in members.iter().enumerate() {
+    for (index, member) in members.iter().enumerate() {
         let own: BTreeSet<&TopicPartition> = member.owned.iter().collect();
         for partition in own {
             let claim = claims.entry(partition).or_insert((i32::MIN, None));
             if member.generation > claim.0 {
-                *claim = (member.generation, Some(place));
+                *claim = (member.generation, Some(index));
             } else if member.generation == claim.0 {
                 claim.1 = None;
             }
         }
     }
-    let keeps = |place: usize, partition: &TopicPartition| {
-        claims.get(partition).is_some_and(|claim| claim.1 == Some(place))
+    let keeps = |index: usize, partition: &TopicPartition| {
+        claims.get(partition).is_some_and(|claim| claim.1 == Some(index))
     };
     let existing: BTreeSet<&TopicPartition> = all.iter().collect();
-    let kept = members.iter().enumerate().map(|(place, member)| {
+    let kept = members.iter().enumerate().map(|(index, member)| {
         let mut seen = BTreeSet::new();
         let own = member.owned.iter().filter(|partition| {
             existing.contains(partition)
                 && member.topics.contains(&partition.topic)
-                && keeps(place, partition)
+                && keeps(index, partition)
                 && seen.insert(*partition)
         });
         own.cloned().collect()

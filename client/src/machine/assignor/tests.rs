@@ -148,7 +148,11 @@ fn check_complete(group: &Group, assignment: &Assignment) {
     let members: Vec<&Member> = group.members.iter().collect();
     let mut given: Vec<_> = assignment.values().flatten().cloned().collect();
     given.sort();
-    assert_eq!(given, wanted(&group.partitions, &members), "each partition to one member");
+    assert_eq!(
+        given,
+        subscribed_partitions(&group.partitions, &members),
+        "each partition to one member"
+    );
     for member in &group.members {
         assert!(assignment[&member.id].iter().all(|p| member.topics.contains(&p.topic)));
     }
@@ -216,7 +220,7 @@ proptest! {
     #[test]
     fn members_never_hold_a_partition_together(mut group in groups(), seed in any::<u64>()) {
         let mut random = crate::machine::Random::new(seed);
-        let counts = wanted(&group.partitions, &group.members.iter().collect::<Vec<_>>());
+        let counts = subscribed_partitions(&group.partitions, &group.members.iter().collect::<Vec<_>>());
         for partition in counts {
             let owner = random.below(group.members.len() as u64) as usize;
             group.members[owner].owned.push(partition);

@@ -10,7 +10,7 @@ use super::config::{FetcherConfig, IsolationLevel};
 use super::record::ConsumerRecord;
 
 /// The size limit for a decompressed batch.
-const LARGEST_SECTION: usize = 1 << 30;
+const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 /// The control record type of an abort marker.
 const ABORT: i16 = 0;
@@ -33,7 +33,7 @@ pub(super) struct Fetched {
 
 /// The offset after the last complete batch in `bytes`, if any, and the total size of the complete
 /// batches.
-pub(super) fn reach(bytes: &[u8]) -> (Option<Offset>, usize) {
+pub(super) fn complete_batches(bytes: &[u8]) -> (Option<Offset>, usize) {
     let mut batches = BatchIter::new(bytes);
     let last = batches.by_ref().map_while(Result::ok).last();
     (last.map(|batch| batch.header.next_offset()), batches.position())
@@ -90,7 +90,7 @@ impl Fetched {
                     None => {
                         let header = *header;
                         self.open = None;
-                        self.pass(&header);
+                        self.skip_batch(&header);
                     }
                 }
             }
@@ -121,11 +121,11 @@ impl Fetched {
             if config.check_crcs {
                 verify_crc(batch.bytes)?;
             }
-            if !self.is_wanted(&bytes, &batch, config)? {
-                self.pass(&header);
+            if !self.is_visible(&bytes, &batch, config)? {
+                self.skip_batch(&header);
                 continue;
             }
-            let records = RecordIter::of_batch(&bytes, &batch, LARGEST_SECTION)?;
+            let records = RecordIter::of_batch(&bytes, &batch, MAX_DECOMPRESSED_BYTES)?;
             self.open = Some((header, records));
             return Ok(true);
         }
@@ -134,7 +134,7 @@ impl Fetched {
     }
 
     /// Advances past a batch, even if compaction has removed its last records.
-    fn pass(&mut self, header: &BatchHeader) {
+    fn skip_batch(&mut self, header: &BatchHeader) {
         self.at += header.size_in_bytes();
         if header.next_offset() > self.next {
             self.next = header.next_offset();
@@ -144,7 +144,7 @@ impl Fetched {
 
     /// Whether a batch is visible to the application. Control batches never are, and aborted ones
     /// only under `read_uncommitted`.
-    fn is_wanted(
+    fn is_visible(
         &mut self,
         bytes: &Bytes,
         batch: &Batch<'_>,
@@ -171,7 +171,7 @@ impl Fetched {
 
 /// The type of a control batch, from the key of its first record.
 fn marker(bytes: &Bytes, batch: &Batch<'_>) -> Result<Option<i16>, RecordError> {
-    let mut records = RecordIter::of_batch(bytes, batch, LARGEST_SECTION)?;
+    let mut records = RecordIter::of_batch(bytes, batch, MAX_DECOMPRESSED_BYTES)?;
     let Some(first) = records.next() else { return Ok(None) };
     let key = first?.key.unwrap_or_default();
     let kind = key.get(2..).and_then(|rest| rest.first_chunk::<2>());

@@ -44,7 +44,7 @@ fn offsets(fetched: &mut Fetched, config: &FetcherConfig) -> Vec<i64> {
 fn every_codec_is_read_from_the_offset_that_was_asked_for() {
     for codec in Compression::ALL {
         let bytes = [batch(10, &["a", "b", "c"], codec), batch(13, &["d"], codec)].concat();
-        assert_eq!(reach(&bytes), (Some(Offset(14)), bytes.len()));
+        assert_eq!(complete_batches(&bytes), (Some(Offset(14)), bytes.len()));
         let mut fetched = fetched(11, bytes, &[]);
         let record = fetched.next_record(&FetcherConfig::default()).unwrap().unwrap();
         assert_eq!((record.offset, record.partition, &*record.topic), (Offset(11), 1, "t"));
@@ -63,7 +63,7 @@ fn a_last_batch_that_is_cut_short_is_left_for_the_next_answer() {
     bytes[1].truncate(70);
     let first = bytes[0].len();
     let bytes = bytes.concat();
-    assert_eq!(reach(&bytes), (Some(Offset(1)), first));
+    assert_eq!(complete_batches(&bytes), (Some(Offset(1)), first));
     let mut cut = fetched(0, bytes.clone(), &[]);
     assert_eq!(offsets(&mut cut, &FetcherConfig::default()), [0]);
     assert_eq!(cut.next, Offset(1));

@@ -14,13 +14,13 @@
 //! out the long poll for the others. Every seek or reset gives a partition a new version, and
 //! responses to older versions are dropped.
 
-mod answers;
 mod config;
 mod error;
 mod fetched;
 mod offsets;
 mod partition;
 mod record;
+mod responses;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,13 +33,13 @@ use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch, Offset, Tick, TopicName, 
 use partition::{Partition, Phase};
 pub use partition::{Position, SeekTo};
 pub use record::ConsumerRecord;
-use session::{Ask, Session};
+use session::{FetchParams, Session};
 
 use super::Metadata;
 
 /// A ListOffsets query for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OffsetAsk {
+pub struct OffsetQuery {
     /// The partition.
     pub partition: TopicPartition,
     /// The target: -2 for the earliest offset, -1 for the latest, otherwise the first record at or
@@ -51,7 +51,7 @@ pub struct OffsetAsk {
 
 /// An OffsetForLeaderEpoch query that validates a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EpochAsk {
+pub struct EpochQuery {
     /// The partition.
     pub partition: TopicPartition,
     /// The epoch whose end offset is requested.
@@ -79,7 +79,7 @@ pub enum Output {
         /// The target broker.
         node: BrokerId,
         /// The offsets to look up.
-        asks: Vec<OffsetAsk>,
+        queries: Vec<OffsetQuery>,
     },
     /// Send an OffsetForLeaderEpoch request and pass the response to [`Fetcher::on_epoch_ends`].
     EpochEnds {
@@ -88,7 +88,7 @@ pub enum Output {
         /// The target broker.
         node: BrokerId,
         /// The epochs to look up.
-        asks: Vec<EpochAsk>,
+        queries: Vec<EpochQuery>,
     },
     /// Fetch the group's committed offsets and pass them to [`Fetcher::on_committed`].
     Committed {
@@ -106,7 +106,7 @@ pub type Outputs = Vec<Output>;
 
 /// An in-flight request to a broker or to the coordinator.
 #[derive(Debug)]
-struct UnderWay {
+struct InFlightRequest {
     node: Option<BrokerId>,
     /// Each partition with its version and offset at the time of the request.
     partitions: Vec<(TopicPartition, u64, Offset)>,
@@ -127,9 +127,9 @@ pub struct Fetcher {
     nodes: BTreeMap<BrokerId, Node>,
     /// Fetched data that is not consumed yet, in arrival order.
     fetched: VecDeque<Fetched>,
-    under_way: HashMap<u64, UnderWay>,
+    in_flight: HashMap<u64, InFlightRequest>,
     next_id: u64,
-    next_stamp: u64,
+    next_version: u64,
     errors: VecDeque<FetchError>,
     /// The partitions consumed from since the application's last poll began.
     touched: BTreeSet<TopicPartition>,
@@ -146,9 +146,9 @@ impl Fetcher {
             partitions: BTreeMap::new(),
             nodes: BTreeMap::new(),
             fetched: VecDeque::new(),
-            under_way: HashMap::default(),
+            in_flight: HashMap::default(),
             next_id: 0,
-            next_stamp: 0,
+            next_version: 0,
             errors: VecDeque::new(),
             touched: BTreeSet::new(),
             drained: false,
@@ -170,7 +170,7 @@ impl Fetcher {
         let phase = if committed { Phase::Committed } else { Phase::Policy };
         for partition in wanted {
             if !self.partitions.contains_key(partition) {
-                let state = Partition::new(phase, self.stamp());
+                let state = Partition::new(phase, self.new_version());
                 self.partitions.insert(partition.clone(), state);
             }
         }
@@ -189,26 +189,26 @@ impl Fetcher {
 
     /// Seeks to a position. Returns false if the partition is not assigned.
     pub fn seek(&mut self, partition: &TopicPartition, to: Position) -> bool {
-        let stamp = self.stamp();
+        let version = self.new_version();
         let Some(state) = self.partitions.get_mut(partition) else { return false };
         let leader = state.leader_epoch;
-        state.move_to(to, leader, stamp);
-        self.left_behind(partition);
+        state.move_to(to, leader, version);
+        self.discard_buffered(partition);
         true
     }
 
     /// Seeks to the beginning, the end or a timestamp. Returns false if the partition is not
     /// assigned.
     pub fn seek_to(&mut self, partition: &TopicPartition, to: SeekTo) -> bool {
-        let stamp = self.stamp();
+        let version = self.new_version();
         let Some(state) = self.partitions.get_mut(partition) else { return false };
-        state.jump(Phase::Seek(to), stamp);
-        self.left_behind(partition);
+        state.reset(Phase::Seek(to), version);
+        self.discard_buffered(partition);
         true
     }
 
     /// Discards the data and errors buffered for a partition's previous position.
-    fn left_behind(&mut self, partition: &TopicPartition) {
+    fn discard_buffered(&mut self, partition: &TopicPartition) {
         self.fetched.retain(|fetched| fetched.partition != *partition);
         self.errors.retain(|error| error.partition() != partition);
     }
@@ -230,22 +230,22 @@ impl Fetcher {
     /// The position in a partition, once it is known.
     #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<Position> {
-        self.partitions.get(partition)?.known()
+        self.partitions.get(partition)?.valid_position()
     }
 
     /// The positions of all partitions that have one.
     #[must_use]
     pub fn positions(&self) -> BTreeMap<TopicPartition, Position> {
         let known = self.partitions.iter();
-        known.filter_map(|(name, state)| Some((name.clone(), state.known()?))).collect()
+        known.filter_map(|(name, state)| Some((name.clone(), state.valid_position()?))).collect()
     }
 
     /// The positions at the start of the application's last poll. Records before them count as
     /// processed.
     #[must_use]
-    pub fn done(&self) -> BTreeMap<TopicPartition, Position> {
+    pub fn processed(&self) -> BTreeMap<TopicPartition, Position> {
         let known = self.partitions.iter();
-        known.filter_map(|(name, state)| Some((name.clone(), state.done?))).collect()
+        known.filter_map(|(name, state)| Some((name.clone(), state.processed?))).collect()
     }
 
     /// The consumer lag in a partition at this isolation level, according to the last response.
@@ -256,7 +256,7 @@ impl Fetcher {
             IsolationLevel::ReadUncommitted => state.high_watermark,
             IsolationLevel::ReadCommitted => state.last_stable,
         };
-        (end.0 >= 0).then_some(end.0.saturating_sub(state.known()?.offset.0).max(0))
+        (end.0 >= 0).then_some(end.0.saturating_sub(state.valid_position()?.offset.0).max(0))
     }
 
     /// The log start offset of a partition, according to the last response.
@@ -266,10 +266,10 @@ impl Fetcher {
     }
 
     /// Notes that the application polls again, so all records returned before count as processed.
-    pub fn on_asked(&mut self) {
+    pub fn on_application_poll(&mut self) {
         for partition in std::mem::take(&mut self.touched) {
             if let Some(state) = self.partitions.get_mut(&partition) {
-                state.done = state.known();
+                state.processed = state.valid_position();
             }
         }
     }
@@ -341,9 +341,9 @@ impl Fetcher {
         wanted.filter_map(|state| state.broken.as_ref()).next()
     }
 
-    fn stamp(&mut self) -> u64 {
-        self.next_stamp += 1;
-        self.next_stamp
+    fn new_version(&mut self) -> u64 {
+        self.next_version += 1;
+        self.next_version
     }
 
     fn id(&mut self) -> u64 {
@@ -354,7 +354,7 @@ impl Fetcher {
     /// Whether the application has freed buffer space, so that a [`poll`](Self::poll) may fetch
     /// more.
     #[must_use]
-    pub fn has_room(&self) -> bool {
+    pub fn has_freed_space(&self) -> bool {
         self.drained
     }
 
@@ -362,15 +362,15 @@ impl Fetcher {
     pub fn poll(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs) {
         self.drained = false;
         self.apply_policy(now);
-        self.follow_leaders(metadata, out);
-        self.ask_offsets(now, metadata, out);
+        self.check_leader_changes(metadata, out);
+        self.request_offsets(now, metadata, out);
         self.fetch(now, metadata, out);
     }
 
     /// The time of the next poll if no event comes first, in monotonic milliseconds.
     #[must_use]
     pub fn next_deadline(&self, now: Tick) -> Option<u64> {
-        let partitions = self.partitions.values().filter(|state| !state.asking);
+        let partitions = self.partitions.values().filter(|state| !state.lookup_in_flight);
         let partitions = partitions.map(|state| state.not_before);
         let nodes = self.nodes.values().filter(|node| !node.fetching).map(|node| node.not_before);
         partitions.chain(nodes).filter(|at| *at > now.monotonic_ms).min()
@@ -387,25 +387,25 @@ impl Fetcher {
         if held >= self.config.buffer_bytes.max(1) {
             return;
         }
-        let mut asks: BTreeMap<BrokerId, Vec<&TopicPartition>> = BTreeMap::new();
+        let mut requests: BTreeMap<BrokerId, Vec<&TopicPartition>> = BTreeMap::new();
         let mut full = BTreeSet::new();
         for (partition, state) in &self.partitions {
-            if !state.is_fetched() {
+            if !state.is_fetchable() {
                 continue;
             }
             let Some(leader) = metadata.leader(partition) else { continue };
             if state.buffered >= share.max(1) {
                 full.insert(leader);
             } else if state.not_before <= now.monotonic_ms {
-                asks.entry(leader).or_default().push(partition);
+                requests.entry(leader).or_default().push(partition);
             }
         }
-        let asks: Vec<(BrokerId, Vec<TopicPartition>)> = asks
+        let requests: Vec<(BrokerId, Vec<TopicPartition>)> = requests
             .into_iter()
             .filter(|(leader, _)| !full.contains(leader))
             .map(|(leader, partitions)| (leader, partitions.into_iter().cloned().collect()))
             .collect();
-        for (node, partitions) in asks {
+        for (node, partitions) in requests {
             let known = self.nodes.entry(node).or_default();
             if !known.fetching && known.not_before <= now.monotonic_ms {
                 self.fetch_from(node, partitions, out);
@@ -415,26 +415,26 @@ impl Fetcher {
 
     fn fetch_from(&mut self, node: BrokerId, names: Vec<TopicPartition>, out: &mut Outputs) {
         let id = self.id();
-        let mut asks = BTreeMap::new();
+        let mut requests = BTreeMap::new();
         let mut partitions = Vec::new();
         for name in names {
             let Some(state) = self.partitions.get(&name) else { continue };
             let (offset, leader_epoch) = (state.next_fetch, state.leader_epoch);
             let max_bytes = self.config.partition_max_bytes;
-            asks.insert(name.clone(), Ask { offset, leader_epoch, max_bytes });
-            partitions.push((name, state.stamp, offset));
+            requests.insert(name.clone(), FetchParams { offset, leader_epoch, max_bytes });
+            partitions.push((name, state.version, offset));
         }
         let known = self.nodes.entry(node).or_default();
         known.fetching = true;
         let request = known
             .session
-            .request(asks)
+            .request(requests)
             .with_replica_id((-1).into())
             .with_max_wait_ms(self.config.max_wait_ms)
             .with_min_bytes(self.config.min_bytes)
             .with_max_bytes(self.config.max_bytes)
             .with_isolation_level(self.config.isolation.code());
-        self.under_way.insert(id, UnderWay { node: Some(node), partitions });
+        self.in_flight.insert(id, InFlightRequest { node: Some(node), partitions });
         out.push(Output::Fetch { id, node, request });
     }
 

@@ -7,7 +7,7 @@ use kafka_protocol::messages::{ListOffsetsResponse, OffsetForLeaderEpochResponse
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Tick, TopicName, TopicPartition};
 
 use super::partition::{Phase, Position, SeekTo};
-use super::{EpochAsk, FetchError, Fetcher, OffsetAsk, Output, Outputs, UnderWay};
+use super::{EpochQuery, FetchError, Fetcher, InFlightRequest, OffsetQuery, Output, Outputs};
 use crate::machine::Metadata;
 
 impl Fetcher {
@@ -20,7 +20,7 @@ impl Fetcher {
             match SeekTo::by(self.config.reset, now) {
                 Some(to) => state.phase = Phase::Seek(to),
                 None => {
-                    state.phase = Phase::Lost;
+                    state.phase = Phase::NoPosition;
                     self.errors.push_back(FetchError::NoOffset(partition.clone()));
                 }
             }
@@ -30,8 +30,8 @@ impl Fetcher {
     /// Starts validating positions after a leader change (KIP-320). The new leader may lack the
     /// records before the position, or those buffered after it. The buffer is dropped and fetched
     /// again, so that the position stays fixed during validation.
-    pub(super) fn follow_leaders(&mut self, metadata: &Metadata, out: &mut Outputs) {
-        let mut doubted = Vec::new();
+    pub(super) fn check_leader_changes(&mut self, metadata: &Metadata, out: &mut Outputs) {
+        let mut to_validate = Vec::new();
         for (partition, state) in &mut self.partitions {
             let known = metadata.partition(partition);
             if known.and_then(|known| known.leader).is_none() {
@@ -44,28 +44,28 @@ impl Fetcher {
                 continue;
             }
             state.leader_epoch = epoch;
-            let doubtful = state.position.epoch.0 >= 0 && state.position.epoch < epoch;
-            if state.phase == Phase::Ready && doubtful {
-                doubted.push(partition.clone());
+            let needs_validation = state.position.epoch.0 >= 0 && state.position.epoch < epoch;
+            if state.phase == Phase::Ready && needs_validation {
+                to_validate.push(partition.clone());
             }
         }
-        for partition in doubted {
-            let stamp = self.stamp();
+        for partition in to_validate {
+            let version = self.new_version();
             if let Some(state) = self.partitions.get_mut(&partition) {
-                state.jump(Phase::Validate, stamp);
+                state.reset(Phase::Validate, version);
                 state.next_fetch = state.position.offset;
             }
-            self.left_behind(&partition);
+            self.discard_buffered(&partition);
         }
     }
 
     /// Requests the unknown positions from the coordinator or from the leaders.
-    pub(super) fn ask_offsets(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs) {
+    pub(super) fn request_offsets(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs) {
         let mut committed = Vec::new();
-        let mut offsets: BTreeMap<BrokerId, Vec<OffsetAsk>> = BTreeMap::new();
-        let mut epochs: BTreeMap<BrokerId, Vec<EpochAsk>> = BTreeMap::new();
+        let mut offsets: BTreeMap<BrokerId, Vec<OffsetQuery>> = BTreeMap::new();
+        let mut epochs: BTreeMap<BrokerId, Vec<EpochQuery>> = BTreeMap::new();
         for (partition, state) in &mut self.partitions {
-            if state.asking || state.not_before > now.monotonic_ms {
+            if state.lookup_in_flight || state.not_before > now.monotonic_ms {
                 continue;
             }
             let (leader, leader_epoch) = (metadata.leader(partition), state.leader_epoch);
@@ -74,12 +74,12 @@ impl Fetcher {
                 (Phase::Committed, _) => committed.push(partition),
                 (Phase::Seek(to), Some(leader)) => {
                     let timestamp = to.timestamp();
-                    let ask = OffsetAsk { partition, timestamp, leader_epoch };
-                    offsets.entry(leader).or_default().push(ask);
+                    let query = OffsetQuery { partition, timestamp, leader_epoch };
+                    offsets.entry(leader).or_default().push(query);
                 }
                 (Phase::Validate, Some(leader)) => {
                     let epoch = state.position.epoch;
-                    epochs.entry(leader).or_default().push(EpochAsk {
+                    epochs.entry(leader).or_default().push(EpochQuery {
                         partition,
                         epoch,
                         leader_epoch,
@@ -87,23 +87,23 @@ impl Fetcher {
                 }
                 _ => continue,
             }
-            state.asking = true;
+            state.lookup_in_flight = true;
         }
         if !committed.is_empty() {
-            let id = self.note(None, committed.iter());
+            let id = self.track_request(None, committed.iter());
             out.push(Output::Committed { id, partitions: committed });
         }
-        for (node, asks) in offsets {
-            let id = self.note(Some(node), asks.iter().map(|ask| &ask.partition));
-            out.push(Output::ListOffsets { id, node, asks });
+        for (node, queries) in offsets {
+            let id = self.track_request(Some(node), queries.iter().map(|query| &query.partition));
+            out.push(Output::ListOffsets { id, node, queries });
         }
-        for (node, asks) in epochs {
-            let id = self.note(Some(node), asks.iter().map(|ask| &ask.partition));
-            out.push(Output::EpochEnds { id, node, asks });
+        for (node, queries) in epochs {
+            let id = self.track_request(Some(node), queries.iter().map(|query| &query.partition));
+            out.push(Output::EpochEnds { id, node, queries });
         }
     }
 
-    fn note<'a>(
+    fn track_request<'a>(
         &mut self,
         node: Option<BrokerId>,
         partitions: impl Iterator<Item = &'a TopicPartition>,
@@ -111,21 +111,21 @@ impl Fetcher {
         let id = self.id();
         let noted = partitions.filter_map(|partition| {
             let state = self.partitions.get(partition)?;
-            Some((partition.clone(), state.stamp, state.position.offset))
+            Some((partition.clone(), state.version, state.position.offset))
         });
         let partitions = noted.collect();
-        self.under_way.insert(id, UnderWay { node, partitions });
+        self.in_flight.insert(id, InFlightRequest { node, partitions });
         id
     }
 
     /// Removes an in-flight request. Returns its partitions whose version is unchanged, each with
     /// the requested offset.
-    pub(super) fn answered(&mut self, id: u64) -> BTreeMap<TopicPartition, Offset> {
-        let Some(request) = self.under_way.remove(&id) else { return BTreeMap::new() };
+    pub(super) fn finish_request(&mut self, id: u64) -> BTreeMap<TopicPartition, Offset> {
+        let Some(request) = self.in_flight.remove(&id) else { return BTreeMap::new() };
         let mut answered = BTreeMap::new();
-        for (partition, stamp, offset) in request.partitions {
+        for (partition, version, offset) in request.partitions {
             let state = self.partitions.get(&partition);
-            if state.is_some_and(|state| state.stamp == stamp) {
+            if state.is_some_and(|state| state.version == version) {
                 answered.insert(partition, offset);
             }
         }
@@ -134,27 +134,27 @@ impl Fetcher {
 
     /// [`finish_request`](Self::finish_request) for offset lookups. Also allows new lookups for
     /// those partitions.
-    fn told(&mut self, id: u64) -> BTreeMap<TopicPartition, Offset> {
-        let told = self.answered(id);
-        for partition in told.keys() {
+    fn finish_lookup(&mut self, id: u64) -> BTreeMap<TopicPartition, Offset> {
+        let partitions = self.finish_request(id);
+        for partition in partitions.keys() {
             if let Some(state) = self.partitions.get_mut(partition) {
-                state.asking = false;
+                state.lookup_in_flight = false;
             }
         }
-        told
+        partitions
     }
 
     /// Applies the group's committed offsets. Partitions without one follow the reset policy.
     pub fn on_committed(&mut self, id: u64, offsets: &BTreeMap<TopicPartition, Position>) {
-        for partition in self.told(id).into_keys() {
-            let stamp = self.stamp();
+        for partition in self.finish_lookup(id).into_keys() {
+            let version = self.new_version();
             let Some(state) = self.partitions.get_mut(&partition) else { continue };
             match offsets.get(&partition) {
                 Some(position) => {
                     let leader = state.leader_epoch;
-                    state.move_to(*position, leader, stamp);
+                    state.move_to(*position, leader, version);
                 }
-                None => state.jump(Phase::Policy, stamp),
+                None => state.reset(Phase::Policy, version),
             }
         }
     }
@@ -164,11 +164,11 @@ impl Fetcher {
         &mut self,
         now: Tick,
         id: u64,
-        answer: &ListOffsetsResponse,
+        response: &ListOffsetsResponse,
         out: &mut Outputs,
     ) {
-        let mut missing = self.told(id);
-        for topic in &answer.topics {
+        let mut missing = self.finish_lookup(id);
+        for topic in &response.topics {
             let name = TopicName::from(topic.name.as_str());
             for found in &topic.partitions {
                 let partition = TopicPartition::new(TopicName::clone(&name), found.partition_index);
@@ -176,25 +176,25 @@ impl Fetcher {
                     continue;
                 }
                 if let Some(error) = ResponseError::try_from_code(found.error_code) {
-                    self.on_refused(now, &partition, error, out);
+                    self.on_lookup_error(now, &partition, error, out);
                     continue;
                 }
-                let stamp = self.stamp();
+                let version = self.new_version();
                 let Some(state) = self.partitions.get_mut(&partition) else { continue };
                 if found.offset < 0 {
                     // No record is that recent, so start at the end of the log.
-                    state.jump(Phase::Seek(SeekTo::End), stamp);
+                    state.reset(Phase::Seek(SeekTo::End), version);
                     continue;
                 }
                 let epoch = LeaderEpoch(found.leader_epoch);
                 let leader = state.leader_epoch.max(epoch);
                 // An offset from the leader itself needs no validation.
-                state.move_to(Position::at(Offset(found.offset)), leader, stamp);
+                state.move_to(Position::at(Offset(found.offset)), leader, version);
                 state.position.epoch = epoch;
-                state.done = Some(state.position);
+                state.processed = Some(state.position);
             }
         }
-        self.rest(now, missing.keys());
+        self.back_off(now, missing.keys());
     }
 
     /// Handles an OffsetForLeaderEpoch response.
@@ -202,11 +202,11 @@ impl Fetcher {
         &mut self,
         now: Tick,
         id: u64,
-        answer: &OffsetForLeaderEpochResponse,
+        response: &OffsetForLeaderEpochResponse,
         out: &mut Outputs,
     ) {
-        let mut missing = self.told(id);
-        for topic in &answer.topics {
+        let mut missing = self.finish_lookup(id);
+        for topic in &response.topics {
             let name = TopicName::from(topic.topic.as_str());
             for found in &topic.partitions {
                 let partition = TopicPartition::new(TopicName::clone(&name), found.partition);
@@ -214,17 +214,17 @@ impl Fetcher {
                     continue;
                 }
                 if let Some(error) = ResponseError::try_from_code(found.error_code) {
-                    self.on_refused(now, &partition, error, out);
+                    self.on_lookup_error(now, &partition, error, out);
                     continue;
                 }
                 self.on_epoch_end(&partition, found.leader_epoch, Offset(found.end_offset));
             }
         }
-        self.rest(now, missing.keys());
+        self.back_off(now, missing.keys());
     }
 
     fn on_epoch_end(&mut self, partition: &TopicPartition, epoch: i32, end: Offset) {
-        let stamp = self.stamp();
+        let version = self.new_version();
         let may_reset = SeekTo::by(self.config.reset, Tick::default()).is_some();
         let Some(state) = self.partitions.get_mut(partition) else { return };
         let known = epoch >= 0 && end.0 >= 0;
@@ -236,12 +236,12 @@ impl Fetcher {
         match (may_reset, known) {
             (true, true) => {
                 let leader = state.leader_epoch;
-                state.move_to(Position::at(end), leader, stamp);
+                state.move_to(Position::at(end), leader, version);
                 state.position.epoch = LeaderEpoch(epoch);
             }
-            (true, false) => state.jump(Phase::Policy, stamp),
+            (true, false) => state.reset(Phase::Policy, version),
             (false, _) => {
-                state.jump(Phase::Lost, stamp);
+                state.reset(Phase::NoPosition, version);
                 let (partition, diverges_at) = (partition.clone(), known.then_some(end));
                 self.errors.push_back(FetchError::Truncated { partition, offset, diverges_at });
             }
@@ -249,19 +249,19 @@ impl Fetcher {
     }
 
     /// Handles a lookup error: retries after the backoff, unless the error is permanent.
-    fn on_refused(
+    fn on_lookup_error(
         &mut self,
         now: Tick,
         partition: &TopicPartition,
         error: ResponseError,
         out: &mut Outputs,
     ) {
-        let (later, stamp) = (self.later(now), self.stamp());
+        let (later, version) = (self.backoff_deadline(now), self.new_version());
         let Some(state) = self.partitions.get_mut(partition) else { return };
         state.not_before = later;
         // UNSUPPORTED_FOR_MESSAGE_FORMAT and the like are permanent.
         if !error.is_retriable() && error != ResponseError::UnknownServerError {
-            state.jump(Phase::Lost, stamp);
+            state.reset(Phase::NoPosition, version);
             let partition = partition.clone();
             self.errors.push_back(FetchError::Refused { partition, error });
         } else if error != ResponseError::OffsetNotAvailable {
@@ -270,18 +270,18 @@ impl Fetcher {
     }
 
     /// Handles an offset lookup that got no response.
-    pub fn on_offsets_lost(&mut self, now: Tick, id: u64, out: &mut Outputs) {
-        let of_leader = self.under_way.get(&id).is_some_and(|request| request.node.is_some());
-        let partitions = self.told(id);
-        self.rest(now, partitions.keys());
+    pub fn on_lookup_failed(&mut self, now: Tick, id: u64, out: &mut Outputs) {
+        let of_leader = self.in_flight.get(&id).is_some_and(|request| request.node.is_some());
+        let partitions = self.finish_lookup(id);
+        self.back_off(now, partitions.keys());
         if of_leader {
             let topics = partitions.into_keys().map(|partition| partition.topic);
             out.extend(topics.map(Output::NeedMetadata));
         }
     }
 
-    fn rest<'a>(&mut self, now: Tick, partitions: impl Iterator<Item = &'a TopicPartition>) {
-        let later = self.later(now);
+    fn back_off<'a>(&mut self, now: Tick, partitions: impl Iterator<Item = &'a TopicPartition>) {
+        let later = self.backoff_deadline(now);
         for partition in partitions {
             if let Some(state) = self.partitions.get_mut(partition) {
                 state.not_before = later;
@@ -289,7 +289,7 @@ impl Fetcher {
         }
     }
 
-    pub(super) fn later(&self, now: Tick) -> u64 {
+    pub(super) fn backoff_deadline(&self, now: Tick) -> u64 {
         now.monotonic_ms.saturating_add(self.config.retry_backoff_ms)
     }
 }

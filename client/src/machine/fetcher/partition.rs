@@ -71,25 +71,25 @@ pub(super) enum Phase {
     /// The position is valid, and the partition is fetched.
     Ready,
     /// There is no position until the application seeks.
-    Lost,
+    NoPosition,
 }
 
 #[derive(Debug)]
 pub(super) struct Partition {
     pub(super) phase: Phase,
     /// Changes on every seek or reset, which invalidates earlier requests.
-    pub(super) stamp: u64,
+    pub(super) version: u64,
     pub(super) paused: bool,
     /// The application's position; valid in the phases `Validate` and `Ready`.
     pub(super) position: Position,
     /// The position at the start of the application's last poll.
-    pub(super) done: Option<Position>,
+    pub(super) processed: Option<Position>,
     /// The next fetch offset, after all buffered data.
     pub(super) next_fetch: Offset,
     /// The bytes fetched but not yet consumed.
     pub(super) buffered: usize,
     /// Whether an offset lookup for the partition is in flight.
-    pub(super) asking: bool,
+    pub(super) lookup_in_flight: bool,
     /// The end of the retry backoff, in monotonic milliseconds.
     pub(super) not_before: u64,
     /// Set if the data is corrupt. The partition is not fetched until the application seeks.
@@ -104,16 +104,16 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    pub(super) fn new(phase: Phase, stamp: u64) -> Self {
+    pub(super) fn new(phase: Phase, version: u64) -> Self {
         Self {
             phase,
-            stamp,
+            version,
             paused: false,
             position: Position::at(Offset::NONE),
-            done: None,
+            processed: None,
             next_fetch: Offset::NONE,
             buffered: 0,
-            asking: false,
+            lookup_in_flight: false,
             not_before: 0,
             broken: None,
             halted: false,
@@ -125,37 +125,37 @@ impl Partition {
     }
 
     /// Enters a new phase and clears all state tied to the previous position.
-    pub(super) fn jump(&mut self, phase: Phase, stamp: u64) {
+    pub(super) fn reset(&mut self, phase: Phase, version: u64) {
         self.phase = phase;
-        self.stamp = stamp;
+        self.version = version;
         self.buffered = 0;
-        self.asking = false;
+        self.lookup_in_flight = false;
         self.not_before = 0;
         self.broken = None;
         self.halted = false;
         if !matches!(phase, Phase::Ready | Phase::Validate) {
-            self.done = None;
+            self.processed = None;
         }
     }
 
     /// Moves to a position, which is validated if its epoch is known and older than the leader's.
-    pub(super) fn move_to(&mut self, position: Position, leader: LeaderEpoch, stamp: u64) {
-        let doubtful = position.epoch.0 >= 0 && leader > position.epoch;
-        self.jump(if doubtful { Phase::Validate } else { Phase::Ready }, stamp);
+    pub(super) fn move_to(&mut self, position: Position, leader: LeaderEpoch, version: u64) {
+        let needs_validation = position.epoch.0 >= 0 && leader > position.epoch;
+        self.reset(if needs_validation { Phase::Validate } else { Phase::Ready }, version);
         self.position = position;
-        self.done = Some(position);
+        self.processed = Some(position);
         self.next_fetch = position.offset;
         self.leader_epoch = leader;
     }
 
     /// Whether the partition should be fetched.
-    pub(super) fn is_fetched(&self) -> bool {
+    pub(super) fn is_fetchable(&self) -> bool {
         let readable = self.broken.is_none() && !self.halted;
         self.phase == Phase::Ready && !self.paused && readable
     }
 
     /// The position, if there is one.
-    pub(super) fn known(&self) -> Option<Position> {
+    pub(super) fn valid_position(&self) -> Option<Position> {
         matches!(self.phase, Phase::Ready | Phase::Validate).then_some(self.position)
     }
 }

@@ -10,7 +10,7 @@ use ottla_wire::base::{LeaderEpoch, Offset, TopicName, TopicPartition};
 
 /// The fetch parameters of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ask {
+pub(super) struct FetchParams {
     /// The fetch offset.
     pub offset: Offset,
     /// The current leader epoch, if known.
@@ -25,28 +25,33 @@ pub(super) struct Session {
     id: i32,
     /// The session epoch of the next request; 0 opens a new session.
     epoch: i32,
-    partitions: BTreeMap<TopicPartition, Ask>,
+    partitions: BTreeMap<TopicPartition, FetchParams>,
 }
 
 impl Session {
     /// Builds the full or incremental request that fetches exactly these partitions.
-    pub(super) fn request(&mut self, asks: BTreeMap<TopicPartition, Ask>) -> FetchRequest {
+    pub(super) fn request(
+        &mut self,
+        requested: BTreeMap<TopicPartition, FetchParams>,
+    ) -> FetchRequest {
         let full = self.epoch == 0;
-        let said = |partition: &TopicPartition, ask: &Ask| {
-            full || self.partitions.get(partition) != Some(ask)
+        let include = |partition: &TopicPartition, params: &FetchParams| {
+            full || self.partitions.get(partition) != Some(params)
         };
         let mut topics: BTreeMap<&TopicName, Vec<FetchPartition>> = BTreeMap::new();
-        for (partition, ask) in asks.iter().filter(|(partition, ask)| said(partition, ask)) {
+        for (partition, params) in
+            requested.iter().filter(|(partition, params)| include(partition, params))
+        {
             let asked = FetchPartition::default()
                 .with_partition(partition.partition)
-                .with_current_leader_epoch(ask.leader_epoch.0)
-                .with_fetch_offset(ask.offset.0)
-                .with_partition_max_bytes(ask.max_bytes);
+                .with_current_leader_epoch(params.leader_epoch.0)
+                .with_fetch_offset(params.offset.0)
+                .with_partition_max_bytes(params.max_bytes);
             topics.entry(&partition.topic).or_default().push(asked);
         }
         let mut forgotten: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();
         if !full {
-            for gone in self.partitions.keys().filter(|known| !asks.contains_key(known)) {
+            for gone in self.partitions.keys().filter(|known| !requested.contains_key(known)) {
                 forgotten.entry(&gone.topic).or_default().push(gone.partition);
             }
         }
@@ -62,12 +67,12 @@ impl Session {
             .with_session_epoch(self.epoch)
             .with_topics(topics.collect())
             .with_forgotten_topics_data(forgotten.collect());
-        self.partitions = asks;
+        self.partitions = requested;
         request
     }
 
     /// Updates the session from a response. Returns whether the response is usable.
-    pub(super) fn on_answer(
+    pub(super) fn on_response(
         &mut self,
         code: i16,
         id: i32,
@@ -98,7 +103,7 @@ impl Session {
 
     /// Handles a lost request or response. The next request is full, which makes the broker close
     /// the old session.
-    pub(super) fn on_lost(&mut self) {
+    pub(super) fn on_no_response(&mut self) {
         self.epoch = 0;
     }
 

@@ -3,8 +3,9 @@
 
 use super::*;
 
-fn asks(offsets: &[(i32, i64)]) -> BTreeMap<TopicPartition, Ask> {
-    let ask = |offset| Ask { offset: Offset(offset), leader_epoch: LeaderEpoch(3), max_bytes: 9 };
+fn asks(offsets: &[(i32, i64)]) -> BTreeMap<TopicPartition, FetchParams> {
+    let ask =
+        |offset| FetchParams { offset: Offset(offset), leader_epoch: LeaderEpoch(3), max_bytes: 9 };
     offsets.iter().map(|(index, offset)| (TopicPartition::new("t", *index), ask(*offset))).collect()
 }
 
@@ -28,11 +29,11 @@ fn only_what_changed_is_said() {
     assert_eq!((first.session_id, first.session_epoch), (0, 0));
     assert_eq!(said(&first), [(0, 1), (1, 2)]);
     assert_eq!(first.topics[0].partitions[0].current_leader_epoch, 3);
-    assert!(session.on_answer(0, 77, &all(2)));
+    assert!(session.on_response(0, 77, &all(2)));
     let second = session.request(asks(&[(0, 5), (1, 2)]));
     assert_eq!((second.session_id, second.session_epoch), (77, 1));
     assert_eq!(said(&second), [(0, 5)]);
-    assert!(session.on_answer(0, 77, &all(1)));
+    assert!(session.on_response(0, 77, &all(1)));
     let third = session.request(asks(&[(1, 2), (2, 0)]));
     assert_eq!((third.session_id, third.session_epoch), (77, 2));
     assert_eq!((said(&third), forgotten(&third)), (vec![(2, 0)], vec![0]));
@@ -47,7 +48,7 @@ fn a_broker_without_room_for_sessions_is_told_everything_each_time() {
         let request = session.request(asks(&[(0, offset), (1, 0)]));
         assert_eq!((request.session_id, request.session_epoch), (0, 0));
         assert_eq!(said(&request), [(0, offset), (1, 0)]);
-        assert!(session.on_answer(0, 0, &all(2)));
+        assert!(session.on_response(0, 0, &all(2)));
     }
 }
 
@@ -56,30 +57,30 @@ fn a_session_that_is_lost_begins_anew() {
     let open = || {
         let mut session = Session::default();
         session.request(asks(&[(0, 1), (1, 2)]));
-        assert!(session.on_answer(0, 77, &all(2)));
+        assert!(session.on_response(0, 77, &all(2)));
         session.request(asks(&[(0, 2), (1, 2)]));
         session
     };
     // The broker does not know the session, so there is none to close.
     let mut session = open();
-    assert!(!session.on_answer(ResponseError::FetchSessionIdNotFound.code(), 0, &all(0)));
+    assert!(!session.on_response(ResponseError::FetchSessionIdNotFound.code(), 0, &all(0)));
     let request = session.request(asks(&[(0, 2), (1, 2)]));
     assert_eq!((request.session_id, request.session_epoch), (0, 0));
     assert_eq!(said(&request), [(0, 2), (1, 2)]);
     let mut session = open();
-    assert!(!session.on_answer(ResponseError::InvalidFetchSessionEpoch.code(), 0, &all(0)));
+    assert!(!session.on_response(ResponseError::InvalidFetchSessionEpoch.code(), 0, &all(0)));
     assert_eq!(session.request(asks(&[(0, 2)])).session_id, 77);
     let mut session = open();
-    session.on_lost();
+    session.on_no_response();
     let request = session.request(asks(&[(0, 2)]));
     assert_eq!((request.session_id, request.session_epoch), (77, 0));
     assert!(forgotten(&request).is_empty());
     // A response with an unrequested partition does not belong to this session.
     let mut session = open();
-    assert!(!session.on_answer(0, 77, &all(3)));
+    assert!(!session.on_response(0, 77, &all(3)));
     assert_eq!(session.request(asks(&[(0, 2)])).session_epoch, 0);
     // A response to a full request that omits a partition is unusable.
     let mut session = Session::default();
     session.request(asks(&[(0, 1), (1, 2)]));
-    assert!(!session.on_answer(0, 77, &all(1)));
+    assert!(!session.on_response(0, 77, &all(1)));
 }

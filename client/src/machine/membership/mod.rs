@@ -11,9 +11,9 @@
 //! is processing records. In between, heartbeats keep the membership alive until the application
 //! has not polled for `max.poll.interval.ms`.
 
-mod answers;
 mod commit;
 mod config;
+mod responses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,14 +44,14 @@ pub struct Identity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Stop fetching these partitions, notify the listener, then call [`Membership::on_revoked`].
-    GiveUp {
+    Revoke {
         /// The partitions to revoke.
         partitions: Partitions,
         /// Whether other members may own them already, so that their offsets cannot be committed.
         lost: bool,
     },
     /// Fetch exactly these partitions, notify the listener, then call [`Membership::on_assigned`].
-    TakeOver {
+    Assign {
         /// The member's complete assignment.
         all: Partitions,
         /// The newly assigned partitions.
@@ -92,7 +92,7 @@ pub type Outputs = Vec<Output>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Next {
     Join,
-    TakeOver(Partitions),
+    Assign(Partitions),
     Leave,
 }
 
@@ -100,12 +100,12 @@ enum Next {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
     Idle,
-    GivingUp(Partitions, Next),
+    Revoking(Partitions, Next),
     Joining(u64),
     Choosing(Vec<Member>),
     Syncing(u64),
     Synced(Partitions),
-    TakingOver(Partitions),
+    Assigning(Partitions),
 }
 
 /// The group membership state machine.
@@ -117,10 +117,10 @@ pub struct Membership {
     generation: i32,
     /// The assignor that the group agreed on.
     assignor: Option<Assignor>,
-    leads: bool,
+    is_leader: bool,
     /// The subscribed topics, and those sent in the last JoinGroup.
     topics: BTreeSet<TopicName>,
-    told: BTreeSet<TopicName>,
+    joined_topics: BTreeSet<TopicName>,
     /// The partitions that the member owns.
     owned: Partitions,
     /// The last assignment and its generation, which are reported to sticky assignors.
@@ -129,12 +129,12 @@ pub struct Membership {
     lost: bool,
     rejoin: bool,
     /// Whether the application has exceeded `max.poll.interval.ms`.
-    away: bool,
+    poll_expired: bool,
     failed: bool,
     /// The earliest time for the next join, in monotonic milliseconds.
     retry_at: u64,
     heartbeat_at: u64,
-    heartbeat_under_way: bool,
+    heartbeat_in_flight: bool,
     /// For the group leader: the topics of the whole group, and their partition counts at the last
     /// assignment.
     led: BTreeSet<TopicName>,
@@ -152,18 +152,18 @@ impl Membership {
             member_id: String::new(),
             generation: -1,
             assignor: None,
-            leads: false,
+            is_leader: false,
             topics: BTreeSet::new(),
-            told: BTreeSet::new(),
+            joined_topics: BTreeSet::new(),
             owned: Partitions::new(),
             last: (Partitions::new(), -1),
             lost: false,
             rejoin: false,
-            away: false,
+            poll_expired: false,
             failed: false,
             retry_at: 0,
             heartbeat_at: 0,
-            heartbeat_under_way: false,
+            heartbeat_in_flight: false,
             led: BTreeSet::new(),
             counts: PartitionCounts::new(),
             next_id: 0,
@@ -200,20 +200,20 @@ impl Membership {
 
     /// The topics of the whole group, if this member is the group leader.
     pub fn led_topics(&self) -> impl Iterator<Item = &TopicName> {
-        self.led.iter().filter(|_| self.leads)
+        self.led.iter().filter(|_| self.is_leader)
     }
 
     /// Whether partitions are being revoked or assigned. The application gets no records meanwhile.
     #[must_use]
-    pub fn is_handing_over(&self) -> bool {
-        matches!(self.stage, Stage::GivingUp(..) | Stage::TakingOver(_))
+    pub fn is_changing_assignment(&self) -> bool {
+        matches!(self.stage, Stage::Revoking(..) | Stage::Assigning(_))
     }
 
     /// Replaces the subscription. With no topics, the member leaves its group.
     pub fn subscribe(&mut self, topics: BTreeSet<TopicName>) {
         self.failed &= topics == self.topics;
         self.topics = topics;
-        self.rejoin |= self.topics != self.told;
+        self.rejoin |= self.topics != self.joined_topics;
     }
 
     /// Requests a rebalance.
@@ -223,8 +223,8 @@ impl Membership {
 
     /// Makes the group leader rejoin if a topic has appeared or a partition count has changed.
     pub fn on_metadata(&mut self, metadata: &Metadata) {
-        let stable = matches!(self.stage, Stage::Idle | Stage::Synced(_) | Stage::TakingOver(_));
-        if self.leads && stable && self.generation >= 0 {
+        let stable = matches!(self.stage, Stage::Idle | Stage::Synced(_) | Stage::Assigning(_));
+        if self.is_leader && stable && self.generation >= 0 {
             let known = |(topic, count): (&TopicName, &i32)| {
                 counted(metadata, topic).is_none_or(|now| now == *count)
             };
@@ -236,37 +236,40 @@ impl Membership {
 
     /// Emits the actions that are due. `in_poll` is whether the application is waiting for records,
     /// and `last_poll_at` is when it last did, in monotonic milliseconds.
-    pub fn poll(&mut self, now: Tick, inside: bool, since: u64, out: &mut Outputs) {
+    pub fn poll(&mut self, now: Tick, in_poll: bool, last_poll_at: u64, out: &mut Outputs) {
         if self.failed {
             return;
         }
-        self.watch(now, inside, since, out);
+        self.check_poll_interval(now, in_poll, last_poll_at, out);
         if self.topics.is_empty() {
-            self.part(out);
+            self.revoke_and_leave(out);
             return;
         }
-        self.beat(now, out);
-        if !inside {
+        self.maybe_heartbeat(now, out);
+        if !in_poll {
             return;
         }
         match std::mem::replace(&mut self.stage, Stage::Idle) {
-            Stage::Idle if self.rejoin && self.retry_at <= now.monotonic_ms => self.begin(out),
-            Stage::Synced(assigned) => self.settle(assigned, out),
+            Stage::Idle if self.rejoin && self.retry_at <= now.monotonic_ms => {
+                self.prepare_join(out)
+            }
+            Stage::Synced(assigned) => self.apply_assignment(assigned, out),
             stage => self.stage = stage,
         }
     }
 
     /// The time of the next poll if no event comes first, in monotonic milliseconds.
     #[must_use]
-    pub fn next_deadline(&self, inside: bool, since: u64) -> Option<u64> {
+    pub fn next_deadline(&self, in_poll: bool, last_poll_at: u64) -> Option<u64> {
         if self.failed || self.topics.is_empty() {
             return None;
         }
-        let joins = matches!(self.stage, Stage::Idle) && self.rejoin && inside;
+        let joins = matches!(self.stage, Stage::Idle) && self.rejoin && in_poll;
         let joins = joins.then_some(self.retry_at);
-        let beats = self.beats() && !self.heartbeat_under_way;
+        let beats = self.should_heartbeat() && !self.heartbeat_in_flight;
         let beats = beats.then_some(self.heartbeat_at);
-        let leaves = (!inside && !self.away && self.is_member()).then_some(self.expires(since));
+        let leaves = (!in_poll && !self.poll_expired && self.is_member())
+            .then_some(self.expires(last_poll_at));
         [joins, beats, leaves].into_iter().flatten().min()
     }
 
@@ -274,27 +277,36 @@ impl Membership {
     #[must_use]
     pub fn awaits_application(&self) -> bool {
         let idle = matches!(self.stage, Stage::Idle) && self.rejoin && !self.topics.is_empty();
-        !self.failed && (self.away || idle || matches!(self.stage, Stage::Synced(_)))
+        !self.failed && (self.poll_expired || idle || matches!(self.stage, Stage::Synced(_)))
     }
 
     fn is_member(&self) -> bool {
         !self.member_id.is_empty()
     }
 
-    fn expires(&self, since: u64) -> u64 {
-        since.saturating_add(self.config.max_poll_interval_ms)
+    fn expires(&self, last_poll_at: u64) -> u64 {
+        last_poll_at.saturating_add(self.config.max_poll_interval_ms)
     }
 
     /// Leaves the group once `max.poll.interval.ms` is exceeded, so that others get the partitions.
     /// A static member only stops its heartbeats, as it may return in time (KIP-345).
-    fn watch(&mut self, now: Tick, inside: bool, since: u64, out: &mut Outputs) {
-        if inside {
-            self.away = false;
-        } else if !self.away && self.is_member() && now.monotonic_ms >= self.expires(since) {
-            self.away = true;
+    fn check_poll_interval(
+        &mut self,
+        now: Tick,
+        in_poll: bool,
+        last_poll_at: u64,
+        out: &mut Outputs,
+    ) {
+        if in_poll {
+            self.poll_expired = false;
+        } else if !self.poll_expired
+            && self.is_member()
+            && now.monotonic_ms >= self.expires(last_poll_at)
+        {
+            self.poll_expired = true;
             if self.config.instance_id.is_none() {
                 out.push(Output::Leave(self.identity()));
-                self.forget_member();
+                self.reset_member();
             } else {
                 self.rejoin = true;
             }
@@ -302,8 +314,8 @@ impl Membership {
     }
 
     /// Revokes all partitions and leaves the group, once the subscription is empty.
-    fn part(&mut self, out: &mut Outputs) {
-        if matches!(self.stage, Stage::GivingUp(..) | Stage::TakingOver(_)) {
+    fn revoke_and_leave(&mut self, out: &mut Outputs) {
+        if matches!(self.stage, Stage::Revoking(..) | Stage::Assigning(_)) {
             return;
         }
         let owned = std::mem::take(&mut self.owned);
@@ -313,8 +325,8 @@ impl Membership {
             return;
         }
         let (partitions, lost) = (owned.clone(), std::mem::take(&mut self.lost));
-        out.push(Output::GiveUp { partitions, lost });
-        self.stage = Stage::GivingUp(owned, Next::Leave);
+        out.push(Output::Revoke { partitions, lost });
+        self.stage = Stage::Revoking(owned, Next::Leave);
     }
 
     /// Leaves the group. Only a dynamic member that has joined sends LeaveGroup.
@@ -322,47 +334,47 @@ impl Membership {
         if self.is_member() && self.config.instance_id.is_none() {
             out.push(Output::Leave(self.identity()));
         }
-        self.forget_member();
-        self.told.clear();
+        self.reset_member();
+        self.joined_topics.clear();
         (self.lost, self.rejoin) = (false, !self.topics.is_empty());
     }
 
     /// Resets the member id, after the coordinator rejected it or the member left.
-    fn forget_member(&mut self) {
+    fn reset_member(&mut self) {
         self.member_id.clear();
-        self.forget_generation();
+        self.reset_generation();
     }
 
-    fn forget_generation(&mut self) {
+    fn reset_generation(&mut self) {
         self.generation = -1;
-        self.leads = false;
+        self.is_leader = false;
         self.rejoin = true;
         self.lost = !self.owned.is_empty();
         // Discard an assignment that has not been applied yet.
-        if !self.is_handing_over() {
+        if !self.is_changing_assignment() {
             self.stage = Stage::Idle;
         }
     }
 
     /// Whether to send heartbeats: within a generation, but not while joining or syncing, nor after
     /// the poll interval has expired.
-    fn beats(&self) -> bool {
+    fn should_heartbeat(&self) -> bool {
         let waits =
             matches!(self.stage, Stage::Joining(_) | Stage::Choosing(_) | Stage::Syncing(_));
-        self.generation >= 0 && !waits && !self.away
+        self.generation >= 0 && !waits && !self.poll_expired
     }
 
-    fn beat(&mut self, now: Tick, out: &mut Outputs) {
+    fn maybe_heartbeat(&mut self, now: Tick, out: &mut Outputs) {
         let due = self.heartbeat_at <= now.monotonic_ms;
-        if self.beats() && due && !self.heartbeat_under_way {
-            self.heartbeat_under_way = true;
+        if self.should_heartbeat() && due && !self.heartbeat_in_flight {
+            self.heartbeat_in_flight = true;
             self.heartbeat_at = now.monotonic_ms.saturating_add(self.config.heartbeat_interval_ms);
             out.push(Output::Heartbeat);
         }
     }
 
     /// Revokes the partitions that the rebalance protocol requires, then joins.
-    fn begin(&mut self, out: &mut Outputs) {
+    fn prepare_join(&mut self, out: &mut Outputs) {
         self.rejoin = false;
         let lost = std::mem::take(&mut self.lost);
         let given: Partitions = if lost || !self.config.is_cooperative() {
@@ -377,13 +389,13 @@ impl Membership {
             self.join(out);
             return;
         }
-        out.push(Output::GiveUp { partitions: given.clone(), lost });
-        self.stage = Stage::GivingUp(given, Next::Join);
+        out.push(Output::Revoke { partitions: given.clone(), lost });
+        self.stage = Stage::Revoking(given, Next::Join);
     }
 
     fn join(&mut self, out: &mut Outputs) {
         let id = self.id();
-        self.told = self.topics.clone();
+        self.joined_topics = self.topics.clone();
         let protocols = self.config.assignors.iter().map(|assignor| {
             // The eager sticky assignor needs the partitions that were just revoked.
             let (owned, generation) = match assignor {
@@ -391,7 +403,7 @@ impl Membership {
                 _ => (&self.owned, self.last.1),
             };
             let subscription = Subscription {
-                topics: self.told.iter().cloned().collect(),
+                topics: self.joined_topics.iter().cloned().collect(),
                 owned: owned.iter().cloned().collect(),
                 generation,
                 rack: self.config.rack.clone(),
@@ -404,46 +416,46 @@ impl Membership {
     }
 
     /// Applies the new assignment, now that the application is polling.
-    fn settle(&mut self, assigned: Partitions, out: &mut Outputs) {
+    fn apply_assignment(&mut self, assigned: Partitions, out: &mut Outputs) {
         let given: Partitions = self.owned.difference(&assigned).cloned().collect();
         if given.is_empty() {
-            self.take_over(assigned, out);
+            self.assign(assigned, out);
             return;
         }
         // Rejoin, so that the next generation can assign the revoked partitions to others.
         self.owned.retain(|partition| assigned.contains(partition));
         self.rejoin = true;
-        out.push(Output::GiveUp { partitions: given.clone(), lost: false });
-        self.stage = Stage::GivingUp(given, Next::TakeOver(assigned));
+        out.push(Output::Revoke { partitions: given.clone(), lost: false });
+        self.stage = Stage::Revoking(given, Next::Assign(assigned));
     }
 
-    fn take_over(&mut self, assigned: Partitions, out: &mut Outputs) {
+    fn assign(&mut self, assigned: Partitions, out: &mut Outputs) {
         let added = assigned.difference(&self.owned).cloned().collect();
         self.last = (assigned.clone(), self.generation);
         self.owned = assigned.clone();
-        out.push(Output::TakeOver { all: assigned.clone(), added });
-        self.stage = Stage::TakingOver(assigned);
+        out.push(Output::Assign { all: assigned.clone(), added });
+        self.stage = Stage::Assigning(assigned);
     }
 
     /// Continues after the listener has handled a revocation.
-    pub fn on_given_up(&mut self, out: &mut Outputs) {
+    pub fn on_revoked(&mut self, out: &mut Outputs) {
         match std::mem::replace(&mut self.stage, Stage::Idle) {
-            Stage::GivingUp(_, Next::Join) if self.lost || self.topics.is_empty() => {
+            Stage::Revoking(_, Next::Join) if self.lost || self.topics.is_empty() => {
                 self.rejoin = true;
             }
-            Stage::GivingUp(_, Next::Join) => self.join(out),
-            Stage::GivingUp(_, Next::TakeOver(assigned)) if self.generation >= 0 => {
-                self.take_over(assigned, out);
+            Stage::Revoking(_, Next::Join) => self.join(out),
+            Stage::Revoking(_, Next::Assign(assigned)) if self.generation >= 0 => {
+                self.assign(assigned, out);
             }
-            Stage::GivingUp(_, Next::TakeOver(_)) => {}
-            Stage::GivingUp(_, Next::Leave) => self.leave(out),
+            Stage::Revoking(_, Next::Assign(_)) => {}
+            Stage::Revoking(_, Next::Leave) => self.leave(out),
             stage => self.stage = stage,
         }
     }
 
     /// Continues after the listener has handled an assignment.
-    pub fn on_taken_over(&mut self) {
-        if matches!(self.stage, Stage::TakingOver(_)) {
+    pub fn on_assigned(&mut self) {
+        if matches!(self.stage, Stage::Assigning(_)) {
             self.stage = Stage::Idle;
         }
     }

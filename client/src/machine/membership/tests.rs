@@ -90,8 +90,8 @@ impl World {
         id
     }
 
-    fn joined(&mut self, id: u64, answer: &JoinGroupResponse) -> Outputs {
-        self.member.on_joined(Tick::at(self.now), id, Some(answer), &mut self.out);
+    fn joined(&mut self, id: u64, response: &JoinGroupResponse) -> Outputs {
+        self.member.on_joined(Tick::at(self.now), id, Some(response), &mut self.out);
         std::mem::take(&mut self.out)
     }
 
@@ -107,7 +107,7 @@ impl World {
     }
 
     fn given_up(&mut self) -> Outputs {
-        self.member.on_given_up(&mut self.out);
+        self.member.on_revoked(&mut self.out);
         std::mem::take(&mut self.out)
     }
 
@@ -120,9 +120,9 @@ impl World {
         assert!(world.member.awaits_application());
         assert_eq!(world.poll_outside(), []);
         let all = set(indexes);
-        assert_eq!(world.poll(), [Output::TakeOver { added: all.clone(), all }]);
-        assert!(world.member.is_handing_over());
-        world.member.on_taken_over();
+        assert_eq!(world.poll(), [Output::Assign { added: all.clone(), all }]);
+        assert!(world.member.is_changing_assignment());
+        world.member.on_assigned();
         assert!(!world.member.awaits_application());
         assert_eq!(world.poll(), []);
         world
@@ -148,13 +148,13 @@ fn an_eager_member_gives_everything_up_before_it_joins_again() {
     assert_eq!(world.poll_outside(), []);
     assert!(world.member.awaits_application());
     let partitions = set(&[0, 1]);
-    assert_eq!(world.poll(), [Output::GiveUp { partitions, lost: false }]);
+    assert_eq!(world.poll(), [Output::Revoke { partitions, lost: false }]);
     let out = world.given_up();
     let [Output::Join { id, protocols }] = &out[..] else { panic!("{out:?}") };
     assert_eq!(protocols.len(), 1);
     world.follows(*id, 2, Assignor::Range, &[1]);
     let all = set(&[1]);
-    assert_eq!(world.poll(), [Output::TakeOver { added: all.clone(), all }]);
+    assert_eq!(world.poll(), [Output::Assign { added: all.clone(), all }]);
 }
 
 #[test]
@@ -164,14 +164,14 @@ fn a_cooperative_member_gives_up_only_what_goes_to_others() {
     world.heartbeat(Some(ResponseError::RebalanceInProgress));
     let out = world.poll();
     let [Output::Join { id, protocols }] = &out[..] else { panic!("{out:?}") };
-    let said = Subscription::decode(&protocols[0].1, assignors[0]).unwrap();
-    assert_eq!((said.owned, said.generation), (vec![tp(0), tp(1)], 1));
+    let subscription = Subscription::decode(&protocols[0].1, assignors[0]).unwrap();
+    assert_eq!((subscription.owned, subscription.generation), (vec![tp(0), tp(1)], 1));
     world.follows(*id, 2, assignors[0], &[1, 2]);
     let partitions = set(&[0]);
-    assert_eq!(world.poll(), [Output::GiveUp { partitions, lost: false }]);
+    assert_eq!(world.poll(), [Output::Revoke { partitions, lost: false }]);
     let added = set(&[2]);
-    assert_eq!(world.given_up(), [Output::TakeOver { all: set(&[1, 2]), added }]);
-    world.member.on_taken_over();
+    assert_eq!(world.given_up(), [Output::Assign { all: set(&[1, 2]), added }]);
+    world.member.on_assigned();
     // The next generation assigns the revoked partition to another member.
     world.joins();
 }
@@ -183,8 +183,8 @@ fn a_sticky_member_says_what_it_had_although_it_gave_it_up() {
     world.poll();
     let out = world.given_up();
     let [Output::Join { protocols, .. }] = &out[..] else { panic!("{out:?}") };
-    let said = Subscription::decode(&protocols[0].1, Assignor::Sticky).unwrap();
-    assert_eq!((said.owned, said.generation), (vec![tp(0), tp(1)], 1));
+    let subscription = Subscription::decode(&protocols[0].1, Assignor::Sticky).unwrap();
+    assert_eq!((subscription.owned, subscription.generation), (vec![tp(0), tp(1)], 1));
 }
 
 #[test]
@@ -216,12 +216,12 @@ fn the_leader_divides_what_there_is_and_divides_again_when_that_changes() {
     world.out.clear();
     world.member.on_synced(now, id, Some(&synced(&[0, 1])), &mut world.out);
     world.poll();
-    world.member.on_taken_over();
+    world.member.on_assigned();
     assert_eq!(world.member.led_topics().count(), 2);
     world.member.on_metadata(&metadata(3));
     assert_eq!(world.poll(), []);
     world.member.on_metadata(&metadata(4));
-    assert!(matches!(world.poll()[..], [Output::GiveUp { .. }]));
+    assert!(matches!(world.poll()[..], [Output::Revoke { .. }]));
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn a_member_that_is_not_known_any_more_has_lost_what_it_had() {
         assert_eq!(world.heartbeat(Some(error)), []);
         assert_eq!(world.member.identity().generation, -1);
         assert_eq!(!world.member.identity().member_id.is_empty(), keeps_id);
-        assert_eq!(world.poll(), [Output::GiveUp { partitions: set(&[0]), lost: true }]);
+        assert_eq!(world.poll(), [Output::Revoke { partitions: set(&[0]), lost: true }]);
         assert!(matches!(world.given_up()[..], [Output::Join { .. }]));
     }
 }
@@ -248,7 +248,7 @@ fn an_application_that_stays_away_loses_its_place() {
     let identity = world.member.identity();
     assert_eq!(world.poll_outside(), [Output::Leave(identity)]);
     assert_eq!(world.poll_outside(), []);
-    assert_eq!(world.poll(), [Output::GiveUp { partitions: set(&[0]), lost: true }]);
+    assert_eq!(world.poll(), [Output::Revoke { partitions: set(&[0]), lost: true }]);
     // A static member only stops its heartbeats, and keeps its assignment until the session
     // expires.
     let mut world = World::settled(&[Assignor::Range], Some("one"), &[0]);
@@ -315,7 +315,7 @@ fn a_member_that_wants_nothing_leaves() {
     world.member.subscribe(topics(&[]));
     // An explicit unsubscribe takes effect without a poll.
     let partitions = set(&[0]);
-    assert_eq!(world.poll_outside(), [Output::GiveUp { partitions, lost: false }]);
+    assert_eq!(world.poll_outside(), [Output::Revoke { partitions, lost: false }]);
     assert_eq!(world.given_up(), [Output::Leave(identity)]);
     assert_eq!(world.poll(), []);
     world.member.subscribe(topics(&["t"]));
@@ -333,8 +333,8 @@ fn a_generation_that_ends_while_it_begins_is_joined_again_at_once() {
     let out = world.joined(id, &joined(1, "other", Assignor::Range));
     let [Output::Sync { id, .. }] = out[..] else { panic!("{out:?}") };
     let code = ResponseError::RebalanceInProgress.code();
-    let answer = SyncGroupResponse::default().with_error_code(code);
-    world.member.on_synced(Tick::at(0), id, Some(&answer), &mut world.out);
+    let response = SyncGroupResponse::default().with_error_code(code);
+    world.member.on_synced(Tick::at(0), id, Some(&response), &mut world.out);
     world.joins();
     // A subscription change during the join is sent with the next join.
     let mut world = World::new(&[Assignor::Range], None);
@@ -342,6 +342,6 @@ fn a_generation_that_ends_while_it_begins_is_joined_again_at_once() {
     world.member.subscribe(topics(&["t", "u"]));
     world.follows(id, 1, Assignor::Range, &[0]);
     world.poll();
-    world.member.on_taken_over();
-    assert!(matches!(world.poll()[..], [Output::GiveUp { .. }]));
+    world.member.on_assigned();
+    assert!(matches!(world.poll()[..], [Output::Revoke { .. }]));
 }

@@ -7,9 +7,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 
-use super::append::Then;
+use super::append::Completion;
 use super::calls::reply;
-use super::coordinator::wire_text;
+use super::coordinator::wire_string;
 use super::offsets::tombstone;
 use super::state::{Group, Member};
 use super::{
@@ -31,21 +31,21 @@ impl GroupCoordinator {
         waiter: Waiter,
         out: &mut Outputs,
     ) {
-        let answer = match self.groups.get(id) {
+        let response = match self.groups.get(id) {
             Some(group) => group.describe(),
             None => {
-                let answer = DescribedGroup::default()
-                    .with_group_id(wire_text(id).into())
-                    .with_group_state(wire_text(GroupState::Dead.name()));
+                let response = DescribedGroup::default()
+                    .with_group_id(wire_string(id).into())
+                    .with_group_state(wire_string(GroupState::Dead.name()));
                 match caller.version >= KNOWS_GROUP_ID_NOT_FOUND {
-                    true => answer
+                    true => response
                         .with_error_code(ResponseError::GroupIdNotFound.code())
-                        .with_error_message(Some(wire_text(&format!("Group {id} not found.")))),
-                    false => answer,
+                        .with_error_message(Some(wire_string(&format!("Group {id} not found.")))),
+                    false => response,
                 }
             }
         };
-        reply(out, waiter, Response::Describe(answer));
+        reply(out, waiter, Response::Describe(response));
     }
 
     /// Handles ListGroups: returns this coordinator's groups that match the filters.
@@ -63,10 +63,10 @@ impl GroupCoordinator {
         };
         let listed = self.groups.values().filter(wanted).map(|group| {
             ListedGroup::default()
-                .with_group_id(wire_text(&group.id).into())
-                .with_protocol_type(wire_text(group.protocol_type.as_deref().unwrap_or_default()))
-                .with_group_state(wire_text(group.state.name()))
-                .with_group_type(wire_text(CLASSIC))
+                .with_group_id(wire_string(&group.id).into())
+                .with_protocol_type(wire_string(group.protocol_type.as_deref().unwrap_or_default()))
+                .with_group_state(wire_string(group.state.name()))
+                .with_group_type(wire_string(CLASSIC))
         });
         reply(out, waiter, Response::List(Ok(listed.collect())));
     }
@@ -87,7 +87,7 @@ impl GroupCoordinator {
         }
         tracing::debug!(group = %id, offsets = records.len(), "deleting group");
         records.push(GroupRecord::Group(Arc::clone(id), None));
-        self.append(id, records, Then::Reply(waiter, Response::Delete(Ok(()))));
+        self.append(id, records, Completion::Reply(waiter, Response::Delete(Ok(()))));
         self.appends.seal(id);
     }
 }
@@ -99,10 +99,10 @@ impl Group {
         let protocol = self.protocol.as_deref().filter(|_| stable);
         let members = self.members.values().map(|member| member.describe(protocol));
         DescribedGroup::default()
-            .with_group_id(wire_text(&self.id).into())
-            .with_group_state(wire_text(self.state.name()))
-            .with_protocol_type(wire_text(self.protocol_type.as_deref().unwrap_or_default()))
-            .with_protocol_data(wire_text(protocol.unwrap_or_default()))
+            .with_group_id(wire_string(&self.id).into())
+            .with_group_state(wire_string(self.state.name()))
+            .with_protocol_type(wire_string(self.protocol_type.as_deref().unwrap_or_default()))
+            .with_protocol_data(wire_string(protocol.unwrap_or_default()))
             .with_members(members.collect())
     }
 }
@@ -111,10 +111,10 @@ impl Member {
     fn describe(&self, protocol: Option<&str>) -> DescribedGroupMember {
         let assignment = protocol.map_or_else(Bytes::new, |_| self.assignment.clone());
         DescribedGroupMember::default()
-            .with_member_id(wire_text(&self.id))
-            .with_group_instance_id(self.instance_id.as_deref().map(wire_text))
-            .with_client_id(wire_text(&self.client_id))
-            .with_client_host(wire_text(&self.client_host))
+            .with_member_id(wire_string(&self.id))
+            .with_group_instance_id(self.instance_id.as_deref().map(wire_string))
+            .with_client_id(wire_string(&self.client_id))
+            .with_client_host(wire_string(&self.client_host))
             .with_member_metadata(self.metadata(protocol))
             .with_member_assignment(assignment)
     }

@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{HashMap, HashSet, Offset, Tick};
 
 use super::calls::reply;
-use super::sync::Assigned;
+use super::sync::PendingAssignment;
 use super::{
     Call, EncodedRecord, GroupCoordinator, GroupId, GroupRecord, OffsetKey, Output, Outputs,
     Response, Waiter, membership,
@@ -19,7 +19,7 @@ const MAX_WAITING: usize = 10_000;
 
 /// The maximum record size in bytes. Far above any legitimate group, and small enough that a batch
 /// with such a record can be loaded again.
-pub(super) const LARGEST_RECORD: usize = 64 << 20;
+pub(super) const MAX_RECORD_BYTES: usize = 64 << 20;
 
 /// Why an append failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,27 +52,27 @@ impl AppendFailure {
 
 /// The action to run once an operation's records have been written, or have failed.
 #[derive(Clone, Debug)]
-pub(super) enum Then {
+pub(super) enum Completion {
     /// No action: there is no waiter.
     Nothing,
     /// Send this response, with errors for any records that were not written.
     Reply(Waiter, Response),
     /// Send the members of a generation their assignments.
-    Assign(Assigned),
+    Assign(PendingAssignment),
     /// Complete the replacement of a static member's id.
     Replaced(membership::Replacement),
     /// Retry the removal of these offsets of deleted topics if it failed.
-    Forgotten(Vec<OffsetKey>),
+    OffsetsPurged(Vec<OffsetKey>),
 }
 
 /// An operation failed before all its records were written. Records are written in order, so a
 /// prefix of them is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Unstored {
+pub(super) struct PartialWrite {
     /// The number of records written.
     pub(super) stored: usize,
     /// Why the remaining records were not written.
-    pub(super) why: AppendFailure,
+    pub(super) cause: AppendFailure,
 }
 
 /// The records that one call writes for one group.
@@ -83,7 +83,7 @@ pub(super) struct Unstored {
 pub(super) struct Operation {
     group: GroupId,
     /// The records in the in-flight append.
-    under_way: Vec<GroupRecord>,
+    in_flight: Vec<GroupRecord>,
     /// The records still to be written after the in-flight append.
     left: VecDeque<GroupRecord>,
     /// The encoded size of `left`, possibly slightly underestimated.
@@ -91,14 +91,14 @@ pub(super) struct Operation {
     /// The number of records already written.
     stored: usize,
     failure: Option<AppendFailure>,
-    then: Then,
+    then: Completion,
 }
 
 impl Operation {
-    fn new(group: &GroupId, records: Vec<GroupRecord>, then: Then) -> Self {
+    fn new(group: &GroupId, records: Vec<GroupRecord>, then: Completion) -> Self {
         Self {
             group: Arc::clone(group),
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
             size: records.iter().map(GroupRecord::size).sum(),
             left: records.into(),
             stored: 0,
@@ -108,20 +108,20 @@ impl Operation {
     }
 
     /// Moves records into `batch` while they fit in `capacity`, but always at least one.
-    fn fill(&mut self, room: &mut usize, batch: &mut Vec<EncodedRecord>) {
+    fn fill(&mut self, capacity: &mut usize, batch: &mut Vec<EncodedRecord>) {
         while let Some(record) = self.left.pop_front() {
             let size = match record.encode() {
-                Ok(encoded) if encoded.size() > LARGEST_RECORD => {
+                Ok(encoded) if encoded.size() > MAX_RECORD_BYTES => {
                     let (group, size) = (&*self.group, encoded.size());
                     tracing::warn!(
                         group,
                         size,
-                        limit = LARGEST_RECORD,
+                        limit = MAX_RECORD_BYTES,
                         "group record is too large to store"
                     );
-                    return self.give_up(ResponseError::MessageTooLarge);
+                    return self.fail(ResponseError::MessageTooLarge);
                 }
-                Ok(encoded) if encoded.size() > *room && !self.under_way.is_empty() => {
+                Ok(encoded) if encoded.size() > *capacity && !self.in_flight.is_empty() => {
                     return self.left.push_front(record);
                 }
                 Ok(encoded) => {
@@ -131,25 +131,25 @@ impl Operation {
                 }
                 Err(error) => {
                     tracing::warn!(group = %self.group, %error, "cannot encode group record");
-                    return self.give_up(ResponseError::UnknownServerError);
+                    return self.fail(ResponseError::UnknownServerError);
                 }
             };
-            *room = room.saturating_sub(size);
+            *capacity = capacity.saturating_sub(size);
             self.size = self.size.saturating_sub(size);
-            self.under_way.push(record);
+            self.in_flight.push(record);
         }
     }
 
     /// Fails the operation and drops the records that are not in flight yet.
-    fn give_up(&mut self, why: ResponseError) {
+    fn fail(&mut self, why: ResponseError) {
         self.left.clear();
         self.failure = Some(AppendFailure(why));
     }
 
     /// Handles the result of the in-flight batch; returns this operation's records that were
     /// written.
-    fn batch_over(&mut self, result: Result<(), AppendFailure>) -> Vec<GroupRecord> {
-        let records = std::mem::take(&mut self.under_way);
+    fn on_batch_done(&mut self, result: Result<(), AppendFailure>) -> Vec<GroupRecord> {
+        let records = std::mem::take(&mut self.in_flight);
         match result {
             Ok(()) => {
                 self.stored += records.len();
@@ -163,8 +163,8 @@ impl Operation {
         }
     }
 
-    fn fate(&self) -> Result<(), Unstored> {
-        self.failure.map_or(Ok(()), |why| Err(Unstored { stored: self.stored, why }))
+    fn outcome(&self) -> Result<(), PartialWrite> {
+        self.failure.map_or(Ok(()), |cause| Err(PartialWrite { stored: self.stored, cause }))
     }
 }
 
@@ -187,10 +187,10 @@ impl Appends {
     pub(super) fn gate(&mut self, call: Call) -> Result<Call, Option<Call>> {
         let Some(group) = call.request.group() else { return Ok(call) };
         let behind_others = self.parked.contains_key(group) || self.deleting.contains(group);
-        let too_early = call.request.needs_all_stored() && self.busy.contains_key(group);
+        let too_early = call.request.waits_for_pending_writes() && self.busy.contains_key(group);
         let full = self.queue.len() + self.parked_count >= MAX_WAITING;
         // Internal calls bypass the limit: they are few, and nothing would retry them.
-        if full && call.waiter != Waiter::NOBODY {
+        if full && call.waiter != Waiter::NONE {
             return Err(Some(call));
         }
         if !behind_others && !too_early {
@@ -231,14 +231,18 @@ impl Appends {
     }
 
     /// Fills a batch with as many whole operations as fit, or with a part of the first one.
-    fn next_batch(&mut self, mut room: usize, batch: &mut Vec<EncodedRecord>) -> Vec<Operation> {
+    fn next_batch(
+        &mut self,
+        mut capacity: usize,
+        batch: &mut Vec<EncodedRecord>,
+    ) -> Vec<Operation> {
         let mut taken: Vec<Operation> = Vec::new();
-        while self.queue.front().is_some_and(|next| taken.is_empty() || next.size <= room) {
+        while self.queue.front().is_some_and(|next| taken.is_empty() || next.size <= capacity) {
             let Some(mut next) = self.queue.pop_front() else { break };
-            next.fill(&mut room, batch);
-            let torn = !next.left.is_empty();
+            next.fill(&mut capacity, batch);
+            let is_partial = !next.left.is_empty();
             taken.push(next);
-            if torn {
+            if is_partial {
                 break;
             }
         }
@@ -248,7 +252,12 @@ impl Appends {
 
 impl GroupCoordinator {
     /// Queues the records of one operation; `then` runs once the outcome of all of them is known.
-    pub(super) fn append(&mut self, group: &GroupId, mut records: Vec<GroupRecord>, then: Then) {
+    pub(super) fn append(
+        &mut self,
+        group: &GroupId,
+        mut records: Vec<GroupRecord>,
+        then: Completion,
+    ) {
         if records.iter().any(|record| matches!(record, GroupRecord::Group(..))) {
             // A group has a single type, so first delete any records it has of another type.
             let foreign = self.foreign.tombstones(group);
@@ -259,18 +268,18 @@ impl GroupCoordinator {
     }
 
     /// Responds when the most recently queued operation completes. It must not have a waiter yet.
-    pub(super) fn reply_with_last(&mut self, waiter: Waiter, answer: Response) {
+    pub(super) fn reply_with_last(&mut self, waiter: Waiter, response: Response) {
         let last = self.appends.queue.back_mut().expect("an operation was just queued");
         debug_assert!(
-            matches!(last.then, Then::Nothing),
+            matches!(last.then, Completion::Nothing),
             "already has a completion: {:?}",
             last.then
         );
-        last.then = Then::Reply(waiter, answer);
+        last.then = Completion::Reply(waiter, response);
     }
 
     /// Starts the next append if none is in flight and records are queued.
-    pub(super) fn pump(&mut self, now: Tick, out: &mut Outputs) {
+    pub(super) fn maybe_append(&mut self, now: Tick, out: &mut Outputs) {
         while self.appends.in_flight.is_none() {
             let mut batch = self.rewrite_part();
             let taken = self.appends.next_batch(self.settings.append_max_bytes, &mut batch);
@@ -280,7 +289,7 @@ impl GroupCoordinator {
             } else if taken.is_empty() {
                 return;
             } else {
-                self.settle(now, taken, Ok(()), out);
+                self.complete_batch(now, taken, Ok(()), out);
             }
         }
     }
@@ -297,12 +306,12 @@ impl GroupCoordinator {
         if let Err(failure) = result {
             tracing::warn!(error = %failure, operations = done.len(), "group write failed");
         }
-        self.settle(now, done, result.map(|_| ()), out);
+        self.complete_batch(now, done, result.map(|_| ()), out);
         self.maybe_rewrite(out);
-        self.pump(now, out);
+        self.maybe_append(now, out);
     }
 
-    fn settle(
+    fn complete_batch(
         &mut self,
         now: Tick,
         done: Vec<Operation>,
@@ -310,7 +319,7 @@ impl GroupCoordinator {
         out: &mut Outputs,
     ) {
         for mut operation in done {
-            for record in operation.batch_over(result) {
+            for record in operation.on_batch_done(result) {
                 self.apply(record);
             }
             if !operation.left.is_empty() {
@@ -318,9 +327,9 @@ impl GroupCoordinator {
                 self.appends.queue.push_front(operation);
                 continue;
             }
-            let fate = operation.fate();
+            let outcome = operation.outcome();
             let Operation { group, then, .. } = operation;
-            self.then(now, &group, then, fate, out);
+            self.then(now, &group, then, outcome, out);
             for call in self.appends.finished(&group).into_iter().flatten() {
                 self.admit(now, call, out);
             }
@@ -331,42 +340,51 @@ impl GroupCoordinator {
         &mut self,
         now: Tick,
         group: &GroupId,
-        then: Then,
-        fate: Result<(), Unstored>,
+        then: Completion,
+        outcome: Result<(), PartialWrite>,
         out: &mut Outputs,
     ) {
-        let result = fate.map_err(|unstored| unstored.why);
+        let result = outcome.map_err(|partial| partial.cause);
         match then {
-            Then::Nothing => {}
-            Then::Reply(waiter, response) => {
-                let response = match fate {
+            Completion::Nothing => {}
+            Completion::Reply(waiter, response) => {
+                let response = match outcome {
                     Ok(()) => response,
-                    Err(unstored) => self.unstored(group, response, unstored),
+                    Err(partial) => self.with_write_errors(group, response, partial),
                 };
                 reply(out, waiter, response);
             }
-            Then::Assign(assigned) => self.assigned(now, group, assigned, result, out),
-            Then::Replaced(change) => self.static_member_stored(now, group, change, result, out),
-            Then::Forgotten(keys) if fate.is_err() => self.forget_later(keys),
-            Then::Forgotten(_) => {}
+            Completion::Assign(assigned) => {
+                self.assignment_stored(now, group, assigned, result, out)
+            }
+            Completion::Replaced(change) => {
+                self.static_member_stored(now, group, change, result, out)
+            }
+            Completion::OffsetsPurged(keys) if outcome.is_err() => self.schedule_purge_retry(keys),
+            Completion::OffsetsPurged(_) => {}
         }
     }
 
     /// Adds errors to the prepared response for the records that were not written.
-    fn unstored(&self, group: &GroupId, response: Response, unstored: Unstored) -> Response {
-        let error = unstored.why.code();
+    fn with_write_errors(
+        &self,
+        group: &GroupId,
+        response: Response,
+        partial: PartialWrite,
+    ) -> Response {
+        let error = partial.cause.code();
         match response {
             Response::Commit(mut commit) => {
                 let partitions = commit.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
                 // Each partition without an earlier error has one record, in this order.
                 let written = partitions.filter(|partition| partition.error_code == 0);
-                for partition in written.skip(unstored.stored) {
+                for partition in written.skip(partial.stored) {
                     partition.error_code = error.code();
                 }
                 Response::Commit(commit)
             }
             Response::DeleteOffsets(answer) => {
-                Response::DeleteOffsets(self.not_all_deleted(group, answer, error))
+                Response::DeleteOffsets(self.mark_undeleted(group, answer, error))
             }
             Response::Delete(_) => Response::Delete(Err(error)),
             Response::Leave(answer) => Response::Leave(answer.with_error_code(error.code())),

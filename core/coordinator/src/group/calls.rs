@@ -23,7 +23,7 @@ pub struct Waiter(pub u64);
 
 impl Waiter {
     /// No waiter: the response is discarded.
-    pub const NOBODY: Self = Self(0);
+    pub const NONE: Self = Self(0);
 }
 
 /// The client that sent a request.
@@ -73,7 +73,7 @@ pub enum Request {
     /// OffsetDelete, for existing partitions only.
     DeleteOffsets(OffsetDeleteRequest),
     /// Removes the group's offsets for these deleted topics.
-    ForgetTopics(GroupId, Arc<[TopicName]>),
+    PurgeTopics(GroupId, Arc<[TopicName]>),
 }
 
 impl Request {
@@ -87,7 +87,7 @@ impl Request {
             Self::Commit(request) => Some(&request.group_id.0),
             Self::Fetch { group, .. } => Some(&group.group_id.0),
             Self::DeleteOffsets(request) => Some(&request.group_id.0),
-            Self::Describe(group) | Self::Delete(group) | Self::ForgetTopics(group, _) => {
+            Self::Describe(group) | Self::Delete(group) | Self::PurgeTopics(group, _) => {
                 Some(group)
             }
             Self::List { .. } => None,
@@ -95,10 +95,10 @@ impl Request {
     }
 
     /// Whether the request must wait for the group's pending writes.
-    pub(super) fn needs_all_stored(&self) -> bool {
+    pub(super) fn waits_for_pending_writes(&self) -> bool {
         match self {
             Self::Fetch { stable, .. } => *stable,
-            Self::Delete(_) | Self::DeleteOffsets(_) | Self::ForgetTopics(..) => true,
+            Self::Delete(_) | Self::DeleteOffsets(_) | Self::PurgeTopics(..) => true,
             Self::Join(_)
             | Self::Sync(_)
             | Self::Heartbeat(_)
@@ -111,7 +111,7 @@ impl Request {
 
     /// Builds the response that rejects the request with `error`.
     #[must_use]
-    pub fn refusal(&self, error: ResponseError) -> Response {
+    pub fn error_response(&self, error: ResponseError) -> Response {
         let code = error.code();
         match self {
             Self::Join(request) => {
@@ -122,9 +122,7 @@ impl Request {
                 Response::Heartbeat(HeartbeatResponse::default().with_error_code(code))
             }
             Self::Leave(_) => Response::Leave(LeaveGroupResponse::default().with_error_code(code)),
-            Self::Commit(request) => {
-                Response::Commit(super::offsets::commit_refusal(request, error))
-            }
+            Self::Commit(request) => Response::Commit(super::offsets::commit_error(request, error)),
             Self::Fetch { group, .. } => Response::Fetch(
                 OffsetFetchResponseGroup::default()
                     .with_group_id(group.group_id.clone())
@@ -132,7 +130,7 @@ impl Request {
             ),
             Self::Describe(group) => Response::Describe(
                 DescribedGroup::default()
-                    .with_group_id(super::coordinator::wire_text(group).into())
+                    .with_group_id(super::coordinator::wire_string(group).into())
                     .with_error_code(code),
             ),
             Self::List { .. } => Response::List(Err(error)),
@@ -140,7 +138,7 @@ impl Request {
             Self::DeleteOffsets(_) => {
                 Response::DeleteOffsets(OffsetDeleteResponse::default().with_error_code(code))
             }
-            Self::ForgetTopics(..) => Response::Done,
+            Self::PurgeTopics(..) => Response::Done,
         }
     }
 }
@@ -199,7 +197,7 @@ pub type Outputs = Vec<Output>;
 
 /// Sends a response to the waiter, if there is one.
 pub(super) fn reply(out: &mut Outputs, waiter: Waiter, response: Response) {
-    if waiter != Waiter::NOBODY {
+    if waiter != Waiter::NONE {
         out.push(Output::Reply(waiter, response));
     }
 }
@@ -213,6 +211,6 @@ impl Call {
             version: 0,
             fresh_id: Uuid::nil(),
         };
-        Self { caller, request, waiter: Waiter::NOBODY }
+        Self { caller, request, waiter: Waiter::NONE }
     }
 }

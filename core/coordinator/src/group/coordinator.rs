@@ -9,10 +9,10 @@ use ottla_wire::base::{Tick, TimerWheel, TopicName};
 
 use super::append::Appends;
 use super::calls::reply;
-use super::early::Early;
-use super::foreign::Foreign;
-use super::newcomers::Newcomers;
+use super::deferred::Deferred;
+use super::foreign::ForeignRecords;
 use super::offsets::Offsets;
+use super::pending_members::PendingMembers;
 use super::rewrite::Rewrite;
 use super::state::Group;
 use super::{
@@ -90,13 +90,13 @@ pub struct GroupCoordinator {
     pub(super) timers: TimerWheel<Timer>,
     pub(super) appends: Appends,
     pub(super) rewrite: Rewrite,
-    pub(super) early: Early,
-    pub(super) foreign: Foreign,
-    pub(super) newcomers: Newcomers,
+    pub(super) deferred: Deferred,
+    pub(super) foreign: ForeignRecords,
+    pub(super) pending_members: PendingMembers,
     /// The memory accounting for members, shared by all coordinators of the broker.
     pub(super) held: MemberMemory,
     /// Offsets of deleted topics that could not be removed.
-    pub(super) unforgotten: Vec<(OffsetKey, CommittedOffset)>,
+    pub(super) purge_retries: Vec<(OffsetKey, CommittedOffset)>,
     loaded: bool,
 }
 
@@ -111,18 +111,18 @@ impl GroupCoordinator {
             timers: TimerWheel::new(),
             appends: Appends::default(),
             rewrite: Rewrite::default(),
-            early: Early::default(),
-            foreign: Foreign::default(),
-            newcomers: Newcomers::default(),
+            deferred: Deferred::default(),
+            foreign: ForeignRecords::default(),
+            pending_members: PendingMembers::default(),
             held: MemberMemory::default(),
-            unforgotten: Vec::new(),
+            purge_retries: Vec::new(),
             loaded: false,
         }
     }
 
     /// Makes the coordinator account for its members' memory in the shared `held`.
     #[must_use]
-    pub fn counting_in(mut self, held: MemberMemory) -> Self {
+    pub fn with_member_memory(mut self, held: MemberMemory) -> Self {
         self.held = held;
         self
     }
@@ -178,15 +178,15 @@ impl GroupCoordinator {
         let next = now.monotonic_ms.saturating_add(self.settings.retention_check_interval_ms);
         self.timers.insert(next, Timer::Expiry);
         self.rewrite.set_log(log);
-        self.resume_early(now, out);
-        self.pump(now, out);
+        self.run_deferred(now, out);
+        self.maybe_append(now, out);
     }
 
     fn start_sessions(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         let Some(group) = self.groups.get(id) else { return };
         let members: Vec<MemberId> = group.members.keys().cloned().collect();
         for member in &members {
-            self.count_member(id, member);
+            self.account_member_memory(id, member);
             self.restart_session(now, id, member);
         }
         if members.len() > self.settings.max_size {
@@ -204,18 +204,18 @@ impl GroupCoordinator {
     /// Handles a call.
     pub fn on_call(&mut self, now: Tick, call: Call, out: &mut Outputs) {
         self.admit(now, call, out);
-        self.pump(now, out);
+        self.maybe_append(now, out);
     }
 
     /// Runs a call, or parks it until its group's pending records are written.
     pub(super) fn admit(&mut self, now: Tick, call: Call, out: &mut Outputs) {
         if !self.loaded {
-            return self.await_log(now, call, out);
+            return self.defer_call(now, call, out);
         }
         match self.appends.gate(call) {
             Ok(call) => self.run(now, call, out),
             Err(None) => {}
-            Err(Some(call)) => refuse(out, &call, ResponseError::CoordinatorNotAvailable),
+            Err(Some(call)) => reject(out, &call, ResponseError::CoordinatorNotAvailable),
         }
     }
 
@@ -232,7 +232,7 @@ impl GroupCoordinator {
             Request::List { states, types } => self.list(&states, &types, waiter, out),
             Request::Delete(group) => self.delete(&group, waiter, out),
             Request::DeleteOffsets(request) => self.delete_offsets(&request, waiter, out),
-            Request::ForgetTopics(group, topics) => self.forget_topics(&group, &topics),
+            Request::PurgeTopics(group, topics) => self.purge_topics(&group, &topics),
         }
     }
 
@@ -249,14 +249,14 @@ impl GroupCoordinator {
                 }
                 Timer::InitialJoin { group, delay_ms, remaining_ms } => {
                     self.set_join_timer(&group, None);
-                    self.initial_delay_over(now, &group, delay_ms, remaining_ms, out);
+                    self.initial_delay_expired(now, &group, delay_ms, remaining_ms, out);
                 }
                 Timer::Sync(group, generation) => self.sync_expired(now, &group, generation, out),
                 Timer::Expiry => self.expire_offsets(now),
-                Timer::Loading => self.loading_takes_long(out),
+                Timer::Loading => self.load_wait_expired(out),
             }
         }
-        self.pump(now, out);
+        self.maybe_append(now, out);
     }
 
     /// When [`Self::on_time`] is due next.
@@ -268,21 +268,21 @@ impl GroupCoordinator {
     /// Removes the offsets committed for deleted topics.
     pub fn on_topics_deleted(&mut self, now: Tick, topics: &Arc<[TopicName]>, out: &mut Outputs) {
         if self.loaded {
-            self.forget_in_all_groups(now, topics, out);
+            self.purge_in_all_groups(now, topics, out);
         } else {
-            self.await_log_to_forget(topics);
+            self.defer_purge(topics);
         }
-        self.pump(now, out);
+        self.maybe_append(now, out);
     }
 
-    pub(super) fn forget_in_all_groups(
+    pub(super) fn purge_in_all_groups(
         &mut self,
         now: Tick,
         topics: &Arc<[TopicName]>,
         out: &mut Outputs,
     ) {
         for group in self.offsets.groups_with(topics) {
-            let request = Request::ForgetTopics(group, Arc::clone(topics));
+            let request = Request::PurgeTopics(group, Arc::clone(topics));
             self.admit(now, Call::internal(request), out);
         }
     }
@@ -296,11 +296,11 @@ impl GroupCoordinator {
     }
 }
 
-pub(super) fn refuse(out: &mut Outputs, call: &Call, error: ResponseError) {
-    reply(out, call.waiter, call.request.refusal(error));
+pub(super) fn reject(out: &mut Outputs, call: &Call, error: ResponseError) {
+    reply(out, call.waiter, call.request.error_response(error));
 }
 
 /// Copies a string for use in a response.
-pub(super) fn wire_text(text: &str) -> StrBytes {
+pub(super) fn wire_string(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_wire::base::{Tick, TopicName};
 
-use super::append::Then;
+use super::append::Completion;
 use super::coordinator::Timer;
 use super::offsets::tombstone;
 use super::state::Group;
@@ -16,7 +16,7 @@ impl GroupCoordinator {
     pub(super) fn expire_offsets(&mut self, now: Tick) {
         let next = now.monotonic_ms.saturating_add(self.settings.retention_check_interval_ms);
         self.timers.insert(next, Timer::Expiry);
-        self.forget_again();
+        self.retry_purges();
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
             // A group with pending writes is checked next time.
@@ -40,7 +40,7 @@ impl GroupCoordinator {
         }
         tracing::info!(group = %id, offsets = records.len() - usize::from(delete), delete,
             "removing expired offsets");
-        self.append(id, records, Then::Nothing);
+        self.append(id, records, Completion::Nothing);
         if delete {
             self.appends.seal(id);
         }
@@ -67,7 +67,7 @@ impl GroupCoordinator {
     }
 
     /// Removes the group's offsets for deleted topics, regardless of the group state.
-    pub(super) fn forget_topics(&mut self, id: &GroupId, topics: &[TopicName]) {
+    pub(super) fn purge_topics(&mut self, id: &GroupId, topics: &[TopicName]) {
         let Some(offsets) = self.offsets.of_group(id) else { return };
         let gone = topics.iter().filter_map(|topic| offsets.get_key_value(topic));
         let keys = gone.flat_map(|(topic, all)| {
@@ -77,38 +77,38 @@ impl GroupCoordinator {
                 partition: *partition,
             })
         });
-        self.forget(id, keys.collect());
+        self.purge_offsets(id, keys.collect());
     }
 
-    fn forget(&mut self, id: &GroupId, keys: Vec<OffsetKey>) {
+    fn purge_offsets(&mut self, id: &GroupId, keys: Vec<OffsetKey>) {
         let records: Vec<_> = keys.iter().map(|k| GroupRecord::Offset(k.clone(), None)).collect();
         if !records.is_empty() {
-            self.append(id, records, Then::Forgotten(keys));
+            self.append(id, records, Completion::OffsetsPurged(keys));
         }
     }
 
     /// Schedules a retry for offsets of deleted topics whose removal failed.
-    pub(super) fn forget_later(&mut self, keys: Vec<OffsetKey>) {
+    pub(super) fn schedule_purge_retry(&mut self, keys: Vec<OffsetKey>) {
         let left = keys.into_iter().filter_map(|key| {
             let offset = self.offsets.get(&key)?.clone();
             Some((key, offset))
         });
-        self.unforgotten.extend(left);
+        self.purge_retries.extend(left);
     }
 
     /// Retries failed removals, except for offsets committed again since: the topic may have been
     /// recreated under the same name.
-    fn forget_again(&mut self) {
+    fn retry_purges(&mut self) {
         let mut groups: BTreeMap<GroupId, Vec<OffsetKey>> = BTreeMap::new();
-        for (key, offset) in std::mem::take(&mut self.unforgotten) {
+        for (key, offset) in std::mem::take(&mut self.purge_retries) {
             if self.appends.is_busy(&key.group) {
-                self.unforgotten.push((key, offset));
+                self.purge_retries.push((key, offset));
             } else if self.offsets.get(&key) == Some(&offset) {
                 groups.entry(Arc::clone(&key.group)).or_default().push(key);
             }
         }
         for (id, keys) in groups {
-            self.forget(&id, keys);
+            self.purge_offsets(&id, keys);
         }
     }
 }

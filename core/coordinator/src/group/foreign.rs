@@ -15,9 +15,9 @@ pub(super) type ForeignKey = (Option<GroupId>, Bytes);
 
 /// The latest value of each unsupported record, by key.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Foreign(BTreeMap<ForeignKey, Bytes>);
+pub(super) struct ForeignRecords(BTreeMap<ForeignKey, Bytes>);
 
-impl Foreign {
+impl ForeignRecords {
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }

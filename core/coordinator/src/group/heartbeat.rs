@@ -8,7 +8,7 @@ use ottla_wire::base::Tick;
 
 use super::calls::reply;
 use super::coordinator::Timer;
-use super::membership::refuse;
+use super::membership::reject_join;
 use super::rebalance::millis;
 use super::{GroupCoordinator, GroupId, GroupState, MemberId, Outputs, Response, Waiter};
 
@@ -21,15 +21,19 @@ impl GroupCoordinator {
         waiter: Waiter,
         out: &mut Outputs,
     ) {
-        let code = match self.beat(now, request) {
+        let code = match self.try_heartbeat(now, request) {
             Ok(()) => 0,
             Err(error) => error.code(),
         };
-        let answer = HeartbeatResponse::default().with_error_code(code);
-        reply(out, waiter, Response::Heartbeat(answer));
+        let response = HeartbeatResponse::default().with_error_code(code);
+        reply(out, waiter, Response::Heartbeat(response));
     }
 
-    fn beat(&mut self, now: Tick, request: &HeartbeatRequest) -> Result<(), ResponseError> {
+    fn try_heartbeat(
+        &mut self,
+        now: Tick,
+        request: &HeartbeatRequest,
+    ) -> Result<(), ResponseError> {
         if request.group_id.is_empty() {
             return Err(ResponseError::InvalidGroupId);
         }
@@ -94,7 +98,7 @@ impl GroupCoordinator {
         if state.has_satisfied_heartbeat() {
             return;
         }
-        self.happened(id, member, "hit its session timeout");
+        self.add_rebalance_reason(id, member, "hit its session timeout");
         self.remove_member(id, member, out);
         let Some(group) = self.groups.get(id) else { return };
         match group.state {
@@ -112,12 +116,12 @@ impl GroupCoordinator {
     pub(super) fn remove_member(&mut self, id: &GroupId, member: &str, out: &mut Outputs) {
         let Some(removed) = self.drop_member(id, member) else { return };
         if let Some(waiter) = removed.awaiting_join {
-            refuse(out, waiter, "", ResponseError::UnknownMemberId);
+            reject_join(out, waiter, "", ResponseError::UnknownMemberId);
         }
         if let Some(waiter) = removed.awaiting_sync {
             let code = ResponseError::UnknownMemberId.code();
-            let answer = kafka_protocol::messages::SyncGroupResponse::default();
-            reply(out, waiter, Response::Sync(answer.with_error_code(code)));
+            let response = kafka_protocol::messages::SyncGroupResponse::default();
+            reply(out, waiter, Response::Sync(response.with_error_code(code)));
         }
     }
 }

@@ -22,16 +22,16 @@ impl GroupCoordinator {
     ) {
         if request.group_id.is_empty() {
             let code = ResponseError::InvalidGroupId.code();
-            let answer = LeaveGroupResponse::default().with_error_code(code);
-            return reply(out, waiter, Response::Leave(answer));
+            let response = LeaveGroupResponse::default().with_error_code(code);
+            return reply(out, waiter, Response::Leave(response));
         }
         let id: GroupId = Arc::from(request.group_id.as_str());
         let mut left = 0;
-        let mut answers = Vec::with_capacity(request.members.len());
+        let mut responses = Vec::with_capacity(request.members.len());
         for member in &request.members {
             let result = self.leave_one(&id, member, out);
             left += usize::from(result.is_ok());
-            answers.push(
+            responses.push(
                 MemberResponse::default()
                     .with_member_id(member.member_id.clone())
                     .with_group_instance_id(member.group_instance_id.clone())
@@ -42,11 +42,11 @@ impl GroupCoordinator {
         if left > 0 {
             self.after_leaving(now, &id, out);
         }
-        let answer = Response::Leave(LeaveGroupResponse::default().with_members(answers));
+        let response = Response::Leave(LeaveGroupResponse::default().with_members(responses));
         match self.appends.queued() > queued {
             // The last member left: respond once the empty group is stored.
-            true => self.reply_with_last(waiter, answer),
-            false => reply(out, waiter, answer),
+            true => self.reply_with_last(waiter, response),
+            false => reply(out, waiter, response),
         }
     }
 
@@ -82,7 +82,7 @@ impl GroupCoordinator {
             }
         };
         let reason = leaving.reason.as_deref().unwrap_or("no reason given");
-        self.happened(id, &member, &format!("left: {reason}"));
+        self.add_rebalance_reason(id, &member, &format!("left: {reason}"));
         self.remove_member(id, &member, out);
         Ok(())
     }

@@ -9,10 +9,10 @@ use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGroupRes
 use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{HashSet, Tick};
 
-use super::append::{LARGEST_RECORD, Then};
+use super::append::{Completion, MAX_RECORD_BYTES};
 use super::calls::reply;
-use super::coordinator::wire_text;
-use super::held::{LARGE, Share};
+use super::coordinator::wire_string;
+use super::member_memory::{LARGE_MEMBER_BYTES, Reservation};
 use super::state::{Group, Member, Protocol};
 use super::{
     AppendFailure, Caller, GroupCoordinator, GroupId, GroupMetadata, GroupRecord, GroupState,
@@ -24,11 +24,11 @@ use super::{
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1_000;
 
 /// The maximum string length. The log format allows 32,767 bytes, and ids append a UUID.
-const LONGEST_TEXT: usize = 32_000;
+const MAX_STRING_BYTES: usize = 32_000;
 
 /// The maximum number of characters of a client id used in a member id. Kafka has no limit, but the
 /// member id is part of each of the member's requests and records.
-const LONGEST_NAME: usize = 255;
+const MAX_ID_PREFIX_CHARS: usize = 255;
 
 /// The first version in which a dynamic member must join with an assigned id (KIP-394).
 const NEEDS_MEMBER_ID: i16 = 4;
@@ -72,28 +72,28 @@ impl GroupCoordinator {
         out: &mut Outputs,
     ) {
         if let Err(error) = self.check_join(&request) {
-            return refuse(out, waiter, &request.member_id, error);
+            return reject_join(out, waiter, &request.member_id, error);
         }
         let joining = Joining::new(caller, request, waiter);
         let group = Arc::clone(&joining.group);
         let unknown = joining.member.is_empty();
         let is_new = !self.groups.contains_key(&group);
         if is_new && !unknown {
-            return refuse(out, waiter, &joining.member, ResponseError::UnknownMemberId);
+            return reject_join(out, waiter, &joining.member, ResponseError::UnknownMemberId);
         }
         let state =
             self.groups.entry(Arc::clone(&group)).or_insert_with(|| Group::new(Arc::clone(&group)));
         if !accepts(state, &joining.member, self.settings.max_size) {
             self.drop_member(&group, &joining.member);
-            return refuse(out, waiter, "", ResponseError::GroupMaxSizeReached);
+            return reject_join(out, waiter, "", ResponseError::GroupMaxSizeReached);
         }
-        if !has_room(&self.held, state, &joining) {
-            self.held.say_full(now, &group, joining.size());
-            refuse(out, waiter, &joining.member, ResponseError::GroupMaxSizeReached);
+        if !fits_size_limits(&self.held, state, &joining) {
+            self.held.warn_full(now, &group, joining.size());
+            reject_join(out, waiter, &joining.member, ResponseError::GroupMaxSizeReached);
         } else if !state
             .supports(&joining.protocol_type, joining.protocols.iter().map(|p| &*p.name))
         {
-            refuse(out, waiter, &joining.member, ResponseError::InconsistentGroupProtocol);
+            reject_join(out, waiter, &joining.member, ResponseError::InconsistentGroupProtocol);
         } else if unknown {
             self.join_new(now, joining, out);
         } else {
@@ -102,9 +102,9 @@ impl GroupCoordinator {
         if is_new && !self.appends.is_busy(&group) {
             // As in Kafka, the group exists from here on, even if the member never rejoins.
             let record = GroupRecord::Group(Arc::clone(&group), Some(GroupMetadata::empty(now)));
-            self.append(&group, vec![record], Then::Nothing);
-            if self.groups.get(&group).is_some_and(|group| !group.is_joined_by_anyone()) {
-                self.note_refused(now, &group, out);
+            self.append(&group, vec![record], Completion::Nothing);
+            if self.groups.get(&group).is_some_and(|group| !group.has_members_or_pending()) {
+                self.track_rejected_join(now, &group, out);
             }
         }
     }
@@ -113,14 +113,14 @@ impl GroupCoordinator {
         let session = request.session_timeout_ms;
         let allowed = self.settings.min_session_timeout_ms..=self.settings.max_session_timeout_ms;
         let texts = request.protocols.iter().map(|p| &p.name).chain(&request.group_instance_id);
-        if request.group_id.is_empty() || request.group_id.len() > LONGEST_TEXT {
+        if request.group_id.is_empty() || request.group_id.len() > MAX_STRING_BYTES {
             return Err(ResponseError::InvalidGroupId);
         }
         if !allowed.contains(&session) {
             return Err(ResponseError::InvalidSessionTimeout);
         }
         let mut texts = texts.chain([&request.protocol_type]);
-        match texts.any(|text| text.len() > LONGEST_TEXT) {
+        match texts.any(|text| text.len() > MAX_STRING_BYTES) {
             true => Err(ResponseError::InvalidRequest),
             false => Ok(()),
         }
@@ -135,8 +135,8 @@ impl GroupCoordinator {
                 None => self.add_member(now, joining, out),
             }
         } else if joining.caller.version >= NEEDS_MEMBER_ID {
-            self.expect(now, &joining.group, &joining.member, joining.timeouts.1, out);
-            refuse(out, joining.waiter, &joining.member, ResponseError::MemberIdRequired);
+            self.add_pending_member(now, &joining.group, &joining.member, joining.timeouts.1, out);
+            reject_join(out, joining.waiter, &joining.member, ResponseError::MemberIdRequired);
         } else {
             self.add_member(now, joining, out);
         }
@@ -149,14 +149,14 @@ impl GroupCoordinator {
             return match joining.instance {
                 Some(_) => {
                     let error = ResponseError::UnknownServerError;
-                    refuse(out, joining.waiter, &joining.member, error);
+                    reject_join(out, joining.waiter, &joining.member, error);
                 }
                 None => self.add_member(now, joining, out),
             };
         }
         if let Err(error) = group.check_member(&joining.member, joining.instance.as_deref()) {
-            let answer = join_error(&joining.member, error);
-            return reply(out, joining.waiter, Response::Join(answer));
+            let response = join_error(&joining.member, error);
+            return reply(out, joining.waiter, Response::Join(response));
         }
         let Some(member) = group.members.get(&joining.member) else { return };
         let unchanged = member.protocols == joining.protocols;
@@ -165,19 +165,19 @@ impl GroupCoordinator {
             GroupState::PreparingRebalance => self.update_member(now, joining, out),
             // The member may have missed the response to its last join.
             GroupState::CompletingRebalance if unchanged => {
-                let answer = group.joined(&joining.member, leads);
-                reply(out, joining.waiter, Response::Join(answer));
+                let response = group.join_response(&joining.member, leads);
+                reply(out, joining.waiter, Response::Join(response));
             }
             // Only followers get the current state: a rejoining leader triggers a rebalance.
             GroupState::Stable if unchanged && !leads => {
-                let answer = group.joined(&joining.member, false);
-                reply(out, joining.waiter, Response::Join(answer));
+                let response = group.join_response(&joining.member, false);
+                reply(out, joining.waiter, Response::Join(response));
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
                 self.update_member(now, joining, out);
             }
             GroupState::Empty | GroupState::Dead => {
-                refuse(out, joining.waiter, &joining.member, ResponseError::UnknownMemberId);
+                reject_join(out, joining.waiter, &joining.member, ResponseError::UnknownMemberId);
             }
         }
     }
@@ -195,22 +195,22 @@ impl GroupCoordinator {
         }
         let (id, member) = (Arc::clone(&joining.group), Arc::clone(&joining.member));
         group.insert(joining.into_member());
-        self.count_member(&id, &member);
+        self.account_member_memory(&id, &member);
         self.set_session(now, &id, &member, NEW_MEMBER_JOIN_TIMEOUT_MS);
-        self.happened(&id, &member, "joined");
+        self.add_rebalance_reason(&id, &member, "joined");
         self.rebalance_or_complete(now, &id, out);
     }
 
     fn update_member(&mut self, now: Tick, joining: Joining, out: &mut Outputs) {
         let Joining { group: id, member, protocols, timeouts, waiter, .. } = joining;
         if self.groups.get(&id).is_some_and(|group| !group.is(GroupState::PreparingRebalance)) {
-            self.happened(&id, &member, "rejoined");
+            self.add_rebalance_reason(&id, &member, "rejoined");
         }
         let Some(group) = self.groups.get_mut(&id) else { return };
         if let Some(stale) = group.update(&member, protocols, timeouts, Some(waiter)) {
-            refuse(out, stale, &member, ResponseError::RebalanceInProgress);
+            reject_join(out, stale, &member, ResponseError::RebalanceInProgress);
         }
-        self.count_member(&id, &member);
+        self.account_member_memory(&id, &member);
         self.rebalance_or_complete(now, &id, out);
     }
 
@@ -229,7 +229,7 @@ impl GroupCoordinator {
         let old_timeouts = (old.rebalance_timeout_ms, old.session_timeout_ms);
         group.update(&new_id, joining.protocols, joining.timeouts, Some(joining.waiter));
         let same_protocol = group.select_protocol() == group.protocol;
-        self.count_member(&id, &new_id);
+        self.account_member_memory(&id, &new_id);
         let Some(group) = self.groups.get_mut(&id) else { return };
         let state = group.state;
         tracing::debug!(group = %id, instance = %instance, old = %old_id, new = %new_id,
@@ -249,7 +249,7 @@ impl GroupCoordinator {
                     version: joining.caller.version,
                 };
                 let record = GroupRecord::Group(Arc::clone(&id), Some(stored));
-                self.append(&id, vec![record], Then::Replaced(change));
+                self.append(&id, vec![record], Completion::Replaced(change));
             }
             GroupState::Stable => self.rebalance_or_complete(now, &id, out),
             // The leader may already have used the old id in its assignment.
@@ -273,32 +273,32 @@ impl GroupCoordinator {
         let Err(failure) = result else {
             let leads = group.is_leader(&change.new_id);
             let skips = change.version >= CAN_SKIP_ASSIGNMENT;
-            let mut answer = group.joined(&change.new_id, leads && skips);
+            let mut response = group.join_response(&change.new_id, leads && skips);
             if skips {
-                answer.skip_assignment = leads;
+                response.skip_assignment = leads;
             } else {
                 // An old client must not see itself as the leader, or it would reassign.
-                answer.leader = wire_text(change.old_leader.as_deref().unwrap_or_default());
+                response.leader = wire_string(change.old_leader.as_deref().unwrap_or_default());
             }
-            let waiter = group.take_join(&change.new_id).unwrap_or(Waiter::NOBODY);
-            return reply(out, waiter, Response::Join(answer));
+            let waiter = group.take_join(&change.new_id).unwrap_or(Waiter::NONE);
+            return reply(out, waiter, Response::Join(response));
         };
         let Some(waiter) = group.take_join(&change.new_id) else { return };
         group.update(&change.new_id, change.old_protocols, change.old_timeouts, None);
         let renamed = group.rename_static(&change.instance, &change.new_id, &change.old_id, out);
-        let answer = group.joined("", false).with_error_code(failure.code().code());
+        let response = group.join_response("", false).with_error_code(failure.code().code());
         if let Some(timer) = renamed.and_then(|member| member.timer) {
             self.timers.cancel(timer);
         }
-        reply(out, waiter, Response::Join(answer));
+        reply(out, waiter, Response::Join(response));
         self.restart_session(now, id, &change.old_id);
     }
 
     /// Updates the memory accounting for a member that has changed.
-    pub(super) fn count_member(&mut self, id: &GroupId, member: &str) {
+    pub(super) fn account_member_memory(&mut self, id: &GroupId, member: &str) {
         let member = self.groups.get_mut(id).and_then(|group| group.members.get_mut(member));
         if let Some(member) = member {
-            member.share = self.held.take(member.size());
+            member.reservation = self.held.reserve(member.size());
         }
     }
 
@@ -346,7 +346,7 @@ impl Joining {
 
     fn new_member_id(&self) -> MemberId {
         let name = self.instance.as_ref().unwrap_or(&self.caller.client_id);
-        let end = name.char_indices().nth(LONGEST_NAME).map_or(name.len(), |(at, _)| at);
+        let end = name.char_indices().nth(MAX_ID_PREFIX_CHARS).map_or(name.len(), |(at, _)| at);
         let name = name.get(..end).unwrap_or_default();
         Arc::from(format!("{name}-{}", self.caller.fresh_id))
     }
@@ -372,7 +372,7 @@ impl Joining {
             awaiting_sync: None,
             is_new: true,
             timer: None,
-            share: Share::default(),
+            reservation: Reservation::default(),
         }
     }
 }
@@ -398,20 +398,20 @@ impl Group {
     }
 
     /// Builds the successful JoinGroup response for the current generation.
-    pub(super) fn joined(&self, member: &str, with_members: bool) -> JoinGroupResponse {
+    pub(super) fn join_response(&self, member: &str, with_members: bool) -> JoinGroupResponse {
         let members = self.members.values().filter(|_| with_members);
         let members = members.map(|member| {
             JoinGroupResponseMember::default()
-                .with_member_id(wire_text(&member.id))
-                .with_group_instance_id(member.instance_id.as_deref().map(wire_text))
+                .with_member_id(wire_string(&member.id))
+                .with_group_instance_id(member.instance_id.as_deref().map(wire_string))
                 .with_metadata(member.metadata(self.protocol.as_deref()))
         });
         JoinGroupResponse::default()
             .with_generation_id(self.generation)
-            .with_protocol_type(self.protocol_type.as_deref().map(wire_text))
-            .with_protocol_name(self.protocol.as_deref().map(wire_text))
-            .with_leader(wire_text(self.leader.as_deref().unwrap_or_default()))
-            .with_member_id(wire_text(member))
+            .with_protocol_type(self.protocol_type.as_deref().map(wire_string))
+            .with_protocol_name(self.protocol.as_deref().map(wire_string))
+            .with_leader(wire_string(self.leader.as_deref().unwrap_or_default()))
+            .with_member_id(wire_string(member))
             .with_members(members.collect())
     }
 
@@ -429,13 +429,13 @@ impl Group {
         let leader = self.leader.clone();
         let mut old = self.remove(old_id)?;
         if let Some(waiter) = old.awaiting_join.take() {
-            let answer = join_error(old_id, ResponseError::FencedInstanceId);
-            reply(out, waiter, Response::Join(answer));
+            let response = join_error(old_id, ResponseError::FencedInstanceId);
+            reply(out, waiter, Response::Join(response));
         }
         if let Some(waiter) = old.awaiting_sync.take() {
             let code = ResponseError::FencedInstanceId.code();
-            let answer = SyncGroupResponse::default().with_error_code(code);
-            reply(out, waiter, Response::Sync(answer));
+            let response = SyncGroupResponse::default().with_error_code(code);
+            reply(out, waiter, Response::Sync(response));
         }
         let mut new = old.clone();
         new.id = Arc::clone(new_id);
@@ -466,13 +466,13 @@ impl GroupMetadata {
 }
 
 /// Whether the member fits in the memory limit, and in the group's record with the other members.
-fn has_room(held: &MemberMemory, group: &Group, joining: &Joining) -> bool {
-    let of = |member: &Member| member.share.bytes();
+fn fits_size_limits(held: &MemberMemory, group: &Group, joining: &Joining) -> bool {
+    let of = |member: &Member| member.reservation.bytes();
     let (before, after) = (group.members.get(&joining.member).map_or(0, of), joining.size());
     held.allows(before, after)
-        && (after <= LARGE || {
+        && (after <= LARGE_MEMBER_BYTES || {
             let others = group.members.values().map(of).sum::<usize>().saturating_sub(before);
-            others.saturating_add(after) <= LARGEST_RECORD / 2
+            others.saturating_add(after) <= MAX_RECORD_BYTES / 2
         })
 }
 
@@ -499,6 +499,6 @@ pub(super) fn join_error(member: &str, error: ResponseError) -> JoinGroupRespons
         .with_member_id(StrBytes::from_string(member.to_owned()))
 }
 
-pub(super) fn refuse(out: &mut Outputs, waiter: Waiter, member: &str, error: ResponseError) {
+pub(super) fn reject_join(out: &mut Outputs, waiter: Waiter, member: &str, error: ResponseError) {
     reply(out, waiter, Response::Join(join_error(member, error)));
 }

@@ -16,24 +16,24 @@
 mod admin;
 mod append;
 mod calls;
-mod causes;
 mod coordinator;
-mod early;
+mod deferred;
 mod expiry;
 mod foreign;
 mod heartbeat;
-mod held;
 mod leave;
 mod load;
+mod member_memory;
 mod membership;
-mod newcomers;
 mod offsets;
+mod pending_members;
 mod rebalance;
+mod rebalance_reasons;
 mod records;
 mod rewrite;
+mod scan;
 mod state;
 mod subscription;
-mod survey;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -43,14 +43,14 @@ use std::sync::Arc;
 pub use append::AppendFailure;
 pub use calls::{Call, Caller, Output, Outputs, Request, Response, Waiter};
 pub use coordinator::{GroupCoordinator, GroupSettings};
-pub use held::MemberMemory;
 pub use load::{LoadedPart, Unreadable};
+pub use member_memory::MemberMemory;
 pub use records::{
     CommittedOffset, EncodedRecord, GroupMetadata, GroupRecord, MemberMetadata, OffsetKey,
     RecordError,
 };
+pub use scan::GroupView;
 pub use state::GroupState;
-pub use survey::GroupView;
 
 /// A group's name (`group.id`).
 pub type GroupId = Arc<str>;

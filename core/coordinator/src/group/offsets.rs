@@ -21,9 +21,9 @@ use kafka_protocol::messages::{
 };
 use ottla_wire::base::{Bug, Tick, TopicId, TopicName};
 
-use super::append::Then;
+use super::append::Completion;
 use super::calls::reply;
-use super::coordinator::wire_text;
+use super::coordinator::wire_string;
 use super::state::Group;
 use super::{
     Caller, CommittedOffset, GroupCoordinator, GroupId, GroupRecord, GroupState, OffsetKey,
@@ -35,10 +35,10 @@ const KNOWS_GROUP_ID_NOT_FOUND: i16 = 9;
 
 /// The maximum bytes that one commit may write. Every record repeats the group and topic names, so
 /// a small request can cause a large write; 100,000 partitions with long names are far below this.
-const LARGEST_COMMIT: usize = 256 << 20;
+const MAX_COMMIT_BYTES: usize = 256 << 20;
 
 /// The maximum metadata length of an offset with an expiry time, which uses an older format.
-const LONGEST_EXPIRING: usize = i16::MAX as usize;
+const MAX_EXPIRING_METADATA_BYTES: usize = i16::MAX as usize;
 
 /// The offsets of one group, by topic and partition.
 pub(super) type GroupOffsets = BTreeMap<TopicName, BTreeMap<i32, CommittedOffset>>;
@@ -119,13 +119,13 @@ impl GroupCoordinator {
         out: &mut Outputs,
     ) {
         if let Err(error) = self.check_commit(caller, request) {
-            return reply(out, waiter, Response::Commit(commit_refusal(request, error)));
+            return reply(out, waiter, Response::Commit(commit_error(request, error)));
         }
         let id: GroupId = Arc::from(request.group_id.as_str());
         // A commit counts as a heartbeat.
         self.restart_session(now, &id, &request.member_id);
         let mut records = Vec::new();
-        let mut answer = OffsetCommitResponse::default();
+        let mut response = OffsetCommitResponse::default();
         let retention = request.retention_time_ms;
         let expires = (retention != -1).then(|| now.wall_ms.saturating_add(retention));
         for topic in &request.topics {
@@ -137,7 +137,7 @@ impl GroupCoordinator {
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
                 // Kafka measures the length in UTF-16 code units, as a Java string.
                 if metadata.encode_utf16().count() > self.settings.offset_metadata_max_bytes
-                    || expires.is_some() && metadata.len() > LONGEST_EXPIRING
+                    || expires.is_some() && metadata.len() > MAX_EXPIRING_METADATA_BYTES
                 {
                     let code = ResponseError::OffsetMetadataTooLarge.code();
                     partitions.push(part.with_error_code(code));
@@ -152,23 +152,23 @@ impl GroupCoordinator {
                 };
                 records.push(GroupRecord::Offset(key, Some(offset)));
             }
-            answer.topics.push(
+            response.topics.push(
                 OffsetCommitResponseTopic::default()
                     .with_name(topic.name.clone())
                     .with_partitions(partitions),
             );
         }
-        if records.iter().map(GroupRecord::size).sum::<usize>() > LARGEST_COMMIT {
-            let refusal = commit_refusal(request, ResponseError::InvalidCommitOffsetSize);
+        if records.iter().map(GroupRecord::size).sum::<usize>() > MAX_COMMIT_BYTES {
+            let refusal = commit_error(request, ResponseError::InvalidCommitOffsetSize);
             return reply(out, waiter, Response::Commit(refusal));
         }
-        if Bug::HalfCommit.is_planted() {
+        if Bug::PartialOffsetCommit.is_planted() {
             records.truncate(1);
         }
-        let answer = Response::Commit(answer);
+        let response = Response::Commit(response);
         match records.is_empty() {
-            true => reply(out, waiter, answer),
-            false => self.append(&id, records, Then::Reply(waiter, answer)),
+            true => reply(out, waiter, response),
+            false => self.append(&id, records, Completion::Reply(waiter, response)),
         }
     }
 
@@ -222,7 +222,7 @@ impl GroupCoordinator {
                     let partitions =
                         of_topic.iter().map(|(index, offset)| fetched(*index, Some(offset)));
                     OffsetFetchResponseTopics::default()
-                        .with_name(wire_text(name).into())
+                        .with_name(wire_string(name).into())
                         .with_partitions(partitions.collect())
                 })
                 .collect(),
@@ -240,10 +240,10 @@ impl GroupCoordinator {
                 })
                 .collect(),
         };
-        let answer = OffsetFetchResponseGroup::default()
+        let response = OffsetFetchResponseGroup::default()
             .with_group_id(request.group_id.clone())
             .with_topics(topics);
-        reply(out, waiter, Response::Fetch(answer));
+        reply(out, waiter, Response::Fetch(response));
     }
 
     /// Handles OffsetDelete.
@@ -256,8 +256,8 @@ impl GroupCoordinator {
         let group = match self.check_delete_offsets(request) {
             Ok(group) => group,
             Err(error) => {
-                let answer = OffsetDeleteResponse::default().with_error_code(error.code());
-                return reply(out, waiter, Response::DeleteOffsets(answer));
+                let response = OffsetDeleteResponse::default().with_error_code(error.code());
+                return reply(out, waiter, Response::DeleteOffsets(response));
             }
         };
         let id = Arc::clone(&group.id);
@@ -287,29 +287,29 @@ impl GroupCoordinator {
                     .with_partitions(partitions),
             );
         }
-        let answer = Response::DeleteOffsets(OffsetDeleteResponse::default().with_topics(topics));
+        let response = Response::DeleteOffsets(OffsetDeleteResponse::default().with_topics(topics));
         match records.is_empty() {
-            true => reply(out, waiter, answer),
-            false => self.append(&id, records, Then::Reply(waiter, answer)),
+            true => reply(out, waiter, response),
+            false => self.append(&id, records, Completion::Reply(waiter, response)),
         }
     }
 
     /// Sets `error` on the partitions whose offsets still exist after a partly failed deletion.
-    pub(super) fn not_all_deleted(
+    pub(super) fn mark_undeleted(
         &self,
         group: &GroupId,
-        mut answer: OffsetDeleteResponse,
+        mut response: OffsetDeleteResponse,
         error: ResponseError,
     ) -> OffsetDeleteResponse {
         let offsets = self.offsets.of_group(group);
-        for topic in &mut answer.topics {
+        for topic in &mut response.topics {
             let Some(left) = offsets.and_then(|all| all.get(topic.name.as_str())) else { continue };
             let partitions = topic.partitions.iter_mut().filter(|p| p.error_code == 0);
             for partition in partitions.filter(|p| left.contains_key(&p.partition_index)) {
                 partition.error_code = error.code();
             }
         }
-        answer
+        response
     }
 
     fn check_delete_offsets(&self, request: &OffsetDeleteRequest) -> Result<&Group, ResponseError> {
@@ -349,16 +349,16 @@ fn committed(
 }
 
 fn fetched(index: i32, offset: Option<&CommittedOffset>) -> OffsetFetchResponsePartitions {
-    let answer = OffsetFetchResponsePartitions::default().with_partition_index(index);
+    let response = OffsetFetchResponsePartitions::default().with_partition_index(index);
     match offset {
-        Some(offset) => answer
+        Some(offset) => response
             .with_committed_offset(offset.offset)
             .with_committed_leader_epoch(offset.leader_epoch)
-            .with_metadata(Some(wire_text(&offset.metadata))),
-        None => answer
+            .with_metadata(Some(wire_string(&offset.metadata))),
+        None => response
             .with_committed_offset(-1)
             .with_committed_leader_epoch(-1)
-            .with_metadata(Some(wire_text(""))),
+            .with_metadata(Some(wire_string(""))),
     }
 }
 
@@ -369,7 +369,7 @@ pub(super) fn tombstone(group: &GroupId, topic: &TopicName, partition: i32) -> G
 }
 
 /// Builds a response that rejects every partition of a commit.
-pub(super) fn commit_refusal(
+pub(super) fn commit_error(
     request: &OffsetCommitRequest,
     error: ResponseError,
 ) -> OffsetCommitResponse {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{Tick, TimerId};
 
-use super::append::Then;
+use super::append::Completion;
 use super::calls::reply;
 use super::coordinator::Timer;
 use super::{GroupCoordinator, GroupId, GroupRecord, GroupState, MemberId, Outputs, Response};
@@ -68,7 +68,7 @@ impl GroupCoordinator {
 
     /// Extends the initial delay if members joined during it and time remains; otherwise completes
     /// the join phase.
-    pub(super) fn initial_delay_over(
+    pub(super) fn initial_delay_expired(
         &mut self,
         now: Tick,
         id: &GroupId,
@@ -105,7 +105,7 @@ impl GroupCoordinator {
         let missing = missing.filter(|m| m.instance_id.is_none());
         let missing: Vec<MemberId> = missing.map(|m| Arc::clone(&m.id)).collect();
         for member in missing {
-            self.happened(id, &member, "did not rejoin within the rebalance timeout");
+            self.add_rebalance_reason(id, &member, "did not rejoin within the rebalance timeout");
             self.drop_member(id, &member);
         }
         let Some(group) = self.groups.get_mut(id) else { return };
@@ -115,26 +115,26 @@ impl GroupCoordinator {
         }
         group.init_next_generation(now);
         if group.is(GroupState::Empty) {
-            let after = std::mem::take(&mut group.causes).to_string();
+            let after = std::mem::take(&mut group.rebalance_reasons).to_string();
             tracing::info!(group = %id, generation = group.generation, after, "group is now empty");
             let stored = group.to_stored(&group.assignments());
             let record = GroupRecord::Group(Arc::clone(id), Some(stored));
-            return self.append(id, vec![record], Then::Nothing);
+            return self.append(id, vec![record], Completion::Nothing);
         }
         let (generation, size) = (group.generation, group.members.len());
         tracing::debug!(group = %id, generation, size, "new generation started");
-        self.answer_joins(now, id, out);
+        self.respond_to_joins(now, id, out);
         self.wait_for_syncs(now, id);
     }
 
-    fn answer_joins(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
+    fn respond_to_joins(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         let Some(group) = self.groups.get(id) else { return };
         let members: Vec<MemberId> = group.members.keys().cloned().collect();
         for member in members {
             let Some(group) = self.groups.get_mut(id) else { return };
             if let Some(waiter) = group.take_join(&member) {
-                let answer = group.joined(&member, group.is_leader(&member));
-                reply(out, waiter, Response::Join(answer));
+                let response = group.join_response(&member, group.is_leader(&member));
+                reply(out, waiter, Response::Join(response));
             }
             group.pending_sync.insert(Arc::clone(&member));
             if let Some(state) = group.members.get_mut(&member) {

@@ -81,17 +81,17 @@ impl GroupCoordinator {
 
     /// Builds the next part of a rewrite, at most half a batch.
     pub(super) fn rewrite_part(&mut self) -> Vec<EncodedRecord> {
-        let mut room = self.settings.append_max_bytes / 2;
+        let mut capacity = self.settings.append_max_bytes / 2;
         let mut part = Vec::new();
         let mut stage = std::mem::replace(&mut self.rewrite.stage, Stage::Idle);
         if let Stage::Groups(after) = stage {
-            stage = self.part_of_groups(after, &mut room, &mut part);
+            stage = self.part_of_groups(after, &mut capacity, &mut part);
         }
         if let Stage::Offsets(after) = stage {
-            stage = self.part_of_offsets(after, &mut room, &mut part);
+            stage = self.part_of_offsets(after, &mut capacity, &mut part);
         }
         if let Stage::Foreign(after) = stage {
-            stage = self.part_of_foreign(after, &mut room, &mut part);
+            stage = self.part_of_foreign(after, &mut capacity, &mut part);
         }
         self.rewrite.in_flight = !part.is_empty();
         self.rewrite.stage = match (stage, part.is_empty()) {
@@ -105,7 +105,7 @@ impl GroupCoordinator {
     fn part_of_groups(
         &self,
         after: Option<GroupId>,
-        room: &mut usize,
+        capacity: &mut usize,
         part: &mut Vec<EncodedRecord>,
     ) -> Stage {
         let from = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -113,7 +113,7 @@ impl GroupCoordinator {
         for (id, group) in self.groups.range::<GroupId, _>((from, Bound::Unbounded)) {
             if let Some(stored) = group.stored() {
                 let record = GroupRecord::Group(Arc::clone(id), Some(stored.clone()));
-                if !push(&record, room, part) {
+                if !push(&record, capacity, part) {
                     return Stage::Groups(last);
                 }
             }
@@ -125,13 +125,13 @@ impl GroupCoordinator {
     fn part_of_offsets(
         &self,
         after: Option<OffsetKey>,
-        room: &mut usize,
+        capacity: &mut usize,
         part: &mut Vec<EncodedRecord>,
     ) -> Stage {
         let mut last = after.clone();
         for (key, offset) in self.offsets.after(after.as_ref()) {
             let record = GroupRecord::Offset(key.clone(), Some(offset.clone()));
-            if !push(&record, room, part) {
+            if !push(&record, capacity, part) {
                 return Stage::Offsets(last);
             }
             last = Some(key);
@@ -142,12 +142,12 @@ impl GroupCoordinator {
     fn part_of_foreign(
         &self,
         after: Option<ForeignKey>,
-        room: &mut usize,
+        capacity: &mut usize,
         part: &mut Vec<EncodedRecord>,
     ) -> Stage {
         let mut last = after.clone();
         for (key, record) in self.foreign.after(after.as_ref()) {
-            if !push(&GroupRecord::Unknown(record), room, part) {
+            if !push(&GroupRecord::Unknown(record), capacity, part) {
                 return Stage::Foreign(last);
             }
             last = Some(key.clone());
@@ -184,13 +184,13 @@ impl GroupCoordinator {
 
 /// Adds a record if it fits or the part is empty. A record that cannot be encoded was never stored,
 /// so it is skipped.
-fn push(record: &GroupRecord, room: &mut usize, part: &mut Vec<EncodedRecord>) -> bool {
+fn push(record: &GroupRecord, capacity: &mut usize, part: &mut Vec<EncodedRecord>) -> bool {
     let Ok(encoded) = record.encode() else { return true };
     let size = encoded.size();
-    if size > *room && !part.is_empty() {
+    if size > *capacity && !part.is_empty() {
         return false;
     }
-    *room = room.saturating_sub(size);
+    *capacity = capacity.saturating_sub(size);
     part.push(encoded);
     true
 }

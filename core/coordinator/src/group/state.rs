@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_wire::base::{HashMap, Tick, TimerId, TopicName};
 
-use super::causes::Causes;
-use super::held::Share;
+use super::member_memory::Reservation;
+use super::rebalance_reasons::RebalanceReasons;
 use super::{GroupId, GroupMetadata, MemberId, MemberMetadata, Waiter, subscription};
 
 /// The protocol type of consumers; only these have subscriptions the broker can read.
@@ -84,7 +84,7 @@ pub(super) struct Member {
     pub(super) is_new: bool,
     pub(super) timer: Option<TimerId>,
     /// The memory last accounted to this member.
-    pub(super) share: Share,
+    pub(super) reservation: Reservation,
 }
 
 impl Member {
@@ -138,7 +138,7 @@ impl Member {
             awaiting_sync: None,
             is_new: false,
             timer: None,
-            share: Share::default(),
+            reservation: Reservation::default(),
         }
     }
 }
@@ -166,7 +166,7 @@ pub(super) struct Group {
     pub(super) join_timer: Option<TimerId>,
     pub(super) sync_timer: Option<TimerId>,
     /// The reasons for the next rebalance.
-    pub(super) causes: Causes,
+    pub(super) rebalance_reasons: RebalanceReasons,
     /// The generation last appended to the log: changed by [`Group::store`] only.
     stored: Option<GroupMetadata>,
     supporters: HashMap<Arc<str>, usize>,
@@ -192,7 +192,7 @@ impl Group {
             subscribed_topics: None,
             join_timer: None,
             sync_timer: None,
-            causes: Causes::default(),
+            rebalance_reasons: RebalanceReasons::default(),
             stored: None,
             supporters: HashMap::default(),
         }
@@ -250,7 +250,7 @@ impl Group {
     }
 
     /// Whether the group has members or pending members.
-    pub(super) fn is_joined_by_anyone(&self) -> bool {
+    pub(super) fn has_members_or_pending(&self) -> bool {
         !self.members.is_empty() || !self.pending_join.is_empty()
     }
 

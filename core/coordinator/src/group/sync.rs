@@ -7,9 +7,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use ottla_wire::base::{HashMap, Tick};
 
-use super::append::Then;
+use super::append::Completion;
 use super::calls::reply;
-use super::coordinator::{Timer, wire_text};
+use super::coordinator::{Timer, wire_string};
 use super::rebalance::millis;
 use super::state::Group;
 use super::{
@@ -22,7 +22,7 @@ const NAMES_PROTOCOL: i16 = 5;
 
 /// An assignment that is being written to the log.
 #[derive(Clone, Debug)]
-pub(super) struct Assigned {
+pub(super) struct PendingAssignment {
     generation: i32,
     assignments: HashMap<MemberId, Bytes>,
 }
@@ -39,7 +39,7 @@ impl GroupCoordinator {
     ) {
         let group = match self.check_sync(caller, &request) {
             Ok(group) => group,
-            Err(error) => return refuse(out, waiter, error),
+            Err(error) => return reject_sync(out, waiter, error),
         };
         let id = Arc::clone(&group.id);
         let state = group.state;
@@ -50,14 +50,14 @@ impl GroupCoordinator {
             GroupState::Stable => {
                 self.synced(&id, &request.member_id);
                 let Some(group) = self.groups.get(&id) else { return };
-                let answer = group.assignment_of(&request.member_id);
-                reply(out, waiter, Response::Sync(answer));
+                let response = group.assignment_of(&request.member_id);
+                reply(out, waiter, Response::Sync(response));
             }
             GroupState::PreparingRebalance => {
-                refuse(out, waiter, ResponseError::RebalanceInProgress);
+                reject_sync(out, waiter, ResponseError::RebalanceInProgress);
             }
             GroupState::Empty | GroupState::Dead => {
-                refuse(out, waiter, ResponseError::UnknownMemberId);
+                reject_sync(out, waiter, ResponseError::UnknownMemberId);
             }
         }
     }
@@ -103,14 +103,14 @@ impl GroupCoordinator {
         let member_id = request.member_id.as_str();
         let size = request.assignments.iter().map(|a| a.assignment.len()).sum();
         if !self.held.allows(0, size) {
-            self.held.say_full(now, id, size);
-            return refuse(out, waiter, ResponseError::UnknownServerError);
+            self.held.warn_full(now, id, size);
+            return reject_sync(out, waiter, ResponseError::UnknownServerError);
         }
         self.synced(id, member_id);
         let Some(group) = self.groups.get_mut(id) else { return };
         let Some(member) = group.members.get_mut(member_id) else { return };
         if let Some(stale) = member.awaiting_sync.replace(waiter) {
-            refuse(out, stale, ResponseError::RebalanceInProgress);
+            reject_sync(out, stale, ResponseError::RebalanceInProgress);
         }
         if !group.is_leader(member_id) {
             return;
@@ -122,16 +122,16 @@ impl GroupCoordinator {
             .collect();
         assignments.retain(|member, _| group.members.contains_key(member));
         let record = GroupRecord::Group(Arc::clone(id), Some(group.to_stored(&assignments)));
-        let assigned = Assigned { generation: group.generation, assignments };
-        self.append(id, vec![record], Then::Assign(assigned));
+        let assigned = PendingAssignment { generation: group.generation, assignments };
+        self.append(id, vec![record], Completion::Assign(assigned));
     }
 
     /// Handles the result of writing an assignment. The group may have moved on meanwhile.
-    pub(super) fn assigned(
+    pub(super) fn assignment_stored(
         &mut self,
         now: Tick,
         id: &GroupId,
-        assigned: Assigned,
+        assigned: PendingAssignment,
         result: Result<(), AppendFailure>,
         out: &mut Outputs,
     ) {
@@ -146,13 +146,13 @@ impl GroupCoordinator {
         for member in group.members.values_mut() {
             let assignment = assigned.assignments.get(&member.id);
             member.assignment = assignment.cloned().unwrap_or_default();
-            member.share = self.held.take(member.size());
+            member.reservation = self.held.reserve(member.size());
         }
         group.transition_to(now, GroupState::Stable);
         let (generation, members) = (group.generation, group.members.len());
-        let after = std::mem::take(&mut group.causes).to_string();
+        let after = std::mem::take(&mut group.rebalance_reasons).to_string();
         tracing::info!(group = %id, generation, members, after, "group rebalance completed");
-        self.answer_syncs(now, id, None, out);
+        self.respond_to_syncs(now, id, None, out);
     }
 
     /// Clears all assignments and fails the pending SyncGroup requests with `error`.
@@ -167,10 +167,10 @@ impl GroupCoordinator {
         for member in group.members.values_mut() {
             member.assignment = Bytes::new();
         }
-        self.answer_syncs(now, id, Some(error), out);
+        self.respond_to_syncs(now, id, Some(error), out);
     }
 
-    fn answer_syncs(
+    fn respond_to_syncs(
         &mut self,
         now: Tick,
         id: &GroupId,
@@ -184,7 +184,7 @@ impl GroupCoordinator {
         for (member, waiter) in waiting {
             let Some(group) = self.groups.get(id) else { return };
             match error {
-                Some(error) => refuse(out, waiter, error),
+                Some(error) => reject_sync(out, waiter, error),
                 None => reply(out, waiter, Response::Sync(group.assignment_of(&member))),
             }
             // The member's session timeout did not apply while it waited.
@@ -237,7 +237,11 @@ impl GroupCoordinator {
         }
         group.sync_timer = None;
         for member in std::mem::take(&mut group.pending_sync) {
-            self.happened(id, &member, "did not send SyncGroup within the rebalance timeout");
+            self.add_rebalance_reason(
+                id,
+                &member,
+                "did not send SyncGroup within the rebalance timeout",
+            );
             self.drop_member(id, &member);
         }
         self.prepare_rebalance(now, id, out);
@@ -248,13 +252,13 @@ impl Group {
     fn assignment_of(&self, member: &str) -> SyncGroupResponse {
         let assignment = self.members.get(member).map(|member| member.assignment.clone());
         SyncGroupResponse::default()
-            .with_protocol_type(self.protocol_type.as_deref().map(wire_text))
-            .with_protocol_name(self.protocol.as_deref().map(wire_text))
+            .with_protocol_type(self.protocol_type.as_deref().map(wire_string))
+            .with_protocol_name(self.protocol.as_deref().map(wire_string))
             .with_assignment(assignment.unwrap_or_default())
     }
 }
 
-fn refuse(out: &mut Outputs, waiter: Waiter, error: ResponseError) {
-    let answer = SyncGroupResponse::default().with_error_code(error.code());
-    reply(out, waiter, Response::Sync(answer));
+fn reject_sync(out: &mut Outputs, waiter: Waiter, error: ResponseError) {
+    let response = SyncGroupResponse::default().with_error_code(error.code());
+    reply(out, waiter, Response::Sync(response));
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_wire::base::{HashMap, Hashes, LeaderEpoch, Offset, TopicId, TopicName};
+use ottla_wire::base::{HashMap, LeaderEpoch, Offset, SeededState, TopicId, TopicName};
 
 /// A topic reference in a Fetch request: by name up to version 12, by id from version 13.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -33,22 +33,22 @@ pub struct FetchRequestPartition {
 /// Removes duplicate partitions from a request. The last entry wins, at the position of the first
 /// (`FetchRequest.fetchData`).
 #[must_use]
-pub fn each_once(partitions: Vec<FetchRequestPartition>) -> Vec<FetchRequestPartition> {
+pub fn dedup_partitions(partitions: Vec<FetchRequestPartition>) -> Vec<FetchRequestPartition> {
     if partitions.len() < 2 {
         return partitions;
     }
-    let mut places: HashMap<Key, usize> =
-        HashMap::with_capacity_and_hasher(partitions.len(), Hashes::default());
-    let mut once: Vec<FetchRequestPartition> = Vec::with_capacity(partitions.len());
+    let mut indexes: HashMap<Key, usize> =
+        HashMap::with_capacity_and_hasher(partitions.len(), SeededState::default());
+    let mut unique: Vec<FetchRequestPartition> = Vec::with_capacity(partitions.len());
     for partition in partitions {
-        let place = places.entry((partition.topic.clone(), partition.partition));
-        let place = *place.or_insert(once.len());
-        match once.get_mut(place) {
+        let index = indexes.entry((partition.topic.clone(), partition.partition));
+        let index = *index.or_insert(unique.len());
+        match unique.get_mut(index) {
             Some(named) => *named = partition,
-            None => once.push(partition),
+            None => unique.push(partition),
         }
     }
-    once
+    unique
 }
 
 /// The parts of a partition's fetch result that the session tracks.
@@ -71,32 +71,32 @@ pub struct FetchedState {
 pub struct SessionPartition {
     /// The client's latest fetch parameters for this partition.
     pub request: FetchRequestPartition,
-    told_high_watermark: Offset,
-    told_log_start: Offset,
+    sent_high_watermark: Offset,
+    sent_log_start: Offset,
 }
 
 impl SessionPartition {
     fn new(request: FetchRequestPartition) -> Self {
-        Self { request, told_high_watermark: Offset::NONE, told_log_start: Offset::NONE }
+        Self { request, sent_high_watermark: Offset::NONE, sent_log_start: Offset::NONE }
     }
 
     /// Returns whether the response must include this partition, and records the offsets sent.
-    fn tell(&mut self, found: &FetchedState) -> bool {
-        let mut news = found.has_records || found.diverging;
-        if self.told_high_watermark != found.high_watermark {
-            self.told_high_watermark = found.high_watermark;
-            news = true;
+    fn update_for_response(&mut self, found: &FetchedState) -> bool {
+        let mut must_respond = found.has_records || found.diverging;
+        if self.sent_high_watermark != found.high_watermark {
+            self.sent_high_watermark = found.high_watermark;
+            must_respond = true;
         }
-        if self.told_log_start != found.log_start {
-            self.told_log_start = found.log_start;
-            news = true;
+        if self.sent_log_start != found.log_start {
+            self.sent_log_start = found.log_start;
+            must_respond = true;
         }
         if found.failed {
             // Include the partition again after the error clears, even with unchanged offsets.
-            self.told_high_watermark = Offset::NONE;
-            news = true;
+            self.sent_high_watermark = Offset::NONE;
+            must_respond = true;
         }
-        news
+        must_respond
     }
 }
 
@@ -177,11 +177,16 @@ impl FetchSession {
 
     /// Returns whether the response must include this partition, and records the offsets sent. A
     /// partition with records moves to the end.
-    pub fn tell(&mut self, topic: &TopicRef, partition: i32, found: &FetchedState) -> bool {
+    pub fn update_for_response(
+        &mut self,
+        topic: &TopicRef,
+        partition: i32,
+        found: &FetchedState,
+    ) -> bool {
         let key = (topic.clone(), partition);
         let Some(rank) = self.ranks.get(&key).copied() else { return true };
         let Some(known) = self.order.get_mut(&rank) else { return true };
-        let news = known.tell(found);
+        let must_respond = known.update_for_response(found);
         if found.has_records
             && let Some(known) = self.order.remove(&rank)
         {
@@ -189,7 +194,7 @@ impl FetchSession {
             self.ranks.insert(key, last);
             self.order.insert(last, known);
         }
-        news
+        must_respond
     }
 
     fn next_rank(&mut self) -> u64 {

@@ -7,8 +7,8 @@
 
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 
+use super::error::PartitionError;
 use super::purgatory::{Purgatory, RequestId};
-use super::refusal::Refusal;
 use super::role::Role;
 
 /// An action for the partition's actor to perform.
@@ -19,7 +19,7 @@ pub enum Output<A, W> {
         /// The reply handle.
         port: A,
         /// `Ok` if the records are committed, otherwise the error.
-        result: Result<(), Refusal>,
+        result: Result<(), PartitionError>,
     },
     /// Wake a long poll.
     Wake {
@@ -41,10 +41,10 @@ pub enum WakeReason {
         from: Offset,
     },
     /// The partition's leadership or log changed, or it already has more data: read again now.
-    Moved,
+    Changed,
     /// Too many watchers are parked, so the request gets no further notifications from this
     /// partition.
-    Crowded,
+    TooManyWatchers,
     /// The long poll's deadline has passed.
     Expired,
 }
@@ -184,7 +184,7 @@ pub struct PartitionMachine<A, W> {
     rules: PartitionRules,
     pub(super) log: LogState,
     /// Whether the metadata lease has expired, so that another broker may be the leader by now.
-    pub(super) in_doubt: bool,
+    pub(super) lease_expired: bool,
     pub(super) bounds: LogBounds,
     pub(super) purgatory: Purgatory<A, W>,
     /// Follower fetches that wait for the log end offset to advance, not the high watermark.
@@ -206,7 +206,7 @@ impl<A, W> PartitionMachine<A, W> {
             leadership,
             rules,
             log: LogState::Opening,
-            in_doubt: false,
+            lease_expired: false,
             bounds: LogBounds::default(),
             purgatory: Purgatory::new(max_waiters),
             followers: Purgatory::new(max_waiters),
@@ -228,7 +228,7 @@ impl<A, W> PartitionMachine<A, W> {
     /// Whether the log is open and this broker is the leader.
     #[must_use]
     pub fn serves(&self) -> bool {
-        self.log == LogState::Ready && self.leads()
+        self.log == LogState::Ready && self.is_leader()
     }
 
     /// When [`Self::on_tick`] next has something to do.
@@ -245,7 +245,7 @@ impl<A, W> PartitionMachine<A, W> {
         (acks, watchers + self.followers.len().1)
     }
 
-    pub(super) fn leads(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leading(_))
     }
 
@@ -278,7 +278,7 @@ impl<A, W> PartitionMachine<A, W> {
     /// Handles a log that cannot be opened or whose directory is offline.
     pub fn on_log_failed(&mut self, out: &mut Vec<Output<A, W>>) {
         self.log = LogState::Failed;
-        self.release_all(Refusal::StorageError, out);
+        self.release_all(PartitionError::StorageError, out);
     }
 
     /// Applies the leadership from the metadata. An update with an older epoch is ignored as stale.
@@ -286,19 +286,19 @@ impl<A, W> PartitionMachine<A, W> {
         if leadership.epoch < self.leadership.epoch {
             return;
         }
-        if Bug::TwoLeaders.is_planted() && self.leads() && leadership.leader != self.local {
+        if Bug::TwoLeaders.is_planted() && self.is_leader() && leadership.leader != self.local {
             return;
         }
         let is_new =
             leadership.epoch > self.leadership.epoch || leadership.leader != self.leadership.leader;
         self.leadership = leadership;
         if is_new {
-            self.in_doubt = false;
+            self.lease_expired = false;
             self.role = Role::of(self.local, &self.leadership);
             self.begin_leading();
             self.release_all(self.not_leader(), out);
         } else if let Some(leading) = self.role.leading() {
-            leading.keep(&self.leadership.replicas);
+            leading.retain_followers(&self.leadership.replicas);
         }
         self.advance_high_watermark(out);
     }
@@ -323,9 +323,9 @@ impl<A, W> PartitionMachine<A, W> {
         self.bounds.high_watermark = self.bounds.high_watermark.max(log_start);
         self.bounds.check();
         // Watchers below the new start must learn that their offset is out of range.
-        wake(&mut self.purgatory, log_start, WakeReason::Moved, out);
+        wake(&mut self.purgatory, log_start, WakeReason::Changed, out);
         // Followers must learn the new log start offset.
-        wake(&mut self.followers, Offset(i64::MAX), WakeReason::Moved, out);
+        wake(&mut self.followers, Offset(i64::MAX), WakeReason::Changed, out);
     }
 
     /// Checks that this broker is the leader and that the client's leader epoch is current
@@ -333,22 +333,22 @@ impl<A, W> PartitionMachine<A, W> {
     ///
     /// # Errors
     /// When the epochs differ, when another broker leads, or when the log is not open.
-    pub fn check_leader(&self, client_epoch: LeaderEpoch) -> Result<(), Refusal> {
+    pub fn check_leader(&self, client_epoch: LeaderEpoch) -> Result<(), PartitionError> {
         self.check_epoch(client_epoch)?;
         match self.log {
-            LogState::Failed => Err(Refusal::StorageError),
+            LogState::Failed => Err(PartitionError::StorageError),
             LogState::Opening => Err(self.not_leader()),
-            LogState::Ready if !self.leads() => Err(self.not_leader()),
+            LogState::Ready if !self.is_leader() => Err(self.not_leader()),
             LogState::Ready => Ok(()),
         }
     }
 
-    fn check_epoch(&self, client_epoch: LeaderEpoch) -> Result<(), Refusal> {
+    fn check_epoch(&self, client_epoch: LeaderEpoch) -> Result<(), PartitionError> {
         let current = self.leadership.epoch;
         match client_epoch {
             LeaderEpoch(..0) => Ok(()),
-            older if older < current => Err(Refusal::FencedLeaderEpoch { current }),
-            newer if newer > current => Err(Refusal::UnknownLeaderEpoch { current }),
+            older if older < current => Err(PartitionError::FencedLeaderEpoch { current }),
+            newer if newer > current => Err(PartitionError::UnknownLeaderEpoch { current }),
             _ => Ok(()),
         }
     }
@@ -357,9 +357,9 @@ impl<A, W> PartitionMachine<A, W> {
     ///
     /// # Errors
     /// When the topic is internal.
-    pub fn admit_client(&self) -> Result<(), Refusal> {
+    pub fn admit_client(&self) -> Result<(), PartitionError> {
         match self.rules.internal {
-            true => Err(Refusal::InternalTopic),
+            true => Err(PartitionError::InternalTopic),
             false => Ok(()),
         }
     }
@@ -368,16 +368,16 @@ impl<A, W> PartitionMachine<A, W> {
     ///
     /// # Errors
     /// As [`Self::check_leader`], or when the ISR is too small.
-    pub fn admit(&self, acks: i16) -> Result<LeaderEpoch, Refusal> {
+    pub fn admit(&self, acks: i16) -> Result<LeaderEpoch, PartitionError> {
         if !(-1..=1).contains(&acks) {
-            return Err(Refusal::InvalidRequiredAcks);
+            return Err(PartitionError::InvalidRequiredAcks);
         }
         self.check_leader(LeaderEpoch::NONE)?;
-        if self.in_doubt {
-            return Err(Refusal::LEADER_UNKNOWN);
+        if self.lease_expired {
+            return Err(PartitionError::LEADER_UNKNOWN);
         }
-        if acks == -1 && self.in_sync() < self.min_in_sync() {
-            return Err(Refusal::NotEnoughReplicas);
+        if acks == -1 && self.isr_size() < self.effective_min_isr() {
+            return Err(PartitionError::NotEnoughReplicas);
         }
         Ok(self.leadership.epoch)
     }
@@ -395,13 +395,13 @@ impl<A, W> PartitionMachine<A, W> {
         if let Some(leading) = self.role.leading() {
             leading.appended(effect.log_end, effect.bytes);
         }
-        wake(&mut self.followers, effect.log_end, WakeReason::Moved, out);
+        wake(&mut self.followers, effect.log_end, WakeReason::Changed, out);
         self.advance_high_watermark(out);
         let Some((required, deadline_ms, port)) = ack else { return };
         if self.bounds.high_watermark >= required || Bug::AckBeforeCommit.is_planted() {
             out.push(Output::Acked { port, result: self.committed() });
         } else if let Err(port) = self.purgatory.park_ack(required, deadline_ms, port) {
-            out.push(Output::Acked { port, result: Err(Refusal::Busy) });
+            out.push(Output::Acked { port, result: Err(PartitionError::Busy) });
         }
     }
 
@@ -409,7 +409,7 @@ impl<A, W> PartitionMachine<A, W> {
     ///
     /// # Errors
     /// As [`Self::check_leader`], or when the offset is out of range.
-    pub fn plan_read(&self, request: &ReadRequest) -> Result<ReadPlan, Refusal> {
+    pub fn plan_read(&self, request: &ReadRequest) -> Result<ReadPlan, PartitionError> {
         self.check_leader(request.current_leader_epoch)?;
         self.plan(request)
     }
@@ -419,8 +419,8 @@ impl<A, W> PartitionMachine<A, W> {
     ///
     /// # Errors
     /// As [`Self::plan_read`]; also when this follower has no leader or its lease has expired.
-    pub fn plan_read_of_copy(&self, request: &ReadRequest) -> Result<ReadPlan, Refusal> {
-        if !self.is_copy() {
+    pub fn plan_follower_read(&self, request: &ReadRequest) -> Result<ReadPlan, PartitionError> {
+        if !self.is_readable_follower() {
             return self.plan_read(request);
         }
         self.check_epoch(request.current_leader_epoch)?;
@@ -428,18 +428,18 @@ impl<A, W> PartitionMachine<A, W> {
     }
 
     /// Whether this broker is a follower that may serve consumers.
-    fn is_copy(&self) -> bool {
-        self.log == LogState::Ready && matches!(self.role, Role::Following) && !self.in_doubt
+    fn is_readable_follower(&self) -> bool {
+        self.log == LogState::Ready && matches!(self.role, Role::Following) && !self.lease_expired
     }
 
-    fn plan(&self, request: &ReadRequest) -> Result<ReadPlan, Refusal> {
+    fn plan(&self, request: &ReadRequest) -> Result<ReadPlan, PartitionError> {
         let from = request.fetch_offset;
         // With a last fetched epoch, an offset past the end may mean divergence; the log checks
         // that first.
-        let is_behind = from > self.bounds.log_end && request.last_fetched_epoch.0 < 0;
-        if from < self.bounds.log_start || is_behind {
+        let is_past_end = from > self.bounds.log_end && request.last_fetched_epoch.0 < 0;
+        if from < self.bounds.log_start || is_past_end {
             let log_start = self.bounds.log_start;
-            return Err(Refusal::OffsetOutOfRange { requested: from, log_start });
+            return Err(PartitionError::OffsetOutOfRange { requested: from, log_start });
         }
         let limit = self.limit(request.isolation);
         Ok(ReadPlan {
@@ -470,7 +470,7 @@ impl<A, W> PartitionMachine<A, W> {
         w: W,
         out: &mut Vec<Output<A, W>>,
     ) {
-        let is_open = self.serves() || self.is_copy();
+        let is_open = self.serves() || self.is_readable_follower();
         let has_more = !is_open || seen < self.bounds.high_watermark;
         watch(&mut self.purgatory, has_more, (seen, deadline_ms, request), w, out);
     }
@@ -490,7 +490,7 @@ impl<A, W> PartitionMachine<A, W> {
     }
 
     /// Removes and returns the watcher of a finished request, if it is still parked.
-    pub fn on_request_over(&mut self, request: RequestId) -> Option<W> {
+    pub fn on_request_finished(&mut self, request: RequestId) -> Option<W> {
         self.purgatory.take_watcher(request).or_else(|| self.followers.take_watcher(request))
     }
 
@@ -499,13 +499,13 @@ impl<A, W> PartitionMachine<A, W> {
     /// # Errors
     /// As [`Self::check_leader`]; when the cleanup policy forbids deletion; when the offset is
     /// above the high watermark.
-    pub fn plan_delete(&self, offset: Offset) -> Result<Offset, Refusal> {
+    pub fn plan_delete(&self, offset: Offset) -> Result<Offset, PartitionError> {
         if self.rules.internal {
-            return Err(Refusal::InternalTopic);
+            return Err(PartitionError::InternalTopic);
         }
         self.check_leader(LeaderEpoch::NONE)?;
         if !self.rules.deletes {
-            return Err(Refusal::PolicyViolation);
+            return Err(PartitionError::PolicyViolation);
         }
         self.plan_trim(offset)
     }
@@ -515,13 +515,13 @@ impl<A, W> PartitionMachine<A, W> {
     ///
     /// # Errors
     /// As [`Self::check_leader`]; when the offset is above the high watermark.
-    pub fn plan_trim(&self, offset: Offset) -> Result<Offset, Refusal> {
+    pub fn plan_trim(&self, offset: Offset) -> Result<Offset, PartitionError> {
         self.check_leader(LeaderEpoch::NONE)?;
         let high_watermark = self.bounds.high_watermark;
         let target = if offset == Offset::NONE { high_watermark } else { offset };
         if target.0 < 0 || target > high_watermark {
             let log_start = self.bounds.log_start;
-            return Err(Refusal::OffsetOutOfRange { requested: offset, log_start });
+            return Err(PartitionError::OffsetOutOfRange { requested: offset, log_start });
         }
         Ok(target)
     }
@@ -532,39 +532,44 @@ impl<A, W> PartitionMachine<A, W> {
         for parked in [&mut self.purgatory, &mut self.followers] {
             parked.expire(now.monotonic_ms, &mut acks, &mut watchers);
         }
-        let late = |port| Output::Acked { port, result: Err(Refusal::TimedOut) };
+        let late = |port| Output::Acked { port, result: Err(PartitionError::TimedOut) };
         out.extend(acks.into_iter().map(late));
         let old = |watcher| Output::Wake { watcher, reason: WakeReason::Expired };
         out.extend(watchers.into_iter().map(old));
     }
 
     /// Updates a follower's log end offset, which may advance the high watermark.
-    pub fn on_follower(&mut self, id: BrokerId, log_end: Offset, out: &mut Vec<Output<A, W>>) {
+    pub fn update_follower_offset(
+        &mut self,
+        id: BrokerId,
+        log_end: Offset,
+        out: &mut Vec<Output<A, W>>,
+    ) {
         let is_follower = self.leadership.replicas.contains(&id) && id != self.local;
         if let Some(leading) = self.role.leading().filter(|_| is_follower) {
-            leading.has(id, log_end);
+            leading.set_follower_end(id, log_end);
             self.advance_high_watermark(out);
         }
     }
 
-    pub(super) fn not_leader(&self) -> Refusal {
-        Refusal::NotLeader { leader: self.leadership.leader, epoch: self.leadership.epoch }
+    pub(super) fn not_leader(&self) -> PartitionError {
+        PartitionError::NotLeader { leader: self.leadership.leader, epoch: self.leadership.epoch }
     }
 
-    pub(super) fn in_sync(&self) -> usize {
+    pub(super) fn isr_size(&self) -> usize {
         self.leadership.isr.len()
     }
 
     /// Like Kafka's `effectiveMinIsr`: `min.insync.replicas`, capped at the replication factor.
-    pub(super) fn min_in_sync(&self) -> usize {
+    pub(super) fn effective_min_isr(&self) -> usize {
         self.rules.min_insync_replicas.min(self.leadership.replicas.len())
     }
 
-    fn committed(&self) -> Result<(), Refusal> {
-        if self.in_sync() >= self.min_in_sync() {
+    fn committed(&self) -> Result<(), PartitionError> {
+        if self.isr_size() >= self.effective_min_isr() {
             Ok(())
         } else {
-            Err(Refusal::NotEnoughReplicasAfterAppend)
+            Err(PartitionError::NotEnoughReplicasAfterAppend)
         }
     }
 
@@ -572,10 +577,11 @@ impl<A, W> PartitionMachine<A, W> {
     /// and stays put while the ISR is below the minimum, so any replica that has reached it may
     /// lead later (KIP-966).
     pub(super) fn advance_high_watermark(&mut self, out: &mut Vec<Output<A, W>>) {
-        let may_advance = self.log == LogState::Ready && self.in_sync() >= self.min_in_sync();
+        let may_advance =
+            self.log == LogState::Ready && self.isr_size() >= self.effective_min_isr();
         let Some(leading) = self.role.leading().filter(|_| may_advance) else { return };
         let followers = self.leadership.isr.iter().filter(|id| **id != self.local);
-        let committed = leading.common(followers, self.bounds.log_end);
+        let committed = leading.min_log_end(followers, self.bounds.log_end);
         if committed <= self.bounds.high_watermark {
             return;
         }
@@ -590,13 +596,13 @@ impl<A, W> PartitionMachine<A, W> {
         wake(&mut self.purgatory, committed, reason, out);
     }
 
-    pub(super) fn release_all(&mut self, refusal: Refusal, out: &mut Vec<Output<A, W>>) {
+    pub(super) fn release_all(&mut self, error: PartitionError, out: &mut Vec<Output<A, W>>) {
         let end = Offset(i64::MAX);
         while let Some(port) = self.purgatory.pop_acked(end) {
-            out.push(Output::Acked { port, result: Err(refusal) });
+            out.push(Output::Acked { port, result: Err(error) });
         }
-        wake(&mut self.purgatory, end, WakeReason::Moved, out);
-        wake(&mut self.followers, end, WakeReason::Moved, out);
+        wake(&mut self.purgatory, end, WakeReason::Changed, out);
+        wake(&mut self.followers, end, WakeReason::Changed, out);
     }
 }
 
@@ -622,9 +628,9 @@ fn watch<A, W>(
     out: &mut Vec<Output<A, W>>,
 ) {
     if has_more {
-        out.push(Output::Wake { watcher, reason: WakeReason::Moved });
+        out.push(Output::Wake { watcher, reason: WakeReason::Changed });
     } else if let Err(watcher) = parked.park_watcher(seen, deadline_ms, request, watcher) {
-        out.push(Output::Wake { watcher, reason: WakeReason::Crowded });
+        out.push(Output::Wake { watcher, reason: WakeReason::TooManyWatchers });
     }
 }
 

@@ -51,9 +51,9 @@ fn min_isr_never_asks_more_than_there_are_replicas() {
     let mut machine = opened(&[1, 2, 3], 2);
     let shrunk = Leadership { isr: vec![BrokerId(1)], ..leadership(5, &[1, 2, 3]) };
     machine.on_leadership(shrunk, &mut Vec::new());
-    assert_eq!(machine.admit(-1), Err(Refusal::NotEnoughReplicas));
+    assert_eq!(machine.admit(-1), Err(PartitionError::NotEnoughReplicas));
     assert_eq!(machine.admit(1), Ok(LeaderEpoch(5)));
-    assert_eq!(machine.admit(2), Err(Refusal::InvalidRequiredAcks));
+    assert_eq!(machine.admit(2), Err(PartitionError::InvalidRequiredAcks));
 }
 
 #[test]
@@ -66,9 +66,9 @@ fn acks_all_wait_for_followers_or_the_deadline() {
     assert!(out.is_empty());
     assert!(machine.next_deadline().is_some_and(|at| at <= 500));
     machine.on_tick(Tick::at(500), &mut out);
-    assert_eq!(out, [Output::Acked { port: 2, result: Err(Refusal::TimedOut) }]);
+    assert_eq!(out, [Output::Acked { port: 2, result: Err(PartitionError::TimedOut) }]);
     out.clear();
-    machine.on_follower(BrokerId(2), Offset(22), &mut out);
+    machine.update_follower_offset(BrokerId(2), Offset(22), &mut out);
     assert_eq!(out, [Output::Acked { port: 1, result: Ok(()) }]);
     assert_eq!(machine.parked(), (0, 0));
 }
@@ -76,15 +76,15 @@ fn acks_all_wait_for_followers_or_the_deadline() {
 #[test]
 fn epochs_are_checked_before_leadership() {
     let mut machine = opened(&[1, 2], 1);
-    let fenced = Refusal::FencedLeaderEpoch { current: LeaderEpoch(5) };
-    let unknown = Refusal::UnknownLeaderEpoch { current: LeaderEpoch(5) };
+    let fenced = PartitionError::FencedLeaderEpoch { current: LeaderEpoch(5) };
+    let unknown = PartitionError::UnknownLeaderEpoch { current: LeaderEpoch(5) };
     assert_eq!(machine.plan_read(&read(12, 4)).err(), Some(fenced));
     assert_eq!(machine.plan_read(&read(12, 6)).err(), Some(unknown));
     assert!(machine.plan_read(&read(12, 5)).is_ok());
     let mut moved = leadership(6, &[1, 2]);
     moved.leader = BrokerId(2);
     machine.on_leadership(moved, &mut Vec::new());
-    let elsewhere = Refusal::NotLeader { leader: BrokerId(2), epoch: LeaderEpoch(6) };
+    let elsewhere = PartitionError::NotLeader { leader: BrokerId(2), epoch: LeaderEpoch(6) };
     assert_eq!(machine.plan_read(&read(12, 6)).err(), Some(elsewhere));
     // Stale metadata does not restore the leadership.
     machine.on_leadership(leadership(5, &[1, 2]), &mut Vec::new());
@@ -112,7 +112,7 @@ fn watchers_hear_of_data_once() {
     machine.on_watch(Offset(20), 500, RequestId(1), 1, &mut out);
     machine.on_watch(Offset(20), 900, RequestId(2), 2, &mut out);
     machine.on_watch(Offset(12), 900, RequestId(3), 3, &mut out);
-    assert_eq!(out, [Output::Wake { watcher: 3, reason: WakeReason::Moved }]);
+    assert_eq!(out, [Output::Wake { watcher: 3, reason: WakeReason::Changed }]);
     out.clear();
     machine.on_tick(Tick::at(600), &mut out);
     assert_eq!(out, [Output::Wake { watcher: 1, reason: WakeReason::Expired }]);
@@ -133,8 +133,8 @@ fn a_watcher_goes_with_its_request() {
         machine.on_watch(Offset(20), 500, RequestId(request), 1, &mut out);
     }
     for request in (0..50).rev() {
-        assert_eq!(machine.on_request_over(RequestId(request)), Some(1));
-        assert_eq!(machine.on_request_over(RequestId(request)), None);
+        assert_eq!(machine.on_request_finished(RequestId(request)), Some(1));
+        assert_eq!(machine.on_request_finished(RequestId(request)), None);
     }
     // A request that watches twice is woken once.
     machine.on_watch(Offset(20), 500, RequestId(7), 1, &mut out);
@@ -142,7 +142,7 @@ fn a_watcher_goes_with_its_request() {
     assert_eq!((machine.parked(), out.len()), ((0, 1), 0));
     machine.on_appended(appended(21), None, &mut out);
     assert_eq!((machine.parked(), out.len()), ((0, 0), 1));
-    assert_eq!(machine.on_request_over(RequestId(7)), None);
+    assert_eq!(machine.on_request_finished(RequestId(7)), None);
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn what_a_follower_commits_counts_in_bytes() {
     machine.on_appended(appended(25), None, &mut out);
     machine.on_appended(appended(26), None, &mut out);
     assert_eq!(out, []);
-    machine.on_follower(BrokerId(2), Offset(25), &mut out);
+    machine.update_follower_offset(BrokerId(2), Offset(25), &mut out);
     let reason = WakeReason::Data { bytes: 200, from: Offset(25) };
     assert_eq!(out, [Output::Wake { watcher: 1, reason }]);
 }
@@ -167,7 +167,7 @@ fn a_lost_log_releases_everyone() {
     machine.on_watch(Offset(15), 900, RequestId(2), 2, &mut out);
     machine.on_log_failed(&mut out);
     assert_eq!(out.len(), 2);
-    assert_eq!(machine.admit(1), Err(Refusal::StorageError));
+    assert_eq!(machine.admit(1), Err(PartitionError::StorageError));
     assert_eq!(machine.next_deadline().map(|_| machine.parked()), None);
 }
 
@@ -179,7 +179,7 @@ fn records_are_deleted_up_to_the_high_watermark() {
     assert!(machine.plan_delete(Offset(16)).is_err());
     assert!(machine.plan_delete(Offset(-2)).is_err());
     machine.on_rules(PartitionRules { deletes: false, ..PartitionRules::default() });
-    assert_eq!(machine.plan_delete(Offset(-1)), Err(Refusal::PolicyViolation));
+    assert_eq!(machine.plan_delete(Offset(-1)), Err(PartitionError::PolicyViolation));
 }
 
 #[derive(Clone, Debug)]
@@ -214,8 +214,8 @@ struct Play {
     end: i64,
     epoch: i32,
     follower: i64,
-    asked: u32,
-    answered: Vec<u32>,
+    requests: u32,
+    completed: Vec<u32>,
 }
 
 impl Play {
@@ -238,7 +238,7 @@ impl Play {
             }
             Step::Follow(ahead) => {
                 self.follower = (self.follower + ahead).min(self.end);
-                self.machine.on_follower(BrokerId(2), Offset(self.follower), out);
+                self.machine.update_follower_offset(BrokerId(2), Offset(self.follower), out);
             }
             Step::Time(ms) => {
                 self.now = self.now.plus_ms(u64::from(*ms));
@@ -261,8 +261,8 @@ impl Play {
     }
 
     fn next(&mut self) -> u32 {
-        self.asked += 1;
-        self.asked
+        self.requests += 1;
+        self.requests
     }
 }
 
@@ -273,14 +273,14 @@ proptest! {
         let machine = opened(&[1, 2], 1);
         let now = Tick::at(0);
         let mut play = Play {
-            machine, now, end: 20, epoch: 5, follower: 15, asked: 0, answered: Vec::new(),
+            machine, now, end: 20, epoch: 5, follower: 15, requests: 0, completed: Vec::new(),
         };
         let mut high = Offset(0);
         let mut out = Vec::new();
         for step in steps.iter().chain([&Step::Time(100_000)]) {
             play.step(step, &mut out);
             for output in out.drain(..) {
-                play.answered.push(match output {
+                play.completed.push(match output {
                     Output::Acked { port, .. } => port,
                     Output::Wake { watcher, .. } => watcher,
                 });
@@ -290,7 +290,7 @@ proptest! {
             prop_assert!(bounds.high_watermark <= bounds.log_end);
             high = bounds.high_watermark;
         }
-        play.answered.sort_unstable();
-        prop_assert_eq!(play.answered, (1..=play.asked).collect::<Vec<_>>());
+        play.completed.sort_unstable();
+        prop_assert_eq!(play.completed, (1..=play.requests).collect::<Vec<_>>());
     }
 }

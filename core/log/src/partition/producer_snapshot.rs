@@ -29,7 +29,7 @@ const CRC_START: usize = 6;
 
 /// How long a producer may keep retrying an unacknowledged batch; above any sensible
 /// `delivery.timeout.ms`.
-const AGAIN_MS: i64 = 600_000;
+const RETRY_WINDOW_MS: i64 = 600_000;
 
 /// Why a snapshot file cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub fn encode_snapshot(states: &ProducerStates) -> Vec<u8> {
     out.put_i32(0);
     let mut count = 0;
     for (id, state) in entries {
-        let is_recent = state.last_timestamp.saturating_add(AGAIN_MS) > newest;
+        let is_recent = state.last_timestamp.saturating_add(RETRY_WINDOW_MS) > newest;
         if let Some((_, older)) = state.batches().split_last().filter(|_| is_recent) {
             for batch in older {
                 put_entry(&mut out, id, state, Some(batch), batch.timestamp);

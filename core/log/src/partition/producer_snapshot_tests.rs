@@ -56,7 +56,7 @@ fn of_a_producer_that_has_long_been_silent_the_newest_batch_is_enough() {
         base_sequence: 0,
         base_offset: Offset(6),
         offset_delta: 0,
-        max_timestamp: 1_700_000_000_000 + AGAIN_MS,
+        max_timestamp: 1_700_000_000_000 + RETRY_WINDOW_MS,
         transactional: false,
         control: false,
     });

@@ -89,7 +89,7 @@ pub struct ProducerState {
     /// The first offset of the open transaction.
     pub current_txn_first_offset: Option<Offset>,
     batches: [BatchMetadata; BATCHES_TO_RETAIN],
-    held: u8,
+    batch_count: u8,
 }
 
 impl ProducerState {
@@ -102,7 +102,7 @@ impl ProducerState {
             last_timestamp: -1,
             current_txn_first_offset: None,
             batches: [BatchMetadata::default(); BATCHES_TO_RETAIN],
-            held: 0,
+            batch_count: 0,
         }
     }
 
@@ -124,11 +124,11 @@ impl ProducerState {
     }
 
     /// Merges in `newer`, a later snapshot entry, keeping the earlier batches of the same epoch.
-    fn continue_with(&mut self, newer: Self) {
+    fn merge_newer(&mut self, newer: Self) {
         let mut older = std::mem::replace(self, newer);
         if older.epoch == self.epoch {
             self.batches().iter().for_each(|batch| older.push(*batch));
-            (self.batches, self.held) = (older.batches, older.held);
+            (self.batches, self.batch_count) = (older.batches, older.batch_count);
         }
     }
 
@@ -141,7 +141,7 @@ impl ProducerState {
     /// The retained batches, oldest first.
     #[must_use]
     pub fn batches(&self) -> &[BatchMetadata] {
-        self.batches.get(..usize::from(self.held)).unwrap_or_default()
+        self.batches.get(..usize::from(self.batch_count)).unwrap_or_default()
     }
 
     /// The newest retained batch.
@@ -159,27 +159,27 @@ impl ProducerState {
     fn set_epoch(&mut self, epoch: ProducerEpoch) {
         if self.epoch != epoch {
             self.epoch = epoch;
-            self.held = 0;
+            self.batch_count = 0;
         }
     }
 
     fn push(&mut self, batch: BatchMetadata) {
-        if usize::from(self.held) == BATCHES_TO_RETAIN {
+        if usize::from(self.batch_count) == BATCHES_TO_RETAIN {
             self.batches.rotate_left(1);
-            self.held -= 1;
+            self.batch_count -= 1;
         }
-        if let Some(free) = self.batches.get_mut(usize::from(self.held)) {
+        if let Some(free) = self.batches.get_mut(usize::from(self.batch_count)) {
             *free = batch;
-            self.held += 1;
+            self.batch_count += 1;
         }
     }
 
     /// Removes the batches that start at or after `from`.
-    fn forget_from(&mut self, from: Offset) {
+    fn truncate_from(&mut self, from: Offset) {
         while let Some(last) = self.last_batch()
             && last.first_offset() >= from
         {
-            self.held -= 1;
+            self.batch_count -= 1;
         }
         if let Some(last) = self.last_batch() {
             self.last_timestamp = last.timestamp;
@@ -298,7 +298,7 @@ impl std::error::Error for SequenceError {}
 
 /// The previous state of producers that a pending write adds or moves to a new epoch, for rollback.
 #[derive(Debug, Default)]
-pub(crate) struct Before(Vec<(ProducerId, Option<ProducerState>)>);
+pub(crate) struct ProducerUndo(Vec<(ProducerId, Option<ProducerState>)>);
 
 /// The state of all producers of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -375,15 +375,15 @@ impl ProducerStates {
     /// Records a batch that is in the log. Called after each append, and for each batch in
     /// recovery.
     pub fn apply(&mut self, batch: &ProducerBatch) {
-        self.apply_noting(batch, None);
+        self.apply_with_undo(batch, None);
     }
 
     /// Records a batch that is about to be written, so that [`Self::roll_back`] can undo it.
-    pub(crate) fn apply_ahead(&mut self, batch: &ProducerBatch, before: &mut Before) {
-        self.apply_noting(batch, Some(before));
+    pub(crate) fn apply_pending(&mut self, batch: &ProducerBatch, before: &mut ProducerUndo) {
+        self.apply_with_undo(batch, Some(before));
     }
 
-    fn apply_noting(&mut self, batch: &ProducerBatch, before: Option<&mut Before>) {
+    fn apply_with_undo(&mut self, batch: &ProducerBatch, before: Option<&mut ProducerUndo>) {
         let id = batch.producer_id;
         if id.0 < 0 {
             return;
@@ -407,7 +407,7 @@ impl ProducerStates {
                 let mut state = ProducerState::empty();
                 state.apply(batch);
                 free.insert(state);
-                self.shed();
+                self.evict_oldest();
             }
         }
     }
@@ -415,9 +415,9 @@ impl ProducerStates {
     /// Undoes the pending batches of these producers from offset `from` on. A producer with
     /// [`BATCHES_TO_RETAIN`] batches may lose the oldest one, which is harmless: it was
     /// acknowledged before the producer sent that many more.
-    pub(crate) fn take_back(
+    pub(crate) fn roll_back(
         &mut self,
-        before: Before,
+        before: ProducerUndo,
         producers: impl Iterator<Item = ProducerId>,
         from: Offset,
     ) {
@@ -429,14 +429,14 @@ impl ProducerStates {
         }
         for id in producers {
             if let Some(state) = self.producers.get_mut(&id) {
-                state.forget_from(from);
+                state.truncate_from(from);
             }
         }
     }
 
     /// Records that a batch was rejected with a transient error. If it was the first of its
     /// producer or epoch, the batches pipelined after it must not be accepted ahead of it.
-    pub(crate) fn refused(&mut self, batch: &ProducerBatch) {
+    pub(crate) fn on_rejected(&mut self, batch: &ProducerBatch) {
         if batch.producer_id.0 < 0 || batch.base_sequence != 0 {
             return;
         }
@@ -450,10 +450,10 @@ impl ProducerStates {
     /// Restores one snapshot entry, unless its producer has expired by `now_ms`. A producer may
     /// have several entries, newest last.
     pub fn restore(&mut self, id: ProducerId, state: ProducerState, now_ms: i64) {
-        if id.0 >= 0 && !self.expired(&state, now_ms) && !Bug::ForgottenProducers.is_planted() {
+        if id.0 >= 0 && !self.expired(&state, now_ms) && !Bug::ProducerStateLost.is_planted() {
             let known = self.producers.entry(id).or_insert_with(ProducerState::empty);
-            known.continue_with(state);
-            self.shed();
+            known.merge_newer(state);
+            self.evict_oldest();
         }
     }
 
@@ -481,7 +481,7 @@ impl ProducerStates {
 
     /// When over the limit, evicts the least recently active eighth of the producers. Ranks by
     /// offset, not by time, so that recovery evicts the same ones.
-    fn shed(&mut self) {
+    fn evict_oldest(&mut self) {
         if self.producers.len() <= self.max_producers {
             return;
         }

@@ -4,13 +4,13 @@
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 
 use super::Leadership;
+use super::error::PartitionError;
 use super::machine::{LogState, Output, PartitionMachine, WakeReason, wake};
-use super::refusal::Refusal;
 use super::role::Role;
 
 /// An ISR change that the leader proposes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InSync {
+pub struct IsrProposal {
     /// The current ISR.
     pub from: Vec<BrokerId>,
     /// The proposed ISR.
@@ -22,9 +22,9 @@ impl<A, W> PartitionMachine<A, W> {
     ///
     /// # Errors
     /// When it is not, or its log is not open.
-    pub fn check_following(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
+    pub fn check_following(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
         match (&self.role, self.log) {
-            (_, LogState::Failed) => Err(Refusal::StorageError),
+            (_, LogState::Failed) => Err(PartitionError::StorageError),
             (Role::Following, LogState::Ready) if epoch == self.leadership.epoch => Ok(()),
             _ => Err(self.not_leader()),
         }
@@ -42,7 +42,7 @@ impl<A, W> PartitionMachine<A, W> {
 
     /// Updates a follower's bounds after an append or truncation; `committed` is the leader's high
     /// watermark.
-    pub fn on_followed(
+    pub fn on_replicated(
         &mut self,
         (log_start, log_end): (Offset, Offset),
         committed: Offset,
@@ -56,19 +56,19 @@ impl<A, W> PartitionMachine<A, W> {
         self.bounds.check();
         if self.bounds.high_watermark != before {
             // Consumers may fetch from this follower; they check how much is readable.
-            wake(&mut self.purgatory, self.bounds.high_watermark, WakeReason::Moved, out);
+            wake(&mut self.purgatory, self.bounds.high_watermark, WakeReason::Changed, out);
         }
     }
 
     /// The metadata lease has expired or been renewed. While another broker may be the leader,
     /// appends are rejected because they could be lost, and parked requests are released because
     /// the followers may have switched leaders.
-    pub fn on_doubt(&mut self, in_doubt: bool, out: &mut Vec<Output<A, W>>) {
+    pub fn set_lease_expired(&mut self, expired: bool, out: &mut Vec<Output<A, W>>) {
         // A leader that is the only ISR member cannot be replaced, so it carries on.
-        let others_count = !self.leads() || self.in_sync() > 1;
-        self.in_doubt = in_doubt && others_count;
-        if self.in_doubt {
-            self.release_all(Refusal::LEADER_UNKNOWN, out);
+        let other_may_lead = !self.is_leader() || self.isr_size() > 1;
+        self.lease_expired = expired && other_may_lead;
+        if self.lease_expired {
+            self.release_all(PartitionError::LEADER_UNKNOWN, out);
         }
     }
 
@@ -77,16 +77,17 @@ impl<A, W> PartitionMachine<A, W> {
     ///
     /// # Errors
     /// When the high watermark has not yet reached the offset at which this broker became leader.
-    pub fn check_end(&self) -> Result<(), Refusal> {
-        let began_at = match &self.role {
-            Role::Leading(leading) => leading.led_from(),
+    pub fn check_latest_offset(&self) -> Result<(), PartitionError> {
+        let epoch_start = match &self.role {
+            Role::Leading(leading) => leading.epoch_start_offset(),
             Role::Following | Role::Idle => None,
         };
-        match began_at {
-            Some(began_at)
-                if self.bounds.high_watermark < began_at && !Bug::EarlyEnd.is_planted() =>
+        match epoch_start {
+            Some(epoch_start)
+                if self.bounds.high_watermark < epoch_start
+                    && !Bug::StaleLatestOffset.is_planted() =>
             {
-                Err(Refusal::LEADER_UNKNOWN)
+                Err(PartitionError::LEADER_UNKNOWN)
             }
             _ => Ok(()),
         }
@@ -98,20 +99,22 @@ impl<A, W> PartitionMachine<A, W> {
     ///
     /// From then on the follower counts towards the high watermark, as the controller may commit
     /// the change before this broker learns of it. Returns `None` while a proposal is in flight.
-    pub fn propose_in_sync(&mut self, id: BrokerId) -> Option<InSync> {
+    pub fn maybe_expand_isr(&mut self, id: BrokerId) -> Option<IsrProposal> {
         let committed = self.bounds.high_watermark;
         let Role::Leading(leading) = &mut self.role else { return None };
-        if leading.has_proposed() || !leading.is_ready(id, &self.leadership, committed) {
+        if leading.has_pending_isr_change()
+            || !leading.can_join_isr(id, &self.leadership, committed)
+        {
             return None;
         }
         let from = self.leadership.isr.clone();
         let to = from.iter().copied().chain([id]).collect();
-        leading.proposes(Some(vec![id]));
-        Some(InSync { from, to })
+        leading.set_pending_isr_change(Some(vec![id]));
+        Some(IsrProposal { from, to })
     }
 
     /// Handles a follower's fetch at `log_end`, which shows that it has all earlier records.
-    pub fn on_follower_asks(
+    pub fn on_follower_fetch(
         &mut self,
         now: Tick,
         id: BrokerId,
@@ -122,49 +125,50 @@ impl<A, W> PartitionMachine<A, W> {
         if self.leadership.replicas.contains(&id)
             && let Some(leading) = self.role.leading()
         {
-            leading.asks(now.monotonic_ms, id, log_end, end);
+            leading.record_fetch(now.monotonic_ms, id, log_end, end);
         }
-        self.on_follower(id, log_end, out);
+        self.update_follower_offset(id, log_end, out);
     }
 
     /// Returns an ISR shrink to propose if any followers have lagged for more than `max_lag_ms`, so
     /// that they stop delaying commits. Returns `None` while a proposal is in flight.
-    pub fn propose_without_lagging(&mut self, now: Tick, most_ms: u64) -> Option<InSync> {
+    pub fn maybe_shrink_isr(&mut self, now: Tick, max_lag_ms: u64) -> Option<IsrProposal> {
         let from = self.leadership.isr.clone();
         let (local, end) = (self.leadership.leader, self.bounds.log_end);
-        let leading = self.role.leading().filter(|leading| !leading.has_proposed())?;
+        let leading = self.role.leading().filter(|leading| !leading.has_pending_isr_change())?;
         let followers = from.iter().copied().filter(|id| *id != local);
-        let lagging = leading.lagging(followers, (now.monotonic_ms, end), most_ms);
+        let lagging = leading.lagging(followers, (now.monotonic_ms, end), max_lag_ms);
         if lagging.is_empty() {
             return None;
         }
-        leading.proposes(Some(Vec::new()));
+        leading.set_pending_isr_change(Some(Vec::new()));
         let to = from.iter().copied().filter(|id| !lagging.contains(id)).collect();
-        Some(InSync { from, to })
+        Some(IsrProposal { from, to })
     }
 
     /// Returns an ISR shrink to propose for follower `id`, which has stopped fetching, if it delays
     /// commits and the rest of the ISR is large enough. Returns `None` while a proposal is in
     /// flight.
-    pub fn propose_without_absent(&mut self, id: BrokerId) -> Option<InSync> {
-        let is_spare = self.leadership.isr.contains(&id) && self.in_sync() > self.min_in_sync();
-        let leading = self.role.leading().filter(|leading| !leading.has_proposed())?;
+    pub fn maybe_remove_stalled_follower(&mut self, id: BrokerId) -> Option<IsrProposal> {
+        let is_spare =
+            self.leadership.isr.contains(&id) && self.isr_size() > self.effective_min_isr();
+        let leading = self.role.leading().filter(|leading| !leading.has_pending_isr_change())?;
         if !is_spare || !leading.waits_for(id, self.bounds.log_end) {
             return None;
         }
-        leading.proposes(Some(Vec::new()));
+        leading.set_pending_isr_change(Some(Vec::new()));
         let from = self.leadership.isr.clone();
         let to = from.iter().copied().filter(|other| *other != id).collect();
-        Some(InSync { from, to })
+        Some(IsrProposal { from, to })
     }
 
     /// Handles the controller's response to an ISR proposal made in `epoch`. If it was accepted,
     /// the new leadership has already been applied here.
-    pub fn on_proposal_answered(&mut self, epoch: LeaderEpoch, out: &mut Vec<Output<A, W>>) {
+    pub fn on_isr_response(&mut self, epoch: LeaderEpoch, out: &mut Vec<Output<A, W>>) {
         if epoch == self.leadership.epoch
             && let Some(leading) = self.role.leading()
         {
-            leading.proposes(None);
+            leading.set_pending_isr_change(None);
         }
         self.advance_high_watermark(out);
     }

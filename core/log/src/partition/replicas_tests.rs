@@ -16,7 +16,7 @@ fn leadership(leader: i32, epoch: i32, isr: &[BrokerId]) -> Leadership {
 }
 
 fn proposed(machine: &mut Machine, id: BrokerId) -> Option<Vec<BrokerId>> {
-    machine.propose_in_sync(id).map(|change| change.to)
+    machine.maybe_expand_isr(id).map(|change| change.to)
 }
 
 /// Broker 1, with a log of ten records of which five are committed.
@@ -39,25 +39,25 @@ fn append(machine: &mut Machine, log_end: i64) -> Vec<Output<u32, u32>> {
 fn a_follower_joins_when_it_has_what_was_there_at_the_start() {
     let mut machine = opened(leadership(1, 3, &IDS[..2]), 1);
     let out = &mut Vec::new();
-    machine.on_follower(IDS[1], Offset(7), out);
+    machine.update_follower_offset(IDS[1], Offset(7), out);
     assert_eq!(machine.bounds().high_watermark, Offset(7));
-    machine.on_follower(IDS[2], Offset(9), out);
+    machine.update_follower_offset(IDS[2], Offset(9), out);
     assert_eq!(
         proposed(&mut machine, IDS[2]),
         None,
         "the follower lacks a record from an earlier epoch"
     );
-    machine.on_follower(IDS[2], Offset(10), out);
+    machine.update_follower_offset(IDS[2], Offset(10), out);
     assert_eq!(proposed(&mut machine, IDS[2]), Some(IDS.to_vec()));
     assert_eq!(proposed(&mut machine, IDS[2]), None, "one at a time");
 
     // The controller may have accepted already, so commits wait for the new ISR member.
     append(&mut machine, 12);
-    machine.on_follower(IDS[1], Offset(12), out);
+    machine.update_follower_offset(IDS[1], Offset(12), out);
     assert_eq!(machine.bounds().high_watermark, Offset(10));
-    machine.on_proposal_answered(LeaderEpoch(2), out);
+    machine.on_isr_response(LeaderEpoch(2), out);
     assert_eq!(machine.bounds().high_watermark, Offset(10), "a response for an earlier epoch");
-    machine.on_proposal_answered(LeaderEpoch(3), out);
+    machine.on_isr_response(LeaderEpoch(3), out);
     assert_eq!(machine.bounds().high_watermark, Offset(12));
 }
 
@@ -66,10 +66,10 @@ fn nothing_is_committed_while_too_few_are_in_sync() {
     let mut machine = opened(leadership(1, 3, &IDS[..1]), 2);
     assert_eq!(machine.bounds().high_watermark, Offset(5));
     let out = &mut Vec::new();
-    machine.on_follower(IDS[1], Offset(10), out);
+    machine.update_follower_offset(IDS[1], Offset(10), out);
     assert_eq!(proposed(&mut machine, IDS[1]), Some(IDS[..2].to_vec()));
     machine.on_leadership(leadership(1, 3, &IDS[..2]), out);
-    machine.on_proposal_answered(LeaderEpoch(3), out);
+    machine.on_isr_response(LeaderEpoch(3), out);
     assert_eq!(machine.bounds().high_watermark, Offset(10));
 }
 
@@ -80,7 +80,10 @@ fn a_waiting_follower_hears_of_what_is_not_committed() {
     machine.on_watch_end(Offset(10), 1_000, RequestId(1), 7, &mut out);
     machine.on_watch(Offset(5), 1_000, RequestId(2), 8, &mut out);
     assert!(out.is_empty());
-    assert_eq!(append(&mut machine, 11), [Output::Wake { watcher: 7, reason: WakeReason::Moved }]);
+    assert_eq!(
+        append(&mut machine, 11),
+        [Output::Wake { watcher: 7, reason: WakeReason::Changed }]
+    );
     machine.on_watch_end(Offset(11), 1_000, RequestId(3), 9, &mut out);
     assert_eq!(machine.next_deadline().map(|at| at <= 1_000), Some(true));
     machine.on_tick(Tick::at(1_000), &mut out);
@@ -94,9 +97,9 @@ fn a_follower_takes_the_high_watermark_of_its_leader() {
     let mut out = Vec::new();
     assert_eq!(machine.check_following(LeaderEpoch(3)), Ok(()));
     assert!(machine.check_following(LeaderEpoch(2)).is_err());
-    machine.on_followed((Offset(0), Offset(12)), Offset(20), &mut out);
+    machine.on_replicated((Offset(0), Offset(12)), Offset(20), &mut out);
     assert_eq!(machine.bounds().high_watermark, Offset(12));
-    machine.on_followed((Offset(0), Offset(8)), Offset(4), &mut out);
+    machine.on_replicated((Offset(0), Offset(8)), Offset(4), &mut out);
     assert_eq!(machine.bounds().high_watermark, Offset(8), "truncation lowers the high watermark");
     machine.on_leadership(leadership(1, 4, &IDS), &mut Vec::new());
     assert!(machine.check_following(LeaderEpoch(4)).is_err());
@@ -130,19 +133,22 @@ fn consumers_read_of_a_copy_what_is_committed() {
         isolation: Isolation::ReadUncommitted,
     };
     assert!(machine.plan_read(&asks(0)).is_err(), "another broker leads");
-    let plan = machine.plan_read_of_copy(&asks(0)).expect("a follower serves reads");
+    let plan = machine.plan_follower_read(&asks(0)).expect("a follower serves reads");
     assert_eq!((plan.limit, plan.lookup), (Offset(5), true));
-    assert!(machine.plan_read_of_copy(&asks(11)).is_err(), "the offset is past the follower's end");
+    assert!(
+        machine.plan_follower_read(&asks(11)).is_err(),
+        "the offset is past the follower's end"
+    );
 
     // A caught-up consumer waits until the leader reports a higher high watermark.
     let mut out = Vec::new();
     machine.on_watch(Offset(5), 9_000, RequestId(1), 7, &mut out);
     assert_eq!(out, []);
-    machine.on_followed((Offset(0), Offset(12)), Offset(8), &mut out);
-    assert_eq!(out, [Output::Wake { watcher: 7, reason: WakeReason::Moved }]);
+    machine.on_replicated((Offset(0), Offset(12)), Offset(8), &mut out);
+    assert_eq!(out, [Output::Wake { watcher: 7, reason: WakeReason::Changed }]);
 
-    machine.on_doubt(true, &mut out);
-    assert!(machine.plan_read_of_copy(&asks(0)).is_err(), "the lease has expired");
+    machine.set_lease_expired(true, &mut out);
+    assert!(machine.plan_follower_read(&asks(0)).is_err(), "the lease has expired");
 }
 
 #[test]
@@ -150,31 +156,27 @@ fn a_follower_that_lags_leaves_after_a_while() {
     let at = Tick::at;
     let mut machine = opened(leadership(1, 3, &IDS), 1);
     let out = &mut Vec::new();
-    assert_eq!(
-        machine.propose_without_lagging(at(1_000), 500),
-        None,
-        "new followers get a grace period"
-    );
-    machine.on_follower_asks(at(1_400), IDS[1], Offset(10), out);
+    assert_eq!(machine.maybe_shrink_isr(at(1_000), 500), None, "new followers get a grace period");
+    machine.on_follower_fetch(at(1_400), IDS[1], Offset(10), out);
     // Broker 3 is always slightly behind, but reaches the log end offset of its previous fetch.
-    machine.on_follower_asks(at(1_400), IDS[2], Offset(8), out);
+    machine.on_follower_fetch(at(1_400), IDS[2], Offset(8), out);
     append(&mut machine, 12);
-    machine.on_follower_asks(at(1_700), IDS[2], Offset(10), out);
-    assert_eq!(machine.propose_without_lagging(at(1_800), 500), None);
-    let change = machine.propose_without_lagging(at(1_901), 500).expect("the followers lag");
+    machine.on_follower_fetch(at(1_700), IDS[2], Offset(10), out);
+    assert_eq!(machine.maybe_shrink_isr(at(1_800), 500), None);
+    let change = machine.maybe_shrink_isr(at(1_901), 500).expect("the followers lag");
     assert_eq!((change.from, change.to), (IDS.to_vec(), vec![IDS[0]]));
-    assert_eq!(machine.propose_without_lagging(at(9_000), 500), None, "one at a time");
+    assert_eq!(machine.maybe_shrink_isr(at(9_000), 500), None, "one at a time");
 }
 
 #[test]
 fn what_is_known_of_a_follower_that_died_does_not_count() {
     let mut machine = opened(leadership(1, 3, &IDS), 2);
     let out = &mut Vec::new();
-    machine.on_follower(IDS[1], Offset(10), out);
-    machine.on_follower(IDS[2], Offset(10), out);
+    machine.update_follower_offset(IDS[1], Offset(10), out);
+    machine.update_follower_offset(IDS[2], Offset(10), out);
     // Both followers were fenced, and one has returned.
     machine.on_leadership(leadership(1, 3, &IDS[..1]), out);
-    machine.on_follower(IDS[1], Offset(10), out);
+    machine.update_follower_offset(IDS[1], Offset(10), out);
     assert_eq!(proposed(&mut machine, IDS[1]), Some(IDS[..2].to_vec()));
 }
 
@@ -185,28 +187,28 @@ fn who_may_have_lost_the_lead_takes_nothing_until_it_knows() {
     let effect = AppendEffect { log_end: Offset(11), log_start: Offset(0), bytes: 10 };
     machine.on_appended(effect, Some((Offset(11), 1_000, 7)), &mut out);
     assert_eq!(out, []);
-    machine.on_doubt(true, &mut out);
-    assert_eq!(out, [Output::Acked { port: 7, result: Err(Refusal::LEADER_UNKNOWN) }]);
+    machine.set_lease_expired(true, &mut out);
+    assert_eq!(out, [Output::Acked { port: 7, result: Err(PartitionError::LEADER_UNKNOWN) }]);
     for acks in [0, 1, -1] {
-        assert_eq!(machine.admit(acks), Err(Refusal::LEADER_UNKNOWN));
+        assert_eq!(machine.admit(acks), Err(PartitionError::LEADER_UNKNOWN));
     }
-    machine.on_doubt(false, &mut out);
+    machine.set_lease_expired(false, &mut out);
     assert_eq!(machine.admit(-1), Ok(LeaderEpoch(3)));
     // No other broker can lead while this one is the only ISR member.
     machine.on_leadership(leadership(1, 3, &IDS[..1]), &mut out);
-    machine.on_doubt(true, &mut out);
+    machine.set_lease_expired(true, &mut out);
     assert_eq!(machine.admit(1), Ok(LeaderEpoch(3)));
 }
 
 #[test]
 fn the_end_is_told_once_a_new_leader_knows_what_is_committed() {
     let mut machine = opened(leadership(1, 3, &IDS[..2]), 1);
-    assert_eq!(machine.check_end(), Err(Refusal::LEADER_UNKNOWN));
-    machine.on_follower(IDS[1], Offset(10), &mut Vec::new());
-    assert_eq!(machine.check_end(), Ok(()));
+    assert_eq!(machine.check_latest_offset(), Err(PartitionError::LEADER_UNKNOWN));
+    machine.update_follower_offset(IDS[1], Offset(10), &mut Vec::new());
+    assert_eq!(machine.check_latest_offset(), Ok(()));
     append(&mut machine, 12);
-    assert_eq!(machine.check_end(), Ok(()), "later appends do not matter");
-    assert_eq!(opened(leadership(1, 3, &IDS[..1]), 1).check_end(), Ok(()));
+    assert_eq!(machine.check_latest_offset(), Ok(()), "later appends do not matter");
+    assert_eq!(opened(leadership(1, 3, &IDS[..1]), 1).check_latest_offset(), Ok(()));
 }
 
 #[test]
@@ -214,13 +216,17 @@ fn a_follower_that_stopped_fetching_leaves_if_that_lets_records_be_committed() {
     for (least, left) in [(2, Some(IDS[..2].to_vec())), (3, None)] {
         let mut machine = opened(leadership(1, 3, &IDS), least);
         assert_eq!(
-            machine.propose_without_absent(IDS[2]),
+            machine.maybe_remove_stalled_follower(IDS[2]),
             None,
             "the follower has not fetched yet"
         );
-        machine.on_follower_asks(Tick::at(1_000), IDS[2], Offset(10), &mut Vec::new());
-        assert_eq!(machine.propose_without_absent(IDS[2]), None, "the follower delays no commit");
+        machine.on_follower_fetch(Tick::at(1_000), IDS[2], Offset(10), &mut Vec::new());
+        assert_eq!(
+            machine.maybe_remove_stalled_follower(IDS[2]),
+            None,
+            "the follower delays no commit"
+        );
         append(&mut machine, 12);
-        assert_eq!(machine.propose_without_absent(IDS[2]).map(|change| change.to), left);
+        assert_eq!(machine.maybe_remove_stalled_follower(IDS[2]).map(|change| change.to), left);
     }
 }

@@ -7,7 +7,7 @@ use ottla_wire::base::{BrokerId, Offset};
 use super::Leadership;
 
 /// The maximum number of appends above the high watermark whose sizes are tracked individually.
-const MOST_UNCOMMITTED: usize = 1_024;
+const MAX_TRACKED_APPENDS: usize = 1_024;
 
 /// This broker's role for a partition.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ struct Follower {
     /// The follower's log end offset.
     end: Offset,
     /// The time of the follower's last fetch, and the leader's log end offset at that time.
-    asked: (u64, Offset),
+    last_fetch: (u64, Offset),
     /// When the follower was last caught up with the leader.
     caught_up_ms: u64,
 }
@@ -69,7 +69,7 @@ impl Leading {
     /// Records an append of `bytes` that ends at `end`.
     pub(super) fn appended(&mut self, end: Offset, bytes: u64) {
         let mut written = (end, bytes);
-        if self.uncommitted.len() >= MOST_UNCOMMITTED {
+        if self.uncommitted.len() >= MAX_TRACKED_APPENDS {
             // A follower is far behind: merge the last two entries to bound the queue.
             written.1 += self.uncommitted.pop_back().map_or(0, |(_, bytes)| bytes);
         }
@@ -77,30 +77,36 @@ impl Leading {
     }
 
     /// Sets a follower's log end offset.
-    pub(super) fn has(&mut self, follower: BrokerId, end: Offset) {
+    pub(super) fn set_follower_end(&mut self, follower: BrokerId, end: Offset) {
         self.followers.entry(follower).or_default().end = end;
     }
 
     /// Records a follower's fetch at `end` while the leader's log ends at `log_end`. If it has
     /// reached the leader's log end offset of its previous fetch, it was caught up at the time of
     /// that fetch.
-    pub(super) fn asks(&mut self, now_ms: u64, follower: BrokerId, end: Offset, log_end: Offset) {
+    pub(super) fn record_fetch(
+        &mut self,
+        now_ms: u64,
+        follower: BrokerId,
+        end: Offset,
+        log_end: Offset,
+    ) {
         let known = self.followers.entry(follower).or_default();
         if end >= log_end {
             known.caught_up_ms = now_ms;
-        } else if end >= known.asked.1 {
-            known.caught_up_ms = known.caught_up_ms.max(known.asked.0);
+        } else if end >= known.last_fetch.1 {
+            known.caught_up_ms = known.caught_up_ms.max(known.last_fetch.0);
         }
-        known.asked = (now_ms, log_end);
+        known.last_fetch = (now_ms, log_end);
     }
 
     /// Returns the members of `isr` that have not been caught up for more than `max_lag_ms`. For a
     /// follower that has never fetched, that period starts now.
     pub(super) fn lagging(
         &mut self,
-        in_sync: impl Iterator<Item = BrokerId>,
+        isr: impl Iterator<Item = BrokerId>,
         (now_ms, log_end): (u64, Offset),
-        most_ms: u64,
+        max_lag_ms: u64,
     ) -> Vec<BrokerId> {
         let mut lags = |id: &BrokerId| {
             let known = self.followers.entry(*id).or_default();
@@ -108,18 +114,18 @@ impl Leading {
             if known.caught_up_ms == 0 || known.end >= log_end {
                 known.caught_up_ms = now_ms;
             }
-            now_ms.saturating_sub(known.caught_up_ms) > most_ms
+            now_ms.saturating_sub(known.caught_up_ms) > max_lag_ms
         };
-        in_sync.filter(|id| lags(id)).collect()
+        isr.filter(|id| lags(id)).collect()
     }
 
     /// Whether a follower has fetched from this leader and is still behind `log_end`.
     pub(super) fn waits_for(&self, id: BrokerId, log_end: Offset) -> bool {
-        self.followers.get(&id).is_some_and(|known| known.asked.0 > 0 && known.end < log_end)
+        self.followers.get(&id).is_some_and(|known| known.last_fetch.0 > 0 && known.end < log_end)
     }
 
     /// Drops the state of followers that are no longer replicas.
-    pub(super) fn keep(&mut self, replicas: &[BrokerId]) {
+    pub(super) fn retain_followers(&mut self, replicas: &[BrokerId]) {
         self.followers.retain(|id, _| replicas.contains(id));
     }
 
@@ -129,13 +135,13 @@ impl Leading {
     }
 
     /// The log end offset at the time this broker became leader.
-    pub(super) fn led_from(&self) -> Option<Offset> {
+    pub(super) fn epoch_start_offset(&self) -> Option<Offset> {
         self.began_at
     }
 
     /// Whether a follower outside the ISR may join it: it has reached both the high watermark and
     /// the offset at which this broker became leader.
-    pub(super) fn is_ready(
+    pub(super) fn can_join_isr(
         &self,
         id: BrokerId,
         leadership: &Leadership,
@@ -148,18 +154,18 @@ impl Leading {
     }
 
     /// Whether an ISR change is in flight.
-    pub(super) fn has_proposed(&self) -> bool {
+    pub(super) fn has_pending_isr_change(&self) -> bool {
         self.proposed.is_some()
     }
 
     /// Marks an ISR change that adds `joining` as in flight; `None` clears it after the response.
-    pub(super) fn proposes(&mut self, joining: Option<Vec<BrokerId>>) {
+    pub(super) fn set_pending_isr_change(&mut self, joining: Option<Vec<BrokerId>>) {
         self.proposed = joining;
     }
 
     /// The lowest log end offset among the leader (`end`), `followers` and any replicas joining the
     /// ISR.
-    pub(super) fn common<'a>(
+    pub(super) fn min_log_end<'a>(
         &'a self,
         followers: impl Iterator<Item = &'a BrokerId>,
         end: Offset,

@@ -18,7 +18,7 @@ const FINAL_EPOCH: i32 = -1;
 const EVICTION_MS: u64 = 120_000;
 /// The maximum number of partitions cached by all sessions, at about 250 bytes each. Beyond it,
 /// clients fetch without a session and list all their partitions in every request.
-const MOST_PARTITIONS: usize = 1_000_000;
+const MAX_CACHED_PARTITIONS: usize = 1_000_000;
 
 /// The kind of a fetch request with respect to sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ pub struct FetchConclusion {
     /// The session id for the response.
     pub session_id: i32,
     /// For each partition of the context, whether the response includes it.
-    pub told: Vec<bool>,
+    pub included: Vec<bool>,
 }
 
 /// One shard of the broker's sessions.
@@ -183,7 +183,7 @@ impl FetchSessions {
             self.sessions.remove(&id);
             return Ok(context(SessionKind::Sessionless, partitions));
         }
-        if self.partitions > self.most_partitions() {
+        if self.partitions > self.max_partitions() {
             // The client falls back to a full fetch and is served without a session.
             self.remove(id);
             return Err(SessionError::NotFound);
@@ -207,7 +207,8 @@ impl FetchSessions {
         found: &[FetchedState],
         random: impl FnMut() -> u32,
     ) -> Result<FetchConclusion, SessionError> {
-        let everything = |session_id| FetchConclusion { session_id, told: vec![true; found.len()] };
+        let everything =
+            |session_id| FetchConclusion { session_id, included: vec![true; found.len()] };
         match context.kind {
             SessionKind::Sessionless => Ok(everything(NO_SESSION)),
             SessionKind::Full => Ok(everything(self.create(now_ms, context, found, random))),
@@ -216,12 +217,14 @@ impl FetchSessions {
                 if session.epoch != next_epoch(epoch) {
                     return Err(SessionError::InvalidEpoch);
                 }
-                let asked = context.partitions.iter();
-                let told = asked
+                let requested = context.partitions.iter();
+                let included = requested
                     .zip(found)
-                    .map(|(asked, found)| session.tell(&asked.topic, asked.partition, found))
+                    .map(|(requested, found)| {
+                        session.update_for_response(&requested.topic, requested.partition, found)
+                    })
                     .collect();
-                Ok(FetchConclusion { session_id: id, told })
+                Ok(FetchConclusion { session_id: id, included })
             }
         }
     }
@@ -234,21 +237,21 @@ impl FetchSessions {
         random: impl FnMut() -> u32,
     ) -> i32 {
         let size = context.partitions.len();
-        if size > self.most_partitions() {
+        if size > self.max_partitions() {
             return NO_SESSION;
         }
-        while self.sessions.len() >= self.slots || self.partitions + size > self.most_partitions() {
+        while self.sessions.len() >= self.slots || self.partitions + size > self.max_partitions() {
             if !self.evict(now_ms, context.privileged, size) {
                 return NO_SESSION;
             }
         }
         let Some(id) = self.free_id(random) else { return NO_SESSION };
         let mut session = FetchSession::new(now_ms, context.uses_topic_ids, context.privileged);
-        for (asked, found) in context.partitions.iter().zip(found) {
-            session.set(asked.clone());
+        for (requested, found) in context.partitions.iter().zip(found) {
+            session.set(requested.clone());
             // Record the offsets sent, without changing the client's partition order.
             let told = FetchedState { has_records: false, ..*found };
-            session.tell(&asked.topic, asked.partition, &told);
+            session.update_for_response(&requested.topic, requested.partition, &told);
         }
         self.partitions += session.len();
         self.sessions.insert(id, session);
@@ -266,8 +269,8 @@ impl FetchSessions {
     }
 
     /// This shard's share of the partition limit.
-    fn most_partitions(&self) -> usize {
-        MOST_PARTITIONS / usize::try_from(self.shards).unwrap_or(1)
+    fn max_partitions(&self) -> usize {
+        MAX_CACHED_PARTITIONS / usize::try_from(self.shards).unwrap_or(1)
     }
 
     fn free_id(&self, mut random: impl FnMut() -> u32) -> Option<i32> {
@@ -289,13 +292,13 @@ impl FetchSessions {
             .filter(|(_, session)| now_ms.saturating_sub(session.last_used_ms) > EVICTION_MS)
             .map(|(id, _)| *id);
         let victim = stale.or_else(|| {
-            let had_its_time = |session: &FetchSession| {
+            let is_evictable = |session: &FetchSession| {
                 now_ms.saturating_sub(session.created_ms) > EVICTION_MS
                     || (privileged && !session.privileged)
             };
             self.sessions
                 .iter()
-                .filter(|(_, session)| had_its_time(session))
+                .filter(|(_, session)| is_evictable(session))
                 .map(|(id, session)| ((session.privileged, session.len()), *id))
                 .min()
                 .filter(|(rank, _)| *rank < (privileged, size))

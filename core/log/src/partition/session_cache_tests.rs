@@ -2,7 +2,7 @@
 
 use ottla_wire::base::{LeaderEpoch, Offset};
 
-use super::super::each_once;
+use super::super::dedup_partitions;
 use super::*;
 
 fn part(topic: &str, partition: i32, offset: i64) -> FetchRequestPartition {
@@ -61,19 +61,19 @@ fn an_incremental_fetch_tells_only_news() {
     assert_eq!(context.partitions.len(), 3);
     let states = [found(5, true), found(0, false), found(1, false)];
     let told = cache.conclude(1, &context, &states, numbers()).expect("concluded");
-    assert_eq!(told, FetchConclusion { session_id: id, told: vec![true, false, true] });
+    assert_eq!(told, FetchConclusion { session_id: id, included: vec![true, false, true] });
     // A partition that returned records moves to the end.
     let context = cache.begin(2, request(id, 2, vec![part("a", 0, 5)])).expect("session");
     assert_eq!(context.partitions, [part("a", 1, 0), part("b", 0, 0), part("a", 0, 5)]);
     let failed = FetchedState { failed: true, ..found(1, false) };
     let states = [found(0, false), failed, found(5, false)];
     let told = cache.conclude(2, &context, &states, numbers()).expect("concluded");
-    assert_eq!(told.told, [false, true, false]);
+    assert_eq!(told.included, [false, true, false]);
     // After an error, the partition is included in the response again.
     let context = cache.begin(3, request(id, 3, Vec::new())).expect("session");
     let states = [found(0, false), found(1, false), found(5, false)];
     let told = cache.conclude(3, &context, &states, numbers()).expect("concluded");
-    assert_eq!(told.told, [false, true, false]);
+    assert_eq!(told.included, [false, true, false]);
 }
 
 #[test]
@@ -143,8 +143,8 @@ fn epochs_wrap_to_one() {
 #[test]
 fn a_partition_that_is_named_again_is_read_once_as_asked_last() {
     let named = vec![part("a", 0, 1), part("b", 0, 2), part("a", 1, 3), part("a", 0, 4)];
-    assert_eq!(each_once(named), [part("a", 0, 4), part("b", 0, 2), part("a", 1, 3)]);
-    assert_eq!(each_once(vec![part("a", 0, 1); 10_000]).len(), 1);
+    assert_eq!(dedup_partitions(named), [part("a", 0, 4), part("b", 0, 2), part("a", 1, 3)]);
+    assert_eq!(dedup_partitions(vec![part("a", 0, 1); 10_000]).len(), 1);
 }
 
 #[test]

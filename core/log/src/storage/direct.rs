@@ -18,12 +18,12 @@ use super::DiskFile;
 const BLOCK: u64 = 4096;
 /// The limit on all buffers of the process, in use or idle. Beyond it, reads go through the page
 /// cache.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_POOL_BYTES: usize = 64 << 20;
 /// The limit on idle buffers kept for reuse.
-const KEPT_BYTES: usize = 16 << 20;
+const MAX_IDLE_BYTES: usize = 16 << 20;
 /// The largest direct read. Longer reads (a larger `max.partition.fetch.bytes`, or very large
 /// batches) go through the page cache.
-const LARGEST: usize = 8 << 20;
+const MAX_READ_BYTES: usize = 8 << 20;
 /// Buffer sizes are rounded up to a multiple of this, so that a buffer also fits the next read.
 const STEP: usize = 256 << 10;
 
@@ -37,7 +37,7 @@ struct Pool {
 
 impl Pool {
     /// Takes the smallest free buffer of at least `len` bytes.
-    fn fitting(&mut self, len: usize) -> Option<MmapMut> {
+    fn take_smallest_fit(&mut self, len: usize) -> Option<MmapMut> {
         let free = self.free.iter().enumerate().filter(|(_, map)| map.len() >= len);
         let (at, _) = free.min_by_key(|(_, map)| map.len())?;
         Some(self.free.swap_remove(at))
@@ -45,20 +45,20 @@ impl Pool {
 
     /// Accounts for a new buffer of `len` bytes, evicting free buffers that are too small if
     /// necessary. Returns false if too many buffers are in use.
-    fn reserve(&mut self, len: usize, gone: &mut Vec<MmapMut>) -> bool {
-        while self.bytes + len > MOST_BYTES {
+    fn reserve(&mut self, len: usize, evicted: &mut Vec<MmapMut>) -> bool {
+        while self.bytes + len > MAX_POOL_BYTES {
             let Some(map) = self.free.pop() else { return false };
             self.bytes -= map.len();
-            gone.push(map);
+            evicted.push(map);
         }
         self.bytes += len;
         true
     }
 
     /// Keeps a buffer for reuse, or returns it to be unmapped if enough are idle.
-    fn take_back(&mut self, map: MmapMut) -> Option<MmapMut> {
+    fn release(&mut self, map: MmapMut) -> Option<MmapMut> {
         let kept: usize = self.free.iter().map(|map| map.len()).sum();
-        if kept + map.len() <= KEPT_BYTES {
+        if kept + map.len() <= MAX_IDLE_BYTES {
             self.free.push(map);
             return None;
         }
@@ -69,19 +69,19 @@ impl Pool {
 
 /// Returns a buffer of at least `len` bytes, unless too many are in use. Memory is mapped and
 /// unmapped outside the lock, because the per-core threads take that lock too.
-fn lend(pool: &Mutex<Pool>, len: usize) -> Option<MmapMut> {
+fn acquire(pool: &Mutex<Pool>, len: usize) -> Option<MmapMut> {
     let size = len.next_multiple_of(STEP);
-    let mut gone = Vec::new();
+    let mut evicted = Vec::new();
     {
         let mut pool = pool.lock();
-        if let Some(map) = pool.fitting(len) {
+        if let Some(map) = pool.take_smallest_fit(len) {
             return Some(map);
         }
-        if !pool.reserve(size, &mut gone) {
+        if !pool.reserve(size, &mut evicted) {
             return None;
         }
     }
-    drop(gone);
+    drop(evicted);
     let map = MmapMut::map_anon(size);
     if map.is_err() {
         pool.lock().bytes -= size;
@@ -90,69 +90,69 @@ fn lend(pool: &Mutex<Pool>, len: usize) -> Option<MmapMut> {
 }
 
 /// A buffer that returns to the pool when its last reader drops it.
-struct Lent {
+struct PooledBuffer {
     map: Option<MmapMut>,
     filled: usize,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         self.map.as_ref().and_then(|map| map.get(..self.filled)).unwrap_or_default()
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         if let Some(map) = self.map.take() {
-            let surplus = POOL.lock().take_back(map);
+            let surplus = POOL.lock().release(map);
             drop(surplus);
         }
     }
 }
 
 /// A file with one byte range buffered in this process's memory.
-pub(super) struct HeldFile {
+pub(super) struct BufferedFile {
     file: Arc<dyn DiskFile>,
     from: u64,
     bytes: Bytes,
 }
 
-impl HeldFile {
+impl BufferedFile {
     /// Reads the range with direct I/O. Returns `None` if the range is too long, the pool is
     /// exhausted, or the file system does not support direct I/O.
     pub(super) fn read(file: &Arc<dyn DiskFile>, position: u64, end: u64) -> Option<Self> {
         let from = position - position % BLOCK;
         let wanted = usize::try_from(end.checked_sub(from)?).ok()?;
         let len = wanted.next_multiple_of(usize::try_from(BLOCK).ok()?);
-        if len > LARGEST {
+        if len > MAX_READ_BYTES {
             return None;
         }
-        let mut lent = Lent { map: Some(lend(&POOL, len)?), filled: 0 };
-        let room = lent.map.as_mut().and_then(|map| map.get_mut(..len))?;
-        let read = file.read_direct(room, from).ok()?;
+        let mut buffer = PooledBuffer { map: Some(acquire(&POOL, len)?), filled: 0 };
+        let target = buffer.map.as_mut().and_then(|map| map.get_mut(..len))?;
+        let read = file.read_direct(target, from).ok()?;
         if read < wanted {
             return None;
         }
-        lent.filled = wanted;
-        Some(Self { file: Arc::clone(file), from, bytes: Bytes::from_owner(lent) })
+        buffer.filled = wanted;
+        Some(Self { file: Arc::clone(file), from, bytes: Bytes::from_owner(buffer) })
     }
 
     /// The buffered bytes from `position` on; empty if `position` is outside the range.
-    fn held_from(&self, position: u64) -> &[u8] {
+    fn buffered_from(&self, position: u64) -> &[u8] {
         let at = position.checked_sub(self.from).and_then(|at| usize::try_from(at).ok());
         at.and_then(|at| self.bytes.get(at..)).unwrap_or_default()
     }
 }
 
-impl fmt::Debug for HeldFile {
+impl fmt::Debug for BufferedFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "BufferedFile({} bytes at {} of {:?})", self.bytes.len(), self.from, self.file)
     }
 }
 
-impl DiskFile for HeldFile {
+impl DiskFile for BufferedFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        let held = self.held_from(position);
+        let held = self.buffered_from(position);
         let count = held.len().min(buf.len());
         let (front, rest) = buf.split_at_mut(count);
         front.copy_from_slice(held.get(..count).unwrap_or_default());

@@ -15,10 +15,10 @@ fn file(dir: &Path, len: usize) -> (Arc<dyn DiskFile>, Vec<u8>) {
 }
 
 /// Returns `None` if the temporary directory's file system does not support direct I/O.
-fn held(file: &Arc<dyn DiskFile>, position: u64, end: u64) -> Option<HeldFile> {
+fn held(file: &Arc<dyn DiskFile>, position: u64, end: u64) -> Option<BufferedFile> {
     let mut block = MmapMut::map_anon(4096).unwrap();
     file.read_direct(&mut block, 0).ok()?;
-    Some(HeldFile::read(file, position, end).expect("direct I/O is supported"))
+    Some(BufferedFile::read(file, position, end).expect("direct I/O is supported"))
 }
 
 #[test]
@@ -46,8 +46,8 @@ fn a_range_is_held_and_the_rest_is_the_files() {
 fn what_is_too_long_or_not_there_is_not_held() {
     let dir = tempfile::tempdir().unwrap();
     let (file, _) = file(dir.path(), 10_000);
-    assert!(HeldFile::read(&file, 9_000, 10_001).is_none());
-    assert!(HeldFile::read(&file, 0, LARGEST as u64 + 1).is_none());
+    assert!(BufferedFile::read(&file, 9_000, 10_001).is_none());
+    assert!(BufferedFile::read(&file, 0, MAX_READ_BYTES as u64 + 1).is_none());
 }
 
 /// Returns the number of free buffers and the total size of all buffers.
@@ -60,22 +60,22 @@ fn state(pool: &Mutex<Pool>) -> (usize, usize) {
 fn the_pool_has_a_bound_and_uses_buffers_again() {
     let pool = Mutex::new(Pool { free: Vec::new(), bytes: 0 });
     let large = 20 * STEP;
-    let mut out: Vec<MmapMut> = std::iter::from_fn(|| lend(&pool, large)).collect();
+    let mut out: Vec<MmapMut> = std::iter::from_fn(|| acquire(&pool, large)).collect();
     assert_eq!((out.len(), state(&pool)), (12, (0, 240 * STEP)));
     let last = out.pop().unwrap();
     let address = last.as_ptr();
-    assert!(pool.lock().take_back(last).is_none());
-    let again = lend(&pool, large - STEP + 1).unwrap();
+    assert!(pool.lock().release(last).is_none());
+    let again = acquire(&pool, large - STEP + 1).unwrap();
     assert_eq!(again.as_ptr(), address);
     out.push(again);
     // The number of idle buffers is bounded.
-    let gone = out.drain(..).filter_map(|map| pool.lock().take_back(map)).count();
+    let gone = out.drain(..).filter_map(|map| pool.lock().release(map)).count();
     assert_eq!((gone, state(&pool)), (9, (3, 60 * STEP)));
     // Free buffers that are too small are evicted.
-    pool.lock().bytes = MOST_BYTES;
-    assert_eq!(lend(&pool, large + 1).unwrap().len(), large + STEP);
-    assert_eq!(state(&pool), (1, MOST_BYTES - 19 * STEP));
+    pool.lock().bytes = MAX_POOL_BYTES;
+    assert_eq!(acquire(&pool, large + 1).unwrap().len(), large + STEP);
+    assert_eq!(state(&pool), (1, MAX_POOL_BYTES - 19 * STEP));
     // The smallest buffer that fits is chosen.
     pool.lock().free.push(MmapMut::map_anon(2 * STEP).unwrap());
-    assert_eq!(lend(&pool, STEP).unwrap().len(), 2 * STEP);
+    assert_eq!(acquire(&pool, STEP).unwrap().len(), 2 * STEP);
 }

@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use ottla_wire::base::Offset;
 
-use super::{DiskSpace, MetadataFault, StartRefusal, Trouble};
+use super::{DiskSpace, ErrorClass, MetadataFault, StartupConflict};
 
 /// Why an operation on a log, an index or a log directory failed.
 #[derive(Debug)]
@@ -101,7 +101,7 @@ pub enum StorageError {
     /// The metadata log is unusable.
     Metadata(MetadataFault),
     /// The log directories and the metadata are inconsistent; nothing was changed.
-    Refused(Box<StartRefusal>),
+    Refused(Box<StartupConflict>),
 }
 
 /// The kind of corruption in a stored batch or index entry.
@@ -165,14 +165,14 @@ impl StorageError {
     /// resource shortage or a full disk.
     #[must_use]
     pub fn is_fatal_to_dir(&self) -> bool {
-        matches!(self, Self::Offline { .. }) || self.trouble() == Some(Trouble::Damage)
+        matches!(self, Self::Offline { .. }) || self.trouble() == Some(ErrorClass::Damage)
     }
 
     /// The class of the underlying I/O error; `None` if this is not an I/O error.
     #[must_use]
-    pub fn trouble(&self) -> Option<Trouble> {
+    pub fn trouble(&self) -> Option<ErrorClass> {
         match self {
-            Self::Io { source, .. } => Some(Trouble::of(source)),
+            Self::Io { source, .. } => Some(ErrorClass::of(source)),
             _ => None,
         }
     }
@@ -180,16 +180,16 @@ impl StorageError {
     /// Whether the error is transient, so that an identical retry may succeed later.
     #[must_use]
     pub fn may_pass(&self) -> bool {
-        matches!(self.trouble(), Some(Trouble::Shortage | Trouble::Full))
+        matches!(self.trouble(), Some(ErrorClass::Shortage | ErrorClass::Full))
     }
 
     /// Ignores a transient error, for work that can be retried later.
-    pub(crate) fn unless_it_passes(self) -> Result<(), Self> {
+    pub(crate) fn ignore_if_transient(self) -> Result<(), Self> {
         if self.may_pass() { Ok(()) } else { Err(self) }
     }
 
     /// Copies the error, to report it to another affected caller.
-    pub(crate) fn again(&self) -> Self {
+    pub(crate) fn duplicate(&self) -> Self {
         match self {
             Self::Io { action, path, source } => {
                 let source = match source.raw_os_error() {

@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use super::room::{Room, Turn};
-use super::{Disk, DiskLayer, OpenMode, RoomRules, StorageError, Trouble};
+use super::free_space::{SpaceGuard, SpaceTransition};
+use super::{Disk, DiskLayer, ErrorClass, FreeSpaceConfig, OpenMode, StorageError};
 
 /// Health state shared by a log directory and all its logs. The first disk failure takes the
 /// directory offline.
@@ -28,13 +28,13 @@ pub struct DirHealth {
     offline: AtomicBool,
     reason: Mutex<Option<Arc<str>>>,
     /// Whether writes are failing although the directory is online.
-    refusing: AtomicBool,
+    writes_failing: AtomicBool,
     /// How many times the directory has started to reject records.
-    refusals: AtomicU64,
+    rejection_episodes: AtomicU64,
     /// Whether the current rejection episode has been logged.
-    told: AtomicBool,
+    rejection_logged: AtomicBool,
     /// The free space guard, if enabled.
-    room: OnceLock<Room>,
+    space_guard: OnceLock<SpaceGuard>,
 }
 
 impl DirHealth {
@@ -45,23 +45,27 @@ impl DirHealth {
             dir: dir.to_owned(),
             offline: AtomicBool::new(false),
             reason: Mutex::new(None),
-            refusing: AtomicBool::new(false),
-            refusals: AtomicU64::new(0),
-            told: AtomicBool::new(false),
-            room: OnceLock::new(),
+            writes_failing: AtomicBool::new(false),
+            rejection_episodes: AtomicU64::new(0),
+            rejection_logged: AtomicBool::new(false),
+            space_guard: OnceLock::new(),
         })
     }
 
     /// Enables the free space guard and returns the disk that this directory's logs must use. Does
     /// nothing if the disk does not report its free space.
     #[must_use]
-    pub fn keep_room(self: &Arc<Self>, disk: &Arc<dyn Disk>, rules: RoomRules) -> Arc<dyn Disk> {
-        let Some(room) = Room::new(disk, &self.dir, rules) else { return Arc::clone(disk) };
-        if self.room.set(room).is_err() {
+    pub fn enable_space_guard(
+        self: &Arc<Self>,
+        disk: &Arc<dyn Disk>,
+        rules: FreeSpaceConfig,
+    ) -> Arc<dyn Disk> {
+        let Some(guard) = SpaceGuard::new(disk, &self.dir, rules) else { return Arc::clone(disk) };
+        if self.space_guard.set(guard).is_err() {
             return Arc::clone(disk);
         }
-        self.look_after_room();
-        Arc::new(RoomyDisk { disk: Arc::clone(disk), health: Arc::clone(self) })
+        self.maintain_free_space();
+        Arc::new(ReserveBackedDisk { disk: Arc::clone(disk), health: Arc::clone(self) })
     }
 
     /// The path of the log directory.
@@ -87,10 +91,10 @@ impl DirHealth {
 
     /// Like [`Self::check`], but also fails when free space is low. For client records, which are
     /// rejected first.
-    pub fn check_room(&self) -> Result<(), StorageError> {
+    pub fn check_free_space(&self) -> Result<(), StorageError> {
         self.check()?;
-        match self.room.get().filter(|room| room.is_low()) {
-            Some(room) => Err(room.refusal()),
+        match self.space_guard.get().filter(|guard| guard.is_low()) {
+            Some(guard) => Err(guard.disk_full_error()),
             None => Ok(()),
         }
     }
@@ -113,11 +117,11 @@ impl DirHealth {
 
     /// Takes the directory offline if the error indicates a disk failure, and returns the error to
     /// the caller. Not for sync errors, which are always fatal.
-    pub fn judge(&self, error: StorageError) -> StorageError {
+    pub fn handle_error(&self, error: StorageError) -> StorageError {
         match error.trouble() {
-            Some(Trouble::Damage) => self.fail(error),
-            Some(trouble) => {
-                self.refused(trouble, &error);
+            Some(ErrorClass::Damage) => self.fail(error),
+            Some(class) => {
+                self.on_write_rejected(class, &error);
                 error
             }
             None => error,
@@ -126,10 +130,10 @@ impl DirHealth {
 
     /// Polls the free space and starts or stops rejecting records. Returns whether they are
     /// rejected.
-    fn look_for_room(&self) -> bool {
-        let Some(room) = self.room.get() else { return false };
-        match room.look() {
-            Some(Turn::Low(space)) => self.say_refused(|dir| {
+    fn poll_free_space(&self) -> bool {
+        let Some(guard) = self.space_guard.get() else { return false };
+        match guard.poll() {
+            Some(SpaceTransition::Low(space)) => self.log_rejecting(|dir| {
                 tracing::warn!(
                     %dir,
                     "disk full, {space}: rejecting records until space is freed. Fetches and \
@@ -137,43 +141,43 @@ impl DirHealth {
                      disk, and do not remove files in the directory"
                 );
             }),
-            Some(Turn::Enough) => self.say_taken(),
+            Some(SpaceTransition::Enough) => self.log_accepting(),
             None => {}
         }
-        room.is_low()
+        guard.is_low()
     }
 
     /// Polls the free space and refills the reserve file. Call it every few seconds from a thread
     /// that may block.
-    pub fn look_after_room(&self) {
-        self.look_for_room();
-        if let Some(room) = self.room.get() {
-            room.refill();
+    pub fn maintain_free_space(&self) {
+        self.poll_free_space();
+        if let Some(guard) = self.space_guard.get() {
+            guard.refill();
         }
     }
 
     /// Records that `bytes` of disk space were preallocated.
-    pub(crate) fn took(&self, bytes: u64) {
-        if let Some(room) = self.room.get() {
-            room.took(bytes);
+    pub(crate) fn record_preallocated(&self, bytes: u64) {
+        if let Some(guard) = self.space_guard.get() {
+            guard.record_preallocated(bytes);
         }
     }
 
     /// Whether `bytes` can be preallocated without getting close to the free space limit.
     pub(crate) fn can_spare(&self, bytes: u64) -> bool {
-        self.room.get().is_none_or(|room| room.can_spare(bytes))
+        self.space_guard.get().is_none_or(|guard| guard.can_spare(bytes))
     }
 
     /// Records that a write failed with a transient error.
-    fn refused(&self, trouble: Trouble, error: &StorageError) {
-        if trouble == Trouble::Full {
-            self.look_for_room();
+    fn on_write_rejected(&self, class: ErrorClass, error: &StorageError) {
+        if class == ErrorClass::Full {
+            self.poll_free_space();
         }
-        if self.refusing.swap(true, Ordering::Relaxed) {
+        if self.writes_failing.swap(true, Ordering::Relaxed) {
             return;
         }
-        self.say_refused(|dir| {
-            if trouble == Trouble::Full {
+        self.log_rejecting(|dir| {
+            if class == ErrorClass::Full {
                 tracing::warn!(
                     %dir, %error,
                     "disk full: rejecting records until space is freed. Lower retention, delete \
@@ -192,44 +196,44 @@ impl DirHealth {
 
     /// Logs that records are rejected, once per episode and exponentially less often if the state
     /// flaps: a nearly full disk can accept one batch and reject the next for hours.
-    fn say_refused(&self, say: impl FnOnce(std::path::Display<'_>)) {
-        if self.told.load(Ordering::Relaxed) {
+    fn log_rejecting(&self, log: impl FnOnce(std::path::Display<'_>)) {
+        if self.rejection_logged.load(Ordering::Relaxed) {
             return;
         }
-        let before = self.refusals.fetch_add(1, Ordering::Relaxed);
-        if (before + 1).is_power_of_two() && !self.told.swap(true, Ordering::Relaxed) {
-            say(self.dir.display());
+        let before = self.rejection_episodes.fetch_add(1, Ordering::Relaxed);
+        if (before + 1).is_power_of_two() && !self.rejection_logged.swap(true, Ordering::Relaxed) {
+            log(self.dir.display());
         }
     }
 
     /// Logs that writes are accepted again, if the rejection was logged.
-    fn say_taken(&self) {
-        if !self.is_refusing() && self.told.swap(false, Ordering::Relaxed) {
+    fn log_accepting(&self) {
+        if !self.is_rejecting() && self.rejection_logged.swap(false, Ordering::Relaxed) {
             tracing::info!(dir = %self.dir.display(), "recovered: accepting writes again");
         }
     }
 
     /// Whether records are rejected because of low disk space or another transient shortage.
     #[must_use]
-    pub fn is_refusing(&self) -> bool {
-        self.is_full() || self.room.get().is_some_and(Room::is_low)
+    pub fn is_rejecting(&self) -> bool {
+        self.is_full() || self.space_guard.get().is_some_and(SpaceGuard::is_low)
     }
 
     /// The error that prevents startup if even the broker's own writes find no space.
     #[must_use]
-    pub fn no_start(&self) -> Option<StorageError> {
-        let space = self.room.get()?.space().filter(|_| self.is_full())?;
+    pub fn startup_error(&self) -> Option<StorageError> {
+        let space = self.space_guard.get()?.space().filter(|_| self.is_full())?;
         Some(StorageError::no_start(&self.dir, space))
     }
 
     /// Whether even the broker's own writes fail, for lack of disk space or another resource.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.refusing.load(Ordering::Relaxed)
+        self.writes_failing.load(Ordering::Relaxed)
     }
 
     /// Probes whether a small write succeeds now.
-    pub fn has_room(&self, disk: &dyn Disk) -> bool {
+    pub fn probe_write(&self, disk: &dyn Disk) -> bool {
         let path = self.dir.join("room.tmp");
         let tried = disk
             .open(&path, OpenMode::Truncate)
@@ -237,19 +241,19 @@ impl DirHealth {
         // If the removal fails, the next probe overwrites the file.
         drop(disk.remove_file(&path));
         if tried.is_ok() {
-            self.wrote(0);
+            self.record_written(0);
         }
         tried.is_ok()
     }
 
     /// Records a successful write of `bytes`.
-    pub(crate) fn wrote(&self, bytes: usize) {
-        if self.room.get().is_some_and(|room| room.wrote(bytes)) {
-            self.look_for_room();
+    pub(crate) fn record_written(&self, bytes: usize) {
+        if self.space_guard.get().is_some_and(|guard| guard.record_written(bytes)) {
+            self.poll_free_space();
         }
-        if self.refusing.load(Ordering::Relaxed) {
-            self.refusing.store(false, Ordering::Relaxed);
-            self.say_taken();
+        if self.writes_failing.load(Ordering::Relaxed) {
+            self.writes_failing.store(false, Ordering::Relaxed);
+            self.log_accepting();
         }
     }
 }
@@ -257,22 +261,23 @@ impl DirHealth {
 /// The disk of a log directory with a free space guard. A write that hits a full disk is retried
 /// after releasing a chunk of the reserve file.
 #[derive(Clone, Debug)]
-struct RoomyDisk {
+struct ReserveBackedDisk {
     disk: Arc<dyn Disk>,
     health: Arc<DirHealth>,
 }
 
-impl DiskLayer for RoomyDisk {
-    fn below(&self) -> &dyn Disk {
+impl DiskLayer for ReserveBackedDisk {
+    fn inner(&self) -> &dyn Disk {
         &*self.disk
     }
 
-    fn again(&self, error: &io::Error, bytes: usize) -> bool {
-        let room = self.health.room.get().filter(|_| Trouble::of(error) == Trouble::Full);
-        let is_given = room.is_some_and(|room| room.give_up_some(bytes));
+    fn should_retry(&self, error: &io::Error, bytes: usize) -> bool {
+        let guard =
+            self.health.space_guard.get().filter(|_| ErrorClass::of(error) == ErrorClass::Full);
+        let is_given = guard.is_some_and(|guard| guard.release_chunk(bytes));
         if is_given {
             // Client records must not use up the rest of the released chunk.
-            self.health.look_for_room();
+            self.health.poll_free_space();
         }
         is_given
     }

@@ -73,7 +73,7 @@ pub enum FileCall<'a> {
 /// A wrapper around another disk. Each call reaches the layer first and then the inner disk.
 pub trait DiskLayer: Clone + fmt::Debug + Send + Sync + 'static {
     /// The wrapped disk.
-    fn below(&self) -> &dyn Disk;
+    fn inner(&self) -> &dyn Disk;
 
     /// A hook that runs before each call. If it fails, the inner disk is not called.
     ///
@@ -95,14 +95,14 @@ pub trait DiskLayer: Clone + fmt::Debug + Send + Sync + 'static {
 
     /// Whether to retry a failed call to the inner disk that was to write `bytes`. Syncs are never
     /// retried.
-    fn again(&self, error: &io::Error, bytes: usize) -> bool {
+    fn should_retry(&self, error: &io::Error, bytes: usize) -> bool {
         let _ = (error, bytes);
         false
     }
 
     /// [`Disk::space`].
     fn space(&self, path: &Path) -> Option<DiskSpace> {
-        self.below().space(path)
+        self.inner().space(path)
     }
 
     /// [`Disk::syncs_file_system`].
@@ -122,14 +122,14 @@ pub trait DiskLayer: Clone + fmt::Debug + Send + Sync + 'static {
 }
 
 /// Makes a call that writes `bytes`, and retries it for as long as the layer says so.
-fn insist<T>(
+fn with_retries<T>(
     layer: &impl DiskLayer,
     bytes: usize,
     call: impl Fn() -> io::Result<T>,
 ) -> io::Result<T> {
     loop {
         match call() {
-            Err(error) if layer.again(&error, bytes) => {}
+            Err(error) if layer.should_retry(&error, bytes) => {}
             result => return result,
         }
     }
@@ -138,64 +138,64 @@ fn insist<T>(
 impl<T: DiskLayer> Disk for T {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         self.before(DiskCall::CreateDir(dir))?;
-        insist(self, 0, || self.below().create_dir_all(dir))
+        with_retries(self, 0, || self.inner().create_dir_all(dir))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         self.before(DiskCall::List(dir))?;
-        self.below().list(dir)
+        self.inner().list(dir)
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.before(DiskCall::Open(path, mode))?;
-        let file = insist(self, 0, || self.below().open(path, mode))?;
+        let file = with_retries(self, 0, || self.inner().open(path, mode))?;
         Ok(Arc::new(LayerFile { file, path: path.into(), layer: self.clone() }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.before(DiskCall::Rename(from, to))?;
-        insist(self, 0, || self.below().rename(from, to))
+        with_retries(self, 0, || self.inner().rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.before(DiskCall::RemoveFile(path))?;
-        insist(self, 0, || self.below().remove_file(path))
+        with_retries(self, 0, || self.inner().remove_file(path))
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
         self.before(DiskCall::RemoveDir(dir))?;
-        insist(self, 0, || self.below().remove_dir_all(dir))
+        with_retries(self, 0, || self.inner().remove_dir_all(dir))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.before(DiskCall::SyncDir(dir))?;
-        if self.syncs() { self.below().sync_dir(dir) } else { Ok(()) }
+        if self.syncs() { self.inner().sync_dir(dir) } else { Ok(()) }
     }
 
     fn stat(&self, path: &Path) -> io::Result<Option<FileStat>> {
         self.before(DiskCall::Stat(path))?;
-        self.below().stat(path)
+        self.inner().stat(path)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
         self.before(DiskCall::Lock(path))?;
-        self.below().lock(path)
+        self.inner().lock(path)
     }
 
     fn boot_id(&self) -> Option<String> {
-        self.below().boot_id()
+        self.inner().boot_id()
     }
 
     fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
-        self.below().real_path(path)
+        self.inner().real_path(path)
     }
 
     fn mounted_at(&self, path: &Path) -> Option<PathBuf> {
-        self.below().mounted_at(path)
+        self.inner().mounted_at(path)
     }
 
     fn awaits_mount(&self, path: &Path) -> Option<PathBuf> {
-        self.below().awaits_mount(path)
+        self.inner().awaits_mount(path)
     }
 
     fn space(&self, path: &Path) -> Option<DiskSpace> {
@@ -211,7 +211,7 @@ impl<T: DiskLayer> Disk for T {
     }
 
     fn thread_sleeps(&self) -> Option<u64> {
-        self.below().thread_sleeps()
+        self.inner().thread_sleeps()
     }
 }
 
@@ -237,7 +237,7 @@ impl<T: DiskLayer> DiskFile for LayerFile<T> {
     fn write_at(&self, bufs: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         self.before(FileCall::Write(bufs, position))?;
         let bytes = bufs.iter().map(|buf| buf.len()).sum();
-        insist(&self.layer, bytes, || self.file.write_at(bufs, position))
+        with_retries(&self.layer, bytes, || self.file.write_at(bufs, position))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -247,7 +247,7 @@ impl<T: DiskLayer> DiskFile for LayerFile<T> {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.before(FileCall::SetLen(len))?;
-        insist(&self.layer, 0, || self.file.set_len(len))
+        with_retries(&self.layer, 0, || self.file.set_len(len))
     }
 
     fn reserve(&self, from: u64, len: u64) -> io::Result<()> {

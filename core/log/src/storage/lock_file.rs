@@ -16,7 +16,7 @@ use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
 
 use super::DirLock;
-use super::patience::patiently;
+use super::shortage::retry_on_shortage;
 
 /// Identifies a file by device and inode number, regardless of its path.
 type Inode = (u64, u64);
@@ -41,7 +41,7 @@ pub(super) fn take(path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
     }
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
-    let file = patiently(|| options.open(path))?;
+    let file = retry_on_shortage(|| options.open(path))?;
     if !lock(&file)? {
         return Ok(None);
     }

@@ -31,6 +31,7 @@
 //! [`LogDir::open_each`].
 #![deny(clippy::indexing_slicing)]
 
+mod block_cache;
 pub mod check;
 mod config;
 pub mod crash;
@@ -38,52 +39,51 @@ mod dir;
 mod direct;
 mod disk;
 mod error;
+mod error_class;
+mod free_space;
 mod health;
 mod index;
 mod layer;
 mod lock_file;
 mod log;
-mod mapped;
 mod metadata;
 pub mod names;
 mod page_cache;
 mod partition_log;
-mod patience;
 mod real_disk;
 pub mod relocation;
-mod room;
 mod scratch_disk;
 mod segment;
+mod shortage;
 mod slice;
 pub mod start;
-mod trouble;
 mod unsynced;
 
 pub use config::LogConfig;
 pub use dir::{
-    Checkpoint, EpochStart, LogDir, MetaProperties, Owner, base64_uuid, parse_base64_uuid,
-    read_leader_epochs, read_partition_metadata, settle_moves, write_leader_epochs,
+    Checkpoint, EpochStart, LogDir, MetaProperties, Owner, base64_uuid, complete_interrupted_moves,
+    parse_base64_uuid, read_leader_epochs, read_partition_metadata, write_leader_epochs,
     write_partition_metadata,
 };
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};
 pub use error::{Problem, StorageError};
+pub use error_class::ErrorClass;
+pub use free_space::{DiskSpace, FreeSpaceConfig};
 pub use health::DirHealth;
 pub use layer::{DiskCall, DiskLayer, FileCall};
 pub use log::{
-    Appended, Appending, ColdRange, ColdRead, DeleteJob, FlushJob, Log, LogEnv, LogState, Look,
-    LookFound, LookJob, OpenLog, Recovery, RecoveryProgress, ReserveJob, Retired, TimestampHit,
-    WriteBackJob,
+    AppendActivity, Appended, ColdRange, ColdRead, DeleteJob, FlushJob, Log, LogEnv, LogState,
+    OpenLog, Recovery, RecoveryProgress, ReserveJob, Retired, ScanDecision, ScanJob, ScanResult,
+    TimestampHit, WriteBackJob,
 };
-pub use metadata::{JoiningMark, MetadataFault, MetadataSeen, read_metadata, shed_covered};
+pub use metadata::{JoiningMark, MetadataFault, MetadataScan, drop_corrupt_prefix, read_metadata};
 pub use partition_log::{
     AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LogRead,
     OffsetQuery, PartitionLog, PartitionLogRules, Replicated,
 };
-pub use patience::shortages;
 pub use real_disk::RealDisk;
-pub use room::{DiskSpace, RoomRules};
 pub use scratch_disk::ScratchDisk;
 pub use segment::{BatchMeta, BatchVisitor, TimestampOffset};
+pub use shortage::shortages;
 pub use slice::LogSlice;
-pub use start::StartRefusal;
-pub use trouble::Trouble;
+pub use start::StartupConflict;

@@ -17,12 +17,12 @@ pub(super) fn allowance() -> u64 {
     let memory = limits(&own, |path| fs::read_to_string(path).ok()).fold(memory, u64::min);
     let number =
         |name| fs::read_to_string(format!("/proc/sys/vm/{name}")).ok()?.trim().parse().ok();
-    waits_from(memory, number) / 10 * 9
+    throttle_threshold(memory, number) / 10 * 9
 }
 
 /// The number of dirty bytes at which Linux throttles writers: halfway between its two thresholds,
 /// each set either in bytes or as a percentage of memory.
-fn waits_from(memory: u64, setting: impl Fn(&'static str) -> Option<u64>) -> u64 {
+fn throttle_threshold(memory: u64, setting: impl Fn(&'static str) -> Option<u64>) -> u64 {
     let threshold = |bytes, ratio, default| match setting(bytes) {
         Some(bytes) if bytes > 0 => bytes,
         _ => memory / 100 * setting(ratio).unwrap_or(default),
@@ -100,12 +100,12 @@ mod tests {
 
     #[test]
     fn thresholds_are_set_in_bytes_or_as_parts_of_the_memory() {
-        assert_eq!(waits_from(1_000, |_| None), 150);
+        assert_eq!(throttle_threshold(1_000, |_| None), 150);
         let set = |name| match name {
             "dirty_bytes" => Some(600),
             "dirty_background_ratio" => Some(5),
             _ => Some(0),
         };
-        assert_eq!(waits_from(1_000, set), 325);
+        assert_eq!(throttle_threshold(1_000, set), 325);
     }
 }

@@ -16,7 +16,7 @@ use std::time::UNIX_EPOCH;
 use rustix::fs::{Advice, FallocateFlags, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
-use super::patience::patiently;
+use super::shortage::retry_on_shortage;
 use super::{
     DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, OpenMode, lock_file, page_cache,
 };
@@ -31,7 +31,7 @@ const MAX_SLICES: usize = 64;
 /// one call takes large cold blocks, which the host of a VM has reclaimed and must fault back in
 /// page by page. On such a machine a megabyte took 0.4 to 0.5 ms in 16 KB chunks, and 2.1 to 2.5 ms
 /// in one call.
-const PIECE: usize = 16 * 1024;
+const WRITE_CHUNK: usize = 16 * 1024;
 
 /// The size of one direct read, bounded so that other I/O on the device does not wait long. A short
 /// fetch response of old records usually takes one such read.
@@ -66,7 +66,7 @@ impl Disk for RealDisk {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for entry in patiently(|| fs::read_dir(dir))? {
+        for entry in retry_on_shortage(|| fs::read_dir(dir))? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
             // A file may vanish between the two calls, because another thread deletes old segments.
@@ -95,7 +95,7 @@ impl Disk for RealDisk {
                 options.write(true).create(true).truncate(true);
             }
         }
-        Ok(Arc::new(RealFile(patiently(|| options.open(path))?)))
+        Ok(Arc::new(RealFile(retry_on_shortage(|| options.open(path))?)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -107,13 +107,13 @@ impl Disk for RealDisk {
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
-        patiently(|| fs::remove_dir_all(dir))
+        retry_on_shortage(|| fs::remove_dir_all(dir))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         // The parent of a single-component path is the empty path.
         let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-        patiently(|| File::open(dir))?.sync_all()
+        retry_on_shortage(|| File::open(dir))?.sync_all()
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -146,7 +146,7 @@ impl Disk for RealDisk {
 
     fn syncs_file_system(&self) -> bool {
         let name = rustix::system::uname();
-        tells_of_failed_syncs(&name.release().to_string_lossy())
+        syncfs_reports_errors(&name.release().to_string_lossy())
     }
 
     fn space(&self, path: &Path) -> Option<DiskSpace> {
@@ -187,7 +187,7 @@ impl Disk for RealDisk {
 
 /// Whether `syncfs` reports every failure on this Linux release. It reports data write-back errors
 /// since 5.8, and errors of the file system's own writes (its journal) since 5.17.
-fn tells_of_failed_syncs(release: &str) -> bool {
+fn syncfs_reports_errors(release: &str) -> bool {
     let mut numbers = release.split(['.', '-', '+']).map(str::parse::<u32>);
     match (numbers.next(), numbers.next()) {
         (Some(Ok(major)), Some(Ok(minor))) => (major, minor) >= (5, 17),
@@ -212,8 +212,8 @@ impl DiskFile for RealFile {
     fn write_at(&self, bufs: &[IoSlice<'_>], mut position: u64) -> io::Result<()> {
         for mut bufs in bufs.chunks(MAX_SLICES).map(Slices::of) {
             while !bufs.as_slice().is_empty() {
-                let piece = bufs.front(piece_at(position, bufs.remaining()));
-                let written = match rustix::io::pwritev(&self.0, piece.as_slice(), position) {
+                let chunk = bufs.front(chunk_len_at(position, bufs.remaining()));
+                let written = match rustix::io::pwritev(&self.0, chunk.as_slice(), position) {
                     Ok(0) => return Err(io::Error::from(io::ErrorKind::WriteZero)),
                     Ok(written) => written,
                     Err(Errno::INTR) => continue,
@@ -289,9 +289,9 @@ impl DiskFile for RealFile {
 }
 
 /// How many of `remaining` bytes to write at `position` with one call.
-fn piece_at(position: u64, remaining: usize) -> usize {
-    let into = usize::try_from(position % PIECE as u64).unwrap_or(0);
-    if remaining < 2 * PIECE { remaining } else { PIECE - into }
+fn chunk_len_at(position: u64, remaining: usize) -> usize {
+    let into = usize::try_from(position % WRITE_CHUNK as u64).unwrap_or(0);
+    if remaining < 2 * WRITE_CHUNK { remaining } else { WRITE_CHUNK - into }
 }
 
 /// Up to [`MAX_SLICES`] slices on the stack, which advance past partial writes.

@@ -35,10 +35,10 @@ proptest! {
         position in 0u64..100_000,
         length in 1usize..100_000,
     ) {
-        let piece = piece_at(position, length);
+        let piece = chunk_len_at(position, length);
         prop_assert!((1..=length).contains(&piece));
-        prop_assert!(piece < 2 * PIECE);
-        prop_assert!(piece == length || (position as usize + piece).is_multiple_of(PIECE));
+        prop_assert!(piece < 2 * WRITE_CHUNK);
+        prop_assert!(piece == length || (position as usize + piece).is_multiple_of(WRITE_CHUNK));
     }
 }
 

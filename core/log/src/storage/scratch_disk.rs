@@ -10,7 +10,7 @@ use super::{Disk, DiskLayer, DiskSpace, RealDisk};
 pub struct ScratchDisk;
 
 impl DiskLayer for ScratchDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &RealDisk
     }
 

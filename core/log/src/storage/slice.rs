@@ -52,8 +52,8 @@ impl LogSlice {
     }
 
     /// Copies the bytes into `buf`, which must be as long as the slice.
-    pub fn read_into(&self, place: &mut [u8]) -> io::Result<()> {
-        if self.file.read_at(place, self.position)? < place.len() {
+    pub fn read_into(&self, buf: &mut [u8]) -> io::Result<()> {
+        if self.file.read_at(buf, self.position)? < buf.len() {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{Disk, DiskFile, OpenMode};
 
 /// A closed segment is written back in chunks of this size.
-const PIECE: u32 = 8 << 20;
+const WRITE_BACK_CHUNK: u32 = 8 << 20;
 
 /// A file that needs a sync.
 ///
@@ -30,8 +30,8 @@ impl Unsynced {
             Self::Open(file) => file.sync_data(),
             Self::Full(file, size) => {
                 // A plain fsync would queue the whole file at once and stall other I/O on the disk.
-                for from in (0..*size).step_by(PIECE as usize) {
-                    file.write_back(from.into(), PIECE.into())?;
+                for from in (0..*size).step_by(WRITE_BACK_CHUNK as usize) {
+                    file.write_back(from.into(), WRITE_BACK_CHUNK.into())?;
                 }
                 file.sync_data()
             }

@@ -78,11 +78,11 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
                 self.bytes = tail;
                 Ok(head)
             }
-            None => Err(self.ends_before(n)),
+            None => Err(self.truncated(n)),
         }
     }
 
-    fn ends_before(&self, n: usize) -> E {
+    fn truncated(&self, n: usize) -> E {
         FieldError::Truncated { needed: n - self.bytes.len() }.into()
     }
 
@@ -182,7 +182,7 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
     /// Reads an array's element count, 0 for null. Fails if the count exceeds the remaining bytes.
     pub fn count(&mut self) -> Result<usize, E> {
         let count = self.length()?.unwrap_or(0);
-        if count > self.remaining() { Err(self.ends_before(count)) } else { Ok(count) }
+        if count > self.remaining() { Err(self.truncated(count)) } else { Ok(count) }
     }
 
     /// Reads a nullable array, calling `read` once per element. Memory is allocated for the
@@ -193,7 +193,7 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
     ) -> Result<Option<Vec<T>>, E> {
         let Some(n) = self.length()? else { return Ok(None) };
         if n > self.remaining() {
-            return Err(self.ends_before(n));
+            return Err(self.truncated(n));
         }
         let mut out = Vec::new();
         for _ in 0..n {

@@ -10,11 +10,11 @@ use std::sync::OnceLock;
 
 /// A `HashMap` with a seeded hasher, see [`SeededState`].
 #[expect(clippy::disallowed_types, reason = "this alias is the replacement for the banned type")]
-pub type HashMap<K, V> = std::collections::HashMap<K, V, Hashes>;
+pub type HashMap<K, V> = std::collections::HashMap<K, V, SeededState>;
 
 /// A `HashSet` with a seeded hasher, see [`SeededState`].
 #[expect(clippy::disallowed_types, reason = "this alias is the replacement for the banned type")]
-pub type HashSet<T> = std::collections::HashSet<T, Hashes>;
+pub type HashSet<T> = std::collections::HashSet<T, SeededState>;
 
 thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
@@ -22,9 +22,9 @@ thread_local! {
 
 /// Builds hashers from the seed of the thread that created this value.
 #[derive(Clone, Copy, Debug)]
-pub struct Hashes(u64);
+pub struct SeededState(u64);
 
-impl Default for Hashes {
+impl Default for SeededState {
     fn default() -> Self {
         static PROCESS: OnceLock<u64> = OnceLock::new();
         let of_process = || *PROCESS.get_or_init(|| RandomState::new().hash_one(0u8));
@@ -33,7 +33,7 @@ impl Default for Hashes {
     }
 }
 
-impl BuildHasher for Hashes {
+impl BuildHasher for SeededState {
     type Hasher = DefaultHasher;
 
     fn build_hasher(&self) -> DefaultHasher {

@@ -1,25 +1,25 @@
 //! Ids, quantities and time: the basic types that all other modules use.
 
 mod address;
+mod fair_queue;
 pub mod fields;
 mod hash;
 mod ids;
 mod planted;
-mod rations;
 mod retriable;
 mod thread;
 mod tick;
 mod wheel;
 
 pub use address::host_and_port;
-pub use hash::{HashMap, HashSet, Hashes, seed_hashes};
+pub use fair_queue::{FairQueue, GrantId, TransferProgress};
+pub use hash::{HashMap, HashSet, SeededState, seed_hashes};
 pub use ids::{
     BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicName, TopicPartition,
 };
 pub use planted::Bug;
 #[cfg(debug_assertions)]
 pub use planted::plant;
-pub use rations::{Pace, PieceId, Rations};
 pub use retriable::Retriable;
 pub use thread::{allow_blocking, may_block, without_blocking};
 pub use tick::Tick;

@@ -7,23 +7,23 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A read that finds corruption truncates the log there.
-    ReadCuts,
+    ReadTruncatesLog,
     /// Recovery quarantines everything after a missing segment.
     GapEndsLog,
     /// Recovery truncates one batch too many.
-    CutTooMuch,
+    RecoveryTruncatesTooMuch,
     /// A record is acknowledged before the fsync that its topic requires.
-    EarlyAnswer,
+    AckBeforeFsync,
     /// An index lookup returns the entry after the correct one.
     IndexOffByOne,
     /// Producer state is lost on startup.
-    ForgottenProducers,
+    ProducerStateLost,
     /// An fsync is taken to cover data written after it started.
     StaleSync,
     /// Cancelled timers still fire.
     CancelledTimer,
     /// An offset commit for several partitions stores only the first.
-    HalfCommit,
+    PartialOffsetCommit,
     /// DeleteRecords also removes later records in the same segment.
     DeleteTooMuch,
     /// Size-based retention deletes one segment too many.
@@ -31,56 +31,56 @@ pub enum Bug {
     /// With acks=all, a record is acknowledged before the followers have it.
     AckBeforeCommit,
     /// A follower does not update its producer state.
-    FollowerForgets,
+    FollowerSkipsProducerState,
     /// An out-of-sync replica is elected leader.
-    LaggardLeads,
+    OutOfSyncLeader,
     /// A leader does not learn that a new leader was elected.
     TwoLeaders,
     /// A broker rejoins after a power loss as if it had lost no data.
-    LossIgnored,
+    PowerLossIgnored,
     /// A new leader reports its latest offset before its high watermark has caught up.
-    EarlyEnd,
+    StaleLatestOffset,
     /// A fenced coordinator keeps serving requests.
-    DeadCoordinator,
+    ZombieCoordinator,
     /// A follower truncates its log to its own high watermark.
-    CutToOwnMark,
+    TruncateToHighWatermark,
     /// A follower keeps records from a former leader that the new leader does not have.
-    KeepsOtherHistory,
+    KeepsDivergentRecords,
     /// A broker with replaced disks leads as if it still had its records.
-    LostDiskLeads,
+    EmptyDiskLeader,
 }
 
 impl Bug {
     /// All bugs.
     pub const ALL: [Self; 21] = [
-        Self::ReadCuts,
+        Self::ReadTruncatesLog,
         Self::GapEndsLog,
-        Self::CutTooMuch,
-        Self::EarlyAnswer,
+        Self::RecoveryTruncatesTooMuch,
+        Self::AckBeforeFsync,
         Self::IndexOffByOne,
-        Self::ForgottenProducers,
+        Self::ProducerStateLost,
         Self::StaleSync,
         Self::CancelledTimer,
-        Self::HalfCommit,
+        Self::PartialOffsetCommit,
         Self::DeleteTooMuch,
         Self::RetainTooLittle,
         Self::AckBeforeCommit,
-        Self::FollowerForgets,
-        Self::LaggardLeads,
+        Self::FollowerSkipsProducerState,
+        Self::OutOfSyncLeader,
         Self::TwoLeaders,
-        Self::LossIgnored,
-        Self::EarlyEnd,
-        Self::DeadCoordinator,
-        Self::CutToOwnMark,
-        Self::KeepsOtherHistory,
-        Self::LostDiskLeads,
+        Self::PowerLossIgnored,
+        Self::StaleLatestOffset,
+        Self::ZombieCoordinator,
+        Self::TruncateToHighWatermark,
+        Self::KeepsDivergentRecords,
+        Self::EmptyDiskLeader,
     ];
 
     /// Whether this bug is enabled on the current thread.
     #[cfg(debug_assertions)]
     #[must_use]
     pub fn is_planted(self) -> bool {
-        planting::HERE.get() == Some(self)
+        planting::PLANTED.get() == Some(self)
     }
 
     /// Whether this bug is enabled on the current thread: always false in this build.
@@ -99,12 +99,12 @@ mod planting {
     use super::Bug;
 
     thread_local! {
-        pub(super) static HERE: Cell<Option<Bug>> = const { Cell::new(None) };
+        pub(super) static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
     }
 
     /// Enables a bug on the current thread; `None` disables it.
     pub fn plant(bug: Option<Bug>) {
-        HERE.set(bug);
+        PLANTED.set(bug);
     }
 }
 

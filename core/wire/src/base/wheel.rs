@@ -53,12 +53,12 @@ struct Entry<K> {
     generation: u32,
     next: u32,
     previous: u32,
-    place: Place,
+    location: Location,
     key: Option<K>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Location {
     Free,
     Due,
     Slot { level: u8, slot: u8 },
@@ -119,7 +119,7 @@ impl<K> TimerWheel<K> {
     /// Cancels a timer and returns its key; `None` if it already fired or was cancelled.
     pub fn cancel(&mut self, id: TimerId) -> Option<K> {
         let entry = self.entries.get(id.index as usize)?;
-        if entry.generation != id.generation || entry.place == Place::Free {
+        if entry.generation != id.generation || entry.location == Location::Free {
             return None;
         }
         if Bug::CancelledTimer.is_planted() {
@@ -145,7 +145,7 @@ impl<K> TimerWheel<K> {
                 Some((level, slot, start)) if start <= now_ms => {
                     self.now = self.now.max(start);
                     let head = self.take_slot(level, slot);
-                    self.place_anew(head);
+                    self.cascade(head);
                 }
                 _ => break,
             }
@@ -170,7 +170,7 @@ impl<K> TimerWheel<K> {
     }
 
     /// Reinserts every entry of a detached list according to the current time.
-    fn place_anew(&mut self, head: u32) {
+    fn cascade(&mut self, head: u32) {
         let mut index = head;
         while let Some(entry) = self.entries.get(index as usize) {
             let (next, deadline) = (entry.next, entry.deadline);
@@ -194,16 +194,16 @@ impl<K> TimerWheel<K> {
     }
 
     fn link(&mut self, index: u32, deadline: u64) {
-        let place = self.place_of(deadline);
-        let head = match place {
-            Place::Slot { level, slot } => {
+        let location = self.location_of(deadline);
+        let head = match location {
+            Location::Slot { level, slot } => {
                 self.level_mut(level as usize).occupied |= 1 << slot;
-                self.push_front(place, index, deadline)
+                self.push_front(location, index, deadline)
             }
-            Place::Due | Place::Free => self.push_front(Place::Due, index, deadline),
+            Location::Due | Location::Free => self.push_front(Location::Due, index, deadline),
         };
         if let Some(entry) = self.entry_mut(index) {
-            entry.place = place;
+            entry.location = location;
             entry.previous = NIL;
             entry.next = head;
         }
@@ -213,8 +213,8 @@ impl<K> TimerWheel<K> {
     }
 
     /// Makes `index` the head of a slot and returns the previous head.
-    fn push_front(&mut self, place: Place, index: u32, deadline: u64) -> u32 {
-        let Some(slot) = self.slot_mut(place) else { return NIL };
+    fn push_front(&mut self, location: Location, index: u32, deadline: u64) -> u32 {
+        let Some(slot) = self.slot_mut(location) else { return NIL };
         let head = std::mem::replace(&mut slot.head, index);
         slot.earliest = slot.earliest.min(deadline);
         head
@@ -222,7 +222,7 @@ impl<K> TimerWheel<K> {
 
     fn unlink(&mut self, index: u32) {
         let Some(entry) = self.entries.get(index as usize) else { return };
-        let (place, previous, next) = (entry.place, entry.previous, entry.next);
+        let (location, previous, next) = (entry.location, entry.previous, entry.next);
         if let Some(after) = self.entry_mut(next) {
             after.previous = previous;
         }
@@ -230,25 +230,25 @@ impl<K> TimerWheel<K> {
             before.next = next;
             return;
         }
-        let Some(slot) = self.slot_mut(place) else { return };
+        let Some(slot) = self.slot_mut(location) else { return };
         slot.head = next;
         if next == NIL {
             *slot = Slot::EMPTY;
-            if let Place::Slot { level, slot } = place {
+            if let Location::Slot { level, slot } = location {
                 self.level_mut(level as usize).occupied &= !(1 << slot);
             }
         }
     }
 
-    fn place_of(&self, deadline: u64) -> Place {
+    fn location_of(&self, deadline: u64) -> Location {
         if deadline <= self.now {
-            return Place::Due;
+            return Location::Due;
         }
         let level = (u64::BITS - 1 - (deadline ^ self.now).leading_zeros()) / BITS;
         let slot = (deadline >> (level * BITS)) & (SLOTS as u64 - 1);
         match (u8::try_from(level), u8::try_from(slot)) {
-            (Ok(level), Ok(slot)) => Place::Slot { level, slot },
-            _ => Place::Due,
+            (Ok(level), Ok(slot)) => Location::Slot { level, slot },
+            _ => Location::Due,
         }
     }
 
@@ -265,11 +265,11 @@ impl<K> TimerWheel<K> {
         self.levels.get(level)?.as_ref()?.slots.get(slot)
     }
 
-    fn slot_mut(&mut self, place: Place) -> Option<&mut Slot> {
-        match place {
-            Place::Free => None,
-            Place::Due => Some(&mut self.due),
-            Place::Slot { level, slot } => {
+    fn slot_mut(&mut self, location: Location) -> Option<&mut Slot> {
+        match location {
+            Location::Free => None,
+            Location::Due => Some(&mut self.due),
+            Location::Slot { level, slot } => {
                 self.levels.get_mut(level as usize)?.as_mut()?.slots.get_mut(slot as usize)
             }
         }
@@ -300,7 +300,7 @@ impl<K> TimerWheel<K> {
             generation: 0,
             next: NIL,
             previous: NIL,
-            place: Place::Free,
+            location: Location::Free,
             key: None,
         });
         index
@@ -309,7 +309,7 @@ impl<K> TimerWheel<K> {
     fn release(&mut self, index: u32) -> Option<K> {
         let free = self.free;
         let entry = self.entry_mut(index)?;
-        entry.place = Place::Free;
+        entry.location = Location::Free;
         entry.next = free;
         entry.previous = NIL;
         let key = entry.key.take();

@@ -20,16 +20,16 @@ use kafka_protocol::protocol::buf::{ByteBuf, NotEnoughBytesError};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 
 use super::WireError;
-use super::texts::{LONGEST_TEXT, long_byte_fields};
+use super::strings::{LONGEST_TEXT, long_byte_fields};
 
 /// Counts up to this value are always accepted.
-const SMALL: usize = 4_096;
+const SMALL_COUNT: usize = 4_096;
 /// The maximum accepted count, above the size of any array in a legitimate request.
-const PLENTY: usize = 262_144;
+const MAX_COUNT: usize = 262_144;
 
 /// The largest count accepted when `remaining` bytes follow.
 fn largest_count(remaining: usize) -> usize {
-    SMALL.max(remaining.min(PLENTY))
+    SMALL_COUNT.max(remaining.min(MAX_COUNT))
 }
 
 /// Decodes a request body; the header version determines the encoding. A request with a string
@@ -66,18 +66,18 @@ pub fn decode_response<R: Request>(
 /// Decodes a message whose versions are all classic, such as the consumer protocol's metadata.
 pub fn decode_classic<T: Decodable>(body: &mut Bytes, version: i16) -> Result<T, WireError> {
     let failed = WireError::Body { version };
-    let mut guard = Guard::new(body, Mode::Survey);
+    let mut guard = Guard::new(body, Mode::Probing);
     let first = T::decode(&mut guard, version);
-    let (first, survey) = guard.finish(first, failed)?;
-    let message = match (survey.poisoned, survey.undecided) {
+    let (first, probe) = guard.finish(first, failed)?;
+    let message = match (probe.poisoned, probe.undecided) {
         (false, false) => first,
-        (true, false) => classic_pass(body, version, Mode::Trusting, &survey.lengths)?,
+        (true, false) => classic_pass(body, version, Mode::Trusting, &probe.lengths)?,
         (_, true) => {
-            classic_pass::<T>(body, version, Mode::Poisoning, &survey.lengths)?;
-            classic_pass(body, version, Mode::Trusting, &survey.lengths)?
+            classic_pass::<T>(body, version, Mode::Poisoning, &probe.lengths)?;
+            classic_pass(body, version, Mode::Trusting, &probe.lengths)?
         }
     };
-    let read = survey.read;
+    let read = probe.read;
     body.advance(read.min(body.len()));
     Ok(message)
 }
@@ -94,7 +94,7 @@ fn classic_pass<T: Decodable>(
     guard.finish(result, WireError::Body { version }).map(|(message, _)| message)
 }
 
-fn flexible<T: Decodable>(body: &mut Bytes, version: i16) -> Result<(T, Seen), WireError> {
+fn flexible<T: Decodable>(body: &mut Bytes, version: i16) -> Result<(T, PassResult), WireError> {
     let mut guard = Guard::new(body, Mode::Flexible);
     let result = T::decode(&mut guard, version);
     let (message, seen) = guard.finish(result, WireError::Body { version })?;
@@ -108,7 +108,7 @@ enum Mode {
     Flexible,
     /// Replace large numbers by 0 if they could be lengths, otherwise by -2, and observe the next
     /// read.
-    Survey,
+    Probing,
     /// Replace large numbers by -2, except for known lengths.
     Poisoning,
     /// Pass large numbers through: they are proven not to be counts.
@@ -116,7 +116,7 @@ enum Mode {
 }
 
 /// The findings of one decoding pass.
-struct Seen {
+struct PassResult {
     read: usize,
     lengths: Vec<usize>,
     poisoned: bool,
@@ -143,7 +143,7 @@ struct Guard {
     /// The last varint that was passed through unchanged.
     varint: u64,
     long: usize,
-    refused: Option<WireError>,
+    rejected: Option<WireError>,
     lengths: Vec<usize>,
     poisoned: bool,
     undecided: bool,
@@ -159,7 +159,7 @@ impl Guard {
             varint_left: 0,
             varint: 0,
             long: 0,
-            refused: None,
+            rejected: None,
             lengths: Vec::new(),
             poisoned: false,
             undecided: false,
@@ -174,38 +174,38 @@ impl Guard {
         mut self,
         result: Result<T, E>,
         failed: WireError,
-    ) -> Result<(T, Seen), WireError> {
-        self.settle();
-        if let Some(refused) = self.refused {
+    ) -> Result<(T, PassResult), WireError> {
+        self.resolve_pending();
+        if let Some(refused) = self.rejected {
             return Err(refused);
         }
         let read = self.position();
         let Self { lengths, poisoned, undecided, long, .. } = self;
-        let seen = Seen { read, lengths, poisoned, undecided, long };
+        let seen = PassResult { read, lengths, poisoned, undecided, long };
         result.map(|message| (message, seen)).map_err(|_| failed)
     }
 
     /// Resolves the pending number as not a length, because the next read was not for its bytes.
-    fn settle(&mut self) {
+    fn resolve_pending(&mut self) {
         let Some(pending) = self.pending.take() else { return };
-        if self.mode == Mode::Survey {
+        if self.mode == Mode::Probing {
             self.undecided = true;
         } else {
-            self.refuse(pending.announced);
+            self.reject(pending.announced);
         }
     }
 
-    fn refuse(&mut self, announced: u64) {
+    fn reject(&mut self, announced: u64) {
         let announced = i64::try_from(announced).unwrap_or(i64::MAX);
-        self.refused.get_or_insert(WireError::Count { announced, remaining: self.bytes.len() });
+        self.rejected.get_or_insert(WireError::Count { announced, remaining: self.bytes.len() });
     }
 
-    fn refusal(&self) -> TryGetError {
+    fn read_error(&self) -> TryGetError {
         TryGetError { requested: usize::MAX, available: self.bytes.len() }
     }
 
     /// Returns the value to give the library for a 32-bit number in a classic version.
-    fn answer(&mut self, position: usize, number: i32) -> i32 {
+    fn substitute(&mut self, position: usize, number: i32) -> i32 {
         let remaining = self.bytes.len();
         let large = usize::try_from(number).ok().filter(|n| *n > largest_count(remaining));
         let Some(announced) = large else { return number };
@@ -214,15 +214,15 @@ impl Guard {
         match self.mode {
             Mode::Flexible => number,
             Mode::Trusting if !is_length => number,
-            Mode::Survey if announced <= remaining => {
+            Mode::Probing if announced <= remaining => {
                 self.pending = Some(pending);
                 0
             }
-            Mode::Survey | Mode::Poisoning if !is_length => {
+            Mode::Probing | Mode::Poisoning if !is_length => {
                 self.poisoned = true;
                 -2
             }
-            Mode::Survey | Mode::Poisoning | Mode::Trusting => {
+            Mode::Probing | Mode::Poisoning | Mode::Trusting => {
                 self.pending = Some(pending);
                 0
             }
@@ -238,8 +238,8 @@ impl Guard {
                 continue;
             }
             let remaining = self.bytes.len() - at - 1;
-            let most = u64::try_from(largest_count(remaining)).unwrap_or(u64::MAX);
-            if value <= most.saturating_add(1) {
+            let max_count = u64::try_from(largest_count(remaining)).unwrap_or(u64::MAX);
+            if value <= max_count.saturating_add(1) {
                 self.varint_left = at + 1;
                 self.varint = value;
                 return Ok(None);
@@ -250,8 +250,8 @@ impl Guard {
             return Ok(Some(1));
         }
         // The varint is truncated, or too long for 32 bits.
-        self.refuse(value);
-        Err(self.refusal())
+        self.reject(value);
+        Err(self.read_error())
     }
 }
 
@@ -265,15 +265,15 @@ impl Buf for Guard {
     }
 
     fn advance(&mut self, count: usize) {
-        self.settle();
+        self.resolve_pending();
         self.varint_left = 0;
         self.bytes.advance(count);
     }
 
     fn try_get_u8(&mut self) -> Result<u8, TryGetError> {
-        self.settle();
-        if self.refused.is_some() {
-            return Err(self.refusal());
+        self.resolve_pending();
+        if self.rejected.is_some() {
+            return Err(self.read_error());
         }
         if self.mode == Mode::Flexible {
             if self.varint_left == 0
@@ -287,11 +287,11 @@ impl Buf for Guard {
     }
 
     fn try_get_i32(&mut self) -> Result<i32, TryGetError> {
-        self.settle();
+        self.resolve_pending();
         self.varint_left = 0;
         let position = self.position();
         let number = self.bytes.try_get_i32()?;
-        Ok(self.answer(position, number))
+        Ok(self.substitute(position, number))
     }
 }
 
@@ -326,8 +326,8 @@ impl Guard {
     }
 
     /// Returns the declared size, when the library reads the size that the placeholder implied.
-    fn announced_size(&mut self, pending: Pending, asked: usize) -> usize {
-        let announced = match (self.mode, asked) {
+    fn announced_size(&mut self, pending: Pending, requested: usize) -> usize {
+        let announced = match (self.mode, requested) {
             // A compact length is the size plus one; a tagged field's size is exact.
             (Mode::Flexible, 0) => {
                 let length = pending.announced.saturating_sub(1);
@@ -336,7 +336,7 @@ impl Guard {
             }
             (Mode::Flexible, _) => pending.announced,
             _ => {
-                if self.mode == Mode::Survey {
+                if self.mode == Mode::Probing {
                     self.lengths.push(pending.position);
                 }
                 pending.announced

@@ -11,10 +11,10 @@ mod frame;
 mod guard;
 pub mod produce;
 mod reason;
-mod texts;
+mod strings;
 
 pub use error::WireError;
 pub use frame::{RequestHeader, decode_header, encode_response};
 pub use guard::{decode, decode_classic, decode_response};
 pub use reason::reason;
-pub use texts::LONGEST_TEXT;
+pub use strings::LONGEST_TEXT;

@@ -171,7 +171,7 @@ pub fn encode_single(
     produced: &SingleProduced,
 ) -> Bytes {
     let flexible = version >= FLEXIBLE;
-    let mut out = Vec::with_capacity(answer_size(version, topic));
+    let mut out = Vec::with_capacity(response_size(version, topic));
     out.put_i32(0);
     out.put_i32(correlation_id);
     if flexible {
@@ -207,7 +207,7 @@ pub fn encode_single(
 }
 
 /// The exact size of the response, so that its buffer converts to [`Bytes`] without an allocation.
-fn answer_size(version: i16, topic: &ProducedTopic) -> usize {
+fn response_size(version: i16, topic: &ProducedTopic) -> usize {
     let flexible = version >= FLEXIBLE;
     let topic = match topic {
         ProducedTopic::Id(_) => 16,

@@ -145,7 +145,7 @@ proptest! {
         let want = encode_response(header, correlation_id, &response, version).unwrap();
         let produced = SingleProduced { partition, base_offset, log_append_time, log_start };
         let got = encode_single(correlation_id, version, &named, &produced);
-        prop_assert_eq!(answer_size(version, &named), got.len());
+        prop_assert_eq!(response_size(version, &named), got.len());
         prop_assert_eq!(got, want.freeze());
     }
 }

@@ -9,7 +9,7 @@ use super::{
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 /// The minimum buffer capacity reserved for records, in bytes.
-const LEAST_ROOM: usize = 256;
+const MIN_CAPACITY: usize = 256;
 
 /// Collects records and writes them as one batch of message format 2.
 #[derive(Clone, Debug)]
@@ -145,7 +145,7 @@ impl BatchBuilder {
                 .map(|(key, value)| nullable_size(Some(key)) + nullable_size(value))
                 .sum::<usize>();
         if self.buffer.is_empty() {
-            self.make_room(body);
+            self.reserve(body);
         }
         let out = &mut self.buffer;
         varint::put_signed(out, length(body));
@@ -169,12 +169,12 @@ impl BatchBuilder {
     }
 
     /// Reserves space for the header and the expected records, each `body` bytes plus its length.
-    fn make_room(&mut self, body: usize) {
+    fn reserve(&mut self, body: usize) {
         /// The maximum size to reserve on an estimate.
-        const MOST: usize = 1 << 20;
+        const MAX_RESERVE: usize = 1 << 20;
         let each = body + varint::size_signed(length(body)) + 1;
-        let guess = each.saturating_mul(self.expected.max(1)).min(MOST.max(each));
-        self.buffer.reserve_exact(BatchHeader::SIZE + guess.max(LEAST_ROOM));
+        let guess = each.saturating_mul(self.expected.max(1)).min(MAX_RESERVE.max(each));
+        self.buffer.reserve_exact(BatchHeader::SIZE + guess.max(MIN_CAPACITY));
         self.buffer.resize(BatchHeader::SIZE, 0);
     }
 
@@ -183,7 +183,7 @@ impl BatchBuilder {
     }
 
     /// Shifts all record timestamps so that the largest becomes `newest`.
-    pub fn move_times(&mut self, newest: i64) {
+    pub fn shift_timestamps(&mut self, newest: i64) {
         if self.count == 0 {
             return;
         }
@@ -219,9 +219,9 @@ impl BatchBuilder {
         leader_epoch: LeaderEpoch,
         compression: Compression,
     ) -> Bytes {
-        let packed = self.packed(compression);
-        let codec = if packed.is_some() { compression } else { Compression::None };
-        let payload = packed.as_deref().unwrap_or(self.records());
+        let compressed = self.compressed(compression);
+        let codec = if compressed.is_some() { compression } else { Compression::None };
+        let payload = compressed.as_deref().unwrap_or(self.records());
         let mut header = self.header(payload.len(), codec);
         header.base_offset = base_offset;
         header.partition_leader_epoch = leader_epoch;
@@ -240,11 +240,11 @@ impl BatchBuilder {
     #[must_use]
     pub fn finish(mut self, compression: Compression) -> BuiltBatch {
         self.buffer.resize(self.buffer.len().max(BatchHeader::SIZE), 0);
-        let packed = self.packed(compression);
-        let codec = if packed.is_some() { compression } else { Compression::None };
-        if let Some(packed) = packed {
+        let compressed = self.compressed(compression);
+        let codec = if compressed.is_some() { compression } else { Compression::None };
+        if let Some(compressed) = compressed {
             self.buffer.truncate(BatchHeader::SIZE);
-            self.buffer.extend_from_slice(&packed);
+            self.buffer.extend_from_slice(&compressed);
         }
         let mut header = self.header(self.buffer.len() - BatchHeader::SIZE, codec);
         if let Some(front) = self.buffer.get_mut(..BatchHeader::SIZE) {
@@ -260,7 +260,7 @@ impl BatchBuilder {
         }
     }
 
-    fn packed(&self, compression: Compression) -> Option<Vec<u8>> {
+    fn compressed(&self, compression: Compression) -> Option<Vec<u8>> {
         match compression {
             Compression::None => None,
             codec => compress(codec, self.level, self.records()).ok(),

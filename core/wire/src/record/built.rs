@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::compression::unpacked_bound;
+use super::compression::decompressed_bound;
 use super::crc::crc_of_parts;
 use super::{
     BatchHeader, Compression, InvalidRecords, TimestampType, Validated, ValidationRules, validate,
@@ -45,7 +45,7 @@ impl BuiltBatch {
 
     /// Shifts all record timestamps so that the largest becomes `newest`.
     #[must_use]
-    pub fn with_newest(mut self, newest: i64) -> Self {
+    pub fn with_max_timestamp(mut self, newest: i64) -> Self {
         let header = &mut self.header;
         if header.records_count > 0 && header.timestamp_type() == TimestampType::CreateTime {
             let by = newest.wrapping_sub(header.max_timestamp);
@@ -68,7 +68,7 @@ impl BuiltBatch {
 #[derive(Clone, Debug)]
 pub enum Records {
     /// Untrusted bytes that need full validation.
-    Foreign(Bytes),
+    Untrusted(Bytes),
     /// A trusted batch built by this process.
     Built(BuiltBatch),
     /// The result of validating a client's records ahead of the append.
@@ -80,7 +80,7 @@ impl Records {
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
-            Self::Foreign(bytes) => bytes.len(),
+            Self::Untrusted(bytes) => bytes.len(),
             Self::Built(batch) => batch.size(),
             Self::Checked(checked) => checked.as_ref().as_ref().map_or(0, Validated::size),
         }
@@ -89,10 +89,10 @@ impl Records {
     /// An upper bound of the bytes that validation processes, after decompression.
     #[must_use]
     pub fn bytes_to_check(&self) -> usize {
-        let Self::Foreign(bytes) = self else { return 0 };
+        let Self::Untrusted(bytes) = self else { return 0 };
         match BatchHeader::parse(bytes).map(|header| header.compression()) {
             Ok(Ok(codec)) if codec != Compression::None => {
-                unpacked_bound(codec, bytes.get(BatchHeader::SIZE..).unwrap_or_default())
+                decompressed_bound(codec, bytes.get(BatchHeader::SIZE..).unwrap_or_default())
             }
             _ => bytes.len(),
         }
@@ -102,7 +102,7 @@ impl Records {
     #[must_use]
     pub fn checked(self, rules: &ValidationRules, now_wall_ms: i64) -> Self {
         match self {
-            Self::Foreign(bytes) => Self::Checked(Box::new(validate(bytes, rules, now_wall_ms))),
+            Self::Untrusted(bytes) => Self::Checked(Box::new(validate(bytes, rules, now_wall_ms))),
             other => other,
         }
     }
@@ -110,7 +110,7 @@ impl Records {
 
 impl From<Bytes> for Records {
     fn from(bytes: Bytes) -> Self {
-        Self::Foreign(bytes)
+        Self::Untrusted(bytes)
     }
 }
 

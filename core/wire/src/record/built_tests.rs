@@ -61,9 +61,9 @@ proptest! {
     fn it_is_accepted_refused_and_changed_as_its_bytes_are(
         records in prop::collection::vec(pushed(), 0..6),
         rules in rules(),
-        packed in any::<bool>(),
+        compressed in any::<bool>(),
     ) {
-        let codec = if packed { Compression::Lz4 } else { Compression::None };
+        let codec = if compressed { Compression::Lz4 } else { Compression::None };
         let builder = filled(&records);
         let bytes = builder.build(Offset::ZERO, LeaderEpoch::NONE, codec);
         let batch = builder.finish(codec);
@@ -76,8 +76,8 @@ proptest! {
     #[test]
     fn its_times_move_as_a_builders_do(records in prop::collection::vec(pushed(), 0..4)) {
         let mut builder = filled(&records);
-        let batch = builder.clone().finish(Compression::None).with_newest(NOW);
-        builder.move_times(NOW);
+        let batch = builder.clone().finish(Compression::None).with_max_timestamp(NOW);
+        builder.shift_timestamps(NOW);
         prop_assert_eq!(batch, builder.finish(Compression::None));
     }
 }
@@ -88,6 +88,6 @@ fn clones_share_their_records() {
     builder.push(NOW, None, Some(&[7; 1_000]), &[]);
     let batch = builder.finish(Compression::None);
     let same = |other: &BuiltBatch| other.payload.as_ptr() == batch.payload.as_ptr();
-    assert!(same(&batch.clone()) && same(&batch.clone().with_newest(NOW + 1)));
+    assert!(same(&batch.clone()) && same(&batch.clone().with_max_timestamp(NOW + 1)));
     assert!(!batch.is_empty() && BatchBuilder::new().finish(Compression::None).is_empty());
 }

@@ -84,12 +84,12 @@ fn raw_snappy_and_reopened_xerial_are_read() {
 fn levels_matter_and_odd_ones_do_no_harm() {
     let section = java_value();
     for level in [-1, 0, 1, 9, 99] {
-        let packed = compress(Compression::Gzip, Some(level), &section).unwrap();
-        assert_eq!(decompress(Compression::Gzip, &packed, 1 << 20).unwrap(), section);
+        let compressed = compress(Compression::Gzip, Some(level), &section).unwrap();
+        assert_eq!(decompress(Compression::Gzip, &compressed, 1 << 20).unwrap(), section);
     }
     for level in [-131_072, 1, 19, 22] {
-        let packed = compress(Compression::Zstd, Some(level), &section).unwrap();
-        assert_eq!(decompress(Compression::Zstd, &packed, 1 << 20).unwrap(), section);
+        let compressed = compress(Compression::Zstd, Some(level), &section).unwrap();
+        assert_eq!(decompress(Compression::Zstd, &compressed, 1 << 20).unwrap(), section);
     }
 }
 
@@ -167,7 +167,7 @@ proptest! {
         for (timestamp, key, value) in &input {
             builder.push(*timestamp, key.as_deref(), value.as_deref(), &[]);
         }
-        builder.move_times(newest);
+        builder.shift_timestamps(newest);
         let bytes = builder.build(Offset(5), LeaderEpoch(1), Compression::None);
         let read = RecordBatchDecoder::decode_all(&mut bytes.clone()).unwrap();
         let times = read.iter().flat_map(|set| &set.records).map(|record| record.timestamp);

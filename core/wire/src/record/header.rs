@@ -98,9 +98,9 @@ impl BatchHeader {
         }
         let header = Self::read(&mut Fields(bytes))
             .ok_or(RecordError::Truncated { needed: Self::SIZE, available: bytes.len() })?;
-        let least = Self::SIZE - Self::LOG_OVERHEAD;
+        let min_length = Self::SIZE - Self::LOG_OVERHEAD;
         match usize::try_from(header.batch_length) {
-            Ok(length) if length >= least => Ok(header),
+            Ok(length) if length >= min_length => Ok(header),
             _ => Err(RecordError::BatchLength(header.batch_length)),
         }
     }
@@ -138,8 +138,8 @@ impl BatchHeader {
         let mut out = [0; Self::SIZE];
         let mut at = 0;
         let mut put = |field: &[u8]| {
-            if let Some(place) = out.get_mut(at..at + field.len()) {
-                place.copy_from_slice(field);
+            if let Some(target) = out.get_mut(at..at + field.len()) {
+                target.copy_from_slice(field);
             }
             at += field.len();
         };

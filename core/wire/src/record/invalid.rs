@@ -83,31 +83,31 @@ impl InvalidRecord {
 /// uncompressed batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultyRecords {
-    named: Vec<InvalidRecord>,
-    most: usize,
+    reported: Vec<InvalidRecord>,
+    limit: usize,
     total: usize,
-    by_time: bool,
+    has_timestamp_error: bool,
 }
 
 impl FaultyRecords {
     /// The lower bound of the limit on reported records.
-    const LEAST: usize = 64;
+    const MIN_REPORTED: usize = 64;
     /// The upper bound of the limit on reported records.
-    const MOST: usize = 10_000;
+    const MAX_REPORTED: usize = 10_000;
     /// The approximate minimum size of an uncompressed record, in bytes.
-    const RECORD: usize = 8;
+    const MIN_RECORD_BYTES: usize = 8;
 
     /// Creates an empty list for a batch of `size` bytes.
     pub(super) fn of_batch(size: usize) -> Self {
-        let most = (size / Self::RECORD).clamp(Self::LEAST, Self::MOST);
-        Self { named: Vec::new(), most, total: 0, by_time: false }
+        let limit = (size / Self::MIN_RECORD_BYTES).clamp(Self::MIN_REPORTED, Self::MAX_REPORTED);
+        Self { reported: Vec::new(), limit, total: 0, has_timestamp_error: false }
     }
 
-    pub(super) fn note(&mut self, fault: InvalidRecord) {
+    pub(super) fn push(&mut self, fault: InvalidRecord) {
         self.total += 1;
-        self.by_time |= fault.is_timestamp();
-        if self.named.len() < self.most {
-            self.named.push(fault);
+        self.has_timestamp_error |= fault.is_timestamp();
+        if self.reported.len() < self.limit {
+            self.reported.push(fault);
         }
     }
 
@@ -119,8 +119,8 @@ impl FaultyRecords {
 
     /// The rejected records that are reported: the first ones in the batch.
     #[must_use]
-    pub fn named(&self) -> &[InvalidRecord] {
-        &self.named
+    pub fn reported(&self) -> &[InvalidRecord] {
+        &self.reported
     }
 }
 
@@ -187,7 +187,9 @@ impl InvalidRecords {
             // Kafka's decompression streams throw a plain KafkaException, which has no code.
             Self::Compressed(_) => ResponseError::UnknownServerError,
             Self::ZstdTooEarly => ResponseError::UnsupportedCompressionType,
-            Self::Records(records) if records.by_time => ResponseError::InvalidTimestamp,
+            Self::Records(records) if records.has_timestamp_error => {
+                ResponseError::InvalidTimestamp
+            }
             Self::Records(_) => ResponseError::InvalidRecord,
         }
     }
@@ -196,7 +198,7 @@ impl InvalidRecords {
     #[must_use]
     pub fn record_errors(&self) -> &[InvalidRecord] {
         match self {
-            Self::Records(records) => &records.named,
+            Self::Records(records) => &records.reported,
             _ => &[],
         }
     }
@@ -216,7 +218,7 @@ impl InvalidRecords {
         if self.response_error() == ResponseError::InvalidTimestamp {
             return Some("timestamps of some records are not allowed".to_owned());
         }
-        let first = records.named.first()?;
+        let first = records.reported.first()?;
         let more = match records.total {
             1 => String::new(),
             count => format!("; {} more are rejected", count - 1),

@@ -87,12 +87,12 @@ fn take_headers<'a>(bytes: &mut &'a [u8]) -> Result<RawHeaders<'a>, RecordError>
     let left = usize::try_from(count).map_err(|_| wrong)?;
     let start = *bytes;
     if left > 0 {
-        *bytes = behind_headers(start, left)?;
+        *bytes = skip_headers(start, left)?;
     }
     Ok(RawHeaders { left, bytes: start })
 }
 
-fn behind_headers(mut bytes: &[u8], count: usize) -> Result<&[u8], RecordError> {
+fn skip_headers(mut bytes: &[u8], count: usize) -> Result<&[u8], RecordError> {
     // Each header takes at least two bytes, so the record size bounds this loop.
     for _ in 0..count {
         take_header(&mut bytes)?;

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use super::compression::check_packed;
+use super::compression::check_java_readable;
 use super::crc::{batch_crc, crc_of_parts};
 use super::header::LOG_APPEND_TIME;
 use super::raw::{RawRecord, walk};
@@ -88,7 +88,7 @@ impl Validated {
     }
 
     /// Sets the base offset and the leader epoch, which the checksum does not cover.
-    pub fn stamp(&mut self, base_offset: Offset, leader_epoch: LeaderEpoch) {
+    pub fn assign_offsets(&mut self, base_offset: Offset, leader_epoch: LeaderEpoch) {
         self.header.base_offset = base_offset;
         self.header.partition_leader_epoch = leader_epoch;
     }
@@ -141,7 +141,7 @@ pub fn validate_built(
     rules: &ValidationRules,
     now_wall_ms: i64,
 ) -> Result<Validated, InvalidRecords> {
-    if !is_good(&batch, rules, now_wall_ms) {
+    if !passes_fast_path(&batch, rules, now_wall_ms) {
         return validate(batch.to_bytes(), rules, now_wall_ms);
     }
     let BuiltBatch { header, payload, .. } = batch;
@@ -150,7 +150,7 @@ pub fn validate_built(
 }
 
 /// Whether the full validation is certain to pass and to leave the records unchanged.
-fn is_good(batch: &BuiltBatch, rules: &ValidationRules, now: i64) -> bool {
+fn passes_fast_path(batch: &BuiltBatch, rules: &ValidationRules, now: i64) -> bool {
     let BuiltBatch { header, payload: _, oldest_timestamp, keyless, contiguous } = batch;
     let as_wanted = match rules.compression {
         TargetCompression::Producer => true,
@@ -179,17 +179,17 @@ fn check(
     let batch = only_batch(&records)?;
     check_batch(&batch, rules, origin)?;
     let source = batch.header.compression().map_err(InvalidRecords::Compressed)?;
-    let unpacked;
+    let decompressed;
     let section: &[u8] = match source {
         Compression::None => batch.payload(),
         codec => {
-            unpacked = check_packed(codec, batch.payload())
+            decompressed = check_java_readable(codec, batch.payload())
                 .and_then(|()| decompress(codec, batch.payload(), rules.decompressed_limit))
                 .map_err(InvalidRecords::Compressed)?;
-            &unpacked
+            &decompressed
         }
     };
-    let walked = Survey::new(&batch, rules, now).run(section, batch.header.records_count)?;
+    let walked = RecordScan::new(&batch, rules, now).run(section, batch.header.records_count)?;
     let (contiguous, max_timestamp) = (walked.contiguous, walked.max_timestamp);
     let (target, level) = match rules.compression {
         TargetCompression::Producer => (source, None),
@@ -238,12 +238,12 @@ fn batch_error(error: RecordError) -> InvalidRecords {
 /// `ByteBufferLogInputStream`.
 fn complete_batch(records: &[u8]) -> Result<Option<usize>, InvalidRecords> {
     /// The size of the smallest format 0 message, after its length field.
-    const LEAST: i32 = 14;
+    const MIN_MESSAGE_BYTES: i32 = 14;
     let Some(length) = records.get(8..).and_then(|rest| rest.first_chunk::<4>()) else {
         return Ok(None);
     };
     let length = i32::from_be_bytes(*length);
-    if length < LEAST {
+    if length < MIN_MESSAGE_BYTES {
         return Err(InvalidRecords::Corrupt(RecordError::BatchLength(length)));
     }
     let Some(magic) = records.get(16).map(|byte| byte.cast_signed()) else { return Ok(None) };
@@ -290,7 +290,7 @@ fn check_batch(
 }
 
 /// The state and results of a validation pass over a batch's records.
-struct Survey<'r> {
+struct RecordScan<'r> {
     rules: &'r ValidationRules,
     /// The earliest and the latest allowed record timestamp.
     allowed: (i64, i64),
@@ -303,7 +303,7 @@ struct Survey<'r> {
     faulty: FaultyRecords,
 }
 
-impl<'r> Survey<'r> {
+impl<'r> RecordScan<'r> {
     fn new(batch: &Batch<'_>, rules: &'r ValidationRules, now: i64) -> Self {
         let header = &batch.header;
         let append_time = match header.timestamp_type() {
@@ -340,7 +340,7 @@ impl<'r> Survey<'r> {
         let timestamp = self.append_time.unwrap_or(claimed);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         if self.rules.compacted && record.key.is_none() {
-            self.faulty.note(InvalidRecord::NoKey { index });
+            self.faulty.push(InvalidRecord::NoKey { index });
         } else if self.rules.timestamp_type == TimestampType::CreateTime
             && timestamp != NO_TIMESTAMP
         {
@@ -348,10 +348,10 @@ impl<'r> Survey<'r> {
             if timestamp < earliest || timestamp > latest {
                 let offset = i64::from(record.offset_delta);
                 let fault = InvalidRecord::Timestamp { index, offset, timestamp, earliest, latest };
-                self.faulty.note(fault);
+                self.faulty.push(fault);
             }
         } else if self.append_time.is_some() {
-            self.faulty.note(InvalidRecord::TimestampType {
+            self.faulty.push(InvalidRecord::TimestampType {
                 index,
                 offset: i64::from(record.offset_delta),
                 timestamp,

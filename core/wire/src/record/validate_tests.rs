@@ -37,7 +37,7 @@ fn patched(batch: &Bytes, at: usize, field: &[u8]) -> Bytes {
     Bytes::from(bytes)
 }
 
-fn refused(records: Bytes, rules: &ValidationRules) -> (ResponseError, InvalidRecords) {
+fn rejected(records: Bytes, rules: &ValidationRules) -> (ResponseError, InvalidRecords) {
     let error = validate(records, rules, NOW).unwrap_err();
     (error.response_error(), error)
 }
@@ -68,11 +68,11 @@ fn a_good_batch_goes_through_byte_for_byte() {
 #[test]
 fn exactly_one_batch_is_taken() {
     let batch = built(&builder(), Compression::None);
-    assert_eq!(refused(Bytes::new(), &rules()).1, InvalidRecords::NoBatch);
-    assert_eq!(refused(batch.slice(..batch.len() - 1), &rules()).1, InvalidRecords::NoBatch);
+    assert_eq!(rejected(Bytes::new(), &rules()).1, InvalidRecords::NoBatch);
+    assert_eq!(rejected(batch.slice(..batch.len() - 1), &rules()).1, InvalidRecords::NoBatch);
     let twice = Bytes::from([&batch[..], &batch[..]].concat());
     assert_eq!(
-        refused(twice, &rules()),
+        rejected(twice, &rules()),
         (ResponseError::InvalidRecord, InvalidRecords::ManyBatches)
     );
     // As in Kafka, a truncated second batch is ignored.
@@ -90,19 +90,19 @@ fn old_formats_and_nonsense_are_told_apart() {
         (-1i8, ResponseError::CorruptMessage),
     ] {
         let old = patched(&batch, 16, &magic.to_be_bytes());
-        assert_eq!(refused(old, &rules()).0, error, "{magic}");
+        assert_eq!(rejected(old, &rules()).0, error, "{magic}");
     }
     let short = patched(&batch, 8, &13i32.to_be_bytes());
-    assert_eq!(refused(short, &rules()).0, ResponseError::CorruptMessage);
+    assert_eq!(rejected(short, &rules()).0, ResponseError::CorruptMessage);
     let headless = patched(&batch, 8, &20i32.to_be_bytes());
-    assert_eq!(refused(headless, &rules()).0, ResponseError::CorruptMessage);
+    assert_eq!(rejected(headless, &rules()).0, ResponseError::CorruptMessage);
 }
 
 #[test]
 fn the_checksum_counts() {
     let mut bytes = built(&builder(), Compression::None).to_vec();
     *bytes.last_mut().unwrap() ^= 1;
-    let (code, error) = refused(Bytes::from(bytes), &rules());
+    let (code, error) = rejected(Bytes::from(bytes), &rules());
     assert_eq!(code, ResponseError::CorruptMessage);
     assert!(matches!(error, InvalidRecords::Corrupt(RecordError::Crc { .. })));
 }
@@ -111,20 +111,20 @@ fn the_checksum_counts() {
 fn the_header_has_to_be_a_clients() {
     let batch = built(&builder(), Compression::None);
     let base = builder().build(Offset(7), LeaderEpoch::NONE, Compression::None);
-    assert_eq!(refused(base, &rules()).1, InvalidRecords::BaseOffset(Offset(7)));
+    assert_eq!(rejected(base, &rules()).1, InvalidRecords::BaseOffset(Offset(7)));
     for (delta, count) in [(-1, 3), (3, 3), (2, 0), (2, -1), (1, 3)] {
         let batch = patched(&batch, 23, &i32::to_be_bytes(delta));
         let batch = patched(&batch, 57, &i32::to_be_bytes(count));
-        let (code, error) = refused(batch, &rules());
+        let (code, error) = rejected(batch, &rules());
         assert_eq!(code, ResponseError::InvalidRecord);
         assert_eq!(error, InvalidRecords::OffsetRange { last_offset_delta: delta, count });
     }
     let control = built(&builder().control(), Compression::None);
-    assert_eq!(refused(control.clone(), &rules()).1, InvalidRecords::ControlBatch);
+    assert_eq!(rejected(control.clone(), &rules()).1, InvalidRecords::ControlBatch);
     assert!(validate_internal(control, &rules(), NOW).is_ok());
     let unnumbered = builder().producer(ProducerId(4), ProducerEpoch(0), -1);
     let unnumbered = built(&unnumbered, Compression::None);
-    assert_eq!(refused(unnumbered, &rules()).1, InvalidRecords::Sequence(-1));
+    assert_eq!(rejected(unnumbered, &rules()).1, InvalidRecords::Sequence(-1));
 }
 
 #[test]
@@ -133,17 +133,17 @@ fn size_is_checked_before_and_after_recompression() {
     let limit = batch.len() - 1;
     let small = ValidationRules { max_message_bytes: limit, ..rules() };
     assert_eq!(
-        refused(batch, &small),
+        rejected(batch, &small),
         (ResponseError::MessageTooLarge, InvalidRecords::TooLarge { size: limit + 1, limit })
     );
     let mut big = BatchBuilder::new();
     big.push(NOW, None, Some(&[7; 10_000]), &[]);
-    let unpacked = ValidationRules {
+    let decompressed = ValidationRules {
         max_message_bytes: 1_000,
         compression: TargetCompression::Codec(Compression::None, None),
         ..rules()
     };
-    let (code, _) = refused(built(&big, Compression::Zstd), &unpacked);
+    let (code, _) = rejected(built(&big, Compression::Zstd), &decompressed);
     assert_eq!(code, ResponseError::MessageTooLarge);
 }
 
@@ -153,7 +153,7 @@ fn announced_records_must_be_there() {
     for count in [2, 4] {
         let wrong = patched(&batch, 57, &i32::to_be_bytes(count));
         let wrong = patched(&wrong, 23, &(count - 1).to_be_bytes());
-        let (code, error) = refused(wrong, &rules());
+        let (code, error) = rejected(wrong, &rules());
         assert_eq!(code, ResponseError::InvalidRecord);
         assert!(matches!(error, InvalidRecords::Unreadable(RecordError::RecordsCount { .. })));
     }
@@ -163,19 +163,19 @@ fn announced_records_must_be_there() {
 fn broken_compression_has_kafkas_code() {
     let batch = built(&builder(), Compression::None);
     let claimed = patched(&batch, 21, &1i16.to_be_bytes());
-    assert_eq!(refused(claimed, &rules()).0, ResponseError::UnknownServerError);
+    assert_eq!(rejected(claimed, &rules()).0, ResponseError::UnknownServerError);
     let unknown = patched(&batch, 21, &7i16.to_be_bytes());
-    assert_eq!(refused(unknown, &rules()).0, ResponseError::UnknownServerError);
+    assert_eq!(rejected(unknown, &rules()).0, ResponseError::UnknownServerError);
     let tight = ValidationRules { decompressed_limit: 10, ..rules() };
     let bomb = built(&builder(), Compression::Zstd);
-    assert_eq!(refused(bomb, &tight).0, ResponseError::MessageTooLarge);
+    assert_eq!(rejected(bomb, &tight).0, ResponseError::MessageTooLarge);
 }
 
 #[test]
 fn compacted_topics_need_keys() {
     let compacted = ValidationRules { compacted: true, ..rules() };
     for codec in Compression::ALL {
-        let (code, error) = refused(built(&builder(), codec), &compacted);
+        let (code, error) = rejected(built(&builder(), codec), &compacted);
         assert_eq!(code, ResponseError::InvalidRecord);
         assert_eq!(error.record_errors().len(), 1);
         assert_eq!(error.record_errors()[0].batch_index(), 2);
@@ -187,7 +187,7 @@ fn compacted_topics_need_keys() {
 #[test]
 fn timestamps_must_be_near_the_present() {
     let near = ValidationRules { timestamp_before_max_ms: 4, timestamp_after_max_ms: 0, ..rules() };
-    let (code, error) = refused(built(&builder(), Compression::None), &near);
+    let (code, error) = rejected(built(&builder(), Compression::None), &near);
     assert_eq!(code, ResponseError::InvalidTimestamp);
     let partition = TopicPartition::new("t", 0);
     assert_eq!(error.message(&partition).unwrap(), "timestamps of some records are not allowed");
@@ -200,7 +200,7 @@ fn timestamps_must_be_near_the_present() {
     let mut late = BatchBuilder::new();
     late.push(NOW + 3_600_001, None, None, &[]);
     assert_eq!(
-        refused(built(&late, Compression::None), &rules()).0,
+        rejected(built(&late, Compression::None), &rules()).0,
         ResponseError::InvalidTimestamp
     );
     let mut timeless = BatchBuilder::new();
@@ -217,13 +217,13 @@ fn an_answer_names_no_more_records_than_its_batch_has_bytes_for() {
     for codec in [Compression::None, Compression::Zstd] {
         let batch = built(&late, codec);
         let named = (batch.len() / 8).clamp(64, 10_000);
-        let (code, error) = refused(batch, &rules());
+        let (code, error) = rejected(batch, &rules());
         assert_eq!(code, ResponseError::InvalidTimestamp);
         assert_eq!(error.to_string(), "50000 records are invalid");
         assert_eq!(error.record_errors().len(), named);
     }
     let compacted = ValidationRules { compacted: true, ..rules() };
-    let (_, error) = refused(built(&late, Compression::Zstd), &compacted);
+    let (_, error) = rejected(built(&late, Compression::Zstd), &compacted);
     let text = error.message(&TopicPartition::new("t", 0)).unwrap();
     assert!(text.ends_with("; 49999 more are rejected"), "{text}");
 }
@@ -240,7 +240,7 @@ fn the_brokers_clock_wins_where_the_topic_says_so() {
         assert_eq!((header.max_timestamp, ok.log_append_time), (NOW + 9, NOW + 9));
     }
     let pretender = builder().timestamp_type(TimestampType::LogAppendTime);
-    let (code, error) = refused(built(&pretender, Compression::None), &append);
+    let (code, error) = rejected(built(&pretender, Compression::None), &append);
     assert_eq!(code, ResponseError::InvalidTimestamp);
     assert_eq!(error.record_errors().len(), 3);
 }
@@ -295,7 +295,7 @@ fn internal_batches_may_have_holes_and_control_records() {
     assert!(validate_internal(control, &rules(), NOW).is_ok());
 }
 
-fn damaged() -> impl Strategy<Value = Bytes> {
+fn corrupted() -> impl Strategy<Value = Bytes> {
     let codec = prop::sample::select(&Compression::ALL[..]);
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
     let cut = prop::option::weighted(0.2, any::<prop::sample::Index>());
@@ -319,7 +319,7 @@ proptest! {
 
     /// No input causes a panic, and every accepted batch is readable, record by record.
     #[test]
-    fn what_is_taken_reads_back(records in damaged(), to in prop::option::of(0usize..5)) {
+    fn what_is_taken_reads_back(records in corrupted(), to in prop::option::of(0usize..5)) {
         let compression = match to {
             None => TargetCompression::Producer,
             Some(codec) => TargetCompression::Codec(Compression::ALL[codec], None),
@@ -358,10 +358,10 @@ fn records_are_never_copied() {
     buffer.extend_from_slice(&sent);
     let buffer = buffer.freeze();
     let records = buffer.slice(11..);
-    let place = records[BatchHeader::SIZE..].as_ptr();
+    let target = records[BatchHeader::SIZE..].as_ptr();
     let mut taken = validate(records, &ValidationRules::default(), NOW).expect("good");
-    assert_eq!(taken.payload.as_ptr(), place);
-    taken.stamp(Offset(77), LeaderEpoch(3));
+    assert_eq!(taken.payload.as_ptr(), target);
+    taken.assign_offsets(Offset(77), LeaderEpoch(3));
     let stamped = taken.to_bytes();
     assert_eq!(verify_crc(&stamped), Ok(()));
     let header = BatchHeader::parse(&stamped).expect("a header");

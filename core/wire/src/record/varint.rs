@@ -26,9 +26,9 @@ pub(crate) fn take_unsigned(bytes: &mut &[u8]) -> Result<u32, RecordError> {
 
 /// Reads a varint of at most `max_bytes` bytes and returns it with the remaining input. The slice
 /// is passed by value: a reference would force the caller's slice out of registers.
-fn split_long(mut bytes: &[u8], most: u32) -> Result<(u64, &[u8]), RecordError> {
+fn split_long(mut bytes: &[u8], max_bytes: u32) -> Result<(u64, &[u8]), RecordError> {
     let mut value = 0u64;
-    for shift in (0..7 * most).step_by(7) {
+    for shift in (0..7 * max_bytes).step_by(7) {
         let (&byte, rest) = bytes.split_first().ok_or(RecordError::Varint)?;
         bytes = rest;
         value |= u64::from(byte & 0x7f).wrapping_shl(shift);

@@ -28,7 +28,7 @@ pub(super) fn run(mut command: Command, args: &[&str], stdin: &[u8]) -> Output {
 }
 
 /// The messages on stderr, sorted, without librdkafka's own log.
-pub(super) fn said(output: &Output) -> Vec<String> {
+pub(super) fn stderr_messages(output: &Output) -> Vec<String> {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     let own = text.lines().filter(|line| line.starts_with("% "));
     let mut lines: Vec<String> = own.map(str::to_owned).collect();
@@ -37,7 +37,7 @@ pub(super) fn said(output: &Output) -> Vec<String> {
 }
 
 /// Whether the messages match, either exactly or as reworded sentences that mention the same facts.
-fn says_the_same(args: &[&str], wanted: &[String], found: &[String]) -> bool {
+fn messages_match(args: &[&str], wanted: &[String], found: &[String]) -> bool {
     let args: Vec<String> = args.iter().map(|&word| word.to_owned()).collect();
     let about = Sentences::about(&args);
     let only = |here: &[String], there: &[String]| -> Vec<String> {
@@ -45,7 +45,7 @@ fn says_the_same(args: &[&str], wanted: &[String], found: &[String]) -> bool {
     };
     let (theirs, ours) = (only(wanted, found), only(found, wanted));
     let mut pairs = theirs.iter().zip(&ours);
-    wanted.len() == found.len() && pairs.all(|(theirs, ours)| about.says(theirs, ours))
+    wanted.len() == found.len() && pairs.all(|(theirs, ours)| about.is_equivalent(theirs, ours))
 }
 
 /// Runs kcat and `ottla cat` with the same arguments and records any differences.
@@ -60,8 +60,8 @@ fn compare(args: &[&str], stdin: &[u8], differences: &mut Vec<String>) {
     if wanted.status.code() != found.status.code() {
         differences.push(format!("{args:?}: {} and {}: {found:?}", wanted.status, found.status));
     }
-    let (wanted, found) = (said(&wanted), said(&found));
-    if !says_the_same(args, &wanted, &found) {
+    let (wanted, found) = (stderr_messages(&wanted), stderr_messages(&found));
+    if !messages_match(args, &wanted, &found) {
         differences.push(format!("{args:?}: kcat says\n{wanted:?}\nottla\n{found:?}"));
     }
 }
@@ -107,14 +107,17 @@ fn cat_sends_what_kcat_sends() {
         let found = with(&our_own, ours());
         assert_eq!(found.status.code(), wanted.status.code(), "{words}: {found:?}");
         assert_eq!(found.stdout, wanted.stdout, "{words}");
-        assert_eq!(said(&found), said(&wanted), "{words}");
+        assert_eq!(stderr_messages(&found), stderr_messages(&wanted), "{words}");
     }
     // Not compared with kcat, whose message depends on whether it reads the first line before it
     // has the topic metadata.
     let nowhere = run(ours(), &["-P", "-t", "parts", "-p", "9", "-b", &our_own], b"no\nwhere\n");
     assert_eq!(nowhere.status.code(), Some(1), "{nowhere:?}");
     assert_eq!(nowhere.stdout, b"");
-    assert_eq!(said(&nowhere), ["% Delivery failed for message: Local: Unknown partition"; 2]);
+    assert_eq!(
+        stderr_messages(&nowhere),
+        ["% Delivery failed for message: Local: Unknown partition"; 2]
+    );
     for topic in ["plain", "keys", "parts"] {
         let args = |at| ["-C", "-e", "-q", "-t", topic, "-f", "%p %o %K %k %S %s %h\\n", "-b", at];
         let read = |at| run(kcat().expect("kcat was there"), &args(at), b"").stdout;
@@ -233,7 +236,10 @@ fn cat_reports_what_was_not_sent() {
     let dead = ["-P", "-t", "t", "-b", "127.0.0.1:1", "-X", "message.timeout.ms=1500"];
     let sent = run(ours(), &dead, b"a\nb\n");
     assert_eq!(sent.status.code(), Some(1));
-    assert_eq!(said(&sent), ["% Delivery failed for message: Local: Message timed out"; 2]);
+    assert_eq!(
+        stderr_messages(&sent),
+        ["% Delivery failed for message: Local: Message timed out"; 2]
+    );
     let missing = run(ours(), &["-P", "-t", "t"], b"");
     assert_eq!(missing.status.code(), Some(1));
     let text = String::from_utf8_lossy(&missing.stderr);

@@ -128,8 +128,8 @@ fn console_consumer_is_kafkas() {
             }
         }
         let found = linked("console-consumer", &args, "");
-        let wanted = pair.places[1].normalise(compare, wanted);
-        let found = pair.places[1].normalise(compare, found);
+        let wanted = pair.installations[1].normalise(compare, wanted);
+        let found = pair.installations[1].normalise(compare, found);
         let (mut wanted, mut found) = (wanted, found);
         if mark.contains('-') {
             assert!(!found.err.is_empty(), "{words}: nothing is said");

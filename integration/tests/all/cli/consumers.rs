@@ -4,7 +4,7 @@ use ottla_integration::tools::{Java, kcat, or_skip};
 use ottla_integration::{OttlaOptions, OttlaProcess};
 
 use super::Pair;
-use super::producers::{jvm, run, same_shape, shape, timeless};
+use super::producers::{jvm, run, same_shape, shape, without_timings};
 
 /// Invalid invocations.
 const CALLS: &str = "
@@ -63,7 +63,7 @@ fn verifiable_consumer_does_what_kafkas_does() {
         let wanted = jvm("org.apache.kafka.tools.VerifiableConsumer", call, &theirs);
         let found = run("verifiable-consumer", &format!("{call} --bootstrap-server {our_own}"), "");
         assert_eq!(found.exit, wanted.exit, "{call}: {found:?}");
-        assert_eq!(timeless(&found.out), timeless(&wanted.out), "{call}");
+        assert_eq!(without_timings(&found.out), without_timings(&wanted.out), "{call}");
     }
 }
 
@@ -102,7 +102,7 @@ fn cat_joins_groups_as_kcat_does() {
         assert_eq!(found.status.code(), wanted.status.code(), "{words:?}");
         // Both must report reaching the end of the same number of partitions.
         let ends = |output: &std::process::Output| {
-            let said = super::cat::said(output);
+            let said = super::cat::stderr_messages(output);
             said.iter().filter(|line| line.contains("Reached end")).count()
         };
         assert_eq!(ends(&found), ends(&wanted), "{words:?}");

@@ -22,7 +22,7 @@ const STATE: [&str; 5] = [
 ];
 
 /// Read-only invocations.
-const LOOKS: &str = "
+const READS: &str = "
 =! consumer-groups
 =! consumer-groups --list
 = consumer-groups
@@ -245,7 +245,7 @@ fn groups_offsets_and_records() {
         pair.prepare(line);
     }
     let members = Members::join(&mut pair);
-    pair.table(LOOKS);
+    pair.table(READS);
     pair.table(CHANGES);
     drop(members);
     pair.finish();

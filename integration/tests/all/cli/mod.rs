@@ -11,22 +11,22 @@ mod cat;
 mod cluster;
 mod configs;
 mod console_consumer;
-mod console_ends;
+mod console_consumer_exit;
 mod consumers;
 mod doctor;
+mod extras;
+mod fixture;
 mod groups;
-mod here;
 mod json;
+mod local_broker;
 mod on_kafka;
-mod own;
-mod people;
-mod place;
 mod placement;
 mod producers;
 mod server;
 mod sim;
 mod top;
 mod topics;
+mod usability;
 
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -36,7 +36,7 @@ use ottla_integration::tools::{Java, or_skip};
 use ottla_integration::{Broker, ClientProgram, binary};
 use tempfile::TempDir;
 
-use crate::kafka_tools::normal::Place;
+use crate::kafka_tools::normalise::Installation;
 use crate::kafka_tools::sentences::Sentences;
 use crate::kafka_tools::table::{Compare, class_of};
 use crate::kafka_tools::{Outcome, run_tool, start_tools};
@@ -45,7 +45,7 @@ use crate::kafka_tools::{Outcome, run_tool, start_tools};
 pub(crate) struct Pair {
     tools: ClientProgram,
     /// The broker used by Kafka's tools, then the one used by Ottla's commands.
-    places: [Place; 2],
+    installations: [Installation; 2],
     brokers: [Broker; 2],
     dir: TempDir,
     differences: Vec<String>,
@@ -59,11 +59,11 @@ impl Pair {
         let java = or_skip(Java::fetch())?;
         let dir = tempfile::tempdir().expect("a temporary directory");
         let brokers = [Broker::start(settings), Broker::start(settings)];
-        let places = brokers
+        let installations = brokers
             .each_ref()
-            .map(|broker| Place::new(&broker.bootstrap(), &broker.data_dir(), dir.path()));
+            .map(|broker| Installation::new(&broker.bootstrap(), &broker.data_dir(), dir.path()));
         let tools = start_tools(java, dir.path());
-        Some(Self { tools, places, brokers, dir, differences: Vec::new() })
+        Some(Self { tools, installations, brokers, dir, differences: Vec::new() })
     }
 
     /// The broker used by Kafka's tools, then the one used by Ottla's commands.
@@ -100,17 +100,17 @@ impl Pair {
     }
 
     fn line(&mut self, line: &Line<'_>) {
-        let [wanted, found] = self.places.each_ref().map(|place| line.args(place));
+        let [wanted, found] = self.installations.each_ref().map(|place| line.args(place));
         let wanted = run_tool(&mut self.tools, class_of(line.tool), &wanted, &line.stdin);
         let found = linked(line.tool, &found, &line.stdin);
-        let wanted = self.places[0].normalise(line.compare, wanted);
-        let found = self.places[1].normalise(line.compare, found);
+        let wanted = self.installations[0].normalise(line.compare, wanted);
+        let found = self.installations[1].normalise(line.compare, found);
         self.differences.extend(line.difference(wanted, found));
     }
 
     /// Runs Kafka's class and Ottla's command with the same arguments, each against its own broker.
     pub(crate) fn both(&mut self, tool: &str, words: &str) -> [Outcome; 2] {
-        let args = self.places.each_ref().map(|place| {
+        let args = self.installations.each_ref().map(|place| {
             let mut args: Vec<String> = words.split_whitespace().map(|w| place.fill(w)).collect();
             args.extend(["--bootstrap-server".to_owned(), place.bootstrap.clone()]);
             args
@@ -123,7 +123,7 @@ impl Pair {
     #[track_caller]
     pub(crate) fn prepare(&mut self, line: &str) {
         let (tool, words) = line.split_once(' ').expect("a command and its words");
-        for place in &self.places {
+        for place in &self.installations {
             let mut args: Vec<String> = words.split_whitespace().map(|w| place.fill(w)).collect();
             args.extend(["--bootstrap-server".to_owned(), place.bootstrap.clone()]);
             let outcome = run_tool(&mut self.tools, class_of(tool), &args, "");
@@ -202,7 +202,7 @@ impl<'a> Line<'a> {
         Self { text, mark, tool, words, stdin: stdin.replace("\\n", "\n"), compare }
     }
 
-    fn args(&self, place: &Place) -> Vec<String> {
+    fn args(&self, place: &Installation) -> Vec<String> {
         let words = self.words.split_whitespace();
         let mut args: Vec<String> = words.map(|word| place.fill(word)).collect();
         if !self.mark.contains('!') {
@@ -248,7 +248,7 @@ fn difference(
     let first = |text: &str| text.lines().find(|line| !line.trim().is_empty()).map(str::to_owned);
     let [said, ours] = [first(&wanted.err), first(&found.err)];
     let same_err = match (&said, &ours) {
-        (Some(said), Some(ours)) => free || sentences.says(said, ours),
+        (Some(said), Some(ours)) => free || sentences.is_equivalent(said, ours),
         (said, ours) => said == ours,
     };
     if !same_err {

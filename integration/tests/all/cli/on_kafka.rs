@@ -8,9 +8,9 @@ use ottla_integration::tools::{Java, or_skip};
 use ottla_integration::{KafkaProcess, poll_until};
 
 use super::{Line, linked};
-use crate::kafka_tools::normal::Place;
+use crate::kafka_tools::normalise::Installation;
 use crate::kafka_tools::table::class_of;
-use crate::kafka_tools::{LIMIT, reads, run_tool, start_tools};
+use crate::kafka_tools::{LIMIT, is_read_only, run_tool, start_tools};
 
 const TABLE: &str = "
 = configs --describe --entity-type users
@@ -108,7 +108,7 @@ fn what_only_kafka_has_is_shown_and_changed_as_kafka_does() {
     let Some(java) = or_skip(Java::fetch()) else { return };
     let dir = tempfile::tempdir().expect("a temporary directory");
     let kafka = KafkaProcess::start(java, &[("node.id", "1")]);
-    let place = Place::new(&kafka.bootstrap(), &kafka.data_dir(), dir.path());
+    let place = Installation::new(&kafka.bootstrap(), &kafka.data_dir(), dir.path());
     let mut tools = start_tools(java, dir.path());
     let mut theirs = |line: &Line<'_>| {
         let outcome = run_tool(&mut tools, class_of(line.tool), &line.args(&place), &line.stdin);
@@ -124,7 +124,7 @@ fn what_only_kafka_has_is_shown_and_changed_as_kafka_does() {
         let mut said = look(wanted.clone());
         // Kafka acknowledges a change before its broker has applied it, so either read may be
         // stale: retry.
-        if said.is_some() && reads(&line.args(&place)) {
+        if said.is_some() && is_read_only(&line.args(&place)) {
             poll_until(LIMIT, || {
                 wanted = theirs(&line);
                 said = look(wanted.clone());

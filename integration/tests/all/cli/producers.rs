@@ -170,7 +170,7 @@ fn e2e_latency_does_what_kafkas_does() {
 
 /// Parses JSON lines and zeroes their timing fields. Parsing also ignores field order, which in
 /// Kafka's output depends on the JVM.
-pub(super) fn timeless(text: &str) -> Vec<serde_json::Value> {
+pub(super) fn without_timings(text: &str) -> Vec<serde_json::Value> {
     let line = |line: &str| {
         let mut value: serde_json::Value = serde_json::from_str(line).expect("JSON");
         for time in ["timestamp", "avg_throughput"] {
@@ -211,7 +211,7 @@ fn verifiable_producer_does_what_kafkas_does() {
         let wanted = jvm("org.apache.kafka.tools.VerifiableProducer", call, &theirs);
         let found = run("verifiable-producer", &format!("{call} --bootstrap-server {our_own}"), "");
         assert_eq!(found.exit, wanted.exit, "{call}: {found:?}");
-        assert_eq!(timeless(&found.out), timeless(&wanted.out), "{call}");
+        assert_eq!(without_timings(&found.out), without_timings(&wanted.out), "{call}");
     }
 }
 

@@ -11,10 +11,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 const LIMIT: Duration = Duration::from_secs(30);
 /// The escape sequences that enter and leave the alternate screen.
-const TAKEN: &str = "\x1b[?1049h";
-const GIVEN: &str = "\x1b[?1049l";
+const ENTER_SCREEN: &str = "\x1b[?1049h";
+const LEAVE_SCREEN: &str = "\x1b[?1049l";
 /// The escape sequence that hides the cursor, which ends the first frame.
-const HIDDEN: &str = "\x1b[?25l";
+const HIDE_CURSOR: &str = "\x1b[?25l";
 
 /// A shell on its own pseudo-terminal, provided by `script`.
 struct Terminal {
@@ -81,7 +81,7 @@ fn top(broker: &OttlaProcess) -> String {
 }
 
 /// A shell line that runs `command` and writes its process id to `file`.
-fn noted(command: &str, file: &Path) -> String {
+fn with_pid_file(command: &str, file: &Path) -> String {
     format!("bash -c 'echo $$ > {file}; exec {command}'", file = file.display())
 }
 
@@ -93,12 +93,12 @@ fn pid(file: &Path) -> Pid {
 /// Asserts that the output ends on the main screen, with a visible cursor and normal terminal
 /// modes.
 #[track_caller]
-fn is_given_back(seen: &str) {
+fn assert_restored(seen: &str) {
     let last = |what: &str| seen.rfind(what).unwrap_or_else(|| panic!("no {what:?}: {seen:?}"));
-    assert!(last(TAKEN) < last(GIVEN), "{seen:?}");
-    assert!(last(HIDDEN) < last("\x1b[?25h"), "{seen:?}");
+    assert!(last(ENTER_SCREEN) < last(LEAVE_SCREEN), "{seen:?}");
+    assert!(last(HIDE_CURSOR) < last("\x1b[?25h"), "{seen:?}");
     for mode in ["icanon", "echo", "isig"] {
-        let said = seen.get(last(GIVEN)..).unwrap_or_default();
+        let said = seen.get(last(LEAVE_SCREEN)..).unwrap_or_default();
         assert!(said.split_whitespace().any(|word| word == mode), "{mode} is off: {seen:?}");
     }
 }
@@ -109,14 +109,15 @@ fn a_signal_ends_top_and_gives_the_terminal_back() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("pid");
     for (signal, code) in [(Signal::HUP, 129), (Signal::TERM, 0), (Signal::INT, 0)] {
-        let line = format!("{}; echo ENDED $?; stty -a; echo DONE", noted(&top(&broker), &file));
+        let line =
+            format!("{}; echo ENDED $?; stty -a; echo DONE", with_pid_file(&top(&broker), &file));
         let Some(terminal) = Terminal::run(&line) else { return };
-        terminal.wait(HIDDEN, 1);
+        terminal.wait(HIDE_CURSOR, 1);
         kill_process(pid(&file), signal).expect("a signal");
         terminal.wait("DONE", 1);
         let seen = terminal.seen();
-        is_given_back(&seen);
-        let after = seen.rsplit_once(GIVEN).map_or("", |(_, after)| after);
+        assert_restored(&seen);
+        let after = seen.rsplit_once(LEAVE_SCREEN).map_or("", |(_, after)| after);
         assert!(after.contains(&format!("ENDED {code}")), "{signal:?}: {seen:?}");
     }
 }
@@ -126,8 +127,8 @@ fn top_ends_with_its_terminal() {
     let broker = OttlaProcess::with_defaults();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("pid");
-    let Some(terminal) = Terminal::run(&noted(&top(&broker), &file)) else { return };
-    terminal.wait(TAKEN, 1);
+    let Some(terminal) = Terminal::run(&with_pid_file(&top(&broker), &file)) else { return };
+    terminal.wait(ENTER_SCREEN, 1);
     let pid = pid(&file);
     drop(terminal);
     // An exited process that has not been reaped yet has an empty command line.
@@ -142,15 +143,15 @@ fn ctrl_z_stops_top_until_the_shell_lets_it_go_on() {
     let shell =
         "set -m; $TOP; echo STOPPED $?; stty -a; fg > /dev/null; echo ENDED $?; stty -a; echo DONE";
     let Some(mut terminal) = Terminal::run(&shell.replace("$TOP", &top(&broker))) else { return };
-    terminal.wait(TAKEN, 1);
+    terminal.wait(ENTER_SCREEN, 1);
     terminal.press("\x1a");
-    terminal.wait(TAKEN, 2);
+    terminal.wait(ENTER_SCREEN, 2);
     let seen = terminal.seen();
-    let stopped = seen.rfind(TAKEN).and_then(|again| seen.get(..again)).unwrap_or_default();
+    let stopped = seen.rfind(ENTER_SCREEN).and_then(|again| seen.get(..again)).unwrap_or_default();
     assert!(stopped.contains("STOPPED 148"), "{seen:?}");
-    is_given_back(stopped);
+    assert_restored(stopped);
     terminal.press("q");
     terminal.wait("DONE", 1);
     assert!(terminal.seen().contains("ENDED 0"), "{:?}", terminal.seen());
-    is_given_back(&terminal.seen());
+    assert_restored(&terminal.seen());
 }

@@ -1,7 +1,7 @@
 //! Tests with dead, invalid and unresponsive addresses, and with an in-process transport.
 
 use futures_util::future::LocalBoxFuture;
-use ottla_broker::broker::Manner;
+use ottla_broker::broker::StartOptions;
 use ottla_broker::protocol::{Listener, Server};
 
 use super::*;
@@ -63,9 +63,9 @@ async fn something_else_than_a_broker_is_given_up() {
 }
 
 /// A transport that connects to an in-process broker without a socket.
-struct Within(Arc<Server>, Arc<Listener>);
+struct InProcess(Arc<Server>, Arc<Listener>);
 
-impl Transport for Within {
+impl Transport for InProcess {
     fn connect<'a>(
         &'a self,
         _: &'a str,
@@ -86,12 +86,13 @@ fn a_client_reaches_a_broker_on_its_own_thread_without_a_socket() {
     let settings = [("listeners", "PLAINTEXT://127.0.0.1:0"), ("log.dirs", &path)];
     let settings = Arc::new(Settings::with(settings).unwrap());
     actix_rt::System::new().block_on(async {
-        let manner = Manner { on_current_arbiter: true, ..Manner::default() };
-        let broker = Broker::start_as(settings, Arc::new(RealDisk), manner).await.unwrap();
+        let manner = StartOptions { on_current_arbiter: true, ..StartOptions::default() };
+        let broker =
+            Broker::start_with_options(settings, Arc::new(RealDisk), manner).await.unwrap();
         let server = Arc::clone(broker.server().unwrap());
         let listener = Arc::clone(&broker.listeners()[0]);
         let mut config = ProducerConfig::new(&listener.bound.to_string());
-        config.client.transport = Arc::new(Within(Arc::clone(&server), listener));
+        config.client.transport = Arc::new(InProcess(Arc::clone(&server), listener));
         let producer = Producer::start(config).unwrap();
         for at in 0..100 {
             let delivery = producer.send(record(Some(0), "v")).await.unwrap();

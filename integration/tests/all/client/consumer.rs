@@ -160,7 +160,7 @@ fn broken_connections_lose_nothing_and_repeat_no_record() {
         let port: u16 =
             flaky(address.clone(), 20, 20_000).await.rsplit_once(':').unwrap().1.parse().unwrap();
         let consumer = start(&address, |config| {
-            config.client.transport = Arc::new(super::producer::Detour(port));
+            config.client.transport = Arc::new(super::producer::Redirect(port));
             config.client.reconnect_backoff = Duration::from_millis(1);
             config.client.retry_backoff = Duration::from_millis(1);
             config.fetching.retry_backoff_ms = 1;

@@ -25,7 +25,7 @@ fn with_assignor(config: &mut ConsumerConfig, assignor: Assignor) {
 }
 
 /// Polls the consumers until their assignment sizes satisfy `wanted`.
-async fn settle(consumers: &[&Consumer], wanted: impl Fn(&[usize]) -> bool) {
+async fn await_assignment(consumers: &[&Consumer], wanted: impl Fn(&[usize]) -> bool) {
     let step = async || {
         let polls = consumers.iter().map(|c| c.poll(Duration::from_millis(5)));
         for polled in futures_util::future::join_all(polls).await {
@@ -47,13 +47,13 @@ fn members_share_what_there_is() {
                 member.subscribe(&["t"]).unwrap();
             }
             let all: Vec<&Consumer> = members.iter().collect();
-            settle(&all, |counts| *counts == [1, 1, 1]).await;
+            await_assignment(&all, |counts| *counts == [1, 1, 1]).await;
             let mut members = members.into_iter();
             // One member leaves, and the others take over its partition.
             members.next().unwrap().close().await;
             let left: Vec<Consumer> = members.collect();
             let all: Vec<&Consumer> = left.iter().collect();
-            settle(&all, |counts| counts.iter().sum::<usize>() == 3).await;
+            await_assignment(&all, |counts| counts.iter().sum::<usize>() == 3).await;
             for member in left {
                 member.close().await;
             }
@@ -120,9 +120,9 @@ fn what_was_dealt_with_is_committed_on_its_own() {
 }
 
 /// A listener that records its callbacks.
-struct Told(Arc<parking_lot::Mutex<Vec<String>>>);
+struct RecordingListener(Arc<parking_lot::Mutex<Vec<String>>>);
 
-impl RebalanceListener for Told {
+impl RebalanceListener for RecordingListener {
     fn assigned<'a>(
         &'a mut self,
         rebalance: &'a Rebalance,
@@ -151,15 +151,17 @@ fn a_listener_is_told_and_may_seek_and_commit() {
         fill(&address, 0, 0, 10).await;
         let told = Arc::new(parking_lot::Mutex::new(Vec::new()));
         let first = member(&address, |_| ());
-        first.subscribe_with(&["t"], Told(Arc::clone(&told))).unwrap();
+        first.subscribe_with(&["t"], RecordingListener(Arc::clone(&told))).unwrap();
         assert_eq!(read(&first, 5).await[&0], [5, 6, 7, 8, 9]);
         first.unsubscribe();
         let given_up = async || first.assignment().is_empty().then_some(());
         eventually("the partitions are revoked", given_up).await;
         assert_eq!(*told.lock(), ["assigned 3", "revoked 3"]);
         assert_eq!(first.committed(&[tp(0)]).await.unwrap()[&tp(0)].offset, Offset(10));
-        first.subscribe_pattern_with(|topic| topic.starts_with('t'), Told(told.clone())).unwrap();
-        settle(&[&first], |counts| *counts == [3]).await;
+        first
+            .subscribe_pattern_with(|topic| topic.starts_with('t'), RecordingListener(told.clone()))
+            .unwrap();
+        await_assignment(&[&first], |counts| *counts == [3]).await;
         assert!(first.subscription().contains("t"));
         first.close().await;
         assert_eq!(told.lock().last().unwrap(), "revoked 3");
@@ -179,17 +181,23 @@ fn a_static_member_comes_back_to_its_own() {
         let (one, two) = (member(&address, named("one")), member(&address, named("two")));
         one.subscribe(&["t"]).unwrap();
         two.subscribe(&["t"]).unwrap();
-        settle(&[&one, &two], |counts| counts.iter().sum::<usize>() == 3 && counts[0] > 0).await;
+        await_assignment(&[&one, &two], |counts| {
+            counts.iter().sum::<usize>() == 3 && counts[0] > 0
+        })
+        .await;
         let before = (one.assignment(), one.group_metadata().unwrap().generation);
         one.close().await;
         let one = member(&address, named("one"));
         one.subscribe(&["t"]).unwrap();
-        settle(&[&one, &two], |counts| counts.iter().sum::<usize>() == 3 && counts[0] > 0).await;
+        await_assignment(&[&one, &two], |counts| {
+            counts.iter().sum::<usize>() == 3 && counts[0] > 0
+        })
+        .await;
         assert_eq!((one.assignment(), one.group_metadata().unwrap().generation), before);
         // Another consumer with the same instance id fences this member.
         let thief = member(&address, named("one"));
         thief.subscribe(&["t"]).unwrap();
-        settle(&[&thief, &two], |counts| counts[0] > 0).await;
+        await_assignment(&[&thief, &two], |counts| counts[0] > 0).await;
         let told = async || one.poll(Duration::from_millis(5)).await.err();
         let fenced = eventually("the replaced member is fenced", told).await;
         let error = kafka_protocol::error::ResponseError::FencedInstanceId;
@@ -206,13 +214,13 @@ fn an_application_that_stays_away_loses_its_place_and_comes_back() {
             }
         });
         slow.subscribe(&["t"]).unwrap();
-        settle(&[&slow], |counts| *counts == [3]).await;
+        await_assignment(&[&slow], |counts| *counts == [3]).await;
         let other = member(&address, |_| ());
         other.subscribe(&["t"]).unwrap();
         // `slow` does not poll meanwhile
-        settle(&[&other], |counts| *counts == [3]).await;
-        settle(&[&slow, &other], |counts| counts.iter().all(|count| *count > 0)).await;
+        await_assignment(&[&other], |counts| *counts == [3]).await;
+        await_assignment(&[&slow, &other], |counts| counts.iter().all(|count| *count > 0)).await;
         slow.close().await;
-        settle(&[&other], |counts| *counts == [3]).await;
+        await_assignment(&[&other], |counts| *counts == [3]).await;
     });
 }

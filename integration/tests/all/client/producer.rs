@@ -274,7 +274,7 @@ fn broken_connections_lose_nothing_and_repeat_nothing() {
         let port: u16 =
             flaky(address.clone(), 20, 3_000).await.rsplit_once(':').unwrap().1.parse().unwrap();
         let mut config = ProducerConfig::new(&address);
-        config.client.transport = Arc::new(Detour(port));
+        config.client.transport = Arc::new(Redirect(port));
         config.client.reconnect_backoff = Duration::from_millis(1);
         config.batching.retry_backoff_ms = 1;
         config.batching.batch_size = 200;
@@ -292,9 +292,9 @@ fn broken_connections_lose_nothing_and_repeat_nothing() {
 }
 
 /// A transport that redirects every connection to one local port.
-pub(super) struct Detour(pub(super) u16);
+pub(super) struct Redirect(pub(super) u16);
 
-impl Transport for Detour {
+impl Transport for Redirect {
     fn connect<'a>(
         &'a self,
         _: &'a str,

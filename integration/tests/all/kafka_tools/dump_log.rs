@@ -118,22 +118,22 @@ fn fill(client: &mut ClientProgram) {
     ] {
         let topic = format!("rolled-{codec}");
         let config = json!({"segment.bytes": "1048576", "index.interval.bytes": "1024"});
-        client.ask(&json!({"do": "create", "topic": topic, "partitions": 2, "config": config}));
+        client.call(&json!({"do": "create", "topic": topic, "partitions": 2, "config": config}));
         for first in [0, 10_000] {
-            client.ask(&json!({
+            client.call(&json!({
                 "do": "produce", "topic": topic, "codec": codec, "acks": acks, "noise": 400,
                 "idempotence": idempotence, "first": first, "count": 10_000,
             }));
         }
-        client.ask(&json!({"do": "read", "topic": topic}));
+        client.call(&json!({"do": "read", "topic": topic}));
     }
-    client.tell(&json!({"do": "member", "topic": "rolled-none", "group": "g"}));
+    client.send(&json!({"do": "member", "topic": "rolled-none", "group": "g"}));
     while let Some(event) = client.next_event(Duration::from_secs(60)) {
         if event["event"] == "committed" {
             break;
         }
     }
-    client.ask(&json!({"do": "stop"}));
+    client.call(&json!({"do": "stop"}));
 }
 
 /// Compares the tools on files corrupted in many ways, and on missing files and invalid arguments.

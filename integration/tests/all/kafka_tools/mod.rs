@@ -6,14 +6,14 @@
 //! times. The wording of a broker's messages may differ ([`sentences`]).
 
 mod dump_log;
-pub(crate) mod normal;
+pub(crate) mod normalise;
 pub(crate) mod sentences;
 pub(crate) mod table;
 
 use std::path::Path;
 use std::time::Duration;
 
-use normal::Place;
+use normalise::Installation;
 use ottla_integration::tools::{Java, or_skip};
 use ottla_integration::{Broker, ClientProgram, KafkaProcess, binary, poll_until};
 use sentences::Sentences;
@@ -37,7 +37,7 @@ pub(crate) fn run_tool(
     stdin: &str,
 ) -> Outcome {
     let command = json!({"class": class, "args": args, "stdin": stdin});
-    let event = tools.ask_within(&command, Duration::from_secs(120)).pop().expect("a last event");
+    let event = tools.call_within(&command, Duration::from_secs(120)).pop().expect("a last event");
     Outcome {
         exit: event["exit"].as_i64().unwrap_or(-1),
         out: event["out"].as_str().unwrap_or_default().to_owned(),
@@ -75,20 +75,20 @@ fn tools_print_what_they_print_for_kafka() {
     let ours = Broker::start(&settings);
     let mut tools = start_tools(java, dir.path());
     let places = [
-        Place::new(&kafka.bootstrap(), &kafka.data_dir(), dir.path()),
-        Place::new(&ours.bootstrap(), &ours.data_dir(), dir.path()),
+        Installation::new(&kafka.bootstrap(), &kafka.data_dir(), dir.path()),
+        Installation::new(&ours.bootstrap(), &ours.data_dir(), dir.path()),
     ];
 
     let mut differences = Vec::new();
     let steps = steps();
     for step in &steps {
-        let mut outcome = |place: &Place| {
+        let mut outcome = |place: &Installation| {
             let args = arguments(step, place);
             place.normalise(step.compare, run_tool(&mut tools, step.class, &args, &step.stdin))
         };
         let [mut wanted, found] = places.each_ref().map(&mut outcome);
         // Kafka acknowledges a change before its broker has applied it, so retry reads.
-        if !same(step, &wanted, &found) && reads(&arguments(step, &places[0])) {
+        if !same(step, &wanted, &found) && is_read_only(&arguments(step, &places[0])) {
             poll_until(LIMIT, || {
                 wanted = outcome(&places[0]);
                 same(step, &wanted, &found).then_some(())
@@ -103,7 +103,7 @@ fn tools_print_what_they_print_for_kafka() {
 }
 
 /// Whether a command with these arguments is read-only.
-pub(crate) fn reads(args: &[String]) -> bool {
+pub(crate) fn is_read_only(args: &[String]) -> bool {
     let has = |words: &[&str]| args.iter().any(|arg| words.contains(&arg.as_str()));
     let changes = ["--alter", "--create", "--delete", "--delete-offsets", "--execute"];
     let looks = ["--describe", "--list", "--time", "--topic-partitions"];
@@ -122,7 +122,7 @@ fn same(step: &Step, wanted: &Outcome, found: &Outcome) -> bool {
     same_out && wanted.exit == found.exit && sentences.same(&wanted.err, &found.err)
 }
 
-fn arguments(step: &Step, place: &Place) -> Vec<String> {
+fn arguments(step: &Step, place: &Installation) -> Vec<String> {
     let mut args: Vec<String> = step.args.split_whitespace().map(|w| place.fill(w)).collect();
     if !step.args.contains("BOOTSTRAP") {
         args.extend(["--bootstrap-server".to_owned(), place.bootstrap.clone()]);

@@ -84,19 +84,20 @@ impl<'a> Sentences<'a> {
     }
 
     fn same_line(&self, wanted: &str, found: &str) -> bool {
-        wanted == found || is_sentence(wanted) && has_words(found, 2) && self.says(wanted, found)
+        wanted == found
+            || is_sentence(wanted) && has_words(found, 2) && self.is_equivalent(wanted, found)
     }
 
     /// Whether the sentence `found` has the prefix that scripts expect and mentions the facts in
     /// `wanted`.
-    pub(crate) fn says(&self, wanted: &str, found: &str) -> bool {
+    pub(crate) fn is_equivalent(&self, wanted: &str, found: &str) -> bool {
         let begins = |line: &str, words: &str| line.trim_start().starts_with(words);
         FIRST_WORDS.iter().all(|words| !begins(wanted, words) || begins(found, words))
             && (self.free
-                || self.named(wanted).iter().all(|fact| words(found).any(|word| word == *fact)))
+                || self.facts(wanted).iter().all(|fact| words(found).any(|word| word == *fact)))
     }
 
-    fn named<'t>(&self, sentence: &'t str) -> Vec<&'t str> {
+    fn facts<'t>(&self, sentence: &'t str) -> Vec<&'t str> {
         let fact = |word: &&str| {
             let number = word.bytes().all(|byte| byte.is_ascii_digit());
             number || word.starts_with(ERROR) || self.typed.contains(word)

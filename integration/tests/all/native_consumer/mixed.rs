@@ -31,7 +31,7 @@ const NAMES: [(Assignor, [&str; 2]); 2] = [
 ];
 
 /// The partitions and offsets delivered to the standard clients.
-type Given = BTreeSet<(i32, i64)>;
+type Delivered = BTreeSet<(i32, i64)>;
 
 #[test]
 fn native_and_stock_clients_share_one_group() {
@@ -75,36 +75,36 @@ async fn shares(
         assignor,
         native: None,
         read: Read::new(),
-        given: Given::new(),
+        delivered: Delivered::new(),
     };
     // The first member to join becomes the group leader.
     if native_leads {
         group.join_native(at);
-        group.complete(1, stock).await;
+        group.wait_until_stable(1, stock).await;
     }
     for (program, strategy) in stock.iter_mut().zip(names) {
         let member = json!({
             "do": "member", "topic": topic, "group": topic, "strategy": strategy,
         });
-        program.tell(&member);
+        program.send(&member);
         if !native_leads && group.native.is_none() {
-            group.complete(1, stock_of(program)).await;
+            group.wait_until_stable(1, stock_of(program)).await;
         }
     }
     if !native_leads {
         group.join_native(at);
     }
-    group.complete(3, stock).await;
+    group.wait_until_stable(3, stock).await;
     produce(at, &topic, Compression::None, SOME..2 * SOME, value).await;
-    group.all_comes(2 * SOME, stock).await;
+    group.wait_for_records(2 * SOME, stock).await;
     // The others must continue without the native member, which may have been the leader.
     let native = group.native.take().expect("it has joined");
     native.close().await;
-    group.complete(2, stock).await;
+    group.wait_until_stable(2, stock).await;
     produce(at, &topic, Compression::None, 2 * SOME..3 * SOME, value).await;
-    group.all_comes(3 * SOME, stock).await;
+    group.wait_for_records(3 * SOME, stock).await;
     for program in stock {
-        program.tell(&json!({"do": "stop"}));
+        program.send(&json!({"do": "stop"}));
         loop {
             let event = program.next_event(LIMIT).expect("the member leaves");
             assert_ne!(event["event"], "error", "{event}");
@@ -133,7 +133,7 @@ struct Mixed<'a> {
     assignor: Assignor,
     native: Option<Consumer>,
     read: Read,
-    given: Given,
+    delivered: Delivered,
 }
 
 impl Mixed<'_> {
@@ -160,7 +160,7 @@ impl Mixed<'_> {
                     let number = |at: usize| record[at].as_i64().expect("a number");
                     let partition = i32::try_from(number(0)).expect("small");
                     assert_eq!(number(1), number(2), "{record}");
-                    self.given.insert((partition, number(1)));
+                    self.delivered.insert((partition, number(1)));
                 }
             }
         }
@@ -168,7 +168,7 @@ impl Mixed<'_> {
 
     /// Waits until `members` members share all partitions, as the native assignor would divide
     /// them.
-    async fn complete(&mut self, members: usize, stock: &mut [ClientProgram]) {
+    async fn wait_until_stable(&mut self, members: usize, stock: &mut [ClientProgram]) {
         loop {
             self.listen(stock).await;
             // The group does not exist until a member has joined.
@@ -193,7 +193,7 @@ impl Mixed<'_> {
             let even = PARTITIONS as usize / members;
             assert!(found.values().all(|given| given.len() == even), "{found:?}");
             if self.assignor == Assignor::Range {
-                assert_eq!(found, self.wanted(&described));
+                assert_eq!(found, self.expected_assignment(&described));
             }
             return;
         }
@@ -209,7 +209,7 @@ impl Mixed<'_> {
     }
 
     /// The assignment that the native assignor computes for these members.
-    fn wanted(&self, described: &DescribedGroup) -> Assignment {
+    fn expected_assignment(&self, described: &DescribedGroup) -> Assignment {
         let counts = PartitionCounts::from([(self.name.as_str().into(), PARTITIONS)]);
         let members = described.members.iter().map(|member| {
             let said = Subscription::decode(&member.member_metadata, self.assignor);
@@ -219,7 +219,7 @@ impl Mixed<'_> {
     }
 
     /// Waits until every record before offset `to` has been delivered to some member.
-    async fn all_comes(&mut self, to: i64, stock: &mut [ClientProgram]) {
+    async fn wait_for_records(&mut self, to: i64, stock: &mut [ClientProgram]) {
         let mut left: BTreeSet<(i32, i64)> = BTreeSet::new();
         for partition in 0..PARTITIONS {
             left.extend((0..to).map(|offset| (partition, offset)));
@@ -230,7 +230,7 @@ impl Mixed<'_> {
                 let native: Option<&BTreeSet<i64>> = self.read.get(partition);
                 native.is_some_and(|offsets| offsets.contains(offset))
             };
-            left.retain(|record| !read(record) && !self.given.contains(record));
+            left.retain(|record| !read(record) && !self.delivered.contains(record));
         }
     }
 }

@@ -15,21 +15,21 @@ use ottla_client::admin::{ConfigEntry, LogDirDescription, ResourceKind};
 use ottla_client::{Admin, ClientConfig, ClientError, Route};
 use ottla_config::Settings;
 use ottla_log::storage::check::Severity;
-use ottla_log::storage::{DiskSpace, RoomRules};
+use ottla_log::storage::{DiskSpace, FreeSpaceConfig};
 use ottla_metadata::CLUSTER_METADATA;
 use ottla_tools::kit::{self, Properties, Stop, block_on};
 use ottla_wire::base::{BrokerId, host_and_port};
 use tokio::net::TcpStream;
 
-use super::dirs::room;
+use super::dirs::check_free_space;
 use super::report::Section;
 
 /// The connect timeout.
-const CONNECT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The request timeout.
-const ANSWER: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A voter is reported if its last fetch is this much older than the most recent one.
-const SILENT_MS: i64 = 5_000;
+const UNRESPONSIVE_MS: i64 = 5_000;
 /// The advice for an advertised address that cannot be reached.
 const ADVERTISED: &str = "start the broker if it is down; if it is running, it advertises the \
      wrong address: fix advertised.listeners";
@@ -77,8 +77,8 @@ pub(super) fn check(bootstrap: &str, command_config: Option<&str>) -> Vec<Sectio
         // Keep the earlier findings: they are often the cause of this error.
         if let Err(error) = cluster(&admin, &mut sections).await {
             let mut section = Section::new("cluster");
-            section.seen = "cannot be described".to_owned();
-            let advice = match sections.iter().any(|section| !section.lines.is_empty()) {
+            section.summary = "cannot be described".to_owned();
+            let advice = match sections.iter().any(|section| !section.findings.is_empty()) {
                 true => "fix the problems above first",
                 false => "check the log of the broker at this address",
             };
@@ -92,9 +92,9 @@ pub(super) fn check(bootstrap: &str, command_config: Option<&str>) -> Vec<Sectio
 fn client(bootstrap: &str, command_config: Option<&str>) -> Result<ClientConfig, Stop> {
     let mut config = ClientConfig::new(bootstrap);
     config.client_id = "ottla-doctor".to_owned();
-    config.connect_timeout = CONNECT;
-    config.request_timeout = ANSWER;
-    config.api_timeout = ANSWER;
+    config.connect_timeout = CONNECT_TIMEOUT;
+    config.request_timeout = REQUEST_TIMEOUT;
+    config.api_timeout = REQUEST_TIMEOUT;
     if let Some(path) = command_config {
         let properties = Properties::file(path)?;
         properties.client(&mut config)?;
@@ -123,7 +123,7 @@ async fn addresses(bootstrap: &str) -> (Section, usize) {
         let advice = "start a broker, or fix the addresses";
         section.add(Severity::Error, bootstrap, "no address can be reached", advice);
     }
-    section.seen = format!("{reached} of {} addresses can be reached", all.len());
+    section.summary = format!("{reached} of {} addresses can be reached", all.len());
     (section, reached)
 }
 
@@ -141,7 +141,7 @@ async fn several_clusters(bootstrap: &str, config: &ClientConfig) -> Option<Sect
         }
     }
     let mut section = Section::new("clusters");
-    section.seen = format!("the addresses belong to {} clusters", clusters.len());
+    section.summary = format!("the addresses belong to {} clusters", clusters.len());
     for (id, addresses) in &clusters {
         let what = format!("is a separate cluster, {id}");
         let advice = "if this is the wrong cluster: copy the data off its nodes, empty their log \
@@ -152,10 +152,10 @@ async fn several_clusters(bootstrap: &str, config: &ClientConfig) -> Option<Sect
 }
 
 async fn connect(address: &str) -> Result<(), String> {
-    match tokio::time::timeout(CONNECT, TcpStream::connect(address)).await {
+    match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(format!("cannot connect: {error}")),
-        Err(_) => Err(format!("no connection within {} s", CONNECT.as_secs())),
+        Err(_) => Err(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())),
     }
 }
 
@@ -164,19 +164,19 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     let found = admin.describe_cluster().await?;
     let mut section = Section::new("brokers");
     let id = found.cluster_id.as_str();
-    section.seen = format!("{} in cluster {id}", found.brokers.len());
+    section.summary = format!("{} in cluster {id}", found.brokers.len());
     if !found.brokers.iter().any(|broker| broker.broker_id == found.controller_id) {
         let what = format!("controller {} is not among the brokers", found.controller_id.0);
         let advice =
             "topics cannot be changed without an active controller: check the controllers' logs";
         section.add(Severity::Error, "cluster", what, advice);
     }
-    let can_decide = quorum(admin, &mut section).await;
+    let has_quorum = quorum(admin, &mut section).await;
     let mut dirs = Section::new("log directories");
     let mut first_settings = None;
     for broker in &found.brokers {
         let place = format!("broker {} ({}:{})", broker.broker_id.0, broker.host, broker.port);
-        if !one_broker(admin, broker, &place, &mut section).await {
+        if !check_broker(admin, broker, &place, &mut section).await {
             continue;
         }
         let settings = settings_of(admin, broker.broker_id.0).await.unwrap_or_else(|error| {
@@ -190,7 +190,7 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
         });
         super::overridden::check(&place, &settings, &mut section);
         match admin.describe_log_dirs(broker.broker_id.0).await {
-            Ok(found) => log_dirs(&place, &found, room_rules(&settings), &mut dirs),
+            Ok(found) => log_dirs(&place, &found, free_space_rules(&settings), &mut dirs),
             Err(error) => {
                 dirs.add(
                     Severity::Warning,
@@ -202,9 +202,9 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
         }
         first_settings.get_or_insert(settings);
     }
-    let is_reached = section.lines.iter().all(|line| line.advice != ADVERTISED);
+    let is_reached = section.findings.iter().all(|line| line.advice != ADVERTISED);
     // List disk problems first: they often cause the others.
-    sections.extend(match dirs.lines.is_empty() {
+    sections.extend(match dirs.findings.is_empty() {
         true => [section, dirs],
         false => [dirs, section],
     });
@@ -214,7 +214,7 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     }
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0).collect();
     sections.push(super::topics::check(admin, brokers, &first_settings.unwrap_or_default()).await?);
-    if can_decide {
+    if has_quorum {
         sections.push(super::groups::check(admin).await?);
     }
     Ok(())
@@ -228,13 +228,13 @@ async fn quorum(admin: &Admin, section: &mut Section) -> bool {
     let topic = TopicData::default().with_topic_name(name).with_partitions(vec![partition]);
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
     // Assume a healthy quorum if the broker does not support DescribeQuorum.
-    let Ok(answer) = admin.ask(Route::Any, request).await else { return true };
-    let found = answer.topics.first().and_then(|topic| topic.partitions.first());
-    silent_voters(found, section);
+    let Ok(response) = admin.ask(Route::Any, request).await else { return true };
+    let found = response.topics.first().and_then(|topic| topic.partitions.first());
+    unresponsive_voters(found, section);
     if found.is_none_or(|found| found.error_code != ResponseError::NotLeaderOrFollower.code()) {
         return true;
     }
-    let voters: Vec<_> = answer.nodes.iter().map(|node| node.node_id.0.to_string()).collect();
+    let voters: Vec<_> = response.nodes.iter().map(|node| node.node_id.0.to_string()).collect();
     let named = if voters.is_empty() { String::new() } else { format!(" ({})", voters.join(", ")) };
     let what = format!(
         "controller quorum lost: a majority of the voters{named} is unreachable; replicated \
@@ -247,15 +247,15 @@ async fn quorum(admin: &Admin, section: &mut Section) -> bool {
 
 /// Reports voters that the quorum leader has not heard from. They may not be brokers, in which case
 /// no other check covers them.
-fn silent_voters(found: Option<&QuorumState>, section: &mut Section) {
+fn unresponsive_voters(found: Option<&QuorumState>, section: &mut Section) {
     let Some(found) = found else { return };
-    let heard = |voter: &ReplicaState| voter.last_fetch_timestamp;
-    let newest = found.current_voters.iter().map(heard).max().unwrap_or(0);
+    let last_fetch = |voter: &ReplicaState| voter.last_fetch_timestamp;
+    let newest = found.current_voters.iter().map(last_fetch).max().unwrap_or(0);
     for voter in &found.current_voters {
         let id = voter.replica_id.0;
         // The leader does not fetch from itself.
-        if id != found.leader_id.0 && newest - heard(voter) > SILENT_MS {
-            let since = match heard(voter) {
+        if id != found.leader_id.0 && newest - last_fetch(voter) > UNRESPONSIVE_MS {
+            let since = match last_fetch(voter) {
                 ..0 => "since the last election".to_owned(),
                 at_ms => format!("for {} s", (newest - at_ms) / 1_000),
             };
@@ -269,7 +269,7 @@ fn silent_voters(found: Option<&QuorumState>, section: &mut Section) {
 
 /// Checks that a broker is reachable at its advertised address and supports the required APIs.
 /// Returns false if it does not respond.
-async fn one_broker(
+async fn check_broker(
     admin: &Admin,
     broker: &DescribeClusterBroker,
     place: &str,
@@ -285,8 +285,8 @@ async fn one_broker(
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
     let route = Route::Broker(BrokerId(broker.broker_id.0));
     match admin.ask(route, request).await {
-        Ok(answer) => {
-            let known: BTreeSet<i16> = answer.api_keys.iter().map(|api| api.api_key).collect();
+        Ok(response) => {
+            let known: BTreeSet<i16> = response.api_keys.iter().map(|api| api.api_key).collect();
             for key in NEEDED.iter().filter(|key| !known.contains(&(**key as i16))) {
                 let what = format!("does not support {key:?}");
                 section.add(
@@ -313,14 +313,19 @@ async fn settings_of(admin: &Admin, id: i32) -> Result<Vec<ConfigEntry>, ClientE
 }
 
 /// Returns a broker's free space limits. The broker reports the setting only if it was set.
-fn room_rules(settings: &[ConfigEntry]) -> RoomRules {
-    let least = settings.iter().find(|entry| entry.name == "ottla.disk.min.free.bytes");
-    let least = least.and_then(|entry| entry.value.as_ref()?.parse().ok());
-    let rules = ottla_broker::storage::room_rules(&Settings::defaults());
-    RoomRules { least_free: least.unwrap_or(rules.least_free), ..rules }
+fn free_space_rules(settings: &[ConfigEntry]) -> FreeSpaceConfig {
+    let min = settings.iter().find(|entry| entry.name == "ottla.disk.min.free.bytes");
+    let min = min.and_then(|entry| entry.value.as_ref()?.parse().ok());
+    let rules = ottla_broker::storage::free_space_rules(&Settings::defaults());
+    FreeSpaceConfig { min_free: min.unwrap_or(rules.min_free), ..rules }
 }
 
-fn log_dirs(place: &str, dirs: &[LogDirDescription], rules: RoomRules, section: &mut Section) {
+fn log_dirs(
+    place: &str,
+    dirs: &[LogDirDescription],
+    rules: FreeSpaceConfig,
+    section: &mut Section,
+) {
     for dir in dirs {
         let mut place = format!("{place} {}", dir.path);
         if let Some(error) = dir.error {
@@ -330,12 +335,12 @@ fn log_dirs(place: &str, dirs: &[LogDirDescription], rules: RoomRules, section: 
         let bytes = |value: Option<i64>| value.and_then(|bytes| u64::try_from(bytes).ok());
         if let (Some(total), Some(free)) = (bytes(dir.total_bytes), bytes(dir.usable_bytes)) {
             let space = DiskSpace { free, total };
-            if let Some((severity, what, advice)) = room(space, rules) {
+            if let Some((severity, what, advice)) = check_free_space(space, rules) {
                 section.add(severity, &*place, what, advice);
             }
             place.push_str(&format!(" ({space})"));
         }
-        section.seen = match section.seen.as_str() {
+        section.summary = match section.summary.as_str() {
             "" => place,
             before => format!("{before}, {place}"),
         };
@@ -361,9 +366,9 @@ mod tests {
             dir("/c", Some(ResponseError::KafkaStorageError), 500),
         ];
         let mut section = Section::new("log directories");
-        log_dirs("broker 1", &dirs, RoomRules::default(), &mut section);
+        log_dirs("broker 1", &dirs, FreeSpaceConfig::default(), &mut section);
         let found: Vec<_> =
-            section.lines.iter().map(|line| (line.severity, line.place.as_str())).collect();
+            section.findings.iter().map(|line| (line.severity, line.place.as_str())).collect();
         assert_eq!(found, [(Severity::Warning, "broker 1 /b"), (Severity::Error, "broker 1 /c")]);
     }
 }

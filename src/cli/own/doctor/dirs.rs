@@ -4,26 +4,29 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use ottla_log::storage::check::{Checked, Severity, check_dir_with, segment_bytes};
-use ottla_log::storage::{Disk, DiskSpace, RealDisk, RoomRules};
+use ottla_log::storage::check::{CheckReport, Severity, check_dir_with, segment_bytes};
+use ottla_log::storage::{Disk, DiskSpace, FreeSpaceConfig, RealDisk};
 use ottla_tools::kit::Progress;
 use ottla_wire::base::TopicPartition;
 
 use super::report::Section;
 
 /// A disk is reported as nearly full if less than its size divided by this is free.
-pub(super) const FREE: u64 = 20;
+pub(super) const MIN_FREE_DIVISOR: u64 = 20;
 
 /// Checks a disk's free space. Returns the severity, the problem and the advice, if there is a
 /// problem.
-pub(super) fn room(space: DiskSpace, rules: RoomRules) -> Option<(Severity, String, &'static str)> {
-    if space.free < rules.on(space).least_free.max(1) {
+pub(super) fn check_free_space(
+    space: DiskSpace,
+    rules: FreeSpaceConfig,
+) -> Option<(Severity, String, &'static str)> {
+    if space.free < rules.capped_for(space).min_free.max(1) {
         let what = format!("disk full, {space}: writes are rejected");
         let advice = "delete records or topics, lower the retention, or enlarge the disk; do not \
              delete files in the directory by hand";
         return Some((Severity::Error, what, advice));
     }
-    (space.free < space.total / FREE).then(|| {
+    (space.free < space.total / MIN_FREE_DIVISOR).then(|| {
         let advice = "lower the retention, delete records, or enlarge the disk";
         (Severity::Warning, format!("disk nearly full, {space}"), advice)
     })
@@ -31,7 +34,7 @@ pub(super) fn room(space: DiskSpace, rules: RoomRules) -> Option<(Severity, Stri
 
 /// Checks each directory, and that they all belong to the same node. `node` is the configured node
 /// id, and `rules` are the broker's free space limits.
-pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: RoomRules) -> Vec<Section> {
+pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: FreeSpaceConfig) -> Vec<Section> {
     let mut sections = Vec::new();
     let total = dirs.iter().map(|dir| segment_bytes(&RealDisk, dir)).sum();
     let progress = RefCell::new(Progress::of_bytes(Some(total)));
@@ -45,23 +48,23 @@ pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: RoomRules) -> Ve
     for dir in dirs {
         let mut section = Section::new(dir.display().to_string());
         if !dir.exists() {
-            section.seen = "not found".to_owned();
+            section.summary = "not found".to_owned();
             let advice = "the broker creates it at startup; check that the path is correct";
             section.add(Severity::Note, dir.display().to_string(), "does not exist", advice);
             sections.push(section);
             continue;
         }
         let checked = check_dir_with(&RealDisk, dir, &read);
-        section.seen = seen(&checked);
+        section.summary = summary(&checked);
         // Report free space first: a full disk causes many of the other findings.
         if let Some(space) = RealDisk.space(dir) {
-            section.seen.push_str(&format!("; {space}"));
-            if let Some((severity, what, advice)) = room(space, rules) {
+            section.summary.push_str(&format!("; {space}"));
+            if let Some((severity, what, advice)) = check_free_space(space, rules) {
                 section.add(severity, dir.display().to_string(), what, advice);
             }
         }
         for finding in &checked.findings {
-            let (what, advice) = (finding.wrong.to_string(), finding.wrong.advice());
+            let (what, advice) = (finding.kind.to_string(), finding.kind.advice());
             section.add(finding.severity, finding.path.display().to_string(), what, advice);
         }
         if let Some(meta) = &checked.meta {
@@ -92,7 +95,7 @@ pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: RoomRules) -> Ve
     sections
 }
 
-fn seen(checked: &Checked) -> String {
+fn summary(checked: &CheckReport) -> String {
     let whose = match &checked.meta {
         Some(meta) => format!("node {} of cluster {}, ", meta.node_id, meta.cluster_id),
         None => String::new(),
@@ -123,34 +126,34 @@ mod tests {
             let node = i32::try_from(node).expect("small");
             std::fs::write(dir.join("meta.properties"), meta(node)).expect("a file");
         }
-        let sections = check(&dirs, None, RoomRules::default());
+        let sections = check(&dirs, None, FreeSpaceConfig::default());
         let errors: Vec<&str> = sections
             .iter()
-            .flat_map(|section| &section.lines)
+            .flat_map(|section| &section.findings)
             .filter(|line| line.severity == Severity::Error)
             .map(|line| line.what.as_str())
             .collect();
         assert_eq!(errors.len(), 2, "{errors:?}");
         assert!(errors[0].starts_with("belongs to node 1 of cluster c, not to node 0"));
         assert!(errors[1].starts_with("the partition is also in "));
-        assert_eq!(sections[2].lines[0].severity, Severity::Note);
+        assert_eq!(sections[2].findings[0].severity, Severity::Note);
     }
 
     #[test]
     fn the_settings_say_whose_a_directory_should_be() {
         let root = tempfile::tempdir().expect("a directory");
         std::fs::write(root.path().join("meta.properties"), meta(1)).expect("a file");
-        let wrong = check(&[root.path().to_owned()], Some(2), RoomRules::default());
-        assert!(wrong[0].lines.iter().any(|line| line.severity == Severity::Error));
-        let right = check(&[root.path().to_owned()], Some(1), RoomRules::default());
-        assert!(right[0].lines.is_empty());
+        let wrong = check(&[root.path().to_owned()], Some(2), FreeSpaceConfig::default());
+        assert!(wrong[0].findings.iter().any(|line| line.severity == Severity::Error));
+        let right = check(&[root.path().to_owned()], Some(1), FreeSpaceConfig::default());
+        assert!(right[0].findings.is_empty());
     }
 
     #[test]
     fn a_disk_is_full_when_the_broker_says_so() {
-        let rules = RoomRules { least_free: 64 << 20, reserve: 0 };
+        let rules = FreeSpaceConfig { min_free: 64 << 20, reserve: 0 };
         let of = |free| {
-            let found = room(DiskSpace { free, total: 10 << 30 }, rules);
+            let found = check_free_space(DiskSpace { free, total: 10 << 30 }, rules);
             found.map(|(severity, what, _)| (severity, what))
         };
         assert_eq!(of(1 << 30), None);

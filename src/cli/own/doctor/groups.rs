@@ -14,17 +14,17 @@ use crate::cli::own::top::sample::{self, Sample};
 /// A rebalance that is still in progress after this long is reported.
 const REBALANCE: Duration = Duration::from_secs(3);
 /// A group with a smaller lag is not sampled again.
-const LAG: i64 = 1_000;
+const MIN_LAG: i64 = 1_000;
 /// The delays before further lag samples: a short one, which rules out most groups, and one long
 /// enough for every consumer to commit (`auto.commit.interval.ms`).
-const LOOKS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+const SAMPLE_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 
 /// Reports groups that are stuck in a rebalance, have a growing lag, or have committed offsets
 /// beyond the log end.
 pub(super) async fn check(admin: &Admin) -> Result<Section, ClientError> {
     let mut section = Section::new("groups");
     let all = admin.list_groups().await?;
-    section.seen = counted(all.len(), "group");
+    section.summary = counted(all.len(), "group");
     if !all.is_empty() {
         let first = sample::take(admin).await?;
         ahead_of_logs(admin, &first, &mut section).await?;
@@ -57,9 +57,9 @@ async fn falling_behind(
     section: &mut Section,
 ) -> Result<(), ClientError> {
     let mut suspects: Vec<_> =
-        first.groups.keys().filter(|id| lag(id, &first, &first) >= LAG).collect();
+        first.groups.keys().filter(|id| lag(id, &first, &first) >= MIN_LAG).collect();
     let mut last = first.clone();
-    for pause in LOOKS {
+    for pause in SAMPLE_DELAYS {
         if suspects.is_empty() {
             break;
         }

@@ -15,7 +15,7 @@ mod topics;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use ottla_broker::storage::room_rules;
+use ottla_broker::storage::free_space_rules;
 use ottla_config::{Loaded, Settings};
 use ottla_tools::kit::contexts::{self, Context};
 
@@ -50,7 +50,7 @@ pub(crate) struct Arguments {
 /// Runs the checks and prints the findings.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let file = arguments.command_config.as_deref();
-    let in_dirs = |dirs| dirs::check(dirs, None, room_rules(&Settings::defaults()));
+    let in_dirs = |dirs| dirs::check(dirs, None, free_space_rules(&Settings::defaults()));
     let sections = if let Some(bootstrap) = &arguments.bootstrap_server {
         broker::check(bootstrap, file)
     } else if !arguments.log_dirs.is_empty() {
@@ -71,7 +71,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         Output::Table => report.text(),
         Output::Json => format!("{:#}\n", report.json()),
     })?;
-    Ok(if report.is_sound() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if report.is_healthy() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Returns the named context, or the current one if there is nothing else to check.
@@ -85,7 +85,7 @@ fn context(arguments: &Arguments, loaded: Option<&Loaded>) -> Result<Option<Cont
     if named.is_none() && !loaded.is_some_and(|it| is_bare(&it.settings)) {
         return Ok(None);
     }
-    Ok(contexts::chosen(named).map_err(Failure::Context)?.map(|(_, context)| context))
+    Ok(contexts::resolve(named).map_err(Failure::Context)?.map(|(_, context)| context))
 }
 
 /// Checks the settings and the log directories that they name.
@@ -94,8 +94,8 @@ fn from_settings(loaded: Result<Loaded, Failure>) -> Vec<Section> {
     let mut sections = vec![section];
     if let Some(settings) = loaded {
         let node = settings.get("node.id").and_then(|id| id.parse().ok()).filter(|id| *id >= 0);
-        sections.extend(dirs::check(&settings.log_dirs, node, room_rules(&settings)));
-        sections.push(start::check(&ottla_broker::broker::asked(&settings)));
+        sections.extend(dirs::check(&settings.log_dirs, node, free_space_rules(&settings)));
+        sections.push(start::check(&ottla_broker::broker::startup_settings(&settings)));
     }
     sections
 }

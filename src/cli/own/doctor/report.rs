@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 /// One problem that a check found.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct Finding {
     pub(super) severity: Severity,
     /// The affected file, broker, topic or setting.
     pub(super) place: String,
@@ -20,8 +20,8 @@ pub(super) struct Section {
     /// The subject's name.
     pub(super) title: String,
     /// A summary of what was checked.
-    pub(super) seen: String,
-    pub(super) lines: Vec<Line>,
+    pub(super) summary: String,
+    pub(super) findings: Vec<Finding>,
 }
 
 impl Section {
@@ -37,7 +37,7 @@ impl Section {
         advice: impl Into<String>,
     ) {
         let (place, what, advice) = (place.into(), what.into(), advice.into());
-        self.lines.push(Line { severity, place, what, advice });
+        self.findings.push(Finding { severity, place, what, advice });
     }
 }
 
@@ -49,12 +49,12 @@ pub(super) struct Report {
 
 impl Report {
     /// Whether no finding is an error.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_healthy(&self) -> bool {
         self.count(Severity::Error) == 0
     }
 
     fn count(&self, severity: Severity) -> usize {
-        let lines = self.sections.iter().flat_map(|section| &section.lines);
+        let lines = self.sections.iter().flat_map(|section| &section.findings);
         lines.filter(|line| line.severity == severity).count()
     }
 
@@ -62,8 +62,8 @@ impl Report {
     pub(super) fn text(&self) -> String {
         let mut text = String::new();
         for section in &self.sections {
-            text.push_str(&format!("{}: {}\n", section.title, section.seen));
-            for line in &section.lines {
+            text.push_str(&format!("{}: {}\n", section.title, section.summary));
+            for line in &section.findings {
                 let severity = line.severity.name();
                 text.push_str(&format!("  {severity:<8} {}: {}\n", line.place, line.what));
                 if !line.advice.is_empty() {
@@ -82,7 +82,7 @@ impl Report {
     /// Formats the report as JSON.
     pub(super) fn json(&self) -> Value {
         let sections = self.sections.iter().map(|section| {
-            let findings = section.lines.iter().map(|line| {
+            let findings = section.findings.iter().map(|line| {
                 json!({
                     "severity": line.severity.name(),
                     "place": line.place,
@@ -92,7 +92,7 @@ impl Report {
             });
             json!({
                 "checked": section.title,
-                "seen": section.seen,
+                "seen": section.summary,
                 "findings": findings.collect::<Vec<_>>(),
             })
         });
@@ -111,17 +111,17 @@ mod tests {
     #[test]
     fn errors_decide_and_warnings_do_not() {
         let mut section = Section::new("/data");
-        section.seen = "1 partition".to_owned();
+        section.summary = "1 partition".to_owned();
         section.add(Severity::Warning, "a", "is odd", "look at it");
         let mut report = Report { sections: vec![section] };
-        assert!(report.is_sound());
+        assert!(report.is_healthy());
         assert_eq!(
             report.text(),
             "/data: 1 partition\n  warning  a: is odd\n           look at it\n\
              0 errors, 1 warning\n"
         );
         report.sections[0].add(Severity::Error, "b", "is gone", "");
-        assert!(!report.is_sound());
+        assert!(!report.is_healthy());
         assert_eq!(report.json()["errors"], 1);
         assert_eq!(report.json()["sections"][0]["findings"][1]["place"], "b");
         let empty = Report { sections: Vec::new() };

@@ -14,7 +14,7 @@ pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Setting
     let loaded = match loaded {
         Ok(loaded) => loaded,
         Err(failure) => {
-            section.seen = "invalid".to_owned();
+            section.summary = "invalid".to_owned();
             match failure {
                 Failure::Settings(error) => {
                     for fault in iter::once(&error).chain(&error.beside.more) {
@@ -29,7 +29,7 @@ pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Setting
         }
     };
     let given = loaded.settings.values().fixed().count();
-    section.seen = format!("{given} set, the rest are defaults");
+    section.summary = format!("{given} set, the rest are defaults");
     note(&loaded.notices, &mut section);
     replication(&loaded.settings, &mut section);
     (section, Some(loaded.settings))
@@ -78,7 +78,7 @@ mod tests {
         let settings = Settings::with(pairs.iter().copied()).expect("settings");
         let mut section = Section::new("settings");
         replication(&settings, &mut section);
-        section.lines.iter().map(|line| line.severity).collect()
+        section.findings.iter().map(|line| line.severity).collect()
     }
 
     #[test]

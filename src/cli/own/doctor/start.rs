@@ -1,33 +1,33 @@
 //! Checks whether a broker would start on its log directories, using the startup code's own logic.
 
 use ottla_log::storage::check::Severity;
-use ottla_log::storage::start::{Asked, decide, look};
+use ottla_log::storage::start::{StartupSettings, decide, inspect};
 use ottla_log::storage::{RealDisk, StorageError};
 
 use super::report::Section;
 
 /// Checks the log directories against the metadata, without changing anything.
-pub(super) fn check(asked: &Asked) -> Section {
+pub(super) fn check(asked: &StartupSettings) -> Section {
     let mut section = Section::new("start");
-    let plan = look(&RealDisk, asked).and_then(|seen| Ok(decide(asked, &seen)?));
+    let plan = inspect(&RealDisk, asked).and_then(|seen| Ok(decide(asked, &seen)?));
     match plan {
         Ok(plan) => {
-            section.seen = format!("the metadata log is in {}", plan.metadata_dir.display());
-            for partition in &plan.anew {
+            section.summary = format!("the metadata log is in {}", plan.metadata_dir.display());
+            for partition in &plan.recreate {
                 let what = "its log is missing: it will be recreated empty";
                 section.add(Severity::Warning, partition.to_string(), what, "");
             }
-            for log in plan.set_aside.iter().chain(&plan.give_up) {
+            for log in plan.deleted_logs.iter().chain(&plan.abandon) {
                 let place = log.dir.join(log.partition.dir_name()).display().to_string();
                 let what = "belongs to no topic: it will be quarantined by renaming";
                 section.add(Severity::Warning, place, what, "");
             }
         }
         Err(StorageError::Locked { .. }) => {
-            section.seen = "a broker has the directories open".to_owned();
+            section.summary = "a broker has the directories open".to_owned();
         }
         Err(error) => {
-            section.seen = "a broker would not start".to_owned();
+            section.summary = "a broker would not start".to_owned();
             section.add(Severity::Error, "log.dirs", error.to_string(), "");
         }
     }

@@ -24,8 +24,8 @@ pub(super) async fn check(
     topic_states(&listed, &moving, &mut section);
     let names: Vec<String> = listed.iter().map(|topic| name_of(topic).to_owned()).collect();
     let of_topics = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
-    too_few_in_sync(&listed, &of_topics, &mut section);
-    offsets_of_groups(&listed, settings, brokers.len(), &mut section);
+    under_min_isr(&listed, &of_topics, &mut section);
+    offsets_topic(&listed, settings, brokers.len(), &mut section);
     // Brokers that are down are assigned replicas too.
     let partitions = listed.iter().flat_map(|topic| &topic.partitions);
     brokers.extend(partitions.flat_map(|it| &it.replica_nodes).map(|id| id.0));
@@ -41,7 +41,7 @@ fn topic_states(topics: &[MetadataResponseTopic], moving: &[Reassignment], secti
         moving.iter().find(is_it).is_some_and(|it| it.adding.contains(&id))
     };
     let partitions = topics.iter().map(|topic| topic.partitions.len()).sum::<usize>();
-    section.seen = format!("{} with {partitions} partitions", topics.len());
+    section.summary = format!("{} with {partitions} partitions", topics.len());
     let mut missing: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     for topic in topics {
         let name = name_of(topic);
@@ -87,17 +87,17 @@ fn name_of(topic: &MetadataResponseTopic) -> &str {
 
 /// Reports partitions below `min.insync.replicas`, which reject writes with acks=all. `settings`
 /// holds the topics' settings in the same order, where available.
-fn too_few_in_sync(
+fn under_min_isr(
     topics: &[MetadataResponseTopic],
     settings: &[Result<Vec<ConfigEntry>, impl Sized>],
     section: &mut Section,
 ) {
     for (topic, settings) in topics.iter().zip(settings) {
-        let least = settings.iter().flatten().find(|it| it.name == "min.insync.replicas");
-        let least = least.and_then(|it| it.value.as_deref()?.parse::<usize>().ok()).unwrap_or(1);
+        let min = settings.iter().flatten().find(|it| it.name == "min.insync.replicas");
+        let min = min.and_then(|it| it.value.as_deref()?.parse::<usize>().ok()).unwrap_or(1);
         let refuses = topic.partitions.iter().filter(|partition| {
-            let least = least.min(partition.replica_nodes.len());
-            partition.leader_id.0 >= 0 && partition.isr_nodes.len() < least
+            let min = min.min(partition.replica_nodes.len());
+            partition.leader_id.0 >= 0 && partition.isr_nodes.len() < min
         });
         let refuses: Vec<_> = refuses.map(|it| it.partition_index.to_string()).collect();
         if refuses.is_empty() {
@@ -106,7 +106,7 @@ fn too_few_in_sync(
         let (count, first) = (refuses.len(), refuses.into_iter().next().unwrap_or_default());
         let what = format!(
             "{count} of its partitions reject writes with acks=all, including partition \
-             {first}: the ISR is smaller than min.insync.replicas={least}"
+             {first}: the ISR is smaller than min.insync.replicas={min}"
         );
         let advice =
             "start the brokers of the missing replicas, or lower the topic's min.insync.replicas";
@@ -132,7 +132,7 @@ fn new_topics(settings: &[ConfigEntry], brokers: usize, section: &mut Section) {
 
 /// Reports if the offsets topic has fewer replicas than it could, as after a single broker has
 /// grown into a cluster.
-fn offsets_of_groups(
+fn offsets_topic(
     topics: &[MetadataResponseTopic],
     settings: &[ConfigEntry],
     brokers: usize,
@@ -181,7 +181,7 @@ mod tests {
         let mut section = Section::new("topics");
         topic_states(&[topic], &[], &mut section);
         let found: Vec<_> =
-            section.lines.iter().map(|line| (line.severity, line.place.as_str())).collect();
+            section.findings.iter().map(|line| (line.severity, line.place.as_str())).collect();
         let expected =
             [(Severity::Error, "t-2"), (Severity::Error, "t-3"), (Severity::Warning, "broker 2")];
         assert_eq!(found, expected);
@@ -203,11 +203,11 @@ mod tests {
                 partition(1, &[1]),
                 partition(2, &[1]),
             ]);
-        let found = |least: &str| {
+        let found = |min: &str| {
             let mut section = Section::new("topics");
-            let settings = vec![entry("min.insync.replicas", least)];
-            too_few_in_sync(std::slice::from_ref(&topic), &[Ok::<_, ()>(settings)], &mut section);
-            section.lines.into_iter().map(|line| line.what).collect::<String>()
+            let settings = vec![entry("min.insync.replicas", min)];
+            under_min_isr(std::slice::from_ref(&topic), &[Ok::<_, ()>(settings)], &mut section);
+            section.findings.into_iter().map(|line| line.what).collect::<String>()
         };
         assert_eq!(found("1"), "");
         assert!(found("2").starts_with(
@@ -237,7 +237,7 @@ mod tests {
             ];
             let mut section = Section::new("topics");
             new_topics(&settings, brokers, &mut section);
-            section.lines.len()
+            section.findings.len()
         };
         assert_eq!(found("3", "true", 1), 1);
         assert_eq!(found("3", "true", 3), 0);
@@ -254,8 +254,8 @@ mod tests {
         let found = |wanted: &str, brokers| {
             let mut section = Section::new("topics");
             let settings = [entry("offsets.topic.replication.factor", wanted)];
-            offsets_of_groups(&topics, &settings, brokers, &mut section);
-            section.lines.len()
+            offsets_topic(&topics, &settings, brokers, &mut section);
+            section.findings.len()
         };
         assert_eq!([found("3", 3), found("3", 1), found("1", 3)], [1, 0, 0]);
     }

@@ -7,7 +7,7 @@ use ratatui::style::{Modifier, Style};
 use ratatui::text::Line;
 use ratatui::widgets::{Block, Paragraph, Row, Table};
 
-use super::rates::{View, shown};
+use super::rates::{View, format_rate};
 
 /// The width of a number column: `12.3M`, or an offset of ten digits.
 const NUMBER: u16 = 10;
@@ -19,7 +19,7 @@ pub(super) struct Title<'a> {
     pub(super) bootstrap: &'a str,
     pub(super) interval: f64,
     pub(super) paused: bool,
-    pub(super) trouble: Option<&'a ClientError>,
+    pub(super) error: Option<&'a ClientError>,
 }
 
 impl Title<'_> {
@@ -27,15 +27,15 @@ impl Title<'_> {
         let first = format!(
             "ottla top · {} · {} records/s in · {} records/s out",
             self.bootstrap,
-            shown(view.produced),
-            shown(view.consumed),
+            format_rate(view.produced),
+            format_rate(view.consumed),
         );
-        let second = match (self.trouble, self.paused) {
+        let second = match (self.error, self.paused) {
             (Some(error), _) => format!("{error}; trying again"),
             (None, true) => "paused · space resumes · q quits".to_owned(),
             (None, false) => format!("every {} s · space pauses · q quits", self.interval),
         };
-        [first, view.health.words().unwrap_or_else(|| "all replicas in sync".to_owned()), second]
+        [first, view.health.summary().unwrap_or_else(|| "all replicas in sync".to_owned()), second]
     }
 }
 
@@ -53,12 +53,14 @@ pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
     frame.render_widget(Paragraph::new(vec![first, Line::raw(health), Line::raw(second)]), head);
 
     let rows = view.topics.iter().map(|row| {
-        let numbers = [row.partitions.to_string(), shown(row.produced), shown(row.consumed)];
+        let numbers =
+            [row.partitions.to_string(), format_rate(row.produced), format_rate(row.consumed)];
         cells(&row.name, &numbers)
     });
     table(frame, topics, "topics", &["topic", "partitions", "in/s", "out/s"], rows.collect());
     let rows = view.groups.iter().map(|row| {
-        let numbers = [row.state.clone(), row.lag_shown(), shown(row.consumed), row.until_shown()];
+        let numbers =
+            [row.state.clone(), row.lag_text(), format_rate(row.consumed), row.until_done_text()];
         cells(&row.name, &numbers)
     });
     let titles = ["group", "state", "lag", "out/s", "done in"];
@@ -66,7 +68,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
     let rows = view
         .partitions
         .iter()
-        .map(|row| cells(&row.name, &[shown(row.produced), row.end.to_string()]));
+        .map(|row| cells(&row.name, &[format_rate(row.produced), row.end.to_string()]));
     let titles = ["partition", "in/s", "end"];
     table(frame, partitions, "busiest partitions", &titles, rows.collect());
 }
@@ -83,14 +85,14 @@ fn table(
     rows: Vec<Vec<String>>,
 ) {
     // The name column gets the width that the numbers leave.
-    let widths = titles.iter().enumerate().map(|(place, title)| match (place, *title) {
+    let widths = titles.iter().enumerate().map(|(column, title)| match (column, *title) {
         (0, _) => Constraint::Fill(1),
         (_, "state") => Constraint::Length(STATE),
         _ => Constraint::Length(NUMBER),
     });
     let widths: Vec<Constraint> = widths.collect();
     let row = |cells: Vec<String>| {
-        Row::new(cells.into_iter().enumerate().map(|(place, cell)| match place {
+        Row::new(cells.into_iter().enumerate().map(|(column, cell)| match column {
             0 => Line::raw(cell),
             _ => Line::raw(cell).right_aligned(),
         }))
@@ -140,7 +142,7 @@ mod tests {
     #[test]
     fn the_screen_shows_rates_lag_and_partitions() {
         let title =
-            Title { bootstrap: "localhost:9092", interval: 1.0, paused: false, trouble: None };
+            Title { bootstrap: "localhost:9092", interval: 1.0, paused: false, error: None };
         let drawn = screen(120, 30, &title);
         for part in ["1.5k records/s in", "orders", "billing", "42", "orders-2", "q quits"] {
             assert!(drawn.contains(part), "{part} is not on the screen\n{drawn}");
@@ -153,7 +155,7 @@ mod tests {
             assert!(narrow.contains(part), "{part} is not on the screen\n{narrow}");
         }
         let trouble = ClientError::TimedOut;
-        let title = Title { trouble: Some(&trouble), ..title };
+        let title = Title { error: Some(&trouble), ..title };
         assert!(screen(120, 30, &title).contains("trying again"));
         // A screen too small for any content must not cause a panic.
         screen(3, 2, &title);

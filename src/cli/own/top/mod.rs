@@ -15,7 +15,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use ottla_client::{Admin, ClientConfig, ClientError};
-use ottla_tools::kit::{block_on, contexts, interrupted, note};
+use ottla_tools::kit::{block_on, contexts, interrupted, remember_cluster};
 
 use self::rates::View;
 use self::sample::Sample;
@@ -23,7 +23,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::print;
 
 /// How often to poll the keyboard.
-const KEYS: Duration = Duration::from_millis(50);
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -76,7 +76,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     if !live {
         // The live screen has its own line for errors, so the stderr diagnosis is only for text
         // output.
-        note(&config);
+        remember_cluster(&config);
     }
     block_on(async {
         config.client_id = "ottla-top".to_owned();
@@ -98,10 +98,10 @@ fn client(arguments: &Arguments) -> Result<ClientConfig, Failure> {
     let given = arguments.bootstrap_server.as_deref();
     let context = match (given, &arguments.context) {
         (Some(_), None) => None,
-        (_, named) => contexts::chosen(named.as_deref()).map_err(Failure::Context)?,
+        (_, named) => contexts::resolve(named.as_deref()).map_err(Failure::Context)?,
     };
     let address = given.or(context.as_ref().map(|(_, context)| &*context.bootstrap_server));
-    let mut config = ClientConfig::new(address.unwrap_or(contexts::USUAL));
+    let mut config = ClientConfig::new(address.unwrap_or(contexts::DEFAULT_ADDRESS));
     if let Some((_, context)) = context {
         let properties = context.properties().and_then(|all| all.client(&mut config));
         properties.map_err(|stop| {
@@ -157,13 +157,13 @@ async fn show(
     let mut view = View::between(&before, &before);
     let mut trouble: Option<ClientError> = None;
     let mut paused = false;
-    let mut keys = tokio::time::interval(KEYS);
+    let mut keys = tokio::time::interval(KEY_POLL_INTERVAL);
     loop {
         let title = draw::Title {
             bootstrap,
             interval: arguments.interval,
             paused,
-            trouble: trouble.as_ref(),
+            error: trouble.as_ref(),
         };
         screen.draw(|frame| draw::draw(frame, &title, &view)).map_err(Failure::Terminal)?;
         let next = async {

@@ -128,11 +128,11 @@ impl View {
     pub(super) fn text(&self, rows: usize) -> String {
         let mut text = format!(
             "{} records/s in, {} records/s out over {:.1} s, {} offline partitions\n{}\n",
-            shown(self.produced),
-            shown(self.consumed),
+            format_rate(self.produced),
+            format_rate(self.consumed),
             self.seconds,
             self.health.offline.len(),
-            self.health.words().map(|line| line + "\n").unwrap_or_default()
+            self.health.summary().map(|line| line + "\n").unwrap_or_default()
         );
         text.push_str(&format!(
             "{:<40} {:>10} {:>12} {:>12}\n",
@@ -140,7 +140,7 @@ impl View {
         ));
         for row in self.topics.iter().take(rows) {
             let (name, partitions) = (&row.name, row.partitions);
-            let (produced, consumed) = (shown(row.produced), shown(row.consumed));
+            let (produced, consumed) = (format_rate(row.produced), format_rate(row.consumed));
             text.push_str(&format!("{name:<40} {partitions:>10} {produced:>12} {consumed:>12}\n"));
         }
         text.push_str(&format!(
@@ -148,15 +148,15 @@ impl View {
             "GROUP", "STATE", "LAG", "OUT/S", "DONE IN"
         ));
         for row in self.groups.iter().take(rows) {
-            let (name, state, lag) = (&row.name, &row.state, row.lag_shown());
-            let (consumed, until) = (shown(row.consumed), row.until_shown());
+            let (name, state, lag) = (&row.name, &row.state, row.lag_text());
+            let (consumed, until) = (format_rate(row.consumed), row.until_done_text());
             text.push_str(&format!(
                 "{name:<40} {state:>20} {lag:>12} {consumed:>12} {until:>10}\n"
             ));
         }
         text.push_str(&format!("\n{:<40} {:>12} {:>12}\n", "PARTITION", "IN/S", "END"));
         for row in self.partitions.iter().take(rows) {
-            let (name, produced, end) = (&row.name, shown(row.produced), row.end);
+            let (name, produced, end) = (&row.name, format_rate(row.produced), row.end);
             text.push_str(&format!("{name:<40} {produced:>12} {end:>12}\n"));
         }
         text
@@ -208,12 +208,12 @@ impl View {
 
 impl GroupRow {
     /// Formats the lag, or `unknown`.
-    pub(super) fn lag_shown(&self) -> String {
+    pub(super) fn lag_text(&self) -> String {
         if self.is_unknown { "unknown".to_owned() } else { self.lag.to_string() }
     }
 
     /// Formats the time until the group catches up.
-    pub(super) fn until_shown(&self) -> String {
+    pub(super) fn until_done_text(&self) -> String {
         match self.until_done {
             _ if self.lag == 0 => "-".to_owned(),
             None => "never".to_owned(),
@@ -225,7 +225,7 @@ impl GroupRow {
 }
 
 /// Formats a rate compactly.
-pub(super) fn shown(rate: f64) -> String {
+pub(super) fn format_rate(rate: f64) -> String {
     match rate {
         rate if rate < 1_000.0 => format!("{rate:.1}"),
         rate if rate < 1_000_000.0 => format!("{:.1}k", rate / 1_000.0),
@@ -278,7 +278,7 @@ mod tests {
         let view = View::between(&before, &now);
         assert_eq!((view.produced, view.consumed), (0.0, 0.0));
         assert_eq!(view.groups[0].lag, 54);
-        assert_eq!(view.groups[0].until_shown(), "never");
+        assert_eq!(view.groups[0].until_done_text(), "never");
         let same = View::between(&before, &before);
         assert_eq!(same.produced, 0.0);
         let mut nobody = before.clone();
@@ -291,15 +291,15 @@ mod tests {
     fn a_group_that_has_committed_nothing_does_not_look_up_to_date() {
         let now = sample(Instant::now(), &[(0, 100)], &[]);
         let view = View::between(&now, &now);
-        assert_eq!(view.groups[0].lag_shown(), "unknown");
+        assert_eq!(view.groups[0].lag_text(), "unknown");
         assert_eq!(view.json(1)["groups"][0]["hasCommitted"], false);
     }
 
     #[test]
     fn rates_are_short() {
-        assert_eq!(shown(0.0), "0.0");
-        assert_eq!(shown(999.94), "999.9");
-        assert_eq!(shown(12_345.0), "12.3k");
-        assert_eq!(shown(2_000_000.0), "2.0M");
+        assert_eq!(format_rate(0.0), "0.0");
+        assert_eq!(format_rate(999.94), "999.9");
+        assert_eq!(format_rate(12_345.0), "12.3k");
+        assert_eq!(format_rate(2_000_000.0), "2.0M");
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct Health {
 
 impl Health {
     /// Summarises the problems in one line, or returns `None` if there are none.
-    pub(super) fn words(&self) -> Option<String> {
+    pub(super) fn summary(&self) -> Option<String> {
         let down: Vec<_> = self.down.iter().map(ToString::to_string).collect();
         let parts = [
             (self.quorum_lost, "no quorum".to_owned()),
@@ -107,13 +107,13 @@ async fn groups(
     ends: &BTreeMap<TopicPartition, i64>,
 ) -> Result<BTreeMap<String, GroupSample>, ClientError> {
     let listed = admin.list_groups().await?;
-    let asked = listed.iter().take(MAX_GROUPS).map(|group| async {
+    let requests = listed.iter().take(MAX_GROUPS).map(|group| async {
         let id = group.group_id.as_str().to_owned();
         let committed = admin.group_offsets(&id).await.unwrap_or_default();
         let state = group.group_state.as_str().to_owned();
         (id, GroupSample { state, committed })
     });
-    let mut groups: BTreeMap<_, _> = join_all(asked).await.into_iter().collect();
+    let mut groups: BTreeMap<_, _> = join_all(requests).await.into_iter().collect();
     let unread = |group: &GroupSample| -> Vec<&TopicPartition> {
         let topics: BTreeSet<_> = group.committed.keys().map(|at| &at.topic).collect();
         ends.keys()

@@ -30,14 +30,14 @@ impl Screen {
         HOOK.call_once(|| {
             let before = std::panic::take_hook();
             std::panic::set_hook(Box::new(move |info| {
-                give_back();
+                restore();
                 before(info);
             }));
         });
-        end_with_the_terminal()?;
+        exit_on_hangup()?;
         // From here on, a failure restores the terminal.
         let taken = Guard;
-        take()?;
+        enter_full_screen()?;
         let terminal = Terminal::new(CrosstermBackend::new(stdout()))?;
         std::mem::forget(taken);
         Ok(Self { terminal })
@@ -51,9 +51,9 @@ impl Screen {
     /// Restores the terminal and suspends the process, as Ctrl-Z does. Re-enters full-screen mode
     /// when the shell resumes it.
     pub(super) fn stop(&mut self) -> io::Result<()> {
-        give_back();
+        restore();
         kill_current_process_group(Signal::TSTP)?;
-        take()?;
+        enter_full_screen()?;
         // A new terminal has no cached frame, so everything is redrawn.
         self.terminal = Terminal::new(CrosstermBackend::new(stdout()))?;
         Ok(())
@@ -62,7 +62,7 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        give_back();
+        restore();
     }
 }
 
@@ -71,13 +71,13 @@ struct Guard;
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        give_back();
+        restore();
     }
 }
 
 /// Exits the process on SIGHUP, from a dedicated thread: a thread that polls a closed terminal for
 /// keys never returns.
-fn end_with_the_terminal() -> io::Result<()> {
+fn exit_on_hangup() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let mut hangup = {
         let _inside = runtime.enter();
@@ -87,20 +87,20 @@ fn end_with_the_terminal() -> io::Result<()> {
         if runtime.block_on(hangup.recv()).is_some() {
             // Hold the lock so that nothing more is drawn.
             let _out = stdout().lock();
-            give_back();
+            restore();
             std::process::exit(HANGUP);
         }
     };
     std::thread::Builder::new().name("hangup".to_owned()).spawn(wait).map(|_| ())
 }
 
-fn take() -> io::Result<()> {
+fn enter_full_screen() -> io::Result<()> {
     enable_raw_mode()?;
     execute!(stdout(), EnterAlternateScreen)
 }
 
 /// Restores the terminal. Errors are ignored, because nothing could be done about them.
-fn give_back() {
+fn restore() {
     let _ = execute!(stdout(), LeaveAlternateScreen, Show);
     let _ = disable_raw_mode();
 }
@@ -123,10 +123,10 @@ pub(super) fn pressed() -> io::Result<Option<Key>> {
     if !event::poll(Duration::ZERO)? {
         return Ok(None);
     }
-    Ok(meaning(&event::read()?))
+    Ok(key_of(&event::read()?))
 }
 
-fn meaning(event: &Event) -> Option<Key> {
+fn key_of(event: &Event) -> Option<Key> {
     match event {
         Event::Resize(..) => Some(Key::Resized),
         Event::Key(key) if key.kind != KeyEventKind::Release => match key.code {
@@ -151,14 +151,14 @@ mod tests {
 
     #[test]
     fn keys_have_their_meaning() {
-        let key = |code, modifiers| meaning(&Event::Key(KeyEvent::new(code, modifiers)));
+        let key = |code, modifiers| key_of(&Event::Key(KeyEvent::new(code, modifiers)));
         assert_eq!(key(KeyCode::Char('q'), KeyModifiers::NONE), Some(Key::Quit));
         assert_eq!(key(KeyCode::Char('c'), KeyModifiers::CONTROL), Some(Key::Quit));
         assert_eq!(key(KeyCode::Char('c'), KeyModifiers::NONE), None);
         assert_eq!(key(KeyCode::Char(' '), KeyModifiers::NONE), Some(Key::Pause));
         assert_eq!(key(KeyCode::Char('z'), KeyModifiers::CONTROL), Some(Key::Stop));
         assert_eq!(key(KeyCode::Char('z'), KeyModifiers::NONE), None);
-        assert_eq!(meaning(&Event::Resize(80, 24)), Some(Key::Resized));
+        assert_eq!(key_of(&Event::Resize(80, 24)), Some(Key::Resized));
     }
 
     /// The variable that tells the child process that it is the one on the terminal.

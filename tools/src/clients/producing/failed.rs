@@ -8,14 +8,14 @@ use crate::kit::exception;
 
 /// The reason a record was not written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failed {
+pub(crate) struct DeliveryError {
     /// The class name of Kafka's exception.
     pub(crate) class: String,
     /// The error message.
     pub(crate) message: String,
 }
 
-impl Failed {
+impl DeliveryError {
     /// Maps a produce error to Kafka's exception class.
     pub(crate) fn new(error: &ProduceError) -> Self {
         let named = |name| format!("org.apache.kafka.common.errors.{name}Exception");
@@ -32,7 +32,7 @@ impl Failed {
     }
 }
 
-impl fmt::Display for Failed {
+impl fmt::Display for DeliveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&exception::with_class(&self.message, &self.class))
     }
@@ -52,7 +52,7 @@ mod tests {
             (ProduceError::TimedOut(Some(ResponseError::NotEnoughReplicas)), "NotEnoughReplicas"),
             (ProduceError::Refused(ResponseError::MessageTooLarge), "RecordTooLarge"),
         ] {
-            let failed = Failed::new(&error);
+            let failed = DeliveryError::new(&error);
             assert_eq!(failed.class, format!("org.apache.kafka.common.errors.{name}Exception"));
             assert_eq!(failed.message, error.to_string());
         }

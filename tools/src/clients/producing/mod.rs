@@ -6,14 +6,14 @@ mod throttle;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub(crate) use failed::Failed;
+pub(crate) use failed::DeliveryError;
 use ottla_client::{ClientConfig, Producer, ProducerConfig};
 pub(crate) use throttle::Throttle;
 
-use crate::kit::{Properties, Stop, warn_of_dead};
+use crate::kit::{Properties, Stop, warn_of_unreachable};
 
 /// Kafka producer properties that are accepted but have no effect here, or that cannot be changed.
-const UNDERSTOOD: [&str; 5] = [
+const IGNORED: [&str; 5] = [
     "bootstrap.servers",
     "key.serializer",
     "value.serializer",
@@ -26,22 +26,24 @@ pub(crate) fn configure(
     client: ClientConfig,
     properties: &Properties,
 ) -> Result<ProducerConfig, Stop> {
-    for key in UNDERSTOOD {
+    for key in IGNORED {
         let _ = properties.get(key);
     }
     let mut config = ProducerConfig { client, ..ProducerConfig::new("") };
     properties.producer(&mut config)?;
     let batching = &config.batching;
-    let least = batching.linger_ms.saturating_add(
+    let min_timeout_ms = batching.linger_ms.saturating_add(
         u64::try_from(config.client.request_timeout.as_millis()).unwrap_or(u64::MAX),
     );
-    if properties.get("delivery.timeout.ms").is_some() && batching.delivery_timeout_ms < least {
+    if properties.get("delivery.timeout.ms").is_some()
+        && batching.delivery_timeout_ms < min_timeout_ms
+    {
         return Err(Stop::error(format!(
-            "delivery.timeout.ms must be at least {least}, the sum of linger.ms and \
+            "delivery.timeout.ms must be at least {min_timeout_ms}, the sum of linger.ms and \
              request.timeout.ms"
         )));
     }
-    config.batching.delivery_timeout_ms = batching.delivery_timeout_ms.max(least);
+    config.batching.delivery_timeout_ms = batching.delivery_timeout_ms.max(min_timeout_ms);
     properties.warn_of_unused();
     Ok(config)
 }
@@ -50,7 +52,7 @@ pub(crate) fn configure(
 /// retrying.
 pub(crate) fn start(config: &ProducerConfig) -> Result<Producer, Stop> {
     let producer = Producer::start(config.clone())?;
-    warn_of_dead(config.client.bootstrap.clone());
+    warn_of_unreachable(config.client.bootstrap.clone());
     Ok(producer)
 }
 

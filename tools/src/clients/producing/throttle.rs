@@ -25,7 +25,7 @@ impl Throttle {
     }
 
     /// Returns how long to sleep before the next record, given that `so_far` were sent by `now_ms`.
-    pub(crate) fn rest(&mut self, so_far: u64, now_ms: i64) -> Option<Duration> {
+    pub(crate) fn delay(&mut self, so_far: u64, now_ms: i64) -> Option<Duration> {
         if self.target < 0.0 {
             return None;
         }
@@ -60,22 +60,22 @@ mod tests {
     #[test]
     fn short_rests_are_added_up() {
         let mut throttle = Throttle::new(1000.0, 0);
-        assert_eq!(throttle.rest(1, 0), None);
-        assert_eq!(throttle.rest(5, 10), None);
-        assert_eq!(throttle.rest(11, 10), None);
-        assert_eq!(throttle.rest(12, 10), Some(Duration::from_millis(2)));
+        assert_eq!(throttle.delay(1, 0), None);
+        assert_eq!(throttle.delay(5, 10), None);
+        assert_eq!(throttle.delay(11, 10), None);
+        assert_eq!(throttle.delay(12, 10), Some(Duration::from_millis(2)));
         let mut slow = Throttle::new(10.0, 0);
-        assert_eq!(slow.rest(2, 100), Some(Duration::from_millis(100)));
+        assert_eq!(slow.delay(2, 100), Some(Duration::from_millis(100)));
         // No burst is sent before the clock has advanced either.
         let mut begins = Throttle::new(10.0, 0);
-        assert_eq!(begins.rest(0, 0), None);
-        assert_eq!(begins.rest(1, 0), Some(Duration::from_millis(100)));
+        assert_eq!(begins.delay(0, 0), None);
+        assert_eq!(begins.delay(1, 0), Some(Duration::from_millis(100)));
     }
 
     #[test]
     fn a_negative_rate_is_no_limit() {
         let mut throttle = Throttle::new(-1.0, 0);
-        assert_eq!(throttle.rest(1_000_000, 1), None);
-        assert_eq!(Throttle::new(0.0, 0).rest(1, 1), Some(Duration::MAX));
+        assert_eq!(throttle.delay(1_000_000, 1), None);
+        assert_eq!(Throttle::new(0.0, 0).delay(1, 1), Some(Duration::MAX));
     }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use ottla_config::{closest, topic_definitions};
 
-use crate::kit::{Given, Properties, Stop};
+use crate::kit::{ParsedArgs, Properties, Stop};
 
 /// Settings by name.
 pub(super) type Added = BTreeMap<String, String>;
 
 /// Returns the settings from `--add-config` and `--add-config-file`.
-pub(super) fn added(given: &Given) -> Result<Properties, Stop> {
+pub(super) fn added(given: &ParsedArgs) -> Result<Properties, Stop> {
     let file = given.value("add-config-file")?.map(Properties::file);
     let mut added = file.transpose()?.unwrap_or_default();
     if let Some(text) = given.value("add-config")? {
@@ -79,7 +79,7 @@ fn pair(piece: &str) -> Option<(String, String)> {
 }
 
 /// Returns the keys from `--delete-config`.
-pub(super) fn deleted(given: &Given) -> Vec<String> {
+pub(super) fn deleted(given: &ParsedArgs) -> Vec<String> {
     given.values("delete-config").into_iter().map(|key| key.trim().to_owned()).collect()
 }
 

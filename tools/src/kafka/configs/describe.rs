@@ -5,10 +5,14 @@ use ottla_client::admin::{ConfigEntry, ResourceKind};
 use ottla_metadata::validate_topic_name;
 use serde_json::{Value, json};
 
-use super::{Call, quotas, resource, singular};
+use super::{ConfigsCommand, quotas, resource, singular};
 use crate::kit::{Out, Output, Stop, java};
 
-pub(super) async fn describe(call: &Call<'_>, admin: &Admin, out: &mut Out) -> Result<(), Stop> {
+pub(super) async fn describe(
+    call: &ConfigsCommand<'_>,
+    admin: &Admin,
+    out: &mut Out,
+) -> Result<(), Stop> {
     let output = call.given.output()?;
     let Some(kind) = resource(call.entities.kind()) else {
         return quotas::describe(call, admin, output, out).await;
@@ -16,15 +20,15 @@ pub(super) async fn describe(call: &Call<'_>, admin: &Admin, out: &mut Out) -> R
     let all = call.given.has("all");
     // With --all, defaults are shown even for an entity that does not exist. A broker must exist,
     // because it has to respond itself.
-    let asks_one = matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger);
-    let looks = !all || asks_one && call.given.is_own();
+    let is_broker = matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger);
+    let checks_existence = !all || is_broker && call.given.is_native();
     let names = match call.entities.names.first() {
-        Some(name) if looks && !exists(call, admin, kind, name).await? => {
+        Some(name) if checks_existence && !exists(call, admin, kind, name).await? => {
             let one = singular(call.entities.kind());
             return out.error(&format!("The {one} '{name}' doesn't exist."));
         }
         Some(name) => vec![name.clone()],
-        None => everything(call, admin, kind).await?,
+        None => list_entities(call, admin, kind).await?,
     };
     let mut shown = Vec::with_capacity(names.len());
     for name in names {
@@ -47,7 +51,7 @@ pub(super) async fn describe(call: &Call<'_>, admin: &Admin, out: &mut Out) -> R
     output.print(&Value::from(shown), out).map(|_| ())
 }
 
-fn head(call: &Call<'_>, name: &str) -> String {
+fn head(call: &ConfigsCommand<'_>, name: &str) -> String {
     let kind = call.entities.kind();
     let which = if call.given.has("all") { "All" } else { "Dynamic" };
     match name {
@@ -90,7 +94,7 @@ fn as_json(entry: &ConfigEntry) -> Value {
 
 /// Whether the entity exists. The default entity always does.
 async fn exists(
-    call: &Call<'_>,
+    call: &ConfigsCommand<'_>,
     admin: &Admin,
     kind: ResourceKind,
     name: &str,
@@ -103,13 +107,13 @@ async fn exists(
     {
         return Err(Stop::error(reason));
     }
-    let known = everything(call, admin, kind).await?;
+    let known = list_entities(call, admin, kind).await?;
     Ok(known.iter().any(|known| known == name))
 }
 
 /// Lists all entities of this kind, in the order of Kafka's tool.
-async fn everything(
-    call: &Call<'_>,
+async fn list_entities(
+    call: &ConfigsCommand<'_>,
     admin: &Admin,
     kind: ResourceKind,
 ) -> Result<Vec<String>, Stop> {

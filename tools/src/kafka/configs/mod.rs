@@ -11,7 +11,7 @@ use ottla_client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceKind}
 use ottla_client::{Admin, ClientError};
 use serde_json::json;
 
-use crate::kit::{Given, Out, Stop, Tool, block_on};
+use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on};
 
 /// The command.
 pub const TOOL: Tool = Tool {
@@ -21,10 +21,10 @@ pub const TOOL: Tool = Tool {
     run,
 };
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let entities = options::check(given)?;
-    given.refuse_controllers()?;
-    let call = Call { given, entities };
+    given.reject_bootstrap_controller()?;
+    let call = ConfigsCommand { given, entities };
     let config = given.client("command-config").map_err(|stop| call.unexpected(&stop))?;
     if given.has("alter") && call.entities.types.len() != call.entities.names.len() {
         return Err(given.usage("--alter needs an entity name for each entity type"));
@@ -39,15 +39,15 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
 }
 
 /// One invocation of the command.
-struct Call<'a> {
-    given: &'a Given,
+struct ConfigsCommand<'a> {
+    given: &'a ParsedArgs,
     entities: Entities,
 }
 
-impl Call<'_> {
+impl ConfigsCommand<'_> {
     /// Wraps a message as Kafka's tool does for unexpected errors, which include all broker errors.
     fn error(&self, message: &str) -> Stop {
-        let words = self.given.words().join(" ");
+        let words = self.given.args().join(" ");
         Stop::error(format!("Error while executing config command with args '{words}'\n{message}"))
     }
 
@@ -64,15 +64,15 @@ impl Call<'_> {
     }
 
     async fn alter(&self, admin: &Admin, out: &mut Out) -> Result<(), Stop> {
-        let asked = match self.given.value("add-config-file")?.map(std::fs::metadata) {
+        let requested = match self.given.value("add-config-file")?.map(std::fs::metadata) {
             Some(Err(error)) => return Err(self.error(&error.to_string())),
             _ => added(self.given)?,
         };
-        let add: Added = asked.iter().map(|(key, value)| (key.into(), value.into())).collect();
+        let add: Added = requested.iter().map(|(key, value)| (key.into(), value.into())).collect();
         let delete = deleted(self.given);
         let kind = self.entities.kind();
         let settings: Vec<&str> = add.keys().chain(&delete).map(String::as_str).collect();
-        let (settings, whose) = (settings.join(", "), self.whose());
+        let (settings, whose) = (settings.join(", "), self.entity_label());
         self.given.confirm_change(admin, &format!("Change {settings} of {whose}")).await?;
         // Values are left out, as they may be passwords.
         let set: Vec<_> = add.keys().collect();
@@ -81,9 +81,9 @@ impl Call<'_> {
         match resource(kind) {
             Some(resource) => {
                 if resource == ResourceKind::BrokerLogger {
-                    self.known_loggers(admin, add.keys().chain(&delete)).await?;
+                    self.require_known_loggers(admin, add.keys().chain(&delete)).await?;
                 }
-                if self.given.is_own() && resource == ResourceKind::Topic {
+                if self.given.is_native() && resource == ResourceKind::Topic {
                     warn_of_unknown(add.keys().chain(&delete));
                 }
                 let mut changes: Vec<ConfigChange> =
@@ -91,11 +91,11 @@ impl Call<'_> {
                 changes.extend(delete.into_iter().map(ConfigChange::Delete));
                 let done = admin.alter_configs(resource, self.name(), &changes).await;
                 let done = done.map_err(|error| self.failed(&error))?;
-                done.map_err(|refusal| self.error(&with_origin(&refusal.to_string(), &asked)))?;
+                done.map_err(|refusal| self.error(&with_origin(&refusal.to_string(), &requested)))?;
             }
             None => quotas::alter(self, admin, &add, &delete).await?,
         }
-        let on = self.given.on_context();
+        let on = self.given.context_suffix();
         let sentence = match self.name() {
             "" => format!("Completed updating default config for {kind} in the cluster{on}."),
             _ => format!("Completed updating config for {whose}{on}."),
@@ -104,20 +104,20 @@ impl Call<'_> {
     }
 
     /// Describes the entity, such as `topic orders` or `all brokers`.
-    fn whose(&self) -> String {
+    fn entity_label(&self) -> String {
         match (self.entities.kind(), self.name()) {
             (kind, "") => format!("all {kind}"),
             (kind, name) => format!("{} {name}", singular(kind)),
         }
     }
 
-    async fn known_loggers(
+    async fn require_known_loggers(
         &self,
         admin: &Admin,
-        asked: impl Iterator<Item = &String>,
+        requested: impl Iterator<Item = &String>,
     ) -> Result<(), Stop> {
         let known = self.settings(admin, ResourceKind::BrokerLogger, self.name(), true).await?;
-        let unknown: Vec<&str> = asked
+        let unknown: Vec<&str> = requested
             .filter(|name| !known.iter().any(|entry| entry.name == **name))
             .map(String::as_str)
             .collect();

@@ -4,7 +4,7 @@ use std::net::ToSocketAddrs;
 
 use ottla_config::{Scope, Update, definitions, resource_definitions, topic_definitions};
 
-use crate::kit::{Given, Kind, Spec, Stop};
+use crate::kit::{Kind, ParsedArgs, Spec, Stop};
 
 /// The entity types in the order in which Kafka's tool lists them.
 const TYPES: [&str; 8] =
@@ -58,8 +58,8 @@ pub(super) fn spec() -> Spec {
             "--describe --topic orders --all",
             "--describe --broker 1 --all --output json",
         ])
-        .shown(&SHOWN)
-        .usual(|given| match given.has("alter") || given.has("describe") {
+        .short_help(&SHOWN)
+        .implicit(|given| match given.has("alter") || given.has("describe") {
             true => Vec::new(),
             false => vec![("describe", String::new())],
         })
@@ -146,7 +146,7 @@ pub(super) struct Entities {
 }
 
 impl Entities {
-    fn new(given: &Given) -> Result<Self, Stop> {
+    fn new(given: &ParsedArgs) -> Result<Self, Stop> {
         let mut types: Vec<String> =
             given.values("entity-type").into_iter().map(str::to_owned).collect();
         let mut names: Vec<String> = Vec::new();
@@ -179,7 +179,7 @@ impl Entities {
 }
 
 /// Validates the combination of options, in the same order as Kafka's tool.
-pub(super) fn check(given: &Given) -> Result<Entities, Stop> {
+pub(super) fn check(given: &ParsedArgs) -> Result<Entities, Stop> {
     if given.has("alter") == given.has("describe") {
         return Err(given.usage("specify exactly one action: --describe, --alter"));
     }
@@ -187,12 +187,12 @@ pub(super) fn check(given: &Given) -> Result<Entities, Stop> {
     let entities = Entities::new(given)?;
     types(given, &entities)?;
     names(given, &entities)?;
-    let action = if given.has("describe") { described } else { altered };
+    let action = if given.has("describe") { check_describe } else { check_alter };
     action(given, &entities)?;
     Ok(entities)
 }
 
-fn types(given: &Given, entities: &Entities) -> Result<(), Stop> {
+fn types(given: &ParsedArgs, entities: &Entities) -> Result<(), Stop> {
     let types = &entities.types;
     let mut seen: Vec<&String> = Vec::new();
     let mut twice: Vec<&str> = Vec::new();
@@ -229,7 +229,7 @@ fn types(given: &Given, entities: &Entities) -> Result<(), Stop> {
     given.exclude("bootstrap-server", &["bootstrap-controller"])
 }
 
-fn names(given: &Given, entities: &Entities) -> Result<(), Stop> {
+fn names(given: &ParsedArgs, entities: &Entities) -> Result<(), Stop> {
     let kind = entities.kind();
     let named = |options: &[&str]| -> Result<Vec<String>, Stop> {
         let mut names = Vec::new();
@@ -259,7 +259,7 @@ fn names(given: &Given, entities: &Entities) -> Result<(), Stop> {
     Ok(())
 }
 
-fn described(given: &Given, entities: &Entities) -> Result<(), Stop> {
+fn check_describe(given: &ParsedArgs, entities: &Entities) -> Result<(), Stop> {
     let types = entities.types.join(",");
     if !entities.is_any(&WITH_DEFAULT) && given.has("entity-default") {
         return Err(given.usage(&format!("{types} have no --entity-default")));
@@ -270,7 +270,7 @@ fn described(given: &Given, entities: &Entities) -> Result<(), Stop> {
     Ok(())
 }
 
-fn altered(given: &Given, entities: &Entities) -> Result<(), Stop> {
+fn check_alter(given: &ParsedArgs, entities: &Entities) -> Result<(), Stop> {
     let named = entities.names.iter().any(|name| !name.is_empty());
     let default = entities.names.iter().any(String::is_empty);
     if entities.is_any(&WITH_DEFAULT) {

@@ -4,7 +4,7 @@ use ottla_client::Admin;
 use ottla_client::admin::{QuotaMatch, Quotas, Refusal};
 use serde_json::{Value, json};
 
-use super::Call;
+use super::ConfigsCommand;
 use super::change::Added;
 use crate::kit::{Out, Output, Stop, java};
 
@@ -24,7 +24,7 @@ fn entity_type(kind: &str) -> &'static str {
 }
 
 /// Fetches the quotas of the selected entities.
-async fn quotas(call: &Call<'_>, admin: &Admin) -> Result<Vec<Quotas>, Stop> {
+async fn quotas(call: &ConfigsCommand<'_>, admin: &Admin) -> Result<Vec<Quotas>, Stop> {
     let entities = &call.entities;
     if entities.names.len() > entities.types.len() {
         return Err(Stop::error("there are more entity names than entity types"));
@@ -46,12 +46,12 @@ async fn quotas(call: &Call<'_>, admin: &Admin) -> Result<Vec<Quotas>, Stop> {
     found.map_err(|refusal| refused(call, &refusal))
 }
 
-fn refused(call: &Call<'_>, refusal: &Refusal) -> Stop {
+fn refused(call: &ConfigsCommand<'_>, refusal: &Refusal) -> Stop {
     call.error(&refusal.to_string())
 }
 
 pub(super) async fn describe(
-    call: &Call<'_>,
+    call: &ConfigsCommand<'_>,
     admin: &Admin,
     output: Output,
     out: &mut Out,
@@ -117,7 +117,7 @@ fn as_json(quotas: &Quotas) -> Value {
 }
 
 pub(super) async fn alter(
-    call: &Call<'_>,
+    call: &ConfigsCommand<'_>,
     admin: &Admin,
     add: &Added,
     delete: &[String],
@@ -159,7 +159,7 @@ pub(super) async fn alter(
 }
 
 async fn alter_quotas(
-    call: &Call<'_>,
+    call: &ConfigsCommand<'_>,
     admin: &Admin,
     add: &Added,
     delete: &[String],
@@ -195,7 +195,7 @@ async fn alter_quotas(
 }
 
 async fn alter_scram(
-    call: &Call<'_>,
+    call: &ConfigsCommand<'_>,
     admin: &Admin,
     add: &Added,
     delete: &[String],

@@ -19,7 +19,7 @@ const PACKAGES: [&str; 3] = [
 ];
 
 /// The identity deserializer.
-const BYTES_AS_THEY_ARE: &str = "org.apache.kafka.common.serialization.ByteArrayDeserializer";
+const BYTE_ARRAY_DESERIALIZER: &str = "org.apache.kafka.common.serialization.ByteArrayDeserializer";
 
 /// A record could not be formatted because it is not what the formatter expects.
 #[derive(Debug)]
@@ -144,7 +144,7 @@ impl Plain {
         };
         let deserializer = |name: &str| {
             // Java would print the array's type and address, which is useless.
-            let class = properties.get(name).filter(|class| *class != BYTES_AS_THEY_ARE)?;
+            let class = properties.get(name).filter(|class| *class != BYTE_ARRAY_DESERIALIZER)?;
             let known = Deserializer::of_class(class);
             if known.is_none() {
                 eprintln!(

@@ -23,16 +23,18 @@ use output::Output;
 use regex::Regex;
 use tokio::time::{sleep, timeout};
 
-use crate::kit::{Given, Out, Progress, Stop, Tool, block_on, exception, signalled, warn_of_dead};
+use crate::kit::{
+    Out, ParsedArgs, Progress, Stop, Tool, block_on, exception, signalled, warn_of_unreachable,
+};
 
 /// The poll timeout when `--timeout-ms` is not given.
-const PATIENCE: Duration = Duration::from_secs(3_600);
+const IDLE_POLL_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How many bytes of output are buffered before a write, within one poll.
 const CHUNK: usize = 256 << 10;
 /// How long a write in progress may take to finish after Ctrl-C.
 const GRACE: Duration = Duration::from_millis(500);
 /// How long to wait for partitions before printing why there are none.
-const SILENCE: Duration = Duration::from_secs(2);
+const WARN_DELAY: Duration = Duration::from_secs(2);
 
 /// The command.
 /// The command.
@@ -57,7 +59,7 @@ enum End {
     Failed(Stop),
 }
 
-pub(crate) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let options = Options::read(given, out)?;
     // Flush the warnings first: records are written through a different handle.
     io::Write::flush(out)?;
@@ -72,7 +74,7 @@ pub(crate) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     };
     block_on(async {
         let consumer = Consumer::start(options.consumer.clone())?;
-        warn_of_dead(options.consumer.client.bootstrap.clone());
+        warn_of_unreachable(options.consumer.client.bootstrap.clone());
         let mut reader = Reader {
             consumer: &consumer,
             options: &options,
@@ -82,11 +84,11 @@ pub(crate) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
             signalled: None,
             progress: progress(options.max_messages),
         };
-        begin(&consumer, &options.source, include).map_err(fatal)?;
+        subscribe(&consumer, &options.source, include).map_err(fatal)?;
         let mut ended = pin!(signalled());
         let end = tokio::select! {
             end = reader.read(ended.as_mut()) => end,
-            never = complain(&consumer, &options.source) => match never {},
+            never = warn_if_missing(&consumer, &options.source) => match never {},
         };
         let count = reader.count;
         reader.progress = None;
@@ -101,7 +103,7 @@ pub(crate) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
         match (end, again) {
             (End::Failed(stop), _) => Err(stop),
             (End::Signalled(code), _) | (_, Some(code)) => Err(Stop::Exit(code)),
-            (End::Broken, None) if given.is_own() => Err(Stop::Exit(1)),
+            (End::Broken, None) if given.is_native() => Err(Stop::Exit(1)),
             (End::Done | End::Broken | End::Closed, None) => Ok(()),
         }
     })
@@ -111,7 +113,7 @@ fn fatal(error: impl std::fmt::Display) -> Stop {
     Stop::error(format!("ERROR {error}"))
 }
 
-fn begin(
+fn subscribe(
     consumer: &Consumer,
     source: &Source,
     include: Option<Regex>,
@@ -132,13 +134,13 @@ fn begin(
 }
 
 /// Warns after a delay if the topic or partition does not exist. The consumer keeps waiting for it.
-async fn complain(consumer: &Consumer, source: &Source) -> std::convert::Infallible {
+async fn warn_if_missing(consumer: &Consumer, source: &Source) -> std::convert::Infallible {
     let (topic, wanted) = match source {
         Source::Topic(topic) => (topic, 0),
         Source::Partition(topic, partition, _) => (topic, *partition),
         Source::Include(_) => return std::future::pending().await,
     };
-    sleep(SILENCE).await;
+    sleep(WARN_DELAY).await;
     let silent = matches!(source, Source::Partition(..)) || consumer.assignment().is_empty();
     if silent && let Ok(topics) = consumer.list_topics().await {
         let count = topics.get(topic.as_str()).copied().unwrap_or(0);
@@ -180,8 +182,9 @@ impl Reader<'_> {
     async fn read(&mut self, mut ended: Pin<&mut impl Future<Output = u8>>) -> End {
         let mut last = Instant::now();
         let limit = self.options.timeout_ms.map(Duration::from_millis);
-        while self.left() > 0 {
-            let left = limit.map_or(PATIENCE, |limit| limit.saturating_sub(last.elapsed()));
+        while self.remaining() > 0 {
+            let left =
+                limit.map_or(IDLE_POLL_TIMEOUT, |limit| limit.saturating_sub(last.elapsed()));
             let polled = tokio::select! {
                 biased;
                 code = ended.as_mut() => return End::Signalled(code),
@@ -211,15 +214,15 @@ impl Reader<'_> {
                     ResponseError::RequestTimedOut,
                     "timed out waiting for records",
                 );
-                eprintln!("{}{why}", if exception::has_names() { "ERROR " } else { "" });
+                eprintln!("{}{why}", if exception::shows_class_names() { "ERROR " } else { "" });
                 return End::Done;
             }
         }
         End::Done
     }
 
-    fn left(&self) -> usize {
-        let left = self.options.max_messages.map(|most| most.saturating_sub(self.count));
+    fn remaining(&self) -> usize {
+        let left = self.options.max_messages.map(|max| max.saturating_sub(self.count));
         left.and_then(|left| usize::try_from(left).ok()).unwrap_or(usize::MAX)
     }
 
@@ -229,7 +232,7 @@ impl Reader<'_> {
         records: &[ConsumerRecord],
         mut ended: Pin<&mut impl Future<Output = u8>>,
     ) -> Result<(), End> {
-        let wanted = records.len().min(self.left());
+        let wanted = records.len().min(self.remaining());
         // `first` is the first record not yet written, and `next` the first not yet formatted.
         let (mut first, mut next) = (0, 0);
         let mut failed = None;
@@ -251,13 +254,13 @@ impl Reader<'_> {
                 }
             }
             if let Err(end) = self.write(ended.as_mut()).await {
-                self.give_back(records.get(first..).unwrap_or_default());
+                self.rewind(records.get(first..).unwrap_or_default());
                 return Err(end);
             }
             self.count += u64::try_from(next - first).unwrap_or(0);
             first = next;
         }
-        self.give_back(records.get(next..).unwrap_or_default());
+        self.rewind(records.get(next..).unwrap_or_default());
         failed.map_or(Ok(()), |stop| Err(End::Failed(stop)))
     }
 
@@ -289,7 +292,7 @@ impl Reader<'_> {
     }
 
     /// Seeks back over records that were polled but not written, so that they are not committed.
-    fn give_back(&self, records: &[ConsumerRecord]) {
+    fn rewind(&self, records: &[ConsumerRecord]) {
         let mut first: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
         for record in records {
             first.entry(record.topic_partition()).or_insert(record.offset);

@@ -7,7 +7,7 @@ use ottla_wire::base::Offset;
 
 use super::format::Formatter;
 use crate::clients::consuming::configure;
-use crate::kit::{Given, Kind, Out, Output, Properties, Spec, Stop};
+use crate::kit::{Kind, Out, Output, ParsedArgs, Properties, Spec, Stop};
 
 /// The default for `max.poll.records`.
 const POLL_RECORDS: usize = 5_000;
@@ -45,7 +45,7 @@ pub(super) fn spec() -> Spec {
 fn reading(spec: Spec) -> Spec {
     spec.value("topic", Kind::Text, "name", "The topic to consume.")
         .value("include", Kind::Text, "regex", "Consume every topic whose full name matches.")
-        .formerly("whitelist")
+        .hidden_alias("whitelist")
         .flag(
             "from-beginning",
             "Start at the earliest offset, unless the group has committed offsets.",
@@ -71,7 +71,7 @@ fn printing(spec: Spec) -> Spec {
         .value("value-deserializer", Kind::Text, "class", "The deserializer for values.")
         .flag("skip-message-on-error", "Skip records that cannot be formatted.")
         .value("output", Kind::Text, "text|json", "json: one object per line for each record.")
-        .ours()
+        .ottla_only()
 }
 
 /// The topics or partition to consume.
@@ -103,7 +103,7 @@ pub(super) struct Options {
 impl Options {
     /// Parses the command line in the same order as Kafka's tool, so that the same error is
     /// reported first.
-    pub(super) fn read(given: &Given, out: &mut Out) -> Result<Self, Stop> {
+    pub(super) fn read(given: &ParsedArgs, out: &mut Out) -> Result<Self, Stop> {
         check(given, out)?;
         let properties = consumer_properties(given)?;
         let from = offset(given)?;
@@ -128,8 +128,8 @@ impl Options {
             formatter,
             // -1 means no limit; any lower value means no records.
             max_messages: max_messages
-                .filter(|most| *most != -1)
-                .map(|most| u64::try_from(most).unwrap_or(0)),
+                .filter(|max| *max != -1)
+                .map(|max| u64::try_from(max).unwrap_or(0)),
             timeout_ms: timeout_ms.and_then(|ms| u64::try_from(ms).ok()),
             skip_on_error: given.has("skip-message-on-error"),
             systest_events: given.has("enable-systest-events"),
@@ -137,7 +137,7 @@ impl Options {
     }
 }
 
-fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn check(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require_one(&["topic", "include"])?;
     if given.has("partition") {
         if !given.has("topic") {
@@ -155,15 +155,15 @@ fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
 }
 
 /// Collects the consumer properties, including the group id.
-fn consumer_properties(given: &Given) -> Result<Properties, Stop> {
+fn consumer_properties(given: &ParsedArgs) -> Result<Properties, Stop> {
     let file = if given.has("consumer.config") { "consumer.config" } else { "command-config" };
     let mut properties = given.properties(file)?;
     let from_file = properties.get("group.id").map(str::to_owned);
-    let mut said = Properties::default();
-    said.pairs(given.values("consumer-property"));
-    said.pairs(given.values("command-property"));
-    let from_line = said.get("group.id").map(str::to_owned);
-    properties.extend(said);
+    let mut overrides = Properties::default();
+    overrides.pairs(given.values("consumer-property"));
+    overrides.pairs(given.values("command-property"));
+    let from_line = overrides.get("group.id").map(str::to_owned);
+    properties.extend(overrides);
     let groups: BTreeSet<String> = [given.value("group")?.map(str::to_owned), from_file, from_line]
         .into_iter()
         .flatten()
@@ -210,7 +210,7 @@ fn consumer_properties(given: &Given) -> Result<Properties, Stop> {
     Ok(properties)
 }
 
-fn offset(given: &Given) -> Result<From, Stop> {
+fn offset(given: &ParsedArgs) -> Result<From, Stop> {
     if !given.has("offset") {
         let beginning = given.has("from-beginning");
         return Ok(From::Seek(if beginning { SeekTo::Beginning } else { SeekTo::End }));
@@ -227,7 +227,7 @@ fn offset(given: &Given) -> Result<From, Stop> {
     }
 }
 
-fn formatter(given: &Given, out: &mut Out) -> Result<Formatter, Stop> {
+fn formatter(given: &ParsedArgs, out: &mut Out) -> Result<Formatter, Stop> {
     given.renamed(&[("property", "formatter-property")], out)?;
     if given.output()? == Output::Json {
         return Ok(Formatter::Json);

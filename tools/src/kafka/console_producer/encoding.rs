@@ -58,22 +58,22 @@ impl Input {
 mod tests {
     use super::*;
 
-    fn decoded(bytes: &[u8], piece: usize) -> Result<Vec<u8>, String> {
+    fn decoded(bytes: &[u8], chunk: usize) -> Result<Vec<u8>, String> {
         let mut input = Input::Text(Vec::new());
-        let pieces = bytes.chunks(piece).chain([&[][..]]).map(|piece| input.decode(piece));
-        Ok(pieces.collect::<Result<Vec<_>, _>>()?.concat())
+        let chunks = bytes.chunks(chunk).chain([&[][..]]).map(|chunk| input.decode(chunk));
+        Ok(chunks.collect::<Result<Vec<_>, _>>()?.concat())
     }
 
     #[test]
     fn a_mark_names_the_encoding_wherever_the_input_is_cut() {
-        for (text, piece) in
+        for (text, chunk) in
             ["", "käse 🧀\r\n"].into_iter().flat_map(|it| [1, 2, 3, 99].map(|n| (it, n)))
         {
             let marked = format!("\u{feff}{text}");
             let little: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for bytes in [text.as_bytes(), marked.as_bytes(), &little, &big] {
-                assert_eq!(decoded(bytes, piece), Ok(text.into()), "{bytes:?} by {piece}");
+                assert_eq!(decoded(bytes, chunk), Ok(text.into()), "{bytes:?} by {chunk}");
             }
         }
     }

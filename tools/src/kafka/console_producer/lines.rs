@@ -52,11 +52,11 @@ impl Lines {
 mod tests {
     use super::Lines;
 
-    fn lines(pieces: &[&str]) -> Vec<String> {
+    fn lines(chunks: &[&str]) -> Vec<String> {
         let (mut lines, mut found) = (Lines::default(), Vec::new());
         let text = |bytes: bytes::Bytes| String::from_utf8_lossy(&bytes).into_owned();
-        for piece in pieces {
-            lines.push(piece.as_bytes(), |line| found.push(text(line)));
+        for chunk in chunks {
+            lines.push(chunk.as_bytes(), |line| found.push(text(line)));
         }
         found.extend(lines.finish().map(text));
         found

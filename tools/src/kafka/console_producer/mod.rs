@@ -21,11 +21,11 @@ pub(crate) use encoding::Input;
 use ottla_client::{NewRecord, ProduceError, Producer, RecordMetadata};
 use rules::Rules;
 use serde_json::json;
-use source::{Piece, Source};
+use source::{Chunk, Source};
 
-use crate::clients::producing::{Failed, start};
+use crate::clients::producing::{DeliveryError, start};
 use crate::kit::{
-    Given, Out, Output, Spec, Stop, Tool, block_on, counted, interrupted, is_missing,
+    Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, interrupted, is_missing,
 };
 
 /// `ottla console-producer`, `kafka-console-producer`.
@@ -44,7 +44,7 @@ fn spec() -> Spec {
     options::spec()
 }
 
-pub(crate) fn run(given: &Given, input: Input, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(), Stop> {
     options::check(given, out)?;
     let topic = given.value("topic")?.unwrap_or_default().to_owned();
     let rules = Rules::new(&options::reader(given)?).map_err(Stop::error)?;
@@ -68,7 +68,7 @@ pub(crate) fn run(given: &Given, input: Input, out: &mut Out) -> Result<(), Stop
         if reports && (written > 0 || ended.is_ok()) {
             let records = counted(usize::try_from(written).unwrap_or(usize::MAX), "record");
             let new = if is_new && written > 0 { "the new topic " } else { "" };
-            eprintln!("Sent {records} to {new}{}{}.", shared.topic, given.on_context());
+            eprintln!("Sent {records} to {new}{}{}.", shared.topic, given.context_suffix());
         }
         let result = json!({"topic": shared.topic, "written": written, "failed": failed});
         given.output()?.print(&result, out)?;
@@ -97,7 +97,7 @@ impl Shared {
         };
         let topic = &self.topic;
         let [key, value] = sizes.map(size);
-        let why = Failed::new(error);
+        let why = DeliveryError::new(error);
         eprintln!("ERROR failed to produce to {topic} (key: {key}, value: {value}): {why}");
     }
 }
@@ -105,10 +105,10 @@ impl Shared {
 impl Sender {
     /// Sends records until the end of the input or the first fatal error.
     async fn send_all(&self, mut source: Source, sync: bool) -> Result<(), Stop> {
-        while let Some(piece) = source.next().await {
-            let (records, end) = match piece {
-                Piece::Records(records) => (records, None),
-                Piece::Failed(records, error) => (records, Some(error)),
+        while let Some(chunk) = source.next().await {
+            let (records, end) = match chunk {
+                Chunk::Records(records) => (records, None),
+                Chunk::Failed(records, error) => (records, Some(error)),
             };
             for record in records {
                 let mut record = record;
@@ -143,17 +143,17 @@ impl Sender {
         };
         let count = if sent.is_ok() { &self.shared.written } else { &self.shared.failed };
         count.fetch_add(1, Ordering::Relaxed);
-        sent.map(drop).map_err(|error| Stop::error(Failed::new(&error)))
+        sent.map(drop).map_err(|error| Stop::error(DeliveryError::new(&error)))
     }
 
     /// Waits until every record has a result. A second Ctrl-C abandons the rest.
     async fn finish(self, read: Result<(), Stop>) -> Result<(), Stop> {
-        let gone = Rc::new(Cell::new(false));
+        let abandoned = Rc::new(Cell::new(false));
         tokio::select! {
             () = self.producer.clone().close(Duration::MAX) => {}
-            () = interrupted() => gone.set(true),
+            () = interrupted() => abandoned.set(true),
         }
-        if gone.get() {
+        if abandoned.get() {
             self.producer.close(Duration::ZERO).await;
             return Err(Stop::Exit(INTERRUPTED));
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_client::ProducerConfig;
 
 use crate::clients::producing::configure;
-use crate::kit::{Given, Kind, Out, Properties, Spec, Stop};
+use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop};
 
 const NO_ADDRESS: &str = "--bootstrap-server must be host:port, such as localhost:9092";
 
@@ -66,7 +66,7 @@ fn batching(spec: Spec) -> Spec {
 }
 
 /// Rejects conflicting options and warns about deprecated ones, in the same order as Kafka's tool.
-pub(super) fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(super) fn check(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["topic"])?;
     given.renamed(
         &[
@@ -83,7 +83,7 @@ pub(super) fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
     check_addresses(given)
 }
 
-fn check_addresses(given: &Given) -> Result<(), Stop> {
+fn check_addresses(given: &ParsedArgs) -> Result<(), Stop> {
     given.require(&["bootstrap-server"])?;
     let addresses = given.value("bootstrap-server")?.unwrap_or_default();
     let has_port = |address: &str| {
@@ -97,7 +97,7 @@ fn check_addresses(given: &Given) -> Result<(), Stop> {
 }
 
 /// Collects the line reader's properties.
-pub(super) fn reader(given: &Given) -> Result<BTreeMap<String, String>, Stop> {
+pub(super) fn reader(given: &ParsedArgs) -> Result<BTreeMap<String, String>, Stop> {
     let class = given.value("line-reader")?.unwrap_or(READER);
     if class != READER {
         return Err(given.usage(&format!("--line-reader {class}: only {READER} is supported")));
@@ -112,7 +112,7 @@ pub(super) fn reader(given: &Given) -> Result<BTreeMap<String, String>, Stop> {
 }
 
 /// Builds the producer configuration from the command line.
-pub(super) fn producer(given: &Given) -> Result<ProducerConfig, Stop> {
+pub(super) fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
     let mut properties = given.properties("command-config")?;
     if let Some(path) = given.value("producer.config")? {
         properties.extend(Properties::file(path)?);

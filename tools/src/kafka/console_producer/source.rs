@@ -15,11 +15,11 @@ use crate::kit::{Progress, length_of_input};
 /// The read buffer size.
 const BUFFER: usize = 128 << 10;
 /// The number of chunks read ahead of the producer.
-const AHEAD: usize = 4;
+const READ_AHEAD: usize = 4;
 
 /// The records from one read.
 #[derive(Debug)]
-pub(super) enum Piece {
+pub(super) enum Chunk {
     /// Records, in order.
     Records(Vec<NewRecord>),
     /// Records, followed by the error that ended the input.
@@ -28,32 +28,33 @@ pub(super) enum Piece {
 
 /// A stream of records parsed from stdin.
 pub(super) struct Source {
-    pieces: mpsc::Receiver<Piece>,
+    chunks: mpsc::Receiver<Chunk>,
 }
 
 impl Source {
     /// Starts the reader thread.
     pub(super) fn start(rules: Rules, input: Input) -> Self {
-        let (to, pieces) = mpsc::channel(AHEAD);
-        let asks = io::stdin().is_terminal() && io::stdout().is_terminal();
-        let prompt = asks.then(|| io::stdout().as_fd().try_clone_to_owned().ok()).flatten();
+        let (to, chunks) = mpsc::channel(READ_AHEAD);
+        let is_interactive = io::stdin().is_terminal() && io::stdout().is_terminal();
+        let prompt =
+            is_interactive.then(|| io::stdout().as_fd().try_clone_to_owned().ok()).flatten();
         // The thread ends with the input or with the process.
         std::thread::spawn(move || read(&rules, input, prompt.map(File::from), &to));
-        Self { pieces }
+        Self { chunks }
     }
 
     /// Returns the next records, or `None` at the end of the input.
-    pub(super) async fn next(&mut self) -> Option<Piece> {
-        self.pieces.recv().await
+    pub(super) async fn next(&mut self) -> Option<Chunk> {
+        self.chunks.recv().await
     }
 }
 
-fn read(rules: &Rules, mut input: Input, prompt: Option<File>, to: &mpsc::Sender<Piece>) {
+fn read(rules: &Rules, mut input: Input, prompt: Option<File>, to: &mpsc::Sender<Chunk>) {
     let mut stdin = io::stdin().lock();
     let mut buffer = vec![0; BUFFER];
-    let mut taken = Taken { rules, lines: Lines::default(), number: 0, prompt };
+    let mut taken = LineParser { rules, lines: Lines::default(), number: 0, prompt };
     let mut progress = Progress::of_bytes(length_of_input());
-    taken.ask();
+    taken.show_prompt();
     loop {
         let read = match stdin.read(&mut buffer) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -64,23 +65,23 @@ fn read(rules: &Rules, mut input: Input, prompt: Option<File>, to: &mpsc::Sender
             progress.add(*length as u64);
         }
         let text = read.and_then(|length| input.decode(buffer.get(..length).unwrap_or_default()));
-        let piece = match text {
+        let chunk = match text {
             Ok(text) => taken.take(&text, is_end),
             Err(why) => {
                 let line = taken.number + 1;
                 let error = format!("cannot read standard input at line {line}: {why}");
-                Piece::Failed(Vec::new(), error)
+                Chunk::Failed(Vec::new(), error)
             }
         };
-        let ends = is_end || matches!(piece, Piece::Failed(..));
-        if to.blocking_send(piece).is_err() || ends {
+        let ends = is_end || matches!(chunk, Chunk::Failed(..));
+        if to.blocking_send(chunk).is_err() || ends {
             return;
         }
     }
 }
 
 /// The parser state.
-struct Taken<'a> {
+struct LineParser<'a> {
     rules: &'a Rules,
     lines: Lines,
     number: u64,
@@ -89,8 +90,8 @@ struct Taken<'a> {
     prompt: Option<File>,
 }
 
-impl Taken<'_> {
-    fn take(&mut self, bytes: &[u8], is_end: bool) -> Piece {
+impl LineParser<'_> {
+    fn take(&mut self, bytes: &[u8], is_end: bool) -> Chunk {
         let mut found = Vec::new();
         self.lines.push(bytes, |line| found.push(line));
         if is_end {
@@ -99,7 +100,7 @@ impl Taken<'_> {
         self.records(found)
     }
 
-    fn records(&mut self, lines: Vec<bytes::Bytes>) -> Piece {
+    fn records(&mut self, lines: Vec<bytes::Bytes>) -> Chunk {
         let mut records = Vec::with_capacity(lines.len());
         for line in lines {
             self.number += 1;
@@ -110,14 +111,14 @@ impl Taken<'_> {
                     headers: parts.headers,
                     ..NewRecord::default()
                 }),
-                Err(error) => return Piece::Failed(records, error.to_string()),
+                Err(error) => return Chunk::Failed(records, error.to_string()),
             }
-            self.ask();
+            self.show_prompt();
         }
-        Piece::Records(records)
+        Chunk::Records(records)
     }
 
-    fn ask(&self) {
+    fn show_prompt(&self) {
         if let Some(mut prompt) = self.prompt.as_ref() {
             // If the terminal is gone, the next read reports it.
             _ = prompt.write_all(b">");

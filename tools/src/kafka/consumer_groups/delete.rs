@@ -9,34 +9,40 @@ use ottla_wire::codec::reason;
 use serde_json::json;
 
 use super::topics::{self, Scope};
-use super::{Trouble, chosen, error, leaving, print};
+use super::{ActionError, error, leaving, print, selected_groups};
 use crate::kit::java::{hash_order, string_hash};
-use crate::kit::{Given, Out, exception};
+use crate::kit::{Out, ParsedArgs, exception};
 
 /// Deletes groups and reports those that could not be deleted.
-pub(super) async fn groups(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
-    let (mut gone, mut kept) = (Vec::new(), Vec::new());
-    let asked = chosen(given, admin).await?;
-    given.confirm(admin, &format!("Delete groups {} with their offsets", asked.join(", "))).await?;
-    let stay = leaving::wait(given, admin, &asked).await?;
-    for group in hash_order(16, asked, |group| string_hash(group)) {
+pub(super) async fn groups(
+    given: &ParsedArgs,
+    admin: &Admin,
+    out: &mut Out,
+) -> Result<(), ActionError> {
+    let (mut deleted, mut kept) = (Vec::new(), Vec::new());
+    let requested = selected_groups(given, admin).await?;
+    given
+        .confirm(admin, &format!("Delete groups {} with their offsets", requested.join(", ")))
+        .await?;
+    let remaining = leaving::wait(given, admin, &requested).await?;
+    for group in hash_order(16, requested, |group| string_hash(group)) {
         match admin.delete_group(&group).await {
-            Ok(()) => gone.push(group),
-            Err(error) => match Trouble::of(&error) {
-                Trouble::Failed(why) => {
-                    let who = stay.get(&group).map_or(String::new(), |who| format!("; {who}"));
+            Ok(()) => deleted.push(group),
+            Err(error) => match ActionError::of(&error) {
+                ActionError::Failed(why) => {
+                    let who = remaining.get(&group).map_or(String::new(), |who| format!("; {who}"));
                     kept.push((group, format!("{why}{who}")));
                 }
-                trouble => return Err(trouble),
+                failure => return Err(failure),
             },
         }
     }
     let failed = kept.iter().map(|(group, why)| json!({"group": group, "error": why}));
-    let result = json!({"deleted": gone, "failed": failed.collect::<Vec<_>>()});
-    let gone = gone.iter().map(|group| format!("'{group}'")).collect::<Vec<_>>().join(", ");
+    let result = json!({"deleted": deleted, "failed": failed.collect::<Vec<_>>()});
+    let deleted = deleted.iter().map(|group| format!("'{group}'")).collect::<Vec<_>>().join(", ");
     if kept.is_empty() {
-        let on = given.on_context();
-        let done = format!("Deletion of requested consumer groups ({gone}) was successful{on}.");
+        let on = given.context_suffix();
+        let done = format!("Deletion of requested consumer groups ({deleted}) was successful{on}.");
         return Ok(given.report(&result, &done, out)?);
     }
     given.output()?.print(&result, out)?;
@@ -44,14 +50,18 @@ pub(super) async fn groups(given: &Given, admin: &Admin, out: &mut Out) -> Resul
     for (group, why) in kept {
         out.line(format!("* Group '{group}' could not be deleted due to: {why}"))?;
     }
-    if !gone.is_empty() {
-        out.line(format!("\nThese consumer groups were deleted successfully: {gone}"))?;
+    if !deleted.is_empty() {
+        out.line(format!("\nThese consumer groups were deleted successfully: {deleted}"))?;
     }
     Ok(())
 }
 
 /// Deletes a group's committed offsets for some topics.
-pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
+pub(super) async fn offsets(
+    given: &ParsedArgs,
+    admin: &Admin,
+    out: &mut Out,
+) -> Result<(), ActionError> {
     let group = given.value("group")?.unwrap_or_default();
     let mut partitions = BTreeSet::new();
     let mut names = Vec::new();
@@ -65,7 +75,7 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
     let mut rows: Vec<(String, i32, Option<String>)> = Vec::new();
     let mut first = None;
     let described = topics::describe(admin, names.iter().map(String::as_str)).await;
-    for (name, found) in described.map_err(|error| Trouble::of(&error))? {
+    for (name, found) in described.map_err(|error| ActionError::of(&error))? {
         match found {
             Ok(found) => {
                 let each =
@@ -74,7 +84,7 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
             }
             Err(error) => {
                 // Kafka's tool treats this as success.
-                first = first.or(given.is_own().then_some(error));
+                first = first.or(given.is_native().then_some(error));
                 rows.push((name, -1, Some(exception::explained(error))));
             }
         }
@@ -98,9 +108,9 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
             });
             rows.extend(each);
         }
-        Err(other) => return Err(Trouble::of(&other)),
+        Err(other) => return Err(ActionError::of(&other)),
     }
-    headline(&format!("{group}{}", given.on_context()), first, out)?;
+    headline(&format!("{group}{}", given.context_suffix()), first, out)?;
     let result = rows.iter().map(|(topic, index, error)| {
         json!({"topic": topic, "partition": (*index >= 0).then_some(index), "error": error})
     });
@@ -111,7 +121,7 @@ pub(super) async fn offsets(given: &Given, admin: &Admin, out: &mut Out) -> Resu
 }
 
 /// Prints the overall result.
-fn headline(group: &str, first: Option<ResponseError>, out: &mut Out) -> Result<(), Trouble> {
+fn headline(group: &str, first: Option<ResponseError>, out: &mut Out) -> Result<(), ActionError> {
     use ResponseError as E;
     match first {
         None => {

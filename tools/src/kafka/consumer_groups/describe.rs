@@ -8,14 +8,18 @@ use ottla_wire::base::TopicPartition;
 use serde_json::{Value, json};
 
 use super::print::{self, OffsetRow};
-use super::{Trouble, chosen, error, topics};
-use crate::kit::{Given, Out, exception};
+use super::{ActionError, error, selected_groups, topics};
+use crate::kit::{Out, ParsedArgs, exception};
 
 /// Prints the view selected by `--offsets` (the default), `--members` or `--state`.
-pub(super) async fn describe(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
+pub(super) async fn describe(
+    given: &ParsedArgs,
+    admin: &Admin,
+    out: &mut Out,
+) -> Result<(), ActionError> {
     let output = given.output()?;
     let verbose = given.has("verbose");
-    let groups = described(admin, &chosen(given, admin).await?).await?;
+    let groups = described(admin, &selected_groups(given, admin).await?).await?;
     if given.has("members") {
         if output != Default::default() {
             output.print(&groups.iter().map(members_json).collect(), out)?;
@@ -68,14 +72,14 @@ pub(super) async fn describe(given: &Given, admin: &Admin, out: &mut Out) -> Res
 pub(super) async fn described(
     admin: &Admin,
     groups: &[String],
-) -> Result<Vec<GroupDescription>, Trouble> {
+) -> Result<Vec<GroupDescription>, ActionError> {
     let found = admin.describe_consumer_groups(groups).await;
     let mut described = Vec::new();
-    for (id, group) in found.map_err(|error| Trouble::of(&error))? {
-        let group = group.map_err(|refusal| Trouble::Failed(exception::refused(&refusal)))?;
+    for (id, group) in found.map_err(|error| ActionError::of(&error))? {
+        let group = group.map_err(|refusal| ActionError::Failed(exception::refused(&refusal)))?;
         if !matches!(group.protocol_type.as_str(), "" | "consumer") {
             let kind = &group.protocol_type;
-            return Err(Trouble::Failed(format!(
+            return Err(ActionError::Failed(format!(
                 "{id} is not a consumer group: its protocol type is {kind}"
             )));
         }
@@ -86,7 +90,7 @@ pub(super) async fn described(
 }
 
 /// Prints any notice about the group's state. Returns whether its table should be printed.
-fn should_print(group: &GroupDescription, rows: usize, out: &mut Out) -> Result<bool, Trouble> {
+fn should_print(group: &GroupDescription, rows: usize, out: &mut Out) -> Result<bool, ActionError> {
     let id = &group.id;
     match group.state.as_str() {
         "Dead" => error(out, &format!("Consumer group '{id}' does not exist."))?,
@@ -96,7 +100,7 @@ fn should_print(group: &GroupDescription, rows: usize, out: &mut Out) -> Result<
         }
         "Stable" => {}
         other => {
-            return Err(Trouble::Failed(format!("{id} is in an unknown state: {other}")));
+            return Err(ActionError::Failed(format!("{id} is in an unknown state: {other}")));
         }
     }
     Ok(group.state != "Dead" && rows > 0)
@@ -106,9 +110,9 @@ fn should_print(group: &GroupDescription, rows: usize, out: &mut Out) -> Result<
 pub(super) async fn rows(
     admin: &Admin,
     group: &GroupDescription,
-) -> Result<Vec<OffsetRow>, Trouble> {
+) -> Result<Vec<OffsetRow>, ActionError> {
     let committed = admin.committed_offsets(&group.id).await;
-    let committed = committed.map_err(|error| Trouble::of(&error))?;
+    let committed = committed.map_err(|error| ActionError::of(&error))?;
     let assigned = group.members.iter().flat_map(|member| member.assignment.iter());
     let all: std::collections::BTreeSet<&TopicPartition> =
         assigned.chain(committed.keys()).collect();
@@ -120,8 +124,8 @@ pub(super) async fn rows(
 async fn ends(
     admin: &Admin,
     partitions: &[TopicPartition],
-) -> Result<BTreeMap<TopicPartition, i64>, Trouble> {
-    let wrapped = |error: ClientError| Trouble::of(&error);
+) -> Result<BTreeMap<TopicPartition, i64>, ActionError> {
+    let wrapped = |error: ClientError| ActionError::of(&error);
     let names = partitions.iter().map(|partition| &*partition.topic);
     let described = topics::describe(admin, names).await.map_err(wrapped)?;
     let mut wanted = BTreeMap::new();

@@ -11,47 +11,48 @@ use ottla_client::Admin;
 use ottla_client::admin::GroupMember;
 use tokio::time::{Instant, sleep};
 
-use super::Trouble;
-use crate::kit::Given;
+use super::ActionError;
+use crate::kit::ParsedArgs;
 
 /// How long to wait for members to leave.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often to poll the group.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until these groups are empty. Returns a message about the remaining members of each group.
 /// Does not wait when invoked by a Kafka script name.
 pub(super) async fn wait(
-    given: &Given,
+    given: &ParsedArgs,
     admin: &Admin,
     groups: &[String],
-) -> Result<BTreeMap<String, String>, Trouble> {
-    if !given.is_own() {
+) -> Result<BTreeMap<String, String>, ActionError> {
+    if !given.is_native() {
         return Ok(BTreeMap::new());
     }
-    let (mut told, until) = (false, Instant::now() + PATIENCE);
+    let (mut told, until) = (false, Instant::now() + LEAVE_TIMEOUT);
     loop {
         let found = admin.describe_consumer_groups(groups).await;
-        let found = found.map_err(|error| Trouble::of(&error))?.into_iter();
+        let found = found.map_err(|error| ActionError::of(&error))?.into_iter();
         let found = found.filter_map(|(group, described)| Some((group, described.ok()?.members)));
-        let stay = found.filter(|(_, members)| !members.is_empty());
-        let stay: Vec<_> = stay.map(|(group, members)| (group, names(&members))).collect();
-        if stay.is_empty() || Instant::now() >= until {
+        let remaining = found.filter(|(_, members)| !members.is_empty());
+        let remaining: Vec<_> =
+            remaining.map(|(group, members)| (group, names(&members))).collect();
+        if remaining.is_empty() || Instant::now() >= until {
             let said = |names| {
                 format!(
                     "remaining members: {names}. A killed member is removed when its session \
                      times out, usually after 45 s"
                 )
             };
-            return Ok(stay.into_iter().map(|(group, names)| (group, said(names))).collect());
+            return Ok(remaining.into_iter().map(|(group, names)| (group, said(names))).collect());
         }
         if !told {
-            for (group, names) in &stay {
+            for (group, names) in &remaining {
                 eprintln!("waiting for members of {group} to leave: {names}");
             }
             told = true;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

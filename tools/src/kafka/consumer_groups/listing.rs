@@ -5,9 +5,9 @@ use ottla_client::Admin;
 use ottla_client::admin::GroupFilter;
 use serde_json::json;
 
-use super::{Trouble, print};
+use super::{ActionError, print};
 use crate::kit::java::{hash_order, string_hash};
-use crate::kit::{Given, Out};
+use crate::kit::{Out, ParsedArgs};
 
 /// The states that a consumer group can be in.
 const STATES: [&str; 7] = [
@@ -24,14 +24,18 @@ const STATES: [&str; 7] = [
 const TYPES: [&str; 2] = ["Consumer", "Classic"];
 
 /// Prints the groups, as a table if `--state` or `--type` is given.
-pub(super) async fn list(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
+pub(super) async fn list(
+    given: &ParsedArgs,
+    admin: &Admin,
+    out: &mut Out,
+) -> Result<(), ActionError> {
     let (has_type, has_state) = (given.has("type"), given.has("state"));
     let output = given.output()?;
     let filter = GroupFilter {
         states: named(given.value("state")?, &STATES, "state")?,
         types: named(given.value("type")?, &TYPES, "type")?,
     };
-    let groups = groups(admin, &filter).await.map_err(|error| Trouble::of(&error))?;
+    let groups = groups(admin, &filter).await.map_err(|error| ActionError::of(&error))?;
     let value = || {
         let groups = groups.iter().map(|group| {
             json!({
@@ -74,9 +78,9 @@ fn shown(text: &str) -> &str {
 }
 
 /// Returns the ids of all consumer groups.
-pub(super) async fn names(admin: &Admin) -> Result<Vec<String>, Trouble> {
+pub(super) async fn names(admin: &Admin) -> Result<Vec<String>, ActionError> {
     let found = groups(admin, &GroupFilter::default()).await;
-    let groups = found.map_err(|error| Trouble::of(&error))?;
+    let groups = found.map_err(|error| ActionError::of(&error))?;
     Ok(groups.iter().map(|group| group.group_id.as_str().to_owned()).collect())
 }
 
@@ -96,7 +100,7 @@ async fn groups(
 }
 
 /// Parses a list such as `stable,empty` into Kafka's spelling. An empty list means all.
-fn named(text: Option<&str>, known: &[&str], what: &str) -> Result<Vec<String>, Trouble> {
+fn named(text: Option<&str>, known: &[&str], what: &str) -> Result<Vec<String>, ActionError> {
     let text = text.unwrap_or_default();
     if text.is_empty() {
         return Ok(Vec::new());
@@ -105,7 +109,7 @@ fn named(text: Option<&str>, known: &[&str], what: &str) -> Result<Vec<String>, 
     let names: Option<Vec<String>> =
         text.split(',').map(|name| find(name).map(|name| (*name).to_owned())).collect();
     names.ok_or_else(|| {
-        Trouble::Usage(format!("--{what} must be among {}, not '{text}'", known.join(", ")))
+        ActionError::Usage(format!("--{what} must be among {}, not '{text}'", known.join(", ")))
     })
 }
 
@@ -121,7 +125,7 @@ mod tests {
         assert_eq!(two, Ok(vec!["Stable".to_owned(), "PreparingRebalance".to_owned()]));
         let wrong = named(Some("silly"), &TYPES, "type").unwrap_err();
         let said = "--type must be among Consumer, Classic, not 'silly'";
-        assert_eq!(wrong, Trouble::Usage(said.to_owned()));
+        assert_eq!(wrong, ActionError::Usage(said.to_owned()));
         assert_eq!((kind("classic"), kind("")), ("Classic", "Unknown"));
     }
 }

@@ -18,10 +18,10 @@ mod topics;
 
 use std::time::Duration;
 
-pub(crate) use options::{asks_for_action, usual};
+pub(crate) use options::{has_action, implicit_options};
 use ottla_client::{Admin, ClientError};
 
-use crate::kit::{Given, Out, Stop, Tool, block_on, exception};
+use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, exception};
 
 /// The command.
 /// The command.
@@ -34,7 +34,7 @@ pub const TOOL: Tool = Tool {
 
 /// The reason an action failed.
 #[derive(Debug, PartialEq, Eq)]
-enum Trouble {
+enum ActionError {
     /// A usage error: prints the message and the usage, and exits with 1.
     Usage(String),
     /// A failure that Kafka's tool prints while still exiting with 0.
@@ -43,7 +43,7 @@ enum Trouble {
     Stop(Stop),
 }
 
-impl Trouble {
+impl ActionError {
     /// Classifies a client error.
     fn of(error: &ClientError) -> Self {
         match error {
@@ -55,50 +55,54 @@ impl Trouble {
     }
 }
 
-impl From<Stop> for Trouble {
+impl From<Stop> for ActionError {
     fn from(stop: Stop) -> Self {
         Self::Stop(stop)
     }
 }
 
 /// Runs the requested action.
-pub(crate) fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     options::check(given)?;
     if let Some(regex) = given.value("validate-regex")? {
         return out.line(options::validate_regex(regex));
     }
     let done = block_on(act(given, out));
-    told(done, given, out)
+    report_outcome(done, given, out)
 }
 
 /// Reports an action's outcome as Kafka's tool does.
-fn told(done: Result<(), Trouble>, given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn report_outcome(
+    done: Result<(), ActionError>,
+    given: &ParsedArgs,
+    out: &mut Out,
+) -> Result<(), Stop> {
     match done {
         Ok(()) => Ok(()),
-        Err(Trouble::Usage(message)) => Err(given.usage(&message)),
-        Err(Trouble::Failed(message)) => {
+        Err(ActionError::Usage(message)) => Err(given.usage(&message)),
+        Err(ActionError::Failed(message)) => {
             error(out, &format!("Executing consumer group command failed due to: {message}"))
         }
-        Err(Trouble::Stop(stop)) => Err(stop),
+        Err(ActionError::Stop(stop)) => Err(stop),
     }
 }
 
 /// Prints one summary line per group.
-pub(crate) fn summarise(given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn summarise(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let done = block_on(async {
         let admin = admin(given, &options::Numbers::read(given)?)?;
         summary::print(given, &admin, out).await
     });
-    told(done, given, out)
+    report_outcome(done, given, out)
 }
 
-fn admin(given: &Given, numbers: &options::Numbers) -> Result<Admin, Stop> {
+fn admin(given: &ParsedArgs, numbers: &options::Numbers) -> Result<Admin, Stop> {
     let mut config = given.client("command-config")?;
     config.api_timeout = Duration::from_millis(numbers.timeout_ms);
     Ok(Admin::start(config)?)
 }
 
-async fn act(given: &Given, out: &mut Out) -> Result<(), Trouble> {
+async fn act(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     let numbers = options::Numbers::read(given)?;
     let admin = admin(given, &numbers)?;
     if given.has("list") {
@@ -115,7 +119,7 @@ async fn act(given: &Given, out: &mut Out) -> Result<(), Trouble> {
 }
 
 /// Returns the groups that the action applies to.
-async fn chosen(given: &Given, admin: &Admin) -> Result<Vec<String>, Trouble> {
+async fn selected_groups(given: &ParsedArgs, admin: &Admin) -> Result<Vec<String>, ActionError> {
     if given.has("all-groups") {
         return listing::names(admin).await;
     }

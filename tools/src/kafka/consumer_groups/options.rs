@@ -2,8 +2,8 @@
 
 use regex_syntax::ast::ErrorKind;
 
-use super::Trouble;
-use crate::kit::{Added, Given, Kind, Spec, Stop, dashed};
+use super::ActionError;
+use crate::kit::{Added, Kind, ParsedArgs, Spec, Stop, dashed};
 
 /// The actions. Exactly one must be given.
 const ACTIONS: [&str; 6] =
@@ -44,8 +44,8 @@ const SHOWN: [&str; 18] = [
 ];
 
 /// Adds the default action: describe if a group is given, otherwise list.
-pub(crate) fn usual(given: &Given) -> Added {
-    if asks_for_action(given) {
+pub(crate) fn implicit_options(given: &ParsedArgs) -> Added {
+    if has_action(given) {
         return Vec::new();
     }
     let describes = given.has("group") || given.has("all-groups");
@@ -53,7 +53,7 @@ pub(crate) fn usual(given: &Given) -> Added {
 }
 
 /// Whether an action is given.
-pub(crate) fn asks_for_action(given: &Given) -> bool {
+pub(crate) fn has_action(given: &ParsedArgs) -> bool {
     ACTIONS.iter().any(|action| given.has(action))
 }
 
@@ -65,8 +65,8 @@ pub(super) fn spec() -> Spec {
             "--reset-offsets --group billing --topic orders --to-earliest --execute",
             "--delete --group billing",
         ])
-        .shown(&SHOWN)
-        .usual(usual)
+        .short_help(&SHOWN)
+        .implicit(implicit_options)
         .bootstrap()
         .required()
         .command_config()
@@ -149,7 +149,7 @@ fn reset_options(spec: Spec) -> Spec {
 }
 
 /// Rejects invalid combinations of options, in the same order as Kafka's tool.
-pub(super) fn check(given: &Given) -> Result<(), Stop> {
+pub(super) fn check(given: &ParsedArgs) -> Result<(), Stop> {
     available(given)?;
     if !given.has("validate-regex") {
         given.require(&["bootstrap-server"])?;
@@ -197,7 +197,7 @@ pub(super) fn check(given: &Given) -> Result<(), Stop> {
 }
 
 /// Rejects options that are given without the action they belong to.
-fn available(given: &Given) -> Result<(), Stop> {
+fn available(given: &ParsedArgs) -> Result<(), Stop> {
     let describes = given.has("describe");
     let wrong = ["members", "verbose", "offsets"].into_iter().filter(|_| !describes);
     let wrong = wrong.chain((!describes && !given.has("list")).then_some("state"));
@@ -210,7 +210,7 @@ fn available(given: &Given) -> Result<(), Stop> {
     Err(given.usage(&format!("only {what} takes {}", dashed(&wrong))))
 }
 
-fn check_reset(given: &Given) -> Result<(), Stop> {
+fn check_reset(given: &ParsedArgs) -> Result<(), Stop> {
     given.exclude("dry-run", &["execute"])?;
     if !given.has("dry-run") && !given.has("execute") {
         eprintln!(
@@ -235,10 +235,10 @@ pub(super) struct Numbers {
 impl Numbers {
     /// Parses the numeric options. Kafka's tool does this late, so errors are reported as action
     /// failures rather than usage errors.
-    pub(super) fn read(given: &Given) -> Result<Self, Trouble> {
+    pub(super) fn read(given: &ParsedArgs) -> Result<Self, ActionError> {
         let failed = |stop: Stop| match stop.reason() {
-            Some(message) => Trouble::Failed(message.to_owned()),
-            None => Trouble::Stop(stop),
+            Some(message) => ActionError::Failed(message.to_owned()),
+            None => ActionError::Stop(stop),
         };
         let number = |name: &str| given.number::<i64>(name).map_err(failed);
         let timeout = number("timeout")?.unwrap_or(30_000);
@@ -253,14 +253,14 @@ impl Numbers {
 /// Returns the result line of `--validate-regex`.
 pub(super) fn validate_regex(regex: &str) -> String {
     let parsed = regex_syntax::ast::parse::Parser::new().parse(regex);
-    match parsed.map_err(|error| described(error.kind())) {
+    match parsed.map_err(|error| regex_error_text(error.kind())) {
         Ok(_) => format!("The regular expression `{regex}` is valid."),
         Err(why) => format!("The regular expression `{regex}` is invalid: {why}."),
     }
 }
 
 /// Describes a regular expression syntax error.
-fn described(error: &ErrorKind) -> String {
+fn regex_error_text(error: &ErrorKind) -> String {
     match error {
         ErrorKind::GroupUnclosed => "a ( without its )".to_owned(),
         ErrorKind::GroupUnopened => "a ) without its (".to_owned(),

@@ -92,8 +92,8 @@ pub(super) fn offsets(
     header.extend(["CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "CONSUMER-ID", "HOST", "CLIENT-ID"]);
     let mut table = vec![header.into_iter().map(str::to_owned).collect()];
     table.extend(rows.iter().map(|row| row.cells(group, verbose)));
-    let column = |place: usize, rows: &[Vec<String>]| {
-        let cells = rows.iter().skip(1).filter_map(|row| row.get(place).map(String::as_str));
+    let column = |index: usize, rows: &[Vec<String>]| {
+        let cells = rows.iter().skip(1).filter_map(|row| row.get(index).map(String::as_str));
         widest(cells, 15)
     };
     // The partition column is narrower, and only name columns grow to fit.
@@ -103,19 +103,19 @@ pub(super) fn offsets(
     widths.extend([column(6 + epoch, &table), column(7 + epoch, &table)]);
     for row in &table {
         let mut line = String::new();
-        for (place, cell) in row.iter().enumerate() {
-            match widths.get(place) {
+        for (index, cell) in row.iter().enumerate() {
+            match widths.get(index) {
                 Some(width) => line.push_str(&format!("{} ", left(cell, *width))),
                 None => line.push_str(cell),
             }
         }
-        begin(&line, out)?;
+        start_line(&line, out)?;
     }
     out.line("")
 }
 
 /// Prints a newline followed by `line`, leaving the line unterminated.
-fn begin(line: &str, out: &mut Out) -> Result<(), Stop> {
+fn start_line(line: &str, out: &mut Out) -> Result<(), Stop> {
     use std::io::Write;
     write!(out, "\n{line}")?;
     Ok(())
@@ -138,7 +138,7 @@ pub(super) fn members(group: &GroupDescription, verbose: bool, out: &mut Out) ->
     }
     let mut table: Vec<Vec<String>> = vec![header.into_iter().map(str::to_owned).collect()];
     table.extend(all.iter().map(|member| member_cells(group, member, is_static, verbose)));
-    let least = |title: &str| match title {
+    let min_width = |title: &str| match title {
         "GROUP-INSTANCE-ID" => 17,
         "CURRENT-ASSIGNMENT" | "TARGET-ASSIGNMENT" => 20,
         _ => 15,
@@ -151,7 +151,7 @@ pub(super) fn members(group: &GroupDescription, verbose: bool, out: &mut Out) ->
         .map(|(place, title)| {
             let cells = table.iter().skip(1).filter_map(|row| row.get(place).map(String::as_str));
             let cells = cells.filter(|_| grows(title));
-            widest(cells, least(title))
+            widest(cells, min_width(title))
         })
         .collect();
     for (index, row) in table.iter().enumerate() {
@@ -245,9 +245,12 @@ pub(super) fn state(group: &GroupDescription, verbose: bool, out: &mut Out) -> R
         "TARGET-ASSIGNMENT-EPOCH",
         "#MEMBERS",
     ];
-    begin(&line(titles), out)?;
+    start_line(&line(titles), out)?;
     let [epoch, target] = &epochs;
-    begin(&line([&group.id, &coordinator, assignor, &group.state, epoch, target, &count]), out)?;
+    start_line(
+        &line([&group.id, &coordinator, assignor, &group.state, epoch, target, &count]),
+        out,
+    )?;
     out.line("")
 }
 
@@ -264,12 +267,12 @@ pub(super) fn new_offsets(groups: &[(String, Vec<NewOffset>)], out: &mut Out) ->
         format!("{group} {topic} {partition:<10} {offset}")
     };
     if !groups.is_empty() {
-        begin(&line("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"), out)?;
+        start_line(&line("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"), out)?;
     }
     for (group, offsets) in groups {
         for (at, offset) in offsets {
             let (index, offset) = (at.partition.to_string(), offset.to_string());
-            begin(&line(group, &at.topic, &index, &offset), out)?;
+            start_line(&line(group, &at.topic, &index, &offset), out)?;
         }
     }
     out.line("")
@@ -281,9 +284,9 @@ pub(super) fn deleted(rows: &[(String, String, String)], out: &mut Out) -> Resul
     let line = |topic: &str, partition: &str, status: &str| {
         format!("{} {partition:<10} {status:<15}", left(topic, width))
     };
-    begin(&line("TOPIC", "PARTITION", "STATUS"), out)?;
+    start_line(&line("TOPIC", "PARTITION", "STATUS"), out)?;
     for (topic, partition, status) in rows {
-        begin(&line(topic, partition, status), out)?;
+        start_line(&line(topic, partition, status), out)?;
     }
     out.line("")
 }

@@ -15,26 +15,26 @@ use super::options::{Numbers, SCENARIOS};
 use super::plan_file::{self, Plan};
 use super::print::{self, NewOffset};
 use super::topics::{self, Scope};
-use super::{Trouble, chosen, error, leaving};
+use super::{ActionError, error, leaving, selected_groups};
 use crate::kit::java::{hash_order, partition_hash, string_hash};
-use crate::kit::{Given, Out, Stop, dashed, exception, times};
+use crate::kit::{Out, ParsedArgs, Stop, dashed, exception, times};
 
 /// Shows the new offsets of each inactive group, and with `--execute` commits them.
 pub(super) async fn reset(
-    given: &Given,
+    given: &ParsedArgs,
     numbers: &Numbers,
     admin: &Admin,
     out: &mut Out,
-) -> Result<(), Trouble> {
-    let groups = chosen(given, admin).await?;
+) -> Result<(), ActionError> {
+    let groups = selected_groups(given, admin).await?;
     let single = given.values("group").len() == 1;
     let changes = given.has("execute") && !given.has("dry-run");
-    let stay = match changes {
+    let remaining = match changes {
         true => leaving::wait(given, admin, &groups).await?,
         false => BTreeMap::new(),
     };
     let found = admin.describe_consumer_groups(&groups).await;
-    let found = found.map_err(|error| Trouble::of(&error))?;
+    let found = found.map_err(|error| ActionError::of(&error))?;
     let file = given.value("from-file")?.map(|path| read_plan(path, given)).transpose()?;
     let (mut plans, mut refused) = (Vec::new(), Vec::new());
     for (group, described) in hash_order(16, found, |(group, _)| string_hash(group)) {
@@ -42,21 +42,21 @@ pub(super) async fn reset(
             Ok(described) => described.state,
             Err(refusal) if refusal.error == ResponseError::GroupIdNotFound => "Dead".to_owned(),
             Err(refusal) => {
-                return Err(Trouble::Failed(exception::refused(&refusal)));
+                return Err(ActionError::Failed(exception::refused(&refusal)));
             }
         };
         if !matches!(state.as_str(), "Empty" | "Dead") {
-            let who = stay.get(&group).map_or(String::new(), |who| format!("; {who}"));
+            let who = remaining.get(&group).map_or(String::new(), |who| format!("; {who}"));
             let why = format!("Group '{group}' is {state}: stop its members before a reset{who}");
             error(out, &why)?;
             refused.push(group.clone());
             plans.push((group, Vec::new()));
             continue;
         }
-        if state == "Dead" && given.is_own() {
+        if state == "Dead" && given.is_native() {
             eprintln!("WARN group {group} does not exist yet: the reset creates it");
         }
-        let one = OneGroup { given, numbers, admin, group: &group, file: file.as_ref() };
+        let one = GroupReset { given, numbers, admin, group: &group, file: file.as_ref() };
         let offsets = one.plan(out).await?;
         plans.push((group, offsets));
     }
@@ -68,8 +68,8 @@ pub(super) async fn reset(
         for (group, offsets) in &plans {
             commit(admin, group, offsets).await?;
         }
-        if !given.on_context().is_empty() {
-            eprintln!("offsets were reset{}", given.on_context());
+        if !given.context_suffix().is_empty() {
+            eprintln!("offsets were reset{}", given.context_suffix());
         }
     }
     let rows = plans.iter().flat_map(|(group, offsets)| {
@@ -98,9 +98,9 @@ struct PlanFile<'a> {
 }
 
 /// Reads the offsets for each group from a file.
-fn read_plan<'a>(path: &'a str, given: &Given) -> Result<PlanFile<'a>, Trouble> {
+fn read_plan<'a>(path: &'a str, given: &ParsedArgs) -> Result<PlanFile<'a>, ActionError> {
     let text = read_text(Path::new(path))
-        .map_err(|error| Trouble::Failed(format!("cannot read {path}: {error}")))?;
+        .map_err(|error| ActionError::Failed(format!("cannot read {path}: {error}")))?;
     let only = match given.values("group")[..] {
         [group] => Some(group),
         _ => None,
@@ -113,22 +113,22 @@ fn read_plan<'a>(path: &'a str, given: &Given) -> Result<PlanFile<'a>, Trouble> 
     Ok(PlanFile { path, text, plan })
 }
 
-async fn commit(admin: &Admin, group: &str, offsets: &[NewOffset]) -> Result<(), Trouble> {
+async fn commit(admin: &Admin, group: &str, offsets: &[NewOffset]) -> Result<(), ActionError> {
     if offsets.is_empty() {
         return Ok(());
     }
     let offsets = offsets.iter().map(|(at, offset)| (at.clone(), Offset(*offset))).collect();
     let done = admin.alter_group_offsets(group, &offsets).await;
-    let done = done.map_err(|error| Trouble::of(&error))?;
+    let done = done.map_err(|error| ActionError::of(&error))?;
     match done.into_iter().find_map(|(_, result)| result.err()) {
-        Some(refusal) => Err(Trouble::Failed(exception::refused(&refusal))),
+        Some(refusal) => Err(ActionError::Failed(exception::refused(&refusal))),
         None => Ok(()),
     }
 }
 
 /// The offset reset of one group.
-struct OneGroup<'a> {
-    given: &'a Given,
+struct GroupReset<'a> {
+    given: &'a ParsedArgs,
     numbers: &'a Numbers,
     admin: &'a Admin,
     group: &'a str,
@@ -138,9 +138,9 @@ struct OneGroup<'a> {
 /// The requested offsets, before they are clamped to the log's range.
 type Requested = Vec<NewOffset>;
 
-impl OneGroup<'_> {
+impl GroupReset<'_> {
     /// Computes the new offsets, in the order that Kafka's tool prints them.
-    async fn plan(&self, out: &mut Out) -> Result<Vec<NewOffset>, Trouble> {
+    async fn plan(&self, out: &mut Out) -> Result<Vec<NewOffset>, ActionError> {
         let partitions = self.partitions().await?;
         self.must_exist(&partitions).await?;
         let planned = self.offsets(partitions, out).await?;
@@ -148,7 +148,7 @@ impl OneGroup<'_> {
     }
 
     /// Returns the partitions selected by `--all-topics` or `--topic`.
-    async fn partitions(&self) -> Result<Vec<TopicPartition>, Trouble> {
+    async fn partitions(&self) -> Result<Vec<TopicPartition>, ActionError> {
         if self.given.has("all-topics") {
             let committed = self.committed().await?.into_keys().collect();
             return Ok(hash_order(16, committed, partition_hash));
@@ -158,7 +158,7 @@ impl OneGroup<'_> {
                 return Ok(Vec::new());
             }
             let message = "--reset-offsets needs --topic or --all-topics";
-            return Err(Trouble::Usage(message.to_owned()));
+            return Err(ActionError::Usage(message.to_owned()));
         }
         let mut partitions = Vec::new();
         let mut names = Vec::new();
@@ -169,7 +169,7 @@ impl OneGroup<'_> {
             }
         }
         let described = topics::describe(self.admin, names.iter().map(String::as_str)).await;
-        let described = described.map_err(|error| Trouble::of(&error))?;
+        let described = described.map_err(|error| ActionError::of(&error))?;
         for (name, found) in
             hash_order(16, described.into_iter().collect(), |(name, _)| string_hash(name))
         {
@@ -182,10 +182,10 @@ impl OneGroup<'_> {
         Ok(partitions)
     }
 
-    async fn must_exist(&self, partitions: &[TopicPartition]) -> Result<(), Trouble> {
+    async fn must_exist(&self, partitions: &[TopicPartition]) -> Result<(), ActionError> {
         let names = partitions.iter().map(|partition| &*partition.topic);
         let described = topics::describe(self.admin, names).await;
-        let described = described.map_err(|error| Trouble::of(&error))?;
+        let described = described.map_err(|error| ActionError::of(&error))?;
         for (name, found) in &described {
             found.as_ref().map_err(|error| undescribed(name, *error))?;
         }
@@ -199,10 +199,10 @@ impl OneGroup<'_> {
             (!all.is_empty()).then(|| all.join(","))
         };
         if let Some(missing) = listed(None) {
-            return Err(Trouble::Failed(format!("partitions that do not exist: {missing}")));
+            return Err(ActionError::Failed(format!("partitions that do not exist: {missing}")));
         }
         match listed(Some(false)) {
-            Some(all) => Err(Trouble::Failed(format!("partitions without a leader: {all}"))),
+            Some(all) => Err(ActionError::Failed(format!("partitions without a leader: {all}"))),
             None => Ok(()),
         }
     }
@@ -212,7 +212,7 @@ impl OneGroup<'_> {
         &self,
         partitions: Vec<TopicPartition>,
         out: &mut Out,
-    ) -> Result<Vec<NewOffset>, Trouble> {
+    ) -> Result<Vec<NewOffset>, ActionError> {
         let given = self.given;
         if let Some(offset) = self.numbers.to_offset {
             let all = partitions.into_iter().map(|partition| (partition, offset));
@@ -229,15 +229,15 @@ impl OneGroup<'_> {
             return self.in_range(shifted(partitions, &committed, by)?).await;
         }
         if let Some(date) = given.value("to-datetime")? {
-            let people = |why| match given.is_own() {
+            let people = |why| match given.is_native() {
                 true => times::moment(date, now_ms()),
                 false => Err(why),
             };
-            let at = times::date_time(date).or_else(people).map_err(Trouble::Failed)?;
+            let at = times::date_time(date).or_else(people).map_err(ActionError::Failed)?;
             return self.at_time(partitions, at, out).await;
         }
         if let Some(duration) = given.value("by-duration")? {
-            let back = times::duration(duration).map_err(Trouble::Failed)?;
+            let back = times::duration(duration).map_err(ActionError::Failed)?;
             return self.at_time(partitions, now_ms().saturating_sub(back), out).await;
         }
         if let Some(file) = self.file {
@@ -254,20 +254,20 @@ impl OneGroup<'_> {
             planned.extend(self.all_at(&unknown, OffsetSpec::Latest).await?);
             return Ok(planned);
         }
-        Err(Trouble::Usage(format!("--reset-offsets needs one of {}", dashed(&SCENARIOS))))
+        Err(ActionError::Usage(format!("--reset-offsets needs one of {}", dashed(&SCENARIOS))))
     }
 
     async fn planned_in(
         &self,
         file: &PlanFile<'_>,
         out: &mut Out,
-    ) -> Result<Vec<NewOffset>, Trouble> {
+    ) -> Result<Vec<NewOffset>, ActionError> {
         if let Some((_, requested)) = file.plan.iter().find(|(group, _)| group == self.group) {
             return self.in_range(requested.clone()).await;
         }
         let why = format!("{} says nothing of group {}", file.path, self.group);
         // Kafka's tool continues with the other groups, which is right for --all-groups.
-        if self.given.is_own() && self.given.has("group") {
+        if self.given.is_native() && self.given.has("group") {
             let has: Vec<_> = file.plan.iter().map(|(group, _)| group.as_str()).collect();
             let why = format!("{why}, only of {}: nothing was changed", has.join(", "));
             return Err(Stop::error(why).into());
@@ -283,7 +283,7 @@ impl OneGroup<'_> {
         partitions: Vec<TopicPartition>,
         time: i64,
         out: &mut Out,
-    ) -> Result<Vec<NewOffset>, Trouble> {
+    ) -> Result<Vec<NewOffset>, ActionError> {
         let mut planned = Vec::new();
         let mut late = Vec::new();
         let found = self.listed(&partitions, OffsetSpec::At(time)).await?;
@@ -308,7 +308,7 @@ impl OneGroup<'_> {
         &self,
         partitions: &[TopicPartition],
         spec: OffsetSpec,
-    ) -> Result<Vec<NewOffset>, Trouble> {
+    ) -> Result<Vec<NewOffset>, ActionError> {
         let found = self.listed(partitions, spec).await?;
         let offset = |partition: &TopicPartition| found.get(partition).copied().flatten();
         Ok(partitions.iter().map(|p| (p.clone(), offset(p).unwrap_or(-1))).collect())
@@ -318,10 +318,10 @@ impl OneGroup<'_> {
         &self,
         partitions: &[TopicPartition],
         spec: OffsetSpec,
-    ) -> Result<BTreeMap<TopicPartition, Option<i64>>, Trouble> {
+    ) -> Result<BTreeMap<TopicPartition, Option<i64>>, ActionError> {
         let wanted = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
         let found = self.admin.offsets(&wanted).await;
-        let found = found.map_err(|error| Trouble::of(&error))?;
+        let found = found.map_err(|error| ActionError::of(&error))?;
         let mut listed = BTreeMap::new();
         for (partition, result) in found {
             let offset = result.map_err(|error| unlisted(&partition, &error, self.file))?;
@@ -331,7 +331,7 @@ impl OneGroup<'_> {
     }
 
     /// Clamps the requested offsets to each log's range.
-    async fn in_range(&self, requested: Requested) -> Result<Vec<NewOffset>, Trouble> {
+    async fn in_range(&self, requested: Requested) -> Result<Vec<NewOffset>, ActionError> {
         let partitions: Vec<TopicPartition> =
             requested.iter().map(|(partition, _)| partition.clone()).collect();
         let starts = self.listed(&partitions, OffsetSpec::Earliest).await?;
@@ -353,15 +353,15 @@ impl OneGroup<'_> {
             .collect())
     }
 
-    async fn committed(&self) -> Result<BTreeMap<TopicPartition, Offset>, Trouble> {
+    async fn committed(&self) -> Result<BTreeMap<TopicPartition, Offset>, ActionError> {
         let found = self.admin.group_offsets(self.group).await;
-        found.map_err(|error| Trouble::of(&error))
+        found.map_err(|error| ActionError::of(&error))
     }
 }
 
 /// Builds the error for a topic that could not be described.
-fn undescribed(topic: &str, error: ResponseError) -> Trouble {
-    Trouble::Failed(format!("{} (topic {topic})", exception::explained(error)))
+fn undescribed(topic: &str, error: ResponseError) -> ActionError {
+    ActionError::Failed(format!("{} (topic {topic})", exception::explained(error)))
 }
 
 /// Builds the error for a partition whose offset could not be listed.
@@ -369,15 +369,15 @@ fn unlisted(
     partition: &TopicPartition,
     error: &ClientError,
     file: Option<&PlanFile<'_>>,
-) -> Trouble {
+) -> ActionError {
     if *error != ClientError::Refused(ResponseError::UnknownTopicOrPartition) {
-        return Trouble::of(error);
+        return ActionError::of(error);
     }
     let place = file.and_then(|file| {
         Some(format!("{}, line {}: ", file.path, plan_file::line_of(&file.text, partition)?))
     });
     let message = format!("{}{partition} does not exist", place.unwrap_or_default());
-    Trouble::Failed(exception::named(ResponseError::UnknownTopicOrPartition, &message))
+    ActionError::Failed(exception::named(ResponseError::UnknownTopicOrPartition, &message))
 }
 
 /// Computes the offsets for `--shift-by`: the committed offsets plus `by`.
@@ -385,10 +385,10 @@ fn shifted(
     partitions: Vec<TopicPartition>,
     committed: &BTreeMap<TopicPartition, Offset>,
     by: i64,
-) -> Result<Requested, Trouble> {
+) -> Result<Requested, ActionError> {
     let each = partitions.into_iter().map(|partition| match committed.get(&partition) {
         Some(offset) => Ok((partition, offset.0.saturating_add(by))),
-        None => Err(Trouble::Usage(format!(
+        None => Err(ActionError::Usage(format!(
             "--shift-by: nothing is committed for {partition}, so nothing can be shifted"
         ))),
     });
@@ -440,7 +440,7 @@ mod tests {
         let (t, u) = (TopicPartition::new("t", 0), TopicPartition::new("u", 0));
         let committed = BTreeMap::from([(t.clone(), Offset(10))]);
         assert_eq!(shifted(vec![t.clone()], &committed, -4), Ok(vec![(t.clone(), 6)]));
-        let Err(Trouble::Usage(message)) = shifted(vec![t, u], &committed, 1) else {
+        let Err(ActionError::Usage(message)) = shifted(vec![t, u], &committed, 1) else {
             panic!("u has no offset")
         };
         assert!(message.contains("nothing is committed for u-0"), "{message}");

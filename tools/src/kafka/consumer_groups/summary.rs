@@ -4,8 +4,8 @@ use futures_util::future::try_join_all;
 use ottla_client::Admin;
 use serde_json::{Value, json};
 
-use super::{Trouble, describe, listing};
-use crate::kit::{Given, Out, Output, left, widest};
+use super::{ActionError, describe, listing};
+use crate::kit::{Out, Output, ParsedArgs, left, widest};
 
 /// The summary of one group.
 struct Row {
@@ -17,14 +17,18 @@ struct Row {
 }
 
 /// Prints all groups, highest lag first.
-pub(super) async fn print(given: &Given, admin: &Admin, out: &mut Out) -> Result<(), Trouble> {
+pub(super) async fn print(
+    given: &ParsedArgs,
+    admin: &Admin,
+    out: &mut Out,
+) -> Result<(), ActionError> {
     let output = given.output()?;
     let groups = describe::described(admin, &listing::names(admin).await?).await?;
     let rows = groups.into_iter().map(|group| async move {
         let lags: Vec<i64> =
             describe::rows(admin, &group).await?.iter().filter_map(|row| row.lag()).collect();
         let lag = (!lags.is_empty()).then(|| lags.iter().sum());
-        Ok::<_, Trouble>(Row {
+        Ok::<_, ActionError>(Row {
             members: group.members.len(),
             group: group.id,
             state: group.state,

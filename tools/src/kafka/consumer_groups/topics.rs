@@ -9,7 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_client::{Admin, ClientError, Route};
 use ottla_wire::base::TopicPartition;
 
-use super::Trouble;
+use super::ActionError;
 
 /// For each topic, its partitions with whether they have a leader, or the error.
 pub(super) type Described = BTreeMap<String, Result<Vec<(i32, bool)>, ResponseError>>;
@@ -30,8 +30,8 @@ pub(super) async fn describe(
     let request = MetadataRequest::default()
         .with_topics(Some(wanted.collect()))
         .with_allow_auto_topic_creation(false);
-    let answer = admin.ask(Route::Any, request).await?;
-    let described = answer.topics.iter().filter_map(|topic| {
+    let response = admin.ask(Route::Any, request).await?;
+    let described = response.topics.iter().filter_map(|topic| {
         let name = topic.name.as_ref()?.as_str().to_owned();
         let mut partitions: Vec<(i32, bool)> = topic
             .partitions
@@ -55,7 +55,7 @@ pub(super) enum Scope {
 }
 
 /// Parses one `--topic` value.
-pub(super) fn scope(text: &str) -> Result<Scope, Trouble> {
+pub(super) fn scope(text: &str) -> Result<Scope, ActionError> {
     if !text.contains(':') {
         return Ok(Scope::Topic(text.to_owned()));
     }
@@ -66,14 +66,14 @@ pub(super) fn scope(text: &str) -> Result<Scope, Trouble> {
     }
     let [topic, partitions] = parts[..] else {
         let message = format!("--topic '{text}': write a topic, or topic:0,1 for some partitions");
-        return Err(Trouble::Usage(message));
+        return Err(ActionError::Usage(message));
     };
     let partitions = partitions.split(',').map(|index| {
         let wrong = || format!("--topic '{text}': '{index}' is not a partition");
-        let index: i32 = index.parse().map_err(|_| Trouble::Usage(wrong()))?;
+        let index: i32 = index.parse().map_err(|_| ActionError::Usage(wrong()))?;
         Ok(TopicPartition::new(topic, index))
     });
-    Ok(Scope::Partitions(partitions.collect::<Result<_, Trouble>>()?))
+    Ok(Scope::Partitions(partitions.collect::<Result<_, ActionError>>()?))
 }
 
 #[cfg(test)]
@@ -86,7 +86,7 @@ mod tests {
         let two = vec![TopicPartition::new("t", 0), TopicPartition::new("t", 12)];
         assert_eq!(scope("t:0,12"), Ok(Scope::Partitions(two)));
         let wrong = |text: &str| match scope(text) {
-            Err(Trouble::Usage(message)) => message,
+            Err(ActionError::Usage(message)) => message,
             other => panic!("{other:?}"),
         };
         assert_eq!(wrong("t:x"), "--topic 't:x': 'x' is not a partition");

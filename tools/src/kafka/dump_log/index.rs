@@ -165,7 +165,7 @@ pub(super) fn dump_offsets(
         index.check_length(OFFSET_ENTRY)?;
         return passed(path, out);
     }
-    let most = u64::try_from(options.max_message_size).unwrap_or(0);
+    let max_bytes = u64::try_from(options.max_message_size).unwrap_or(0);
     let mut found = BTreeMap::new();
     let mut outcome = Ok(());
     for (at, (offset, position)) in index.offsets().enumerate() {
@@ -173,7 +173,7 @@ pub(super) fn dump_offsets(
         if at > 0 && offset == base {
             break;
         }
-        let batch = log.batch_at(position, position.saturating_add(most));
+        let batch = log.batch_at(position, position.saturating_add(max_bytes));
         match batch.and_then(|batch| batch.ok_or_else(|| no_batch(path, position))) {
             Ok(batch) => {
                 let last = batch.header.last_offset().0;

@@ -14,7 +14,7 @@ use super::schema::{Schema, to_json};
 use super::schemas::{
     KRAFT_VERSION, KRAFT_VOTERS, LEADER_CHANGE, SNAPSHOT_FOOTER, SNAPSHOT_HEADER,
 };
-use super::segment::{Found, Segment};
+use super::segment::{Segment, SegmentBatch};
 use super::{Options, absolute, base_offset};
 use crate::kit::Progress;
 
@@ -30,8 +30,8 @@ pub(super) fn dump(
 ) -> Result<(), DumpError> {
     let decoder = options.decoder.decoder()?;
     starts(path, out)?;
-    let most = u64::try_from(options.max_bytes).unwrap_or(0);
-    let mut segment = Segment::open(path, most)?;
+    let max_bytes = u64::try_from(options.max_bytes).unwrap_or(0);
+    let mut segment = Segment::open(path, max_bytes)?;
     let mut found_gaps = Gaps::new();
     let (mut position, mut last_offset) = (0, -1);
     // If the dump goes to a terminal, it shows the progress itself.
@@ -90,7 +90,11 @@ fn starts(path: &Path, out: &mut Printer<'_>) -> Result<(), DumpError> {
     Ok(out.sentence(&text, "snapshot", &[("endOffset", offset.into()), ("epoch", epoch.into())])?)
 }
 
-fn write_batch(batch: &Found, position: u64, out: &mut Printer<'_>) -> Result<(), DumpError> {
+fn write_batch(
+    batch: &SegmentBatch,
+    position: u64,
+    out: &mut Printer<'_>,
+) -> Result<(), DumpError> {
     let header = &batch.header;
     let codec = header.compression();
     let codec = codec.map_or("unknown", |codec| codec.name());
@@ -142,7 +146,7 @@ struct Records<'a> {
 impl Records<'_> {
     fn dump(
         &mut self,
-        batch: &Found,
+        batch: &SegmentBatch,
         fault: impl FnOnce(ottla_wire::record::RecordError) -> DumpError,
         out: &mut Printer<'_>,
     ) -> Result<(), DumpError> {

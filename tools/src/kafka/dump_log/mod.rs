@@ -21,7 +21,7 @@ use decoder::{Class, Decoder};
 use error::DumpError;
 use printer::Printer;
 
-use crate::kit::{self, Given, Kind, Out, Output, Spec, Stop, Tool};
+use crate::kit::{self, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool};
 
 /// `ottla dump-log`, `kafka-dump-log`.
 /// The command.
@@ -68,11 +68,11 @@ fn spec() -> Spec {
         )
         .default("5242880")
         .value("output", Kind::Text, "text|json", "json: one object per line.")
-        .ours()
+        .ottla_only()
 }
 
 impl Options {
-    fn new(given: &Given) -> Result<Self, Stop> {
+    fn new(given: &ParsedArgs) -> Result<Self, Stop> {
         let class = |name| Ok::<_, Stop>(given.value(name)?.unwrap_or(TEXT).to_owned());
         let decoder = if given.has("offsets-decoder") {
             Decoding::By(Decoder::Offsets)
@@ -104,7 +104,7 @@ impl Options {
     }
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["files"])?;
     let options = Options::new(given)?;
     let files = given.value("files")?.unwrap_or_default().split(',').map(PathBuf::from);

@@ -10,13 +10,13 @@ use ottla_wire::record::{Batch, BatchHeader, RecordError, RecordIter};
 use super::error::DumpError;
 
 /// The minimum read size.
-const PIECE: u64 = 256 << 10;
+const CHUNK: u64 = 256 << 10;
 /// The size of a batch header up to and including the magic byte. Fewer bytes cannot be a batch.
 const UP_TO_MAGIC: u64 = 17;
 /// The smallest batch length that Kafka accepts, in any message format.
-const LEAST: i32 = 14;
+const MIN_BATCH_LENGTH: i32 = 14;
 /// The maximum decompressed size of a batch's records.
-const MOST_UNPACKED: usize = 1 << 30;
+const MAX_DECOMPRESSED: usize = 1 << 30;
 
 /// A segment file.
 pub(super) struct Segment {
@@ -24,21 +24,21 @@ pub(super) struct Segment {
     file: File,
     /// The position at which reading stops.
     end: u64,
-    piece: Bytes,
-    piece_at: u64,
+    chunk: Bytes,
+    chunk_at: u64,
 }
 
 /// A batch header and the batch's bytes.
-pub(super) struct Found {
+pub(super) struct SegmentBatch {
     pub(super) header: BatchHeader,
     pub(super) bytes: Bytes,
 }
 
-impl Found {
+impl SegmentBatch {
     /// Returns an iterator over the records.
     pub(super) fn records(&self) -> Result<RecordIter, RecordError> {
         let batch = Batch { header: self.header, position: 0, bytes: &self.bytes };
-        RecordIter::of_batch(&self.bytes, &batch, MOST_UNPACKED)
+        RecordIter::of_batch(&self.bytes, &batch, MAX_DECOMPRESSED)
     }
 
     /// Returns the batch size in bytes.
@@ -49,11 +49,11 @@ impl Found {
 
 impl Segment {
     /// Opens a file, of which only the first `max_bytes` bytes are read.
-    pub(super) fn open(path: &Path, most: u64) -> Result<Self, DumpError> {
+    pub(super) fn open(path: &Path, max_bytes: u64) -> Result<Self, DumpError> {
         let file = File::open(path).map_err(DumpError::read(path))?;
         let length = file.metadata().map_err(DumpError::read(path))?.len();
-        let end = length.min(most);
-        Ok(Self { path: path.to_owned(), file, end, piece: Bytes::new(), piece_at: 0 })
+        let end = length.min(max_bytes);
+        Ok(Self { path: path.to_owned(), file, end, chunk: Bytes::new(), chunk_at: 0 })
     }
 
     /// Returns the number of readable bytes.
@@ -62,13 +62,17 @@ impl Segment {
     }
 
     /// Returns the batch at `position`, or `None` if no complete batch fits before `end`.
-    pub(super) fn batch_at(&mut self, position: u64, end: u64) -> Result<Option<Found>, DumpError> {
+    pub(super) fn batch_at(
+        &mut self,
+        position: u64,
+        end: u64,
+    ) -> Result<Option<SegmentBatch>, DumpError> {
         let end = end.min(self.end);
         let Some(head) = self.bytes(position, UP_TO_MAGIC, end)? else { return Ok(None) };
         let length = head.get(8..).and_then(|rest| rest.first_chunk().copied());
         let length = i32::from_be_bytes(length.unwrap_or_default());
         let wrong = |error| DumpError::Batch { path: self.path.clone(), position, error };
-        if length < LEAST {
+        if length < MIN_BATCH_LENGTH {
             return Err(wrong(RecordError::BatchLength(length)));
         }
         let size = BatchHeader::LOG_OVERHEAD as u64 + u64::from(length.unsigned_abs());
@@ -76,7 +80,7 @@ impl Segment {
         let Some(bytes) = self.bytes(position, size, end)? else { return Ok(None) };
         let wrong = |error| DumpError::Batch { path, position, error };
         let header = BatchHeader::parse(&bytes).map_err(wrong)?;
-        Ok(Some(Found { header, bytes }))
+        Ok(Some(SegmentBatch { header, bytes }))
     }
 
     /// Returns a function that wraps a record error for the batch at `position`.
@@ -92,17 +96,17 @@ impl Segment {
         if let Some(found) = self.held(at, size) {
             return Ok(Some(found));
         }
-        let wanted = size.max(PIECE).min(self.end.saturating_sub(at));
+        let wanted = size.max(CHUNK).min(self.end.saturating_sub(at));
         let mut buffer = vec![0; usize::try_from(wanted).unwrap_or(usize::MAX)];
         self.file.read_exact_at(&mut buffer, at).map_err(DumpError::read(&self.path))?;
-        self.piece = Bytes::from(buffer);
-        self.piece_at = at;
+        self.chunk = Bytes::from(buffer);
+        self.chunk_at = at;
         Ok(self.held(at, size))
     }
 
     fn held(&self, at: u64, size: u64) -> Option<Bytes> {
-        let from = usize::try_from(at.checked_sub(self.piece_at)?).ok()?;
+        let from = usize::try_from(at.checked_sub(self.chunk_at)?).ok()?;
         let to = from.checked_add(usize::try_from(size).ok()?)?;
-        (to <= self.piece.len()).then(|| self.piece.slice(from..to))
+        (to <= self.chunk.len()).then(|| self.chunk.slice(from..to))
     }
 }

@@ -9,7 +9,7 @@ use super::{DumpError, Options, TOOL};
 fn parsed(words: &[&str]) -> Options {
     let words = ["--files", "a.log"].iter().chain(words);
     let words: Vec<String> = words.map(|&word| word.to_owned()).collect();
-    Options::new(&TOOL.given("dump-log", &words).expect("a command line")).expect("options")
+    Options::new(&TOOL.parse("dump-log", &words).expect("a command line")).expect("options")
 }
 
 #[test]

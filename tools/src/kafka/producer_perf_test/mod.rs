@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use stats::Stats;
 use tokio::sync::Notify;
 
-use crate::clients::producing::{Failed, Throttle, now_ms, start};
-use crate::kit::{Given, Out, Spec, Stop, Tool, block_on, interrupted};
+use crate::clients::producing::{DeliveryError, Throttle, now_ms, start};
+use crate::kit::{Out, ParsedArgs, Spec, Stop, Tool, block_on, interrupted};
 
 /// `ottla producer-perf-test`, `kafka-producer-perf-test`.
 /// The command.
@@ -31,7 +31,7 @@ fn spec() -> Spec {
     options::spec()
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let run = Run::new(given, out)?;
     if run.warm_up > 0 {
         let warm_up = run.warm_up;
@@ -84,7 +84,7 @@ fn send_all(mut run: Run, producer: &Producer, counted: &Arc<Counted>) {
             let counts = Arc::clone(counted);
             let done = move |error: Option<ProduceError>| match error {
                 None => counts.count(begun, size, steady),
-                Some(error) => counts.fail(&Failed::new(&error)),
+                Some(error) => counts.fail(&DeliveryError::new(&error)),
             };
             let on_done = done.clone();
             if let Err(error) =
@@ -92,7 +92,7 @@ fn send_all(mut run: Run, producer: &Producer, counted: &Arc<Counted>) {
             {
                 done(Some(error));
             }
-            if let Some(rest) = throttle.rest(number, begun) {
+            if let Some(rest) = throttle.delay(number, begun) {
                 tokio::time::sleep(rest).await;
             }
         }
@@ -139,7 +139,7 @@ impl Counted {
         }
     }
 
-    fn fail(&self, failed: &Failed) {
+    fn fail(&self, failed: &DeliveryError) {
         eprintln!("{failed}");
         self.counts.lock().failed += 1;
     }
@@ -162,7 +162,12 @@ impl Counted {
     }
 
     /// Prints the final summary. `metrics_of` is the client id if metrics are requested.
-    fn finish(&self, given: &Given, out: &mut Out, metrics_of: Option<&str>) -> Result<(), Stop> {
+    fn finish(
+        &self,
+        given: &ParsedArgs,
+        out: &mut Out,
+        metrics_of: Option<&str>,
+    ) -> Result<(), Stop> {
         self.print_lines(out)?;
         let now = now_ms();
         let mut counts = self.counts.lock();

@@ -5,7 +5,7 @@ use ottla_client::ProducerConfig;
 use super::payload::{self, Payload};
 use super::random::SplittableRandom;
 use crate::clients::producing::configure;
-use crate::kit::{Given, Kind, Out, Properties, Spec, Stop, absolute};
+use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, absolute};
 
 /// Deprecated option names and their replacements.
 const RENAMED: [(&str, &str); 2] =
@@ -85,7 +85,7 @@ pub(super) struct Run {
 
 impl Run {
     /// Builds the run from the command line, printing the same preamble as Kafka's tool.
-    pub(super) fn new(given: &Given, out: &mut Out) -> Result<Self, Stop> {
+    pub(super) fn new(given: &ParsedArgs, out: &mut Out) -> Result<Self, Stop> {
         let number = |name| Ok::<i64, Stop>(given.number(name)?.unwrap_or(0));
         let (records, warm_up) = (number("num-records")?, number("warmup-records")?);
         check(given, records, warm_up)?;
@@ -105,7 +105,7 @@ impl Run {
 }
 
 /// Validates the options as Kafka's tool does, in the same order.
-fn check(given: &Given, records: i64, warm_up: i64) -> Result<(), Stop> {
+fn check(given: &ParsedArgs, records: i64, warm_up: i64) -> Result<(), Stop> {
     let sources = [
         "bootstrap-server",
         "command-property",
@@ -130,7 +130,7 @@ fn check(given: &Given, records: i64, warm_up: i64) -> Result<(), Stop> {
     Err(given.usage(wrong))
 }
 
-fn payload(given: &Given, out: &mut Out) -> Result<Payload, Stop> {
+fn payload(given: &ParsedArgs, out: &mut Out) -> Result<Payload, Stop> {
     let random = SplittableRandom::new(0);
     if let Some(path) = given.value("payload-file")? {
         out.line(format!("Reading payloads from: {}", absolute(path).display()))?;
@@ -146,7 +146,7 @@ fn payload(given: &Given, out: &mut Out) -> Result<Payload, Stop> {
     })
 }
 
-fn producer(given: &Given) -> Result<ProducerConfig, Stop> {
+fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
     let mut properties = given.properties("command-config")?;
     if let Some(path) = given.value("producer.config")? {
         properties.extend(Properties::file(path)?);

@@ -9,12 +9,12 @@ use ottla_config::{Settings, validate_topic};
 use serde_json::json;
 
 use super::{Found, existing, existing_with_size};
-use crate::kit::{Given, Out, Stop, counted};
+use crate::kit::{Out, ParsedArgs, Stop, counted};
 
 /// The replicas of each partition, preferred leader first.
 type Assignment = Vec<Vec<i32>>;
 
-pub(super) async fn create(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(super) async fn create(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let topic = new_topic(given)?;
     if topic.name.contains(['.', '_']) {
         out.line(
@@ -32,7 +32,7 @@ pub(super) async fn create(admin: &Admin, given: &Given, out: &mut Out) -> Resul
     let results = admin.create_topics(&[topic], false).await?;
     match first_refusal(results) {
         None => {
-            let sentence = format!("Created topic {name}{}.", given.on_context());
+            let sentence = format!("Created topic {name}{}.", given.context_suffix());
             given.report(&json!({"created": [name]}), &sentence, out)
         }
         Some(refusal)
@@ -45,7 +45,7 @@ pub(super) async fn create(admin: &Admin, given: &Given, out: &mut Out) -> Resul
 }
 
 /// Builds the topic from the options, validating them in the same order as Kafka's tool.
-fn new_topic(given: &Given) -> Result<NewTopic, Stop> {
+fn new_topic(given: &ParsedArgs) -> Result<NewTopic, Stop> {
     let name = given.value("topic")?.unwrap_or_default();
     let mut topic = NewTopic::new(name, given.number::<i32>("partitions")?.unwrap_or(-1));
     if let Some(factor) = given.number::<i32>("replication-factor")? {
@@ -76,7 +76,7 @@ fn bad_config() -> Stop {
 }
 
 /// Parses a replica assignment such as `1:2,2:3`.
-fn assignment(given: &Given) -> Result<Assignment, Stop> {
+fn assignment(given: &ParsedArgs) -> Result<Assignment, Stop> {
     let Some(text) = given.value("replica-assignment")?.filter(|text| !text.is_empty()) else {
         return Ok(Vec::new());
     };
@@ -108,7 +108,7 @@ fn assignment(given: &Given) -> Result<Assignment, Stop> {
     Ok(all)
 }
 
-pub(super) async fn alter(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(super) async fn alter(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let count = given.number::<i32>("partitions")?.unwrap_or_default();
     let brokers = assignment(given)?;
     let names = existing(admin, given).await?;
@@ -117,30 +117,30 @@ pub(super) async fn alter(admin: &Admin, given: &Given, out: &mut Out) -> Result
         return given.output()?.print(&result, out).map(drop);
     }
     given.confirm_change(admin, &format!("Change the partitions of {}", names.join(", "))).await?;
-    let mut places: Vec<Option<Assignment>> = vec![None; names.len()];
+    let mut assignments: Vec<Option<Assignment>> = vec![None; names.len()];
     if !brokers.is_empty() {
         let described = admin.describe_topics(&names, i32::MAX).await?;
-        for (name, place) in names.iter().zip(&mut places) {
+        for (name, new_replicas) in names.iter().zip(&mut assignments) {
             let topic = described.iter().flatten().find(|topic| topic.name == *name);
             let present = topic.map_or(0, |topic| topic.partitions.len());
-            *place = Some(brokers.iter().skip(present).cloned().collect());
+            *new_replicas = Some(brokers.iter().skip(present).cloned().collect());
         }
     }
     let counts: Vec<_> = names
         .iter()
-        .zip(&places)
-        .map(|(name, place)| (name.as_str(), count, place.as_deref()))
+        .zip(&assignments)
+        .map(|(name, new_replicas)| (name.as_str(), count, new_replicas.as_deref()))
         .collect();
     refused(admin.place_partitions(&counts).await?)?;
-    if !given.output()?.print(&result, out)? && given.is_own() {
+    if !given.output()?.print(&result, out)? && given.is_native() {
         let now = counted(usize::try_from(count).unwrap_or(0), "partition");
         let names = names.join(", ");
-        out.line(format!("Altered topic {names}: {now} on {}.", given.place()))?;
+        out.line(format!("Altered topic {names}: {now} on {}.", given.cluster_label()))?;
     }
     Ok(())
 }
 
-pub(super) async fn delete(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(super) async fn delete(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let found = existing_with_size(admin, given).await?;
     if found.is_empty() {
         return given.output()?.print(&json!({"deleted": []}), out).map(drop);
@@ -151,9 +151,9 @@ pub(super) async fn delete(admin: &Admin, given: &Given, out: &mut Out) -> Resul
     let names: Vec<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
     let results = admin.delete_topics(&names).await?;
     let deleted: Vec<_> = results.iter().filter(|(_, it)| it.is_ok()).map(|it| &it.0).collect();
-    if !given.output()?.print(&json!({"deleted": deleted}), out)? && given.is_own() {
+    if !given.output()?.print(&json!({"deleted": deleted}), out)? && given.is_native() {
         for topic in found.iter().filter(|(name, _)| deleted.contains(&name)) {
-            out.line(format!("Deleted {} on {}.", named(topic), given.place()))?;
+            out.line(format!("Deleted {} on {}.", named(topic), given.cluster_label()))?;
         }
     }
     refused(results)
@@ -171,9 +171,9 @@ fn first_refusal(results: Vec<(String, Result<(), Refusal>)>) -> Option<Refusal>
 mod tests {
     use super::*;
 
-    fn given(words: &str) -> Given {
+    fn given(words: &str) -> ParsedArgs {
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        super::super::TOOL.given("ottla topics", &words).expect("understood")
+        super::super::TOOL.parse("ottla topics", &words).expect("understood")
     }
 
     #[test]

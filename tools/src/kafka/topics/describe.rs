@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::existing;
-use crate::kit::{Given, Out, Stop, java};
+use crate::kit::{Out, ParsedArgs, Stop, java};
 
 /// The default maximum number of partitions per response.
 const PARTITION_LIMIT: i32 = 2_000;
 
 /// The report filters that the options select.
 #[derive(Debug)]
-struct Wanted {
+struct Filters {
     under_replicated: bool,
     unavailable: bool,
     under_min_isr: bool,
@@ -26,8 +26,8 @@ struct Wanted {
     overridden: bool,
 }
 
-impl Wanted {
-    fn new(given: &Given) -> Self {
+impl Filters {
+    fn new(given: &ParsedArgs) -> Self {
         Self {
             under_replicated: given.has("under-replicated-partitions"),
             unavailable: given.has("unavailable-partitions"),
@@ -47,28 +47,28 @@ impl Wanted {
 struct Topic {
     description: TopicDescription,
     configs: Vec<ConfigEntry>,
-    moving: BTreeMap<i32, Reassignment>,
+    reassignments: BTreeMap<i32, Reassignment>,
 }
 
-pub(super) async fn describe(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(super) async fn describe(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let output = given.output()?;
     let topics = described(admin, given).await?;
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     let configs = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
     let cluster = admin.describe_cluster().await?;
     let live: Vec<i32> = cluster.brokers.iter().map(|broker| broker.broker_id.0).collect();
-    let moving = match admin.reassignments(&topics).await {
+    let reassignments = match admin.reassignments(&topics).await {
         Err(ClientError::Unsupported { .. }) => Vec::new(),
-        moving => moving?,
+        reassignments => reassignments?,
     };
-    let wanted = Wanted::new(given);
+    let wanted = Filters::new(given);
     let mut all = Vec::with_capacity(topics.len());
     for (description, configs) in topics.into_iter().zip(configs) {
-        let own = moving.iter().filter(|one| *one.partition.topic == *description.name);
-        let moving = own.map(|one| (one.partition.partition, one.clone())).collect();
+        let own = reassignments.iter().filter(|one| *one.partition.topic == *description.name);
+        let reassignments = own.map(|one| (one.partition.partition, one.clone())).collect();
         // Kafka's tool keeps the settings in a hash map too.
         let configs = java::hash_order(16, configs?, |entry| java::string_hash(&entry.name));
-        all.push(Topic { description, configs, moving });
+        all.push(Topic { description, configs, reassignments });
     }
     let shown: Vec<Value> = all.iter().map(|topic| topic.json(&wanted, &live)).collect();
     if output.print(&Value::from(shown), out)? {
@@ -78,7 +78,7 @@ pub(super) async fn describe(admin: &Admin, given: &Given, out: &mut Out) -> Res
 }
 
 /// Describes the selected topics, in the order of the hash map in which Kafka's tool collects them.
-async fn described(admin: &Admin, given: &Given) -> Result<Vec<TopicDescription>, Stop> {
+async fn described(admin: &Admin, given: &ParsedArgs) -> Result<Vec<TopicDescription>, Stop> {
     let id = given.value("topic-id")?.map(parse_id).transpose()?.filter(|id| !id.is_nil());
     let results = match id {
         Some(id) => {
@@ -135,7 +135,7 @@ impl Topic {
 
     /// Returns a partition's replication factor, excluding replicas that a reassignment is adding.
     fn replication_factor(&self, partition: &PartitionDescription) -> usize {
-        let moving = self.moving.get(&partition.partition).filter(|moving| {
+        let moving = self.reassignments.get(&partition.partition).filter(|moving| {
             let mut changing = moving.removing.iter().chain(&moving.adding);
             changing.any(|id| partition.replicas.contains(id))
         });
@@ -146,24 +146,24 @@ impl Topic {
     }
 
     /// Whether the partition matches the report filters.
-    fn shows(&self, partition: &PartitionDescription, wanted: &Wanted, live: &[i32]) -> bool {
-        let (isr, least) = (partition.isr.len(), self.min_isr());
+    fn shows(&self, partition: &PartitionDescription, wanted: &Filters, live: &[i32]) -> bool {
+        let (isr, min_isr) = (partition.isr.len(), self.min_isr());
         let led = partition.leader.is_some();
         wanted.everything()
             || wanted.under_replicated && self.replication_factor(partition) > isr
             || wanted.unavailable && !partition.leader.is_some_and(|id| live.contains(&id))
-            || wanted.under_min_isr && (!led || isr < least)
-            || wanted.at_min_isr && isr == least
+            || wanted.under_min_isr && (!led || isr < min_isr)
+            || wanted.at_min_isr && isr == min_isr
     }
 
     /// Returns whether to show the topic's header line, and whether to consider its partitions.
-    fn parts(&self, wanted: &Wanted) -> (bool, bool) {
+    fn parts(&self, wanted: &Filters) -> (bool, bool) {
         let overridden = self.overrides().next().is_some();
         let head = wanted.everything() && (!wanted.overridden || overridden);
         (head, !wanted.overridden)
     }
 
-    fn print(&self, wanted: &Wanted, live: &[i32], out: &mut Out) -> Result<(), Stop> {
+    fn print(&self, wanted: &Filters, live: &[i32], out: &mut Out) -> Result<(), Stop> {
         let (head, partitions) = self.parts(wanted);
         if head {
             out.line(self.head())?;
@@ -195,7 +195,7 @@ impl Topic {
 
     fn row(&self, partition: &PartitionDescription) -> String {
         let leader = partition.leader.map_or("none".to_owned(), |id| id.to_string());
-        let moving = self.moving.get(&partition.partition).map(|moving| {
+        let moving = self.reassignments.get(&partition.partition).map(|moving| {
             let (adding, removing) = (joined(&moving.adding), joined(&moving.removing));
             format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
         });
@@ -213,7 +213,7 @@ impl Topic {
         )
     }
 
-    fn json(&self, wanted: &Wanted, live: &[i32]) -> Value {
+    fn json(&self, wanted: &Filters, live: &[i32]) -> Value {
         let topic = &self.description;
         let (_, partitions) = self.parts(wanted);
         let shown = topic.partitions.iter().filter(|_| partitions);
@@ -264,13 +264,13 @@ mod tests {
             internal: false,
             partitions: vec![partition],
         };
-        Topic { description, configs: Vec::new(), moving: BTreeMap::new() }
+        Topic { description, configs: Vec::new(), reassignments: BTreeMap::new() }
     }
 
     fn rows(topic: &Topic, option: &str) -> usize {
         let words: Vec<String> = ["--describe", option].map(str::to_owned).to_vec();
-        let given = super::super::TOOL.given("ottla topics", &words).expect("understood");
-        let wanted = Wanted::new(&given);
+        let given = super::super::TOOL.parse("ottla topics", &words).expect("understood");
+        let wanted = Filters::new(&given);
         let partitions = topic.description.partitions.iter();
         partitions.filter(|partition| topic.shows(partition, &wanted, &[1])).count()
     }
@@ -315,7 +315,7 @@ mod tests {
             adding: vec![2],
             removing: Vec::new(),
         };
-        topic.moving.insert(0, moving);
+        topic.reassignments.insert(0, moving);
         assert_eq!(topic.replication_factor(&topic.description.partitions[0]), 1);
     }
 

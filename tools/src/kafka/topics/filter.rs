@@ -14,13 +14,13 @@ use crate::kit::Stop;
 #[derive(Debug)]
 pub(crate) struct Filter {
     /// The alternatives of the pattern, or `None` to match every topic.
-    words: Option<Vec<Word>>,
+    words: Option<Vec<Alternative>>,
     exclude_internal: bool,
 }
 
 /// One alternative of the pattern.
 #[derive(Debug)]
-struct Word {
+struct Alternative {
     /// The alternative's text, if it is a valid topic name.
     name: Option<String>,
     /// The regular expression, or `None` if only the exact name matches.
@@ -42,7 +42,7 @@ impl Filter {
         whole(pattern).map_err(invalid)?;
         let word = |word: &str| {
             let name = validate_topic_name(word).is_ok().then(|| word.to_owned());
-            Ok(Word { name, pattern: Some(whole(word).map_err(invalid)?) })
+            Ok(Alternative { name, pattern: Some(whole(word).map_err(invalid)?) })
         };
         let words = alternatives(pattern).into_iter().map(word).collect::<Result<_, Stop>>()?;
         Ok(Self { words: Some(words), exclude_internal })
@@ -69,7 +69,7 @@ impl Filter {
     /// Whether the topic matches.
     pub(crate) fn allows(&self, name: &str) -> bool {
         let internal = is_internal_topic(name);
-        let means = |word: &Word| match &word.pattern {
+        let means = |word: &Alternative| match &word.pattern {
             Some(pattern) => pattern.is_match(name),
             None => word.name.as_deref() == Some(name),
         };

@@ -8,7 +8,7 @@ mod options;
 use filter::Filter;
 use ottla_client::Admin;
 
-use crate::kit::{Given, Out, Stop, Tool, block_on};
+use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on};
 
 /// The command.
 pub const TOOL: Tool = Tool {
@@ -18,7 +18,7 @@ pub const TOOL: Tool = Tool {
     run,
 };
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     options::check(given, out)?;
     let config = given.client("command-config")?;
     let done = block_on(async {
@@ -45,7 +45,7 @@ fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
     }
 }
 
-async fn list(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
+async fn list(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let output = given.output()?;
     let names: Vec<String> = matching(admin, given).await?.into_iter().map(|it| it.0).collect();
     if output.print(&serde_json::json!(names), out)? {
@@ -58,7 +58,7 @@ async fn list(admin: &Admin, given: &Given, out: &mut Out) -> Result<(), Stop> {
 type Found = (String, usize);
 
 /// Returns the topics that match `--topic` and `--exclude-internal`, sorted.
-async fn matching(admin: &Admin, given: &Given) -> Result<Vec<Found>, Stop> {
+async fn matching(admin: &Admin, given: &ParsedArgs) -> Result<Vec<Found>, Stop> {
     let pattern = given.value("topic")?;
     let topics = admin.list_topics().await?;
     let mut filter = Filter::new(pattern, given.has("exclude-internal"))?;
@@ -78,12 +78,12 @@ async fn matching(admin: &Admin, given: &Given) -> Result<Vec<Found>, Stop> {
 
 /// Returns the [`matching`] topics. If `--topic` is given, at least one must match unless
 /// `--if-exists` is set.
-async fn existing(admin: &Admin, given: &Given) -> Result<Vec<String>, Stop> {
+async fn existing(admin: &Admin, given: &ParsedArgs) -> Result<Vec<String>, Stop> {
     Ok(existing_with_size(admin, given).await?.into_iter().map(|(name, _)| name).collect())
 }
 
 /// Like [`existing`], with the partition counts.
-async fn existing_with_size(admin: &Admin, given: &Given) -> Result<Vec<Found>, Stop> {
+async fn existing_with_size(admin: &Admin, given: &ParsedArgs) -> Result<Vec<Found>, Stop> {
     let found = matching(admin, given).await?;
     match given.value("topic")? {
         Some(asked) if !asked.is_empty() && found.is_empty() && !given.has("if-exists") => {

@@ -2,7 +2,7 @@
 
 use ottla_config::topic_definitions;
 
-use crate::kit::{Given, Kind, Out, Spec, Stop, dashed};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, dashed};
 
 const ACTIONS: [&str; 5] = ["create", "list", "alter", "describe", "delete"];
 const REPORTS: [&str; 4] = [
@@ -48,8 +48,8 @@ pub(super) fn spec() -> Spec {
             "--delete --topic orders",
             "--describe --output json",
         ])
-        .shown(&SHOWN)
-        .usual(|given| match ACTIONS.iter().any(|action| given.has(action)) {
+        .short_help(&SHOWN)
+        .implicit(|given| match ACTIONS.iter().any(|action| given.has(action)) {
             true => Vec::new(),
             false => vec![("list", String::new())],
         })
@@ -125,7 +125,7 @@ fn reports(spec: Spec) -> Spec {
 }
 
 /// Validates the combination of options, in the same order as Kafka's tool.
-pub(super) fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
+pub(super) fn check(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if ACTIONS.iter().filter(|action| given.has(action)).count() != 1 {
         return Err(given.usage(&format!("specify exactly one action: {}", dashed(&ACTIONS))));
     }
@@ -136,7 +136,7 @@ pub(super) fn check(given: &Given, out: &mut Out) -> Result<(), Stop> {
     excluded(given)
 }
 
-fn required(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn required(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if !given.has("bootstrap-server") {
         return given.require(&["bootstrap-server"]);
     }
@@ -161,7 +161,7 @@ fn required(given: &Given, out: &mut Out) -> Result<(), Stop> {
     Ok(())
 }
 
-fn excluded(given: &Given) -> Result<(), Stop> {
+fn excluded(given: &ParsedArgs) -> Result<(), Stop> {
     let only_with = |option: &str, actions: &[&str]| {
         let others: Vec<&str> = ACTIONS.into_iter().filter(|one| !actions.contains(one)).collect();
         given.exclude(option, &others)

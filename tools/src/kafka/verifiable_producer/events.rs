@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_client::RecordMetadata;
 use serde_json::Value;
 
-use crate::clients::producing::{Failed, now_ms};
+use crate::clients::producing::{DeliveryError, now_ms};
 use crate::kit::{Out, Stop};
 
 /// An event of the run.
@@ -18,7 +18,7 @@ pub(super) enum Event {
     /// A record was acknowledged.
     Sent { key: Option<String>, value: String, metadata: RecordMetadata },
     /// A record failed.
-    Failed { key: Option<String>, value: String, topic: Arc<str>, failed: Failed },
+    Failed { key: Option<String>, value: String, topic: Arc<str>, failed: DeliveryError },
     /// The final statistics.
     Totals { sent: u64, acked: u64, target: i32, average: f64 },
 }
@@ -91,7 +91,7 @@ mod tests {
             r#""partition":2,"offset":7,"topic":"t"}"#,
         );
         assert_eq!(sent.line(5), wanted);
-        let failed = Failed { class: "C".to_owned(), message: "m".to_owned() };
+        let failed = DeliveryError { class: "C".to_owned(), message: "m".to_owned() };
         let failed =
             Event::Failed { key: Some("0".into()), value: "1".into(), topic: "t".into(), failed };
         let wanted = concat!(

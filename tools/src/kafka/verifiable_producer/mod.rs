@@ -11,8 +11,8 @@ use events::Event;
 use ottla_client::{NewRecord, ProduceError, Producer, ProducerConfig, RecordMetadata};
 use tokio::sync::mpsc;
 
-use crate::clients::producing::{Failed, Throttle, configure, now_ms, start};
-use crate::kit::{Given, Kind, Out, Properties, Spec, Stop, Tool, block_on, interrupted};
+use crate::clients::producing::{DeliveryError, Throttle, configure, now_ms, start};
+use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on, interrupted};
 
 /// `ottla verifiable-producer`, `kafka-verifiable-producer`.
 /// The command.
@@ -26,7 +26,7 @@ pub const TOOL: Tool = Tool {
 /// The exit code after SIGINT, as a shell reports it.
 const INTERRUPTED: u8 = 130;
 /// The capacity of the queue of results waiting to be printed.
-const AHEAD: usize = 1024;
+const QUEUE_CAPACITY: usize = 1024;
 
 fn spec() -> Spec {
     Spec::argparse4j()
@@ -78,7 +78,7 @@ fn spec() -> Spec {
 /// The parameters of one run.
 struct Run {
     topic: Arc<str>,
-    most: u64,
+    max_messages: u64,
     throughput: i32,
     prefix: Option<i32>,
     keys: Option<i32>,
@@ -87,13 +87,13 @@ struct Run {
 }
 
 impl Run {
-    fn new(given: &Given, out: &mut Out) -> Result<Self, Stop> {
+    fn new(given: &ParsedArgs, out: &mut Out) -> Result<Self, Stop> {
         given.renamed(&[("producer.config", "command-config")], out)?;
         let most: i64 = given.number("max-messages")?.unwrap_or(-1);
         let create_time = given.number("message-create-time")?.filter(|time| *time != -1);
         Ok(Self {
             topic: given.value("topic")?.unwrap_or_default().into(),
-            most: u64::try_from(most).unwrap_or(u64::MAX),
+            max_messages: u64::try_from(most).unwrap_or(u64::MAX),
             throughput: given.number("throughput")?.unwrap_or(-1),
             prefix: given.number("value-prefix")?,
             keys: given.number("repeating-keys")?,
@@ -114,7 +114,7 @@ impl Run {
     }
 }
 
-fn producer(given: &Given) -> Result<ProducerConfig, Stop> {
+fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
     let mut properties = Properties::default();
     properties.set("acks", given.value("acks")?.unwrap_or("-1"));
     // No retries: a number reported as failed must not arrive later.
@@ -126,11 +126,11 @@ fn producer(given: &Given) -> Result<ProducerConfig, Stop> {
     configure(given.client_with(&properties)?, &properties)
 }
 
-fn run(given: &Given, out: &mut Out) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let run = Run::new(given, out)?;
     block_on(async {
         let producer = start(&run.producer)?;
-        let (events, mut to_print) = mpsc::channel(AHEAD);
+        let (events, mut to_print) = mpsc::channel(QUEUE_CAPACITY);
         let stopped = Arc::new(AtomicBool::new(false));
         let mut totals = Totals { started_ms: now_ms(), target: run.throughput, sent: 0, acked: 0 };
         Event::Startup.print(out)?;
@@ -167,7 +167,7 @@ fn send_all(run: &Run, producer: &Producer, events: &mpsc::Sender<Event>, stoppe
     let mut throttle = Throttle::new(f64::from(run.throughput), started);
     let mut create_time = run.create_time;
     runtime.block_on(async {
-        for number in 0..run.most {
+        for number in 0..run.max_messages {
             if stopped.load(Ordering::Relaxed) {
                 break;
             }
@@ -182,22 +182,24 @@ fn send_all(run: &Run, producer: &Producer, events: &mpsc::Sender<Event>, stoppe
             };
             create_time = create_time.map(|time| time + (now_ms() - started));
             // Reserve a queue slot for the result before sending.
-            let Ok(place) = events.clone().reserve_owned().await else { return };
+            let Ok(slot) = events.clone().reserve_owned().await else { return };
             let topic = Arc::clone(&run.topic);
             let event = move |result: Result<RecordMetadata, ProduceError>| match result {
                 Ok(metadata) => Event::Sent { key, value, metadata },
-                Err(error) => Event::Failed { key, value, failed: Failed::new(&error), topic },
+                Err(error) => {
+                    Event::Failed { key, value, failed: DeliveryError::new(&error), topic }
+                }
             };
             let on_done = {
                 let event = event.clone();
-                move |result| drop(place.send(event(result)))
+                move |result| drop(slot.send(event(result)))
             };
             if let Err(error) = producer.send_with(record, on_done).await
                 && events.send(event(Err(error))).await.is_err()
             {
                 return;
             }
-            let mut rest = throttle.rest(number, begun);
+            let mut rest = throttle.delay(number, begun);
             while let Some(left) = rest.take() {
                 // Sleep in steps, so that a stop request is noticed promptly.
                 let step = left.min(Duration::from_millis(100));
@@ -248,7 +250,7 @@ mod tests {
         let topic = "t".into();
         let run = Run {
             topic,
-            most: 3,
+            max_messages: 3,
             throughput: -1,
             prefix: Some(7),
             keys: Some(2),

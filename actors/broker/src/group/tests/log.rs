@@ -27,7 +27,7 @@ fn limits_for_clients_do_not_bind_the_broker() {
         let partition = partition.with_committed_metadata(Some(text(&"m".repeat(4_000))));
         let all = (0..1_000).map(|n| partition.clone().with_partition_index(n));
         request.topics[0].partitions = all.collect();
-        let Response::Commit(answer) = coordinated.ask(9, Request::Commit(request)).await else {
+        let Response::Commit(answer) = coordinated.call(9, Request::Commit(request)).await else {
             panic!("not a commit")
         };
         assert!(answer.topics[0].partitions.iter().all(|partition| partition.error_code == 0));

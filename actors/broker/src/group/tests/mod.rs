@@ -58,11 +58,11 @@ impl Coordinated {
         let mut settings = Settings::default();
         settings.group_initial_rebalance_delay_ms = 0;
         settings.group_min_session_timeout_ms = 100;
-        groups.lead(&rig.guardian, &rig.partitions, &Arc::new(settings), 0);
+        groups.lead(&rig.supervisor, &rig.partitions, &Arc::new(settings), 0);
         Self { rig, groups }
     }
 
-    pub(super) async fn ask(&self, version: i16, request: Request) -> Response {
+    pub(super) async fn call(&self, version: i16, request: Request) -> Response {
         let caller = Caller {
             client_id: Arc::from("client"),
             client_host: Arc::from("/127.0.0.1"),
@@ -79,13 +79,13 @@ impl Coordinated {
         let loading = ResponseError::CoordinatorLoadInProgress;
         until(async || {
             let request = Request::List { states: Vec::new(), types: Vec::new() };
-            self.ask(5, request).await != Response::List(Err(loading))
+            self.call(5, request).await != Response::List(Err(loading))
         })
         .await;
     }
 
     pub(super) async fn commit(&self, group: &str, at: i64) -> i16 {
-        match self.ask(9, Request::Commit(committing(group, at))).await {
+        match self.call(9, Request::Commit(committing(group, at))).await {
             Response::Commit(answer) => answer.topics[0].partitions[0].error_code,
             other => panic!("not a commit: {other:?}"),
         }
@@ -94,7 +94,7 @@ impl Coordinated {
     pub(super) async fn committed(&self, group: &str) -> Option<i64> {
         let group =
             OffsetFetchRequestGroup::default().with_group_id(text(group).into()).with_topics(None);
-        match self.ask(9, Request::Fetch { group, stable: true }).await {
+        match self.call(9, Request::Fetch { group, stable: true }).await {
             Response::Fetch(answer) => {
                 answer.topics.first().map(|topic| topic.partitions[0].committed_offset)
             }
@@ -103,7 +103,7 @@ impl Coordinated {
     }
 
     pub(super) async fn join(&self, member: &str) -> JoinGroupResponse {
-        match self.ask(9, Request::Join(joining(member))).await {
+        match self.call(9, Request::Join(joining(member))).await {
             Response::Join(answer) => answer,
             other => panic!("not a join: {other:?}"),
         }

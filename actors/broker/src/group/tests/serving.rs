@@ -37,8 +37,8 @@ async fn stable(coordinated: &Coordinated) -> String {
         .with_member_id(text(&member))
         .with_generation_id(1)
         .with_assignments(vec![assignment]);
-    match coordinated.ask(4, Request::Sync(request)).await {
-        Response::Sync(answer) => assert_eq!(answer.assignment, Bytes::from("all")),
+    match coordinated.call(4, Request::Sync(request)).await {
+        Response::Sync(response) => assert_eq!(response.assignment, Bytes::from("all")),
         other => panic!("not a sync: {other:?}"),
     }
     member
@@ -49,8 +49,8 @@ async fn heartbeat(coordinated: &Coordinated, member: &str) -> i16 {
         .with_group_id(text(GROUP).into())
         .with_member_id(text(member))
         .with_generation_id(1);
-    match coordinated.ask(4, Request::Heartbeat(request)).await {
-        Response::Heartbeat(answer) => answer.error_code,
+    match coordinated.call(4, Request::Heartbeat(request)).await {
+        Response::Heartbeat(response) => response.error_code,
         other => panic!("not a heartbeat: {other:?}"),
     }
 }
@@ -167,7 +167,7 @@ fn a_long_log_is_rewritten_and_its_start_moves_up() {
 }
 
 async fn log_start(coordinated: &Coordinated) -> i64 {
-    let (reply, answer) = ReplyPort::oneshot();
+    let (reply, response) = ReplyPort::oneshot();
     let request = ListOffset {
         timestamp: -2,
         isolation: Isolation::LogEnd,
@@ -175,7 +175,7 @@ async fn log_start(coordinated: &Coordinated) -> i64 {
         reply,
     };
     coordinated.rig.partitions.send(&Coordinated::partition(), request);
-    answer.await.ok().flatten().map_or(0, |found| found.offset.0)
+    response.await.ok().flatten().map_or(0, |found| found.offset.0)
 }
 
 #[test]

@@ -106,15 +106,15 @@ async fn join(client: &mut Client, version: i16, group: &str) -> (String, i32) {
     if version == 0 {
         request.rebalance_timeout_ms = -1;
     }
-    let mut answer = client.call(version, &request).await;
-    if answer.error_code == ResponseError::MemberIdRequired.code() {
+    let mut response = client.call(version, &request).await;
+    if response.error_code == ResponseError::MemberIdRequired.code() {
         assert!(version >= 4);
-        request.member_id = answer.member_id;
-        answer = client.call(version, &request).await;
+        request.member_id = response.member_id;
+        response = client.call(version, &request).await;
     }
-    assert_eq!((answer.error_code, answer.members.len()), (0, 1), "join v{version}");
-    assert_eq!(answer.protocol_name, Some(text("range")));
-    (answer.member_id.to_string(), answer.generation_id)
+    assert_eq!((response.error_code, response.members.len()), (0, 1), "join v{version}");
+    assert_eq!(response.protocol_name, Some(text("range")));
+    (response.member_id.to_string(), response.generation_id)
 }
 
 async fn sync(client: &mut Client, version: i16, group: &str, member: &str, generation: i32) {
@@ -130,8 +130,12 @@ async fn sync(client: &mut Client, version: i16, group: &str, member: &str, gene
         request.protocol_type = Some(text("consumer"));
         request.protocol_name = Some(text("range"));
     }
-    let answer = client.call(version, &request).await;
-    assert_eq!((answer.error_code, answer.assignment), (0, Bytes::from("all")), "sync v{version}");
+    let response = client.call(version, &request).await;
+    assert_eq!(
+        (response.error_code, response.assignment),
+        (0, Bytes::from("all")),
+        "sync v{version}"
+    );
 }
 
 async fn leave(client: &mut Client, version: i16, group: &str, member: &str) {
@@ -141,9 +145,9 @@ async fn leave(client: &mut Client, version: i16, group: &str, member: &str) {
     } else {
         request.members = vec![MemberIdentity::default().with_member_id(text(member))];
     }
-    let answer = client.call(version, &request).await;
-    assert_eq!(answer.error_code, 0, "leave v{version}");
-    assert!(answer.members.iter().all(|member| member.error_code == 0));
+    let response = client.call(version, &request).await;
+    assert_eq!(response.error_code, 0, "leave v{version}");
+    assert!(response.members.iter().all(|member| member.error_code == 0));
     let again = client.call(version, &request).await;
     let unknown = ResponseError::UnknownMemberId.code();
     let code = again.members.first().map_or(again.error_code, |member| member.error_code);
@@ -162,17 +166,17 @@ fn a_member_lives_in_every_version() {
                 .with_group_id(text(&group).into())
                 .with_member_id(text(&member))
                 .with_generation_id(generation);
-            let answer = client.call(at(ApiKey::Heartbeat, round), &beat).await;
-            assert_eq!(answer.error_code, 0);
+            let response = client.call(at(ApiKey::Heartbeat, round), &beat).await;
+            assert_eq!(response.error_code, 0);
             let commit = committing(&group, 7)
                 .with_member_id(text(&member))
                 .with_generation_id_or_member_epoch(generation);
-            let answer = client.call(at(ApiKey::OffsetCommit, round), &commit).await;
-            assert_eq!(answer.topics[0].partitions[0].error_code, 0);
+            let response = client.call(at(ApiKey::OffsetCommit, round), &commit).await;
+            assert_eq!(response.topics[0].partitions[0].error_code, 0);
             let describe = DescribeGroupsRequest::default().with_groups(vec![text(&group).into()]);
-            let answer = client.call(at(ApiKey::DescribeGroups, round), &describe).await;
-            assert_eq!(answer.groups[0].group_state, text("Stable"));
-            assert_eq!(answer.groups[0].members[0].member_assignment, Bytes::from("all"));
+            let response = client.call(at(ApiKey::DescribeGroups, round), &describe).await;
+            assert_eq!(response.groups[0].group_state, text("Stable"));
+            assert_eq!(response.groups[0].members[0].member_assignment, Bytes::from("all"));
             leave(&mut client, at(ApiKey::LeaveGroup, round), &group, &member).await;
         }
     });
@@ -186,9 +190,9 @@ fn offsets_are_fetched_in_every_version() {
             let mut commit = committing(GROUP, i64::from(version));
             commit.topics.push(commit.topics[0].clone());
             commit.topics[1].name = text("nope").into();
-            let answer = client.call(version, &commit).await;
+            let response = client.call(version, &commit).await;
             let code = |name: &str| {
-                let topic = answer.topics.iter().find(|topic| *topic.name == *name);
+                let topic = response.topics.iter().find(|topic| *topic.name == *name);
                 topic.expect("answered").partitions[0].error_code
             };
             let unknown = ResponseError::UnknownTopicOrPartition.code();
@@ -201,8 +205,8 @@ fn offsets_are_fetched_in_every_version() {
                     .with_group_id(text(GROUP).into())
                     .with_topics(None);
                 request.groups = vec![group];
-                let answer = client.call(version, &request).await;
-                assert_eq!(answer.groups[0].topics[0].partitions[0].committed_offset, 9);
+                let response = client.call(version, &request).await;
+                assert_eq!(response.groups[0].topics[0].partitions[0].committed_offset, 9);
                 continue;
             }
             let topic = OffsetFetchRequestTopic::default()
@@ -210,9 +214,9 @@ fn offsets_are_fetched_in_every_version() {
                 .with_partition_indexes(vec![0, 1]);
             request.group_id = text(GROUP).into();
             request.topics = Some(vec![topic]);
-            let answer = client.call(version, &request).await;
+            let response = client.call(version, &request).await;
             let offsets: Vec<i64> =
-                answer.topics[0].partitions.iter().map(|p| p.committed_offset).collect();
+                response.topics[0].partitions.iter().map(|p| p.committed_offset).collect();
             assert_eq!(offsets, [9, -1], "fetch v{version}");
         }
     });
@@ -225,26 +229,26 @@ fn groups_are_found_listed_and_deleted_in_every_version() {
         for version in versions(ApiKey::FindCoordinator) {
             let (node, code) = if version < 4 {
                 let request = FindCoordinatorRequest::default().with_key(text(GROUP));
-                let answer = client.call(version, &request).await;
-                (answer.node_id, answer.error_code)
+                let response = client.call(version, &request).await;
+                (response.node_id, response.error_code)
             } else {
                 let request =
                     FindCoordinatorRequest::default().with_coordinator_keys(vec![text(GROUP)]);
-                let answer = client.call(version, &request).await;
-                (answer.coordinators[0].node_id, answer.coordinators[0].error_code)
+                let response = client.call(version, &request).await;
+                (response.coordinators[0].node_id, response.coordinators[0].error_code)
             };
             assert_eq!((node.0, code), (Settings::default().node_id, 0), "find v{version}");
         }
         for version in versions(ApiKey::DeleteGroups) {
             client.call(9, &committing(GROUP, 1)).await;
             for version in versions(ApiKey::ListGroups) {
-                let answer = client.call(version, &ListGroupsRequest::default()).await;
-                assert_eq!(answer.groups[0].group_id, text(GROUP), "list v{version}");
+                let response = client.call(version, &ListGroupsRequest::default()).await;
+                assert_eq!(response.groups[0].group_id, text(GROUP), "list v{version}");
             }
             let request =
                 DeleteGroupsRequest::default().with_groups_names(vec![text(GROUP).into()]);
-            let answer = client.call(version, &request).await;
-            assert_eq!(answer.results[0].error_code, 0, "delete v{version}");
+            let response = client.call(version, &request).await;
+            assert_eq!(response.results[0].error_code, 0, "delete v{version}");
         }
         client.call(9, &committing(GROUP, 1)).await;
         let topic = OffsetDeleteRequestTopic::default()
@@ -253,7 +257,7 @@ fn groups_are_found_listed_and_deleted_in_every_version() {
         let request = OffsetDeleteRequest::default()
             .with_group_id(text(GROUP).into())
             .with_topics(vec![topic]);
-        let answer = client.call(0, &request).await;
-        assert_eq!((answer.error_code, answer.topics[0].partitions[0].error_code), (0, 0));
+        let response = client.call(0, &request).await;
+        assert_eq!((response.error_code, response.topics[0].partitions[0].error_code), (0, 0));
     });
 }

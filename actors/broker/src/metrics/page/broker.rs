@@ -7,16 +7,16 @@ use kafka_protocol::messages::ApiKey;
 use ottla_runtime::ExitReason;
 
 use super::{NONE, Page};
-use crate::metrics::gather::{Broker, Seen};
+use crate::metrics::gather::{Broker, MetricsSnapshot};
 
 impl Page<'_> {
-    pub(super) fn process(&mut self, seen: &Seen) -> fmt::Result {
+    pub(super) fn process(&mut self, snapshot: &MetricsSnapshot) -> fmt::Result {
         self.gauge(
             "ottla_ready",
             "1 if the broker is ready to serve clients.",
-            i64::from(seen.ready),
+            i64::from(snapshot.ready),
         )?;
-        let process = &seen.process;
+        let process = &snapshot.process;
         self.counters(
             "process_cpu_seconds",
             "CPU time of this process, in seconds.",
@@ -40,7 +40,7 @@ impl Page<'_> {
         self.gauges(
             "process_max_fds",
             "Limit on open file descriptors.",
-            process.most_files.map(|files| (NONE, files)),
+            process.max_files.map(|files| (NONE, files)),
         )?;
         self.gauges(
             "process_start_time_seconds",
@@ -106,7 +106,7 @@ impl Page<'_> {
         let requests = || {
             broker.requests.iter().map(|(key, times)| ([("request", format!("{key:?}"))], times))
         };
-        self.times(
+        self.histograms(
             "ottla_request_seconds",
             "Latency from the last request byte to the response. Includes Fetch wait time.",
             requests(),
@@ -177,24 +177,26 @@ impl Page<'_> {
         self.gauges(
             "ottla_actors",
             "Running supervised actors.",
-            kinds().map(|(labels, it)| (labels, it.living)),
+            kinds().map(|(labels, it)| (labels, it.running)),
         )?;
         self.counters(
             "ottla_actor_restarts",
             "Actor restarts after a failure.",
-            kinds().map(|(labels, it)| (labels, it.rebuilt)),
+            kinds().map(|(labels, it)| (labels, it.restarted)),
         )?;
         self.counters(
             "ottla_actors_given_up",
             "Actors that failed permanently; their component is offline.",
-            kinds().map(|(labels, it)| (labels, it.given_up)),
+            kinds().map(|(labels, it)| (labels, it.failed_permanently)),
         )?;
-        self.times(
+        self.histograms(
             "ottla_actor_turn_seconds",
             "Duration of one actor poll; sampled 1 in 64 for partition and storage actors.",
-            kinds().filter(|(_, it)| it.turns.count() > 0).map(|(labels, it)| (labels, &it.turns)),
+            kinds()
+                .filter(|(_, it)| it.poll_times.count() > 0)
+                .map(|(labels, it)| (labels, &it.poll_times)),
         )?;
-        let ends = broker.ends.iter().map(|end| {
+        let ends = broker.actor_failures.iter().map(|end| {
             ([("actor", &*end.name), ("reason", reason(end.reason))], end.wall_ms as f64 / 1e3)
         });
         self.gauges(
@@ -205,7 +207,7 @@ impl Page<'_> {
         self.gauges(
             "ottla_actor_answer_seconds",
             "Latency of the slowest actor of a kind during this scrape, including mailbox wait.",
-            broker.answers.iter().map(|(kind, seconds)| ([("kind", *kind)], *seconds)),
+            broker.actor_latencies.iter().map(|(kind, seconds)| ([("kind", *kind)], *seconds)),
         )?;
         let cores = || (0_u64..).zip(&broker.cores);
         self.counters(
@@ -223,7 +225,7 @@ impl Page<'_> {
 
 fn reason(reason: ExitReason) -> &'static str {
     match reason {
-        ExitReason::Asked => "asked",
+        ExitReason::Requested => "asked",
         ExitReason::LeadershipLost => "leadership lost",
         ExitReason::DiskFailed => "log failed",
         ExitReason::Panicked => "panicked",

@@ -54,7 +54,7 @@ impl Page<'_> {
     }
 
     fn by_partition(&mut self, broker: &Broker) -> fmt::Result {
-        let shown = || broker.lags.iter().filter(|lag| lag.records() >= broker.least_lag);
+        let shown = || broker.lags.iter().filter(|lag| lag.records() >= broker.min_lag);
         let labels = |lag: &GroupLag, group: &'static str| {
             let (topic, index) = (lag.partition.topic.to_string(), lag.partition.partition);
             ([(group, lag.group.to_string()), ("topic", topic)], [("partition", index)])

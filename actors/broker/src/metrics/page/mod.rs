@@ -8,7 +8,7 @@ mod topics;
 
 use std::fmt;
 
-use ottla_runtime::{BOUNDS, TimeTotals};
+use ottla_runtime::{BOUNDS, HistogramTotals};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelSet, MetricEncoder,
@@ -17,21 +17,21 @@ use prometheus_client::encoding::{
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
-use super::gather::Seen;
+use super::gather::MetricsSnapshot;
 
 /// Renders the page.
 ///
 /// # Errors
 /// The encoder failed to format the page.
-pub(super) fn write(seen: Seen) -> Result<String, fmt::Error> {
+pub(super) fn write(snapshot: MetricsSnapshot) -> Result<String, fmt::Error> {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(seen));
+    registry.register_collector(Box::new(snapshot));
     let mut text = String::with_capacity(64 * 1024);
     prometheus_text::encode(&mut text, &registry)?;
     Ok(text)
 }
 
-impl Collector for Seen {
+impl Collector for MetricsSnapshot {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = Page(encoder);
         page.process(self)?;
@@ -97,11 +97,11 @@ impl Page<'_> {
     }
 
     /// Writes a latency histogram with labels.
-    fn times<'t, L: EncodeLabelSet>(
+    fn histograms<'t, L: EncodeLabelSet>(
         &mut self,
         name: &str,
         help: &str,
-        values: impl IntoIterator<Item = (L, &'t TimeTotals)>,
+        values: impl IntoIterator<Item = (L, &'t HistogramTotals)>,
     ) -> fmt::Result {
         self.family((name, help, MetricType::Histogram), values, |family, (labels, times)| {
             let bounds = BOUNDS.iter().map(|micros| *micros as f64 / 1e6);

@@ -5,7 +5,7 @@ use std::fmt;
 use ottla_wire::base::TopicPartition;
 
 use super::{NONE, Page};
-use crate::metrics::gather::{Broker, PartitionLine, TopicView, Trouble};
+use crate::metrics::gather::{Broker, PartitionLine, PartitionProblem, TopicView};
 use crate::partition::Totals;
 
 impl Page<'_> {
@@ -89,24 +89,24 @@ impl Page<'_> {
         self.gauges(
             "kafka_topic_partition_in_sync_replica",
             "In-sync replicas (ISR size) of the partition.",
-            lines(|line| line.in_sync as i64),
+            lines(|line| line.isr_size as i64),
         )?;
         self.gauges(
             "kafka_log_log_size",
             "Size of the partition's log, in bytes.",
             lines(|line| i64::try_from(line.bytes).unwrap_or(i64::MAX)),
         )?;
-        let troubles = broker.troubles.iter().map(|(partition, trouble)| {
-            ((labels(partition), [("trouble", trouble.name())]), 1_i64)
+        let troubles = broker.problems.iter().map(|(partition, problem)| {
+            ((labels(partition), [("trouble", problem.name())]), 1_i64)
         });
         self.gauges(
             "ottla_partition_trouble",
             "Unhealthy partitions and their problem, worst first.",
             troubles,
         )?;
-        let count = |trouble: Trouble| {
-            let counts = Trouble::ALL.iter().zip(broker.trouble_counts);
-            counts.filter(|(kind, _)| **kind == trouble).map(|(_, count)| count).sum::<usize>()
+        let count = |problem: PartitionProblem| {
+            let counts = PartitionProblem::ALL.iter().zip(broker.problem_counts);
+            counts.filter(|(kind, _)| **kind == problem).map(|(_, count)| count).sum::<usize>()
         };
         self.gauge(
             "kafka_server_replicamanager_partitioncount",
@@ -121,17 +121,17 @@ impl Page<'_> {
         self.gauge(
             "kafka_server_replicamanager_underreplicatedpartitions",
             "Under-replicated partitions that this broker leads.",
-            count(Trouble::UnderReplicated),
+            count(PartitionProblem::UnderReplicated),
         )?;
         self.gauge(
             "kafka_server_replicamanager_underminisrpartitioncount",
             "Partitions led here that are under min ISR and reject writes with acks=all.",
-            count(Trouble::UnderMinIsr),
+            count(PartitionProblem::UnderMinIsr),
         )?;
         self.gauge(
             "kafka_server_replicamanager_offlinereplicacount",
             "Offline replicas on this broker; see its log for the cause.",
-            count(Trouble::GivenUp),
+            count(PartitionProblem::Failed),
         )
     }
 }

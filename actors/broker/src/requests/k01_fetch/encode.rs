@@ -10,16 +10,16 @@ use super::super::Segment;
 
 /// A complete fetch response.
 #[derive(Debug, Default)]
-pub(super) struct FetchAnswer {
+pub(super) struct FetchResponseData {
     pub(super) error: i16,
     pub(super) session_id: i32,
-    pub(super) partitions: Vec<PartitionAnswer>,
-    pub(super) nodes: Vec<NodeAnswer>,
+    pub(super) partitions: Vec<PartitionResponse>,
+    pub(super) nodes: Vec<NodeEndpoint>,
 }
 
 /// One partition of a response.
 #[derive(Debug, Default)]
-pub(super) struct PartitionAnswer {
+pub(super) struct PartitionResponse {
     pub(super) topic: Option<TopicRef>,
     pub(super) index: i32,
     pub(super) error: i16,
@@ -37,7 +37,7 @@ pub(super) struct PartitionAnswer {
 
 /// The endpoint of a broker that the response redirects the client to.
 #[derive(Debug)]
-pub(super) struct NodeAnswer {
+pub(super) struct NodeEndpoint {
     pub(super) id: BrokerId,
     pub(super) host: String,
     pub(super) port: u16,
@@ -52,11 +52,11 @@ struct Out {
     length: usize,
 }
 
-impl FetchAnswer {
+impl FetchResponseData {
     /// Encodes the response, including its length prefix.
     pub(super) fn encode(&self, version: i16, correlation_id: i32) -> Vec<Segment> {
-        let room = 64 + 64 * self.partitions.len();
-        let bytes = BytesMut::with_capacity(room);
+        let capacity = 64 + 64 * self.partitions.len();
+        let bytes = BytesMut::with_capacity(capacity);
         let mut out = Out { version, bytes, segments: Vec::new(), length: 0 };
         out.bytes.put_i32(correlation_id);
         out.no_tags();
@@ -109,7 +109,7 @@ impl FetchAnswer {
     }
 }
 
-impl PartitionAnswer {
+impl PartitionResponse {
     fn encode(&self, out: &mut Out) {
         out.bytes.put_i32(self.index);
         out.bytes.put_i16(self.error);

@@ -19,31 +19,31 @@ fn flat(segments: &[Segment]) -> Vec<u8> {
     bytes
 }
 
-fn answer(topic: TopicRef, file: &tempfile::NamedTempFile) -> FetchAnswer {
+fn sample_response(topic: TopicRef, file: &tempfile::NamedTempFile) -> FetchResponseData {
     let file = RealDisk.open(file.path(), OpenMode::Read).expect("opened");
     let slice = LogSlice { file, position: 2, length: 300, segment_base_offset: Offset(0) };
-    let partition = |index| PartitionAnswer {
+    let partition = |index| PartitionResponse {
         topic: Some(topic.clone()),
         index,
         high_watermark: Offset(7),
         last_stable_offset: Offset(6),
         log_start: Offset(5),
-        ..PartitionAnswer::default()
+        ..PartitionResponse::default()
     };
-    FetchAnswer {
+    FetchResponseData {
         error: 0,
         session_id: 9,
         partitions: vec![
-            PartitionAnswer { records: Some(slice), ..partition(0) },
-            PartitionAnswer { aborted: true, ..partition(1) },
-            PartitionAnswer {
+            PartitionResponse { records: Some(slice), ..partition(0) },
+            PartitionResponse { aborted: true, ..partition(1) },
+            PartitionResponse {
                 error: 6,
                 leader: Some((BrokerId(3), LeaderEpoch(4))),
                 diverging: Some((LeaderEpoch(2), Offset(1))),
                 ..partition(2)
             },
         ],
-        nodes: vec![NodeAnswer { id: BrokerId(3), host: "h".to_owned(), port: 92, rack: None }],
+        nodes: vec![NodeEndpoint { id: BrokerId(3), host: "h".to_owned(), port: 92, rack: None }],
     }
 }
 
@@ -55,7 +55,7 @@ fn every_version_decodes() {
     let id = uuid::Uuid::from_u128(5);
     for version in 4..=18 {
         let topic = if version >= 13 { TopicRef::Id(id) } else { TopicRef::Name(Arc::from("t")) };
-        let mut bytes = Bytes::from(flat(&answer(topic, &file).encode(version, 77)));
+        let mut bytes = Bytes::from(flat(&sample_response(topic, &file).encode(version, 77)));
         let length = bytes.split_to(4);
         assert_eq!(length, i32::try_from(bytes.len()).expect("small").to_be_bytes().as_slice());
         let header_version = i16::from(version >= 12);
@@ -83,8 +83,8 @@ fn every_version_decodes() {
 
 #[test]
 fn a_refused_session_is_an_empty_response() {
-    let answer = FetchAnswer { error: 70, ..FetchAnswer::default() };
-    let mut bytes = Bytes::from(flat(&answer.encode(12, 1))).split_off(9);
+    let response = FetchResponseData { error: 70, ..FetchResponseData::default() };
+    let mut bytes = Bytes::from(flat(&response.encode(12, 1))).split_off(9);
     let body = FetchResponse::decode(&mut bytes, 12).expect("body");
     assert_eq!((body.error_code, body.session_id, body.responses.len()), (70, 0, 0));
 }

@@ -15,17 +15,19 @@
 //! a watcher is registered on each, and only those that change are read again. Follower fetches are
 //! served separately (`follower.rs`).
 
-mod answer;
 mod budget;
-mod closest;
+mod consumer;
 mod encode;
 mod follower;
 mod read;
+mod replica_selector;
 
-use encode::FetchAnswer;
+use encode::FetchResponseData;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchRequest;
-use ottla_log::partition::{FetchRequestPartition, Isolation, SessionRequest, TopicRef, each_once};
+use ottla_log::partition::{
+    FetchRequestPartition, Isolation, SessionRequest, TopicRef, dedup_partitions,
+};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
 use super::Request;
@@ -34,17 +36,17 @@ use super::Request;
 const TOPIC_IDS: i16 = 13;
 
 /// The first version in which consumers can be redirected to a follower and fetch from it.
-const COPIES: i16 = 11;
+const FOLLOWER_FETCHING: i16 = 11;
 
 /// The maximum wait of any fetch. A longer one gets an empty response by then, and the client
 /// fetches again.
-const LONGEST_WAIT_MS: u64 = 10 * 60 * 1_000;
+const MAX_WAIT_MS: u64 = 10 * 60 * 1_000;
 
 /// The memory needed to read, watch and respond for one partition, excluding its records.
 const PARTITION_BYTES: usize = 512;
 /// The maximum wait of a fetch that may block others, because it holds memory for many partitions
 /// while memory is low.
-const RATIONED_WAIT_MS: u64 = 500;
+const LOW_MEMORY_WAIT_MS: u64 = 500;
 
 /// The parameters of a fetch other than its partitions.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +60,7 @@ struct Limits {
     /// That follower's broker epoch, if it sent one.
     broker_epoch: Option<i64>,
     /// Whether the consumer may fetch from a follower.
-    reads_copies: bool,
+    allows_follower: bool,
 }
 
 /// Starts the fetch, once the memory budget allows.
@@ -67,52 +69,52 @@ pub(crate) fn handle(mut request: Request) {
     let version = request.header.version;
     let limits = limits(&request, &body);
     let rack = body.rack_id.clone();
-    let asked = session_request(version, body);
+    let requested = session_request(version, body);
     if let Some(replica) = limits.replica {
-        let bytes = PARTITION_BYTES * asked.partitions.len();
-        return request.when_room(bytes, move |request| {
-            actix_rt::spawn(follower::serve(request, asked, limits, replica));
+        let bytes = PARTITION_BYTES * requested.partitions.len();
+        return request.with_memory(bytes, move |request| {
+            actix_rt::spawn(follower::serve(request, requested, limits, replica));
         });
     }
-    match request.node.fetch_sessions.begin(asked) {
+    match request.node.fetch_sessions.begin(requested) {
         Ok(context) => {
             let bytes = PARTITION_BYTES * context.partitions.len();
-            request.when_room(bytes, move |request| {
-                actix_rt::spawn(answer::serve(request, context, limits, rack));
+            request.with_memory(bytes, move |request| {
+                actix_rt::spawn(consumer::serve(request, context, limits, rack));
             });
         }
-        Err(error) => refuse(request, error.code()),
+        Err(error) => reject(request, error.code()),
     }
 }
 
-fn refuse(request: Request, error: ResponseError) {
+fn reject(request: Request, error: ResponseError) {
     if let Some(counts) = &request.node.requests {
-        counts.told(request.header.api_key, error.code());
+        counts.record_error(request.header.api_key, error.code());
     }
-    let answer = FetchAnswer { error: error.code(), ..FetchAnswer::default() };
-    let segments = answer.encode(request.header.version, request.header.correlation_id);
+    let response = FetchResponseData { error: error.code(), ..FetchResponseData::default() };
+    let segments = response.encode(request.header.version, request.header.correlation_id);
     request.reply.send(segments);
 }
 
 fn limits(request: &Request, body: &FetchRequest) -> Limits {
     let positive = |value: i32| u64::try_from(value).unwrap_or(0);
-    let most = request.node.settings.fetch_max_bytes.min(body.max_bytes).max(0);
+    let max = request.node.settings.fetch_max_bytes.min(body.max_bytes).max(0);
     // Cap the wait at the idle timeout: a connection that is silent for longer counts as unused.
     let idle_ms = u64::try_from(request.node.settings.connections_max_idle_ms);
-    let longest_ms = idle_ms.unwrap_or(LONGEST_WAIT_MS).min(LONGEST_WAIT_MS);
+    let longest_ms = idle_ms.unwrap_or(MAX_WAIT_MS).min(MAX_WAIT_MS);
     let replica = body.replica_id.0.max(body.replica_state.replica_id.0);
     let replica = (replica >= 0).then_some(BrokerId(replica));
     Limits {
         max_wait_ms: positive(body.max_wait_ms).min(longest_ms),
-        min_bytes: positive(body.min_bytes.min(most)),
-        max_bytes: u32::try_from(most).unwrap_or(0),
+        min_bytes: positive(body.min_bytes.min(max)),
+        max_bytes: u32::try_from(max).unwrap_or(0),
         isolation: match replica {
             Some(_) => Isolation::LogEnd,
             None => Isolation::from_wire(body.isolation_level),
         },
         replica,
         broker_epoch: Some(body.replica_state.replica_epoch).filter(|epoch| *epoch >= 0),
-        reads_copies: request.header.version >= COPIES,
+        allows_follower: request.header.version >= FOLLOWER_FETCHING,
     }
 }
 
@@ -124,13 +126,13 @@ fn session_request(version: i16, body: FetchRequest) -> SessionRequest {
     let mut partitions = Vec::new();
     for topic in body.topics {
         let named = topic_ref(topic.topic.as_str(), topic.topic_id);
-        partitions.extend(topic.partitions.iter().map(|asked| FetchRequestPartition {
+        partitions.extend(topic.partitions.iter().map(|requested| FetchRequestPartition {
             topic: named.clone(),
-            partition: asked.partition,
-            fetch_offset: Offset(asked.fetch_offset),
-            max_bytes: asked.partition_max_bytes,
-            current_leader_epoch: LeaderEpoch(asked.current_leader_epoch),
-            last_fetched_epoch: LeaderEpoch(asked.last_fetched_epoch),
+            partition: requested.partition,
+            fetch_offset: Offset(requested.fetch_offset),
+            max_bytes: requested.partition_max_bytes,
+            current_leader_epoch: LeaderEpoch(requested.current_leader_epoch),
+            last_fetched_epoch: LeaderEpoch(requested.last_fetched_epoch),
         }));
     }
     let mut forgotten = Vec::new();
@@ -143,7 +145,7 @@ fn session_request(version: i16, body: FetchRequest) -> SessionRequest {
         epoch: body.session_epoch,
         uses_topic_ids,
         privileged: false,
-        partitions: each_once(partitions),
+        partitions: dedup_partitions(partitions),
         forgotten,
     }
 }

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_log::partition::{FetchRequestPartition, ReadRequest, Refusal};
+use ottla_log::partition::{FetchRequestPartition, PartitionError, ReadRequest};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{monotonic_ms, timeout};
 use ottla_wire::base::BrokerId;
@@ -13,7 +13,7 @@ use ottla_wire::base::BrokerId;
 use super::super::targets::{self, Target};
 use super::Limits;
 use crate::node::Node;
-use crate::partition::messages::{Read, ReadCopy, Unwatch, Watch};
+use crate::partition::messages::{Read, ReadAnyReplica, Unwatch, Watch};
 use crate::partition::{FetchWait, FetchWatcher, FollowerRead};
 use crate::storage::replies::ReadReply;
 
@@ -22,31 +22,32 @@ use crate::storage::replies::ReadReply;
 const ROUNDS: usize = 16;
 
 /// The partitions of one fetch and their read results.
-pub(super) struct Reading<'a> {
+pub(super) struct FetchRead<'a> {
     node: &'a Node,
-    asked: &'a [FetchRequestPartition],
+    requested: &'a [FetchRequestPartition],
     limits: Limits,
-    targets: Vec<Result<Target, Refusal>>,
+    targets: Vec<Result<Target, PartitionError>>,
     pub(super) found: Vec<ReadReply>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> FetchRead<'a> {
     /// Reads every partition once.
     pub(super) async fn begin(
         node: &'a Node,
         image: &MetadataImage,
-        asked: &'a [FetchRequestPartition],
+        requested: &'a [FetchRequestPartition],
         limits: Limits,
     ) -> Option<Self> {
-        let targets = asked.iter().map(|asked| resolve(image, asked, limits.replica)).collect();
-        let mut reading = Self { node, asked, limits, targets, found: Vec::new() };
-        let all: Vec<u32> = (0u32..).zip(asked).map(|(index, _)| index).collect();
+        let targets =
+            requested.iter().map(|requested| resolve(image, requested, limits.replica)).collect();
+        let mut reading = Self { node, requested, limits, targets, found: Vec::new() };
+        let all: Vec<u32> = (0u32..).zip(requested).map(|(index, _)| index).collect();
         reading.found = reading.read(&all).await?;
         Some(reading)
     }
 
     /// The partitions, in request order.
-    pub(super) fn targets(&self) -> &[Result<Target, Refusal>] {
+    pub(super) fn targets(&self) -> &[Result<Target, PartitionError>] {
         &self.targets
     }
 
@@ -104,8 +105,8 @@ impl<'a> Reading<'a> {
         if end != End::TimedOut {
             self.unwatch(&wait, waited.ended_by);
         }
-        let fresh = self.read(&waited.news).await?;
-        for (index, reply) in waited.news.iter().zip(fresh) {
+        let fresh = self.read(&waited.ready).await?;
+        for (index, reply) in waited.ready.iter().zip(fresh) {
             if let Some(found) = self.found.get_mut(*index as usize) {
                 *found = reply;
             }
@@ -125,7 +126,7 @@ impl<'a> Reading<'a> {
 
     /// The bytes still needed for `min_bytes`, or `None` if the response must not wait.
     fn missing(&self) -> Option<u64> {
-        if self.limits.max_wait_ms == 0 || self.asked.is_empty() {
+        if self.limits.max_wait_ms == 0 || self.requested.is_empty() {
             return None;
         }
         let mut bytes = 0;
@@ -144,18 +145,19 @@ impl<'a> Reading<'a> {
         if indexes.is_empty() {
             return Some(Vec::new());
         }
-        let (ports, answers) = targets::gather(indexes.len());
+        let (ports, responses) = targets::gather(indexes.len());
         for (index, reply) in indexes.iter().zip(ports) {
             let index = *index as usize;
-            let (Some(asked), Some(target)) = (self.asked.get(index), self.targets.get(index))
+            let (Some(requested), Some(target)) =
+                (self.requested.get(index), self.targets.get(index))
             else {
                 continue;
             };
-            let max_bytes = u32::try_from(asked.max_bytes).unwrap_or(0);
+            let max_bytes = u32::try_from(requested.max_bytes).unwrap_or(0);
             let request = ReadRequest {
-                fetch_offset: asked.fetch_offset,
-                current_leader_epoch: asked.current_leader_epoch,
-                last_fetched_epoch: asked.last_fetched_epoch,
+                fetch_offset: requested.fetch_offset,
+                current_leader_epoch: requested.current_leader_epoch,
+                last_fetched_epoch: requested.last_fetched_epoch,
                 isolation: self.limits.isolation,
             };
             let max_bytes = max_bytes.min(self.limits.max_bytes);
@@ -167,14 +169,14 @@ impl<'a> Reading<'a> {
                 }
                 None => {
                     let read = Read { request, max_bytes, reply };
-                    match self.limits.reads_copies {
-                        true => targets::deliver(self.node, target, ReadCopy(read)),
+                    match self.limits.allows_follower {
+                        true => targets::deliver(self.node, target, ReadAnyReplica(read)),
                         false => targets::deliver(self.node, target, read),
                     }
                 }
             }
         }
-        answers.await.ok()
+        responses.await.ok()
     }
 }
 
@@ -190,10 +192,10 @@ enum End {
 
 fn resolve(
     image: &MetadataImage,
-    asked: &FetchRequestPartition,
+    requested: &FetchRequestPartition,
     replica: Option<BrokerId>,
-) -> Result<Target, Refusal> {
-    let target = targets::by_ref(image, &asked.topic, asked.partition)?;
+) -> Result<Target, PartitionError> {
+    let target = targets::by_ref(image, &requested.topic, requested.partition)?;
     let partition = &target.partition;
     let found = image.partition(&partition.topic, partition.partition);
     let may_read = |id| found.is_some_and(|partition| partition.replicas.contains(&id));

@@ -21,9 +21,9 @@ fn metadata(partitions: i32) -> Metadata {
         .with_name(Some(StrBytes::from_static_str("t").into()))
         .with_partitions(partitions.collect());
     let broker = MetadataResponseBroker::default().with_node_id(1.into());
-    let answer = MetadataResponse::default().with_brokers(vec![broker]).with_topics(vec![topic]);
+    let response = MetadataResponse::default().with_brokers(vec![broker]).with_topics(vec![topic]);
     let mut metadata = Metadata::default();
-    metadata.update(&answer, false);
+    metadata.update(&response, false);
     metadata
 }
 
@@ -55,14 +55,14 @@ impl Bench {
     fn known() -> Self {
         let mut bench = Self::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
         assert_eq!(sent(&bench.record("first", 9)), [(0, 1, 0)]);
-        assert_eq!(results(&bench.answer(0, 0, 0)), [(9, 0)]);
+        assert_eq!(results(&bench.respond(0, 0, 0)), [(9, 0)]);
         bench
     }
 
     fn plain() -> Self {
         let config = AccumulatorConfig { idempotent: false, ..AccumulatorConfig::default() };
         let mut bench = Self::new(config);
-        bench.machine.identity = Identity::NotNeeded;
+        bench.machine.identity = ProducerIdState::NotNeeded;
         bench
     }
 
@@ -81,20 +81,20 @@ impl Bench {
         self.poll()
     }
 
-    fn answer(&mut self, request: u64, code: i16, offset: i64) -> Outputs<u32> {
-        let answer = PartitionAnswer {
+    fn respond(&mut self, request: u64, code: i16, offset: i64) -> Outputs<u32> {
+        let response = PartitionResponse {
             partition: TopicPartition::new("t", 0),
             code,
             base_offset: Offset(offset),
             log_append_time: -1,
             new_leader: false,
         };
-        self.machine.on_answers(self.now, request, &[answer], &mut self.out);
+        self.machine.on_response(self.now, request, &[response], &mut self.out);
         self.poll()
     }
 
     fn lost(&mut self, request: u64) -> Outputs<u32> {
-        self.machine.on_lost(self.now, request, &mut self.out);
+        self.machine.on_no_response(self.now, request, &mut self.out);
         self.poll()
     }
 }
@@ -133,7 +133,7 @@ fn a_batch_waits_for_more_and_goes_after_linger() {
     assert_eq!(bench.after(3), []);
     assert_eq!(bench.record("b", 2), []);
     assert_eq!(sent(&bench.after(2)), [(0, 2, 0)]);
-    assert_eq!(results(&bench.answer(0, 0, 40)), [(1, 40), (2, 41)]);
+    assert_eq!(results(&bench.respond(0, 0, 40)), [(1, 40), (2, 41)]);
     assert!(bench.machine.is_idle());
     assert_eq!(bench.machine.next_deadline(), None);
 }
@@ -148,10 +148,10 @@ fn a_full_batch_goes_at_once_and_five_are_under_way() {
     }
     // The first batch goes alone: a leader without producer state accepts any sequence.
     assert_eq!(requests, [(0, 2, 0)]);
-    let requests = sent(&bench.answer(0, 0, 0));
+    let requests = sent(&bench.respond(0, 0, 0));
     // Five batches are in flight, so the sixth waits for a response.
     assert_eq!(requests, [(1, 2, 2), (2, 2, 4), (3, 2, 6), (4, 2, 8), (5, 2, 10)]);
-    assert_eq!(sent(&bench.answer(1, 0, 2)), [(6, 2, 12)]);
+    assert_eq!(sent(&bench.respond(1, 0, 2)), [(6, 2, 12)]);
 }
 
 #[test]
@@ -162,9 +162,9 @@ fn no_more_is_sent_than_a_leader_remembers_behind_one_without_an_answer() {
     }
     // A new leader may acknowledge these while the old one has not responded.
     for (request, offset) in [(3, 3), (4, 4), (5, 5)] {
-        assert_eq!(sent(&bench.answer(request, 0, offset)), []);
+        assert_eq!(sent(&bench.respond(request, 0, offset)), []);
     }
-    assert_eq!(sent(&bench.answer(1, 0, 1)), [(6, 2, 6)]);
+    assert_eq!(sent(&bench.respond(1, 0, 1)), [(6, 2, 6)]);
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn a_flush_sends_at_once_and_waits_for_what_came_before_it() {
     bench.machine.on_flush(9, &mut bench.out);
     assert_eq!(sent(&bench.poll()), [(0, 1, 0)]);
     bench.record("b", 2);
-    let outputs = bench.answer(0, 0, 0);
+    let outputs = bench.respond(0, 0, 0);
     assert_eq!(outputs.last(), Some(&Output::Flushed(9)));
     bench.machine.abort(ProduceError::Closed, &mut bench.out);
     assert_eq!(results(&bench.poll()), [(2, -2)]);
@@ -200,14 +200,14 @@ fn retries_keep_the_order_and_the_sequence() {
         assert_eq!(sent(&bench.record("a", waiter)).len(), 1);
     }
     let not_leader = ResponseError::NotLeaderOrFollower.code();
-    let outputs = bench.answer(1, not_leader, -1);
+    let outputs = bench.respond(1, not_leader, -1);
     assert_eq!(outputs, [Output::NeedMetadata("t".into())]);
     // The later batches are then out of order, and wait to be retried in sequence.
     let out_of_order = ResponseError::OutOfOrderSequenceNumber.code();
-    assert_eq!(bench.answer(2, out_of_order, -1), []);
-    assert_eq!(bench.answer(3, out_of_order, -1), []);
+    assert_eq!(bench.respond(2, out_of_order, -1), []);
+    assert_eq!(bench.respond(3, out_of_order, -1), []);
     assert_eq!(sent(&bench.after(100)), [(4, 1, 1)]);
-    assert_eq!(results(&bench.answer(4, 0, 1)), [(0, 1)]);
+    assert_eq!(results(&bench.respond(4, 0, 1)), [(0, 1)]);
     assert_eq!(sent(&bench.after(100)), []);
     assert_eq!(sent(&bench.poll()), []);
 }
@@ -221,12 +221,12 @@ fn one_that_is_sent_again_waits_for_its_elders() {
     bench.lost(1);
     bench.lost(2);
     assert_eq!(sent(&bench.after(100)), [(4, 1, 1)]);
-    assert_eq!(results(&bench.answer(3, 45, -1)), []);
-    let outputs = bench.answer(4, 0, 1);
+    assert_eq!(results(&bench.respond(3, 45, -1)), []);
+    let outputs = bench.respond(4, 0, 1);
     assert_eq!((results(&outputs), sent(&outputs)), (vec![(0, 1)], vec![(5, 1, 2)]));
     // The batch had been written before the connection broke.
     let duplicate = ResponseError::DuplicateSequenceNumber.code();
-    assert_eq!(results(&bench.answer(5, duplicate, -1)), [(1, -1)]);
+    assert_eq!(results(&bench.respond(5, duplicate, -1)), [(1, -1)]);
     assert_eq!(sent(&bench.after(100)), [(6, 1, 3)]);
 }
 
@@ -234,9 +234,9 @@ fn one_that_is_sent_again_waits_for_its_elders() {
 fn an_order_that_is_lost_begins_anew_under_a_higher_epoch() {
     let mut bench = Bench::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
     bench.record("a", 0);
-    bench.answer(0, 0, 0);
+    bench.respond(0, 0, 0);
     bench.record("b", 1);
-    bench.answer(1, ResponseError::UnknownProducerId.code(), -1);
+    bench.respond(1, ResponseError::UnknownProducerId.code(), -1);
     let outputs = bench.after(100);
     let Some(Output::Send { batches, .. }) = outputs.first() else { panic!("{outputs:?}") };
     let header = BatchIter::new(&batches[0].records).next().unwrap().unwrap().header;
@@ -251,14 +251,14 @@ fn a_batch_that_is_too_large_is_halved_and_its_sequences_with_it() {
     }
     assert_eq!(sent(&bench.after(5)), [(0, 5, 0)]);
     let too_large = ResponseError::MessageTooLarge.code();
-    assert_eq!(sent(&bench.answer(0, too_large, -1)), [(1, 2, 0)]);
-    let outputs = bench.answer(1, 0, 0);
+    assert_eq!(sent(&bench.respond(0, too_large, -1)), [(1, 2, 0)]);
+    let outputs = bench.respond(1, 0, 0);
     assert_eq!((results(&outputs), sent(&outputs)), (vec![(0, 0), (1, 1)], vec![(2, 3, 2)]));
-    assert_eq!(sent(&bench.answer(2, too_large, -1)), [(3, 1, 2)]);
+    assert_eq!(sent(&bench.respond(2, too_large, -1)), [(3, 1, 2)]);
     // A single record cannot be split.
-    let outputs = bench.answer(3, too_large, -1);
+    let outputs = bench.respond(3, too_large, -1);
     assert_eq!((results(&outputs), sent(&outputs)), (vec![(2, -2)], vec![(4, 2, 3)]));
-    assert_eq!(results(&bench.answer(4, 0, 2)), [(3, 2), (4, 3)]);
+    assert_eq!(results(&bench.respond(4, 0, 2)), [(3, 2), (4, 3)]);
     assert!(bench.machine.is_idle());
 }
 
@@ -281,14 +281,14 @@ fn retries_can_be_counted_and_refusals_are_final() {
     bench.machine.config.linger_ms = 0;
     bench.record("a", 1);
     let code = ResponseError::NotEnoughReplicas.code();
-    bench.answer(0, code, -1);
+    bench.respond(0, code, -1);
     assert_eq!(sent(&bench.after(100)), [(1, 1, -1)]);
     let refused = Err(ProduceError::Refused(ResponseError::NotEnoughReplicas));
-    assert!(bench.answer(1, code, -1).contains(&Output::Done { waiter: 1, result: refused }));
+    assert!(bench.respond(1, code, -1).contains(&Output::Done { waiter: 1, result: refused }));
     bench.record("b", 2);
     let invalid = ResponseError::InvalidRecord;
     let refused = Err(ProduceError::Refused(invalid));
-    let outputs = bench.answer(2, invalid.code(), -1);
+    let outputs = bench.respond(2, invalid.code(), -1);
     assert_eq!(outputs, [Output::Done { waiter: 2, result: refused }]);
 }
 
@@ -326,21 +326,21 @@ fn what_comes_once_the_topic_is_known_does_not_overtake_what_waited_for_it() {
     bench.metadata = known;
     bench.record("b", 2);
     assert_eq!(sent(&bench.after(5)), [(0, 2, 0)]);
-    assert_eq!(results(&bench.answer(0, 0, 0)), [(1, 0), (2, 1)]);
+    assert_eq!(results(&bench.respond(0, 0, 0)), [(1, 0), (2, 1)]);
 }
 
 #[test]
 fn an_id_is_asked_for_when_there_is_something_to_send() {
     let mut bench = Bench::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
-    bench.machine.identity = Identity::Missing;
+    bench.machine.identity = ProducerIdState::Missing;
     assert_eq!(bench.poll(), []);
     assert_eq!(bench.record("a", 1), [Output::NeedProducerId]);
     assert_eq!(bench.poll(), []);
     let later = ProduceError::Refused(ResponseError::CoordinatorLoadInProgress);
-    bench.machine.on_producer_id_refused(later, &mut bench.out);
+    bench.machine.on_producer_id_error(later, &mut bench.out);
     assert_eq!(bench.poll(), [Output::NeedProducerId]);
     let never = ProduceError::Refused(ResponseError::ClusterAuthorizationFailed);
-    bench.machine.on_producer_id_refused(never, &mut bench.out);
+    bench.machine.on_producer_id_error(never, &mut bench.out);
     assert_eq!(results(&bench.poll()), [(1, -2)]);
 }
 

@@ -15,13 +15,13 @@ const PARTITIONS: i32 = 3;
 /// A leader's state for an idempotent producer: its epoch, and its latest batches as base sequence,
 /// last sequence and offset.
 #[derive(Default)]
-struct Memory {
+struct LeaderState {
     epoch: i16,
     batches: VecDeque<(i32, i32, i64)>,
     log: Vec<u32>,
 }
 
-impl Memory {
+impl LeaderState {
     /// Appends a batch as a leader does. Returns the error code and the offset.
     fn write(&mut self, bytes: &Bytes, largest: i32) -> (i16, i64) {
         let batch = BatchIter::new(bytes).next().unwrap().unwrap();
@@ -65,7 +65,7 @@ struct World {
     now: Tick,
     random: Random,
     connection: VecDeque<(u64, Vec<PartitionBatch>)>,
-    partitions: BTreeMap<TopicPartition, Memory>,
+    partitions: BTreeMap<TopicPartition, LeaderState>,
     results: BTreeMap<u32, (TopicPartition, i64)>,
     largest: i32,
 }
@@ -122,15 +122,15 @@ impl World {
         self.run(out);
     }
 
-    fn write(&mut self, batches: &[PartitionBatch], errors: bool) -> Vec<PartitionAnswer> {
-        let answers = batches.iter().map(|batch| {
+    fn write(&mut self, batches: &[PartitionBatch], errors: bool) -> Vec<PartitionResponse> {
+        let responses = batches.iter().map(|batch| {
             let (code, offset) = if errors && self.random.below(5) == 0 {
                 (ResponseError::NotLeaderOrFollower.code(), -1)
             } else {
                 let memory = self.partitions.entry(batch.partition.clone()).or_default();
                 memory.write(&batch.records, self.largest)
             };
-            PartitionAnswer {
+            PartitionResponse {
                 partition: batch.partition.clone(),
                 code,
                 base_offset: Offset(offset),
@@ -138,14 +138,14 @@ impl World {
                 new_leader: self.random.below(2) == 0,
             }
         });
-        answers.collect()
+        responses.collect()
     }
 
-    fn answer(&mut self, errors: bool) {
+    fn respond(&mut self, errors: bool) {
         let Some((id, batches)) = self.connection.pop_front() else { return };
-        let answers = self.write(&batches, errors);
+        let responses = self.write(&batches, errors);
         let mut out = Vec::new();
-        self.machine.on_answers(self.now, id, &answers, &mut out);
+        self.machine.on_response(self.now, id, &responses, &mut out);
         self.run(out);
     }
 
@@ -158,7 +158,7 @@ impl World {
                 self.write(&batches, true);
             }
             let mut out = Vec::new();
-            self.machine.on_lost(self.now, id, &mut out);
+            self.machine.on_no_response(self.now, id, &mut out);
             self.run(out);
         }
     }
@@ -178,7 +178,7 @@ fn each_once_and_in_order(seed: u64) -> Result<(), TestCaseError> {
                 world.send(count);
                 count += 1;
             }
-            4..7 => world.answer(true),
+            4..7 => world.respond(true),
             7 => world.disconnect(),
             _ => {
                 let ms = world.random.below(300);
@@ -186,13 +186,13 @@ fn each_once_and_in_order(seed: u64) -> Result<(), TestCaseError> {
             }
         }
     }
-    world.machine.hurry();
+    world.machine.skip_linger();
     for _ in 0..10_000 {
         if world.machine.is_idle() {
             break;
         }
         world.pass(1_000);
-        world.answer(false);
+        world.respond(false);
     }
     prop_assert!(world.machine.is_idle());
     prop_assert_eq!(world.results.len(), count as usize);

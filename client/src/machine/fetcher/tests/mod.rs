@@ -50,9 +50,9 @@ fn metadata(leaders: &[(i32, i32)]) -> Metadata {
         MetadataResponseBroker::default().with_node_id(id.into()).with_host(host).with_port(1)
     });
     let mut metadata = Metadata::default();
-    let answer =
+    let response =
         MetadataResponse::default().with_brokers(brokers.collect()).with_topics(vec![topic]);
-    assert_eq!(metadata.update(&answer, false), []);
+    assert_eq!(metadata.update(&response, false), []);
     metadata
 }
 
@@ -131,8 +131,8 @@ fn the_fetch(out: &Outputs) -> (u64, Vec<(i32, i64)>) {
 
 #[track_caller]
 fn the_lookup(out: &Outputs) -> (u64, i64) {
-    let [Output::ListOffsets { id, asks, .. }] = &out[..] else { panic!("{out:?}") };
-    (*id, asks[0].timestamp)
+    let [Output::ListOffsets { id, queries, .. }] = &out[..] else { panic!("{out:?}") };
+    (*id, queries[0].timestamp)
 }
 
 fn taken(fetcher: &mut Fetcher, limit: usize) -> Vec<i64> {
@@ -200,9 +200,11 @@ fn what_a_group_committed_comes_first() {
     let committed = BTreeMap::from([(tp(1), Position::at(Offset(9)))]);
     fetcher.on_committed(*id, &committed);
     let out = poll(&mut fetcher, 1, &leaders);
-    assert!(matches!(&out[0], Output::ListOffsets { asks, .. } if asks[0].partition == tp(0)));
+    assert!(
+        matches!(&out[0], Output::ListOffsets { queries, .. } if queries[0].partition == tp(0))
+    );
     assert_eq!(the_fetch(&out).1, [(1, 9)]);
-    assert_eq!(fetcher.done(), committed, "committed offsets count as processed");
+    assert_eq!(fetcher.processed(), committed, "committed offsets count as processed");
 }
 
 #[test]
@@ -210,18 +212,22 @@ fn records_come_in_order_and_more_are_asked_for_meanwhile() {
     let leaders = metadata(&[(1, 1)]);
     let (mut fetcher, id) = reading(ResetPolicy::Latest, &leaders);
     assert_eq!(poll(&mut fetcher, 0, &leaders), [], "one fetch at a time");
-    let answer = fetched(3, vec![data(0, 0, Some(records(4, 4)))]);
-    assert!(fetcher.on_fetched(Tick::at(1), id, &answer, &mut Outputs::new()));
+    let response = fetched(3, vec![data(0, 0, Some(records(4, 4)))]);
+    assert!(fetcher.on_fetched(Tick::at(1), id, &response, &mut Outputs::new()));
     assert_eq!((fetcher.lag(&tp(0)), fetcher.log_start(&tp(0))), (Some(95), Some(Offset(2))));
     assert_eq!(the_fetch(&poll(&mut fetcher, 1, &leaders)).1, [(0, 8)]);
     assert_eq!(taken(&mut fetcher, 2), [5, 6]);
     assert_eq!(fetcher.position(&tp(0)).map(|p| p.offset), Some(Offset(7)));
-    assert_eq!(fetcher.done()[&tp(0)].offset, Offset(5), "returned records may be unprocessed");
-    fetcher.on_asked();
-    assert_eq!(fetcher.done()[&tp(0)], Position { offset: Offset(7), epoch: LeaderEpoch(1) });
-    assert!(!fetcher.has_room());
+    assert_eq!(
+        fetcher.processed()[&tp(0)].offset,
+        Offset(5),
+        "returned records may be unprocessed"
+    );
+    fetcher.on_application_poll();
+    assert_eq!(fetcher.processed()[&tp(0)], Position { offset: Offset(7), epoch: LeaderEpoch(1) });
+    assert!(!fetcher.has_freed_space());
     assert_eq!(taken(&mut fetcher, 9), [7]);
-    assert!(fetcher.has_room());
+    assert!(fetcher.has_freed_space());
     assert!(taken(&mut fetcher, 9).is_empty());
 }
 
@@ -235,8 +241,8 @@ fn a_partition_that_is_full_is_waited_for() {
     }
     let out = poll(&mut fetcher, 0, &leaders);
     let [Output::Fetch { id, .. }, Output::Fetch { id: other, .. }] = &out[..] else { panic!() };
-    let answer = fetched(1, vec![data(0, 0, Some(records(0, 3))), data(1, 0, None)]);
-    fetcher.on_fetched(Tick::at(0), *id, &answer, &mut Outputs::new());
+    let response = fetched(1, vec![data(0, 0, Some(records(0, 3))), data(1, 0, None)]);
+    fetcher.on_fetched(Tick::at(0), *id, &response, &mut Outputs::new());
     fetcher.on_fetched(Tick::at(0), *other, &fetched(1, vec![data(2, 0, None)]), &mut vec![]);
     // Partition 1 is not fetched alone from broker 1: its long poll would delay partition 0.
     let out = poll(&mut fetcher, 0, &leaders);
@@ -254,8 +260,8 @@ fn a_partition_that_is_full_is_waited_for() {
 fn a_jump_leaves_behind_what_was_fetched_and_what_was_asked() {
     let leaders = metadata(&[(1, 1)]);
     let (mut fetcher, id) = reading(ResetPolicy::Latest, &leaders);
-    let answer = fetched(3, vec![data(0, 0, Some(records(5, 2)))]);
-    fetcher.on_fetched(Tick::at(1), id, &answer, &mut Outputs::new());
+    let response = fetched(3, vec![data(0, 0, Some(records(5, 2)))]);
+    fetcher.on_fetched(Tick::at(1), id, &response, &mut Outputs::new());
     let (id, _) = the_fetch(&poll(&mut fetcher, 1, &leaders));
     assert!(fetcher.seek(&tp(0), Position::at(Offset(50))));
     assert!(!fetcher.has_records());
@@ -271,11 +277,11 @@ fn an_offset_out_of_range_is_reset_or_told() {
     let leaders = metadata(&[(1, 1)]);
     let code = ResponseError::OffsetOutOfRange.code();
     let (mut fetcher, id) = reading(ResetPolicy::Earliest, &leaders);
-    let answer = fetched(3, vec![data(0, code, None)]);
-    fetcher.on_fetched(Tick::at(1), id, &answer, &mut Outputs::new());
+    let response = fetched(3, vec![data(0, code, None)]);
+    fetcher.on_fetched(Tick::at(1), id, &response, &mut Outputs::new());
     assert_eq!(the_lookup(&poll(&mut fetcher, 1, &leaders)).1, -2);
     let (mut fetcher, id) = reading(ResetPolicy::None, &leaders);
-    fetcher.on_fetched(Tick::at(1), id, &answer, &mut Outputs::new());
+    fetcher.on_fetched(Tick::at(1), id, &response, &mut Outputs::new());
     let told = FetchError::OffsetOutOfRange { partition: tp(0), offset: Offset(5) };
     assert_eq!(fetcher.take(1), Err(told));
     assert_eq!(poll(&mut fetcher, 1, &leaders), []);
@@ -293,10 +299,10 @@ fn a_new_leader_is_asked_whether_the_log_is_the_same() {
         assert_eq!(poll(&mut fetcher, 2, &old), [], "not before the backoff is over");
         assert_eq!(fetcher.next_deadline(Tick::at(2)), Some(101));
         let out = poll(&mut fetcher, 101, &new);
-        let [Output::EpochEnds { id, node: BrokerId(2), asks }] = &out[..] else {
+        let [Output::EpochEnds { id, node: BrokerId(2), queries }] = &out[..] else {
             panic!("{out:?}")
         };
-        assert_eq!((asks[0].epoch, asks[0].leader_epoch), (LeaderEpoch(1), LeaderEpoch(3)));
+        assert_eq!((queries[0].epoch, queries[0].leader_epoch), (LeaderEpoch(1), LeaderEpoch(3)));
         fetcher.on_epoch_ends(Tick::at(102), *id, &epoch_end(0, epoch, end), &mut Outputs::new());
         assert_eq!(the_fetch(&poll(&mut fetcher, 102, &new)).1, [(0, goes_on_at)]);
     }
@@ -321,8 +327,8 @@ fn broken_records_are_told_until_the_application_seeks_past_them() {
     let mut bytes = [records(0, 1), records(1, 1)].concat();
     *bytes.last_mut().unwrap() ^= 1;
     let (broken, good) = (Some(bytes.into()), Some(records(0, 2)));
-    let answer = fetched(3, vec![data(0, 0, broken), data(1, 0, good)]);
-    fetcher.on_fetched(Tick::at(0), id, &answer, &mut Outputs::new());
+    let response = fetched(3, vec![data(0, 0, broken), data(1, 0, good)]);
+    fetcher.on_fetched(Tick::at(0), id, &response, &mut Outputs::new());
     // The readable records of both partitions come first.
     assert_eq!(taken(&mut fetcher, 9), [0, 0, 1]);
     for _ in 0..2 {
@@ -340,7 +346,7 @@ fn a_broker_that_is_gone_is_asked_again_a_little_later() {
     let leaders = metadata(&[(1, 1)]);
     let (mut fetcher, id) = reading(ResetPolicy::Latest, &leaders);
     let mut out = Outputs::new();
-    fetcher.on_fetch_lost(Tick::at(10), id, &mut out);
+    fetcher.on_fetch_failed(Tick::at(10), id, &mut out);
     assert_eq!(out, [Output::NeedMetadata("t".into())]);
     assert_eq!(poll(&mut fetcher, 109, &leaders), []);
     assert_eq!(the_fetch(&poll(&mut fetcher, 110, &leaders)).1, [(0, 5)]);

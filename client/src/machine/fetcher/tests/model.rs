@@ -21,7 +21,7 @@ fn epoch_at(offset: i64) -> LeaderEpoch {
 #[derive(Clone, Debug)]
 enum Step {
     Poll,
-    Answer(usize, u8),
+    Respond(usize, u8),
     Lose(usize),
     Take(usize),
     Pause(i32, bool),
@@ -32,7 +32,7 @@ enum Step {
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         4 => Just(Step::Poll),
-        4 => (0..4_usize, 1..9_u8).prop_map(|(which, count)| Step::Answer(which, count)),
+        4 => (0..4_usize, 1..9_u8).prop_map(|(which, count)| Step::Respond(which, count)),
         1 => (0..4_usize).prop_map(Step::Lose),
         4 => (1..9_usize).prop_map(Step::Take),
         1 => (0..PARTITIONS, any::<bool>()).prop_map(|(index, on)| Step::Pause(index, on)),
@@ -46,7 +46,7 @@ struct World {
     fetcher: Fetcher,
     leaders: Vec<(i32, i32)>,
     wanted: Vec<i64>,
-    under_way: Vec<Output>,
+    in_flight: Vec<Output>,
     /// The fetch session state: the offset for each broker and partition.
     sessions: BTreeMap<(i32, i32), i64>,
     now: u32,
@@ -65,7 +65,7 @@ impl World {
             fetcher,
             leaders: vec![(1, LAST_EPOCH); PARTITIONS as usize],
             wanted: vec![0; PARTITIONS as usize],
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
             sessions: BTreeMap::new(),
             now: 0,
         }
@@ -75,7 +75,7 @@ impl World {
         self.now += 150;
         let leaders = metadata(&self.leaders);
         let out = poll(&mut self.fetcher, self.now, &leaders);
-        self.under_way.extend(out.into_iter().filter(|o| !matches!(o, Output::NeedMetadata(_))));
+        self.in_flight.extend(out.into_iter().filter(|o| !matches!(o, Output::NeedMetadata(_))));
     }
 
     /// Serves a fetch, keeping session state as a real broker does.
@@ -105,24 +105,24 @@ impl World {
         fetched(node, answers.collect())
     }
 
-    fn answer(&mut self, which: usize, count: i64) {
-        if self.under_way.is_empty() {
+    fn respond(&mut self, which: usize, count: i64) {
+        if self.in_flight.is_empty() {
             return;
         }
-        let output = self.under_way.remove(which % self.under_way.len());
+        let output = self.in_flight.remove(which % self.in_flight.len());
         let (now, mut out) = (Tick::at(self.now), Outputs::new());
         match output {
             Output::Fetch { id, node, request } => {
-                let answer = self.fetch(node.0, &request, count);
-                self.fetcher.on_fetched(now, id, &answer, &mut out);
+                let response = self.fetch(node.0, &request, count);
+                self.fetcher.on_fetched(now, id, &response, &mut out);
             }
-            Output::ListOffsets { id, asks, .. } => {
-                let index = asks[0].partition.partition;
+            Output::ListOffsets { id, queries, .. } => {
+                let index = queries[0].partition.partition;
                 self.fetcher.on_offsets(now, id, &offset(index, 0, 0), &mut out);
             }
-            Output::EpochEnds { id, asks, .. } => {
-                let index = asks[0].partition.partition;
-                let epoch = asks[0].epoch.0;
+            Output::EpochEnds { id, queries, .. } => {
+                let index = queries[0].partition.partition;
+                let epoch = queries[0].epoch.0;
                 let end = i64::from(epoch) * OF_ONE_EPOCH;
                 self.fetcher.on_epoch_ends(now, id, &epoch_end(index, epoch, end), &mut out);
             }
@@ -131,14 +131,14 @@ impl World {
     }
 
     fn lose(&mut self, which: usize) {
-        if self.under_way.is_empty() {
+        if self.in_flight.is_empty() {
             return;
         }
         let (now, mut out) = (Tick::at(self.now), Outputs::new());
-        match self.under_way.remove(which % self.under_way.len()) {
-            Output::Fetch { id, .. } => self.fetcher.on_fetch_lost(now, id, &mut out),
+        match self.in_flight.remove(which % self.in_flight.len()) {
+            Output::Fetch { id, .. } => self.fetcher.on_fetch_failed(now, id, &mut out),
             Output::ListOffsets { id, .. } | Output::EpochEnds { id, .. } => {
-                self.fetcher.on_offsets_lost(now, id, &mut out);
+                self.fetcher.on_lookup_failed(now, id, &mut out);
             }
             Output::Committed { .. } | Output::NeedMetadata(_) => {}
         }
@@ -156,7 +156,7 @@ impl World {
     fn step(&mut self, step: Step) {
         match step {
             Step::Poll => self.poll(),
-            Step::Answer(which, count) => self.answer(which, i64::from(count)),
+            Step::Respond(which, count) => self.respond(which, i64::from(count)),
             Step::Lose(which) => self.lose(which),
             Step::Take(limit) => self.take(limit),
             Step::Pause(index, on) => assert!(self.fetcher.pause(&tp(index), on)),
@@ -187,8 +187,8 @@ proptest! {
         // In the end, all records are consumed.
         for _ in 0..500 {
             world.poll();
-            while !world.under_way.is_empty() {
-                world.answer(0, 3);
+            while !world.in_flight.is_empty() {
+                world.respond(0, 3);
             }
             world.take(usize::MAX);
         }

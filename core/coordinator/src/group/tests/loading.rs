@@ -14,9 +14,9 @@ fn batch(at: i64, records: &[(&[u8], Option<&[u8]>)]) -> Vec<u8> {
 }
 
 fn offset(group: &str, at: i64) -> EncodedRecord {
-    let mut bench = Bench::new();
-    bench.call("c", Request::Commit(committing(group, "", -1, "t", at)));
-    bench.log.remove(0)
+    let mut harness = Harness::new();
+    harness.call("c", Request::Commit(committing(group, "", -1, "t", at)));
+    harness.log.remove(0)
 }
 
 #[test]
@@ -59,50 +59,50 @@ fn foreign(kind: i16, group: &str, value: Option<&'static str>) -> EncodedRecord
 
 #[test]
 fn records_of_other_kinds_of_groups_outlive_a_rewrite() {
-    let mut bench = Bench::with(GroupSettings {
+    let mut harness = Harness::with(GroupSettings {
         rewrite_min_records: 50,
         append_max_bytes: 600,
         ..GroupSettings::default()
     });
     let kept = [foreign(3, "new", Some("epoch")), foreign(15, "share", Some("state"))];
     let gone = [foreign(5, "new", Some("member")), foreign(5, "new", None)];
-    bench.log = kept.iter().chain(&gone).cloned().collect();
-    bench.machine = GroupCoordinator::new(bench.machine.settings);
-    bench.read_log();
+    harness.log = kept.iter().chain(&gone).cloned().collect();
+    harness.machine = GroupCoordinator::new(harness.machine.settings);
+    harness.read_log();
     for at in 0..400 {
-        bench.commit("", -1, &format!("t{}", at % 9), at);
+        harness.commit("", -1, &format!("t{}", at % 9), at);
     }
-    assert!(bench.start > 4, "rewritten");
-    let left = &bench.log[usize::try_from(bench.start).unwrap()..];
+    assert!(harness.start > 4, "rewritten");
+    let left = &harness.log[usize::try_from(harness.start).unwrap()..];
     assert!(kept.iter().all(|record| left.contains(record)));
     assert!(!left.contains(&gone[0]));
     // The records also survive when the coordinator has no offsets or groups of its own.
-    bench.call("c", Request::Delete(Arc::from(GROUP)));
-    let again = bench.reloaded();
+    harness.call("c", Request::Delete(Arc::from(GROUP)));
+    let again = harness.reloaded();
     assert_eq!(again.machine.foreign.len(), 2);
 }
 
 #[test]
 fn a_group_is_of_one_kind_only() {
-    let mut bench = Bench::new();
-    bench.log = vec![foreign(3, GROUP, Some("epoch")), foreign(3, "other", Some("epoch"))];
-    bench.machine = GroupCoordinator::new(bench.machine.settings);
-    bench.read_log();
-    bench.stable_one();
-    assert!(bench.log.contains(&foreign(3, GROUP, None)));
-    assert_eq!(bench.reloaded().machine.foreign.len(), 1);
+    let mut harness = Harness::new();
+    harness.log = vec![foreign(3, GROUP, Some("epoch")), foreign(3, "other", Some("epoch"))];
+    harness.machine = GroupCoordinator::new(harness.machine.settings);
+    harness.read_log();
+    harness.stable_one();
+    assert!(harness.log.contains(&foreign(3, GROUP, None)));
+    assert_eq!(harness.reloaded().machine.foreign.len(), 1);
 }
 
 #[test]
 fn nobody_is_told_to_wait_for_a_log_that_cannot_be_read() {
-    let mut bench = Bench::new();
-    bench.machine = GroupCoordinator::new(bench.machine.settings);
-    bench.machine.on_log_read(false);
-    let early = bench.commit("", -1, "t", 1);
-    bench.pass(3_000);
+    let mut harness = Harness::new();
+    harness.machine = GroupCoordinator::new(harness.machine.settings);
+    harness.machine.on_log_read(false);
+    let early = harness.commit("", -1, "t", 1);
+    harness.advance(3_000);
     let code = ResponseError::CoordinatorNotAvailable.code();
-    assert_eq!(bench.commit_code(early), Some(code));
-    assert_eq!(bench.heartbeat("m", 1), code);
-    bench.machine.on_log_read(true);
-    assert_eq!(bench.heartbeat("m", 1), ResponseError::CoordinatorLoadInProgress.code());
+    assert_eq!(harness.commit_code(early), Some(code));
+    assert_eq!(harness.heartbeat("m", 1), code);
+    harness.machine.on_log_read(true);
+    assert_eq!(harness.heartbeat("m", 1), ResponseError::CoordinatorLoadInProgress.code());
 }

@@ -1,17 +1,17 @@
 //! Tests of the group protocol, in virtual time.
 
 mod admin;
-mod answers;
 mod expiry;
 mod failures;
-mod held;
 mod joining;
 mod loading;
+mod member_memory;
 mod offsets;
 mod partitioning;
 mod pauses;
 mod records;
 mod recovery;
+mod responses;
 mod rewrite;
 mod statics;
 mod syncing;
@@ -41,14 +41,14 @@ use super::*;
 pub(super) const GROUP: &str = "g";
 
 /// A test harness: a coordinator with its log, its clock and all its responses.
-pub(super) struct Bench {
+pub(super) struct Harness {
     pub(super) machine: GroupCoordinator,
     pub(super) now: Tick,
     pub(super) log: Vec<EncodedRecord>,
     pub(super) start: i64,
-    pub(super) under_way: Option<Vec<EncodedRecord>>,
+    pub(super) in_flight: Option<Vec<EncodedRecord>>,
     pub(super) hold: bool,
-    pub(super) answers: BTreeMap<Waiter, Response>,
+    pub(super) responses: BTreeMap<Waiter, Response>,
     /// The waiters in the order in which they got responses.
     pub(super) order: Vec<Waiter>,
     waiters: u64,
@@ -72,40 +72,40 @@ pub(super) fn subscription(topics: &[&str]) -> Bytes {
     out.freeze()
 }
 
-impl Bench {
+impl Harness {
     pub(super) fn new() -> Self {
         let settings = GroupSettings { rewrite_min_records: i64::MAX, ..GroupSettings::default() };
         Self::with(settings)
     }
 
     pub(super) fn with(settings: GroupSettings) -> Self {
-        let mut bench = Self {
+        let mut harness = Self {
             machine: GroupCoordinator::new(settings),
             now: Tick::at(1_000_000),
             log: Vec::new(),
             start: 0,
-            under_way: None,
+            in_flight: None,
             hold: false,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             order: Vec::new(),
             waiters: 0,
             version: 9,
         };
         let mut out = Outputs::new();
-        bench.machine.on_loaded(bench.now, 0..0, &mut out);
-        bench.run(out);
-        bench
+        harness.machine.on_loaded(harness.now, 0..0, &mut out);
+        harness.run(out);
+        harness
     }
 
     /// Creates a new coordinator that has loaded this one's log.
     pub(super) fn reloaded(&self) -> Self {
-        let mut bench = Self::with(self.machine.settings);
-        bench.machine = GroupCoordinator::new(self.machine.settings);
-        bench.now = self.now;
-        bench.log = self.log.clone();
-        bench.start = self.start;
-        bench.read_log();
-        bench
+        let mut harness = Self::with(self.machine.settings);
+        harness.machine = GroupCoordinator::new(self.machine.settings);
+        harness.now = self.now;
+        harness.log = self.log.clone();
+        harness.start = self.start;
+        harness.read_log();
+        harness
     }
 
     /// Loads the whole log into the coordinator.
@@ -124,13 +124,13 @@ impl Bench {
         for output in out {
             match output {
                 Output::Reply(waiter, response) => {
-                    assert!(self.answers.insert(waiter, response).is_none(), "responded twice");
+                    assert!(self.responses.insert(waiter, response).is_none(), "responded twice");
                     self.order.push(waiter);
                 }
                 Output::Append(records) => {
-                    assert!(self.under_way.is_none(), "two appends in flight");
+                    assert!(self.in_flight.is_none(), "two appends in flight");
                     assert!(!records.is_empty());
-                    self.under_way = Some(records);
+                    self.in_flight = Some(records);
                 }
                 Output::TrimLog(offset) => self.start = offset.0,
             }
@@ -141,7 +141,7 @@ impl Bench {
     }
 
     pub(super) fn finish_append(&mut self, result: Result<(), ResponseError>) {
-        let Some(records) = self.under_way.take() else { return };
+        let Some(records) = self.in_flight.take() else { return };
         let base = i64::try_from(self.log.len()).unwrap();
         let count = i64::try_from(records.len()).unwrap();
         let result = match result {
@@ -171,7 +171,7 @@ impl Bench {
         waiter
     }
 
-    pub(super) fn pass(&mut self, ms: u64) {
+    pub(super) fn advance(&mut self, ms: u64) {
         let until = self.now.plus_ms(ms);
         while let Some(next) = self.machine.next_deadline() {
             if next > until.monotonic_ms {
@@ -186,15 +186,15 @@ impl Bench {
     }
 
     pub(super) fn joined(&self, waiter: Waiter) -> Option<JoinGroupResponse> {
-        match self.answers.get(&waiter)? {
-            Response::Join(answer) => Some(answer.clone()),
+        match self.responses.get(&waiter)? {
+            Response::Join(response) => Some(response.clone()),
             other => panic!("not a join: {other:?}"),
         }
     }
 
     pub(super) fn synced(&self, waiter: Waiter) -> Option<SyncGroupResponse> {
-        match self.answers.get(&waiter)? {
-            Response::Sync(answer) => Some(answer.clone()),
+        match self.responses.get(&waiter)? {
+            Response::Sync(response) => Some(response.clone()),
             other => panic!("not a sync: {other:?}"),
         }
     }
@@ -225,8 +225,8 @@ impl Bench {
             .with_member_id(text(member))
             .with_generation_id(generation);
         let waiter = self.call("c", Request::Heartbeat(request));
-        match &self.answers[&waiter] {
-            Response::Heartbeat(answer) => answer.error_code,
+        match &self.responses[&waiter] {
+            Response::Heartbeat(response) => response.error_code,
             other => panic!("not a heartbeat: {other:?}"),
         }
     }
@@ -241,8 +241,8 @@ impl Bench {
             .with_group_id(text(GROUP).into())
             .with_members(members.collect());
         let waiter = self.call("c", Request::Leave(request));
-        match &self.answers[&waiter] {
-            Response::Leave(answer) => answer.clone(),
+        match &self.responses[&waiter] {
+            Response::Leave(response) => response.clone(),
             other => panic!("not a leave: {other:?}"),
         }
     }
@@ -250,9 +250,9 @@ impl Bench {
     /// Requests a member id and joins with it; the join is parked.
     pub(super) fn enter(&mut self) -> (String, Waiter) {
         let asked = self.join(joining(""));
-        let answer = self.joined(asked).expect("an id");
-        assert_eq!(answer.error_code, ResponseError::MemberIdRequired.code());
-        let id = answer.member_id.to_string();
+        let response = self.joined(asked).expect("an id");
+        assert_eq!(response.error_code, ResponseError::MemberIdRequired.code());
+        let id = response.member_id.to_string();
         let waiter = self.join(joining(&id));
         (id, waiter)
     }
@@ -260,9 +260,9 @@ impl Bench {
     /// Creates a stable group of one member in its first generation.
     pub(super) fn stable_one(&mut self) -> String {
         let (id, waiter) = self.enter();
-        self.pass(3_000);
-        let answer = self.joined(waiter).expect("joined");
-        assert_eq!((answer.error_code, answer.generation_id), (0, 1));
+        self.advance(3_000);
+        let response = self.joined(waiter).expect("joined");
+        assert_eq!((response.error_code, response.generation_id), (0, 1));
         let synced = self.sync(&id, 1, &[(&id, "all")]);
         assert_eq!(self.synced(synced).expect("synced").assignment, Bytes::from("all"));
         id
@@ -272,7 +272,7 @@ impl Bench {
     pub(super) fn stable_two(&mut self) -> (String, String) {
         let (a, wa) = self.enter();
         let (b, wb) = self.enter();
-        self.pass(6_000);
+        self.advance(6_000);
         let (ja, jb) = (self.joined(wa).expect("a"), self.joined(wb).expect("b"));
         assert_eq!(ja.generation_id, jb.generation_id);
         let generation = ja.generation_id;
@@ -289,8 +289,8 @@ impl Bench {
     }
 
     pub(super) fn commit_code(&self, waiter: Waiter) -> Option<i16> {
-        match self.answers.get(&waiter)? {
-            Response::Commit(answer) => Some(answer.topics[0].partitions[0].error_code),
+        match self.responses.get(&waiter)? {
+            Response::Commit(response) => Some(response.topics[0].partitions[0].error_code),
             other => panic!("not a commit: {other:?}"),
         }
     }
@@ -304,9 +304,9 @@ impl Bench {
     }
 
     pub(super) fn fetched(&self, waiter: Waiter) -> Option<Vec<(String, i32, i64)>> {
-        let Response::Fetch(answer) = self.answers.get(&waiter)? else { panic!("not a fetch") };
-        assert_eq!(answer.error_code, 0);
-        let all = answer.topics.iter().flat_map(|topic| {
+        let Response::Fetch(response) = self.responses.get(&waiter)? else { panic!("not a fetch") };
+        assert_eq!(response.error_code, 0);
+        let all = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| {
                 (topic.name.to_string(), partition.partition_index, partition.committed_offset)
             })

@@ -38,37 +38,37 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn member(bench: &Bench, index: usize) -> String {
-    let group = bench.machine.groups.get(GROUP);
+fn member(harness: &Harness, index: usize) -> String {
+    let group = harness.machine.groups.get(GROUP);
     let ids = group.into_iter().flat_map(|g| g.members.keys().chain(g.pending_join.keys()));
     ids.cycle().nth(index).map_or_else(|| "nobody".to_owned(), |id| id.to_string())
 }
 
-fn generation(bench: &Bench) -> i32 {
-    bench.machine.groups.get(GROUP).map_or(0, |group| group.generation)
+fn generation(harness: &Harness) -> i32 {
+    harness.machine.groups.get(GROUP).map_or(0, |group| group.generation)
 }
 
-fn act(bench: &mut Bench, step: Step) {
+fn act(harness: &mut Harness, step: Step) {
     match step {
         Step::Ask { version } => {
-            bench.version = version;
-            bench.join(joining(""));
-            bench.version = 9;
+            harness.version = version;
+            harness.join(joining(""));
+            harness.version = 9;
         }
         Step::Join { member: index, sticky } => {
-            let mut request = joining(&member(bench, index));
+            let mut request = joining(&member(harness, index));
             if sticky {
                 request.protocols.insert(0, protocol("sticky", &["t0", "t1"]));
             }
-            bench.join(request);
+            harness.join(request);
         }
         Step::Static { instance } => {
             let instance = Some(text(&format!("i{instance}")));
-            bench.join(joining("").with_group_instance_id(instance));
+            harness.join(joining("").with_group_instance_id(instance));
         }
         Step::Sync { member: index } => {
-            let (id, generation) = (member(bench, index), generation(bench));
-            bench.version = 4;
+            let (id, generation) = (member(harness, index), generation(harness));
+            harness.version = 4;
             let request = SyncGroupRequest::default()
                 .with_group_id(text(GROUP).into())
                 .with_member_id(text(&id))
@@ -78,63 +78,63 @@ fn act(bench: &mut Bench, step: Step) {
                         .with_member_id(text(&id))
                         .with_assignment(Bytes::from("mine")),
                 ]);
-            bench.call("c", Request::Sync(request));
-            bench.version = 9;
+            harness.call("c", Request::Sync(request));
+            harness.version = 9;
         }
         Step::Heartbeat { member: index } => {
-            let (id, generation) = (member(bench, index), generation(bench));
+            let (id, generation) = (member(harness, index), generation(harness));
             let request = HeartbeatRequest::default()
                 .with_group_id(text(GROUP).into())
                 .with_member_id(text(&id))
                 .with_generation_id(generation);
-            bench.call("c", Request::Heartbeat(request));
+            harness.call("c", Request::Heartbeat(request));
         }
         Step::Leave { member: index } => {
-            let id = text(&member(bench, index));
+            let id = text(&member(harness, index));
             let request = LeaveGroupRequest::default()
                 .with_group_id(text(GROUP).into())
                 .with_members(vec![MemberIdentity::default().with_member_id(id)]);
-            bench.call("c", Request::Leave(request));
+            harness.call("c", Request::Leave(request));
         }
         Step::Commit { member: index, topic } => {
-            let id = index.map_or_else(String::new, |index| member(bench, index));
-            let generation = if index.is_some() { generation(bench) } else { -1 };
-            bench.commit(&id, generation, &format!("t{topic}"), i64::from(topic));
+            let id = index.map_or_else(String::new, |index| member(harness, index));
+            let generation = if index.is_some() { generation(harness) } else { -1 };
+            harness.commit(&id, generation, &format!("t{topic}"), i64::from(topic));
         }
         Step::Delete => {
-            bench.call("c", Request::Delete(Arc::from(GROUP)));
+            harness.call("c", Request::Delete(Arc::from(GROUP)));
         }
         Step::DeleteTopic { topic } => {
             let topics: Arc<[ottla_wire::base::TopicName]> =
                 Arc::from([Arc::from(format!("t{topic}"))]);
             let mut out = Outputs::new();
-            bench.machine.on_topics_deleted(bench.now, &topics, &mut out);
-            bench.run(out);
+            harness.machine.on_topics_deleted(harness.now, &topics, &mut out);
+            harness.run(out);
         }
-        Step::Append { fails: true } => bench.finish_append(Err(ResponseError::RequestTimedOut)),
-        Step::Append { fails: false } => bench.finish_append(Ok(())),
-        Step::Pass { ms } => bench.pass(ms),
+        Step::Append { fails: true } => harness.finish_append(Err(ResponseError::RequestTimedOut)),
+        Step::Append { fails: false } => harness.finish_append(Ok(())),
+        Step::Pass { ms } => harness.advance(ms),
     }
 }
 
 /// The coordinator's persistent state.
-fn stored(bench: &Bench) -> (BTreeMap<GroupId, GroupMetadata>, super::super::offsets::Offsets) {
-    let groups = bench.machine.groups.iter();
+fn stored(harness: &Harness) -> (BTreeMap<GroupId, GroupMetadata>, super::super::offsets::Offsets) {
+    let groups = harness.machine.groups.iter();
     let groups = groups.filter_map(|(id, group)| Some((Arc::clone(id), group.stored()?.clone())));
-    (groups.collect(), bench.machine.offsets.clone())
+    (groups.collect(), harness.machine.offsets.clone())
 }
 
-fn check(bench: &Bench) -> Result<(), TestCaseError> {
-    let again = bench.reloaded();
-    prop_assert_eq!(stored(bench), stored(&again));
-    let Some(group) = bench.machine.groups.get(GROUP) else { return Ok(()) };
+fn check(harness: &Harness) -> Result<(), TestCaseError> {
+    let again = harness.reloaded();
+    prop_assert_eq!(stored(harness), stored(&again));
+    let Some(group) = harness.machine.groups.get(GROUP) else { return Ok(()) };
     prop_assert_eq!(
         group.joined,
         group.members.values().filter(|m| m.awaiting_join.is_some()).count()
     );
     prop_assert!(group.leader.as_ref().is_none_or(|leader| group.members.contains_key(leader)));
     prop_assert!(!group.is(GroupState::Empty) || group.members.is_empty());
-    if group.is(GroupState::Stable) && bench.under_way.is_none() {
+    if group.is(GroupState::Stable) && harness.in_flight.is_none() {
         // The log has the full state of a stable group: its members and their assignments.
         let found = &again.machine.groups[GROUP];
         prop_assert_eq!(found.state, GroupState::Stable);
@@ -153,23 +153,23 @@ proptest! {
         steps in prop::collection::vec(step(), 1..120),
         rewrites in any::<bool>(),
     ) {
-        let mut bench = Bench::with(GroupSettings {
+        let mut harness = Harness::with(GroupSettings {
             rewrite_min_records: if rewrites { 8 } else { i64::MAX },
             rewrite_ratio: 2,
             append_max_bytes: 700,
             ..GroupSettings::default()
         });
-        bench.hold = true;
+        harness.hold = true;
         for step in steps {
-            act(&mut bench, step);
-            check(&bench)?;
+            act(&mut harness, step);
+            check(&harness)?;
         }
         // Every call eventually gets a response.
-        bench.hold = false;
-        bench.finish_append(Ok(()));
-        bench.pass(3_600_000);
-        let unanswered = (1..=bench.waiters).filter(|n| !bench.answers.contains_key(&Waiter(*n)));
+        harness.hold = false;
+        harness.finish_append(Ok(()));
+        harness.advance(3_600_000);
+        let unanswered = (1..=harness.waiters).filter(|n| !harness.responses.contains_key(&Waiter(*n)));
         prop_assert_eq!(unanswered.collect::<Vec<_>>(), Vec::<u64>::new());
-        check(&bench)?;
+        check(&harness)?;
     }
 }

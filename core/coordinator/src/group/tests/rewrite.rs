@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn bench() -> Bench {
-    Bench::with(GroupSettings {
+fn harness() -> Harness {
+    Harness::with(GroupSettings {
         rewrite_min_records: 50,
         rewrite_ratio: 4,
         append_max_bytes: 600,
@@ -13,7 +13,7 @@ fn bench() -> Bench {
 
 #[test]
 fn a_log_that_has_grown_is_rewritten_and_trimmed() {
-    let mut bench = bench();
+    let mut bench = harness();
     let a = bench.stable_one();
     for at in 0..200 {
         bench.commit(&a, 1, &format!("t{}", at % 9), at);
@@ -30,7 +30,7 @@ fn a_log_that_has_grown_is_rewritten_and_trimmed() {
 
 #[test]
 fn a_crash_at_any_point_of_a_rewrite_loses_nothing() {
-    let mut bench = bench();
+    let mut bench = harness();
     let a = bench.stable_one();
     bench.hold = true;
     for at in 0..400 {
@@ -47,7 +47,7 @@ fn a_crash_at_any_point_of_a_rewrite_loses_nothing() {
 
 #[test]
 fn a_rewrite_that_fails_is_tried_again() {
-    let mut bench = bench();
+    let mut bench = harness();
     bench.hold = true;
     for at in 0..300 {
         bench.commit("", -1, &format!("t{}", at % 9), at);
@@ -62,7 +62,7 @@ fn a_rewrite_that_fails_is_tried_again() {
 
 #[test]
 fn a_log_of_nothing_but_tombstones_is_trimmed() {
-    let mut bench = bench();
+    let mut bench = harness();
     for at in 0..60 {
         bench.commit("", -1, "t", at);
         bench.call("c", Request::Delete(Arc::from(GROUP)));

@@ -40,12 +40,12 @@ pub struct Finding {
     /// The affected file or directory.
     pub path: PathBuf,
     /// The kind of problem.
-    pub wrong: Wrong,
+    pub kind: FindingKind,
 }
 
 /// The kind of problem with a file or directory.
 #[derive(Debug)]
-pub enum Wrong {
+pub enum FindingKind {
     /// The file is unreadable or malformed.
     Storage(StorageError),
     /// A process has the directory open.
@@ -74,12 +74,12 @@ pub enum Wrong {
         torn: bool,
     },
     /// The file has more corrupt ranges than are reported.
-    MorePlaces {
+    MoreCorruption {
         /// The number of unreported ranges.
         count: usize,
     },
     /// A gap in the offsets between two segments.
-    Hole {
+    OffsetGap {
         /// The first missing offset.
         from: Offset,
         /// The first offset after the gap.
@@ -88,7 +88,7 @@ pub enum Wrong {
         count: usize,
     },
     /// A segment that recovery has quarantined.
-    Aside {
+    Quarantined {
         /// The segment's size in bytes.
         bytes: u64,
     },
@@ -111,7 +111,7 @@ pub enum Wrong {
     /// An unreadable producer state snapshot.
     Snapshot(SnapshotError),
     /// A snapshot or leader epoch whose offset is beyond the log end offset.
-    BehindEnd {
+    BeyondLogEnd {
         /// The offset of the snapshot or epoch.
         offset: Offset,
         /// The log end offset.
@@ -132,7 +132,7 @@ pub enum Wrong {
     },
 }
 
-impl Wrong {
+impl FindingKind {
     /// The recommended action for the operator.
     #[must_use]
     pub fn advice(&self) -> Cow<'static, str> {
@@ -174,18 +174,18 @@ impl Wrong {
             Self::Batches { .. } => {
                 "restore the segment from a replica or a backup; new records are appended after it"
             }
-            Self::MorePlaces { .. } => "restore the segment from a replica or a backup",
-            Self::Hole { .. } => {
+            Self::MoreCorruption { .. } => "restore the segment from a replica or a backup",
+            Self::OffsetGap { .. } => {
                 "no action needed if the topic is or was compacted, or if you deleted segments: \
                  consumers skip the gap"
             }
-            Self::Aside { .. } => {
+            Self::Quarantined { .. } => {
                 "inspect it with ottla dump-log; delete it if its records are not needed"
             }
             Self::Overlap { .. } => "keep the segment with more batches and move the other away",
             Self::NoIndex => "no action needed: the broker rebuilds it when it opens the log",
             Self::Orphan => "no action needed: the broker deletes it when it opens the log",
-            Self::Snapshot(_) | Self::BehindEnd { .. } => {
+            Self::Snapshot(_) | Self::BeyondLogEnd { .. } => {
                 "stop the broker and delete the file: the state is rebuilt from the segments"
             }
             Self::Epochs => "stop the broker and restore the file from a replica",
@@ -197,7 +197,7 @@ impl Wrong {
     }
 }
 
-impl fmt::Display for Wrong {
+impl fmt::Display for FindingKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Storage(error) => error.fmt(f),
@@ -216,12 +216,12 @@ impl fmt::Display for Wrong {
                     None => write!(f, "nothing from offset {from} on can be read"),
                 }
             }
-            Self::MorePlaces { count } => write!(f, "corrupt in {count} more places"),
-            Self::Hole { from, next, count } => {
+            Self::MoreCorruption { count } => write!(f, "corrupt in {count} more places"),
+            Self::OffsetGap { from, next, count } => {
                 write!(f, "offsets {from} to {} are missing", next.0 - 1)?;
                 if *count > 1 { write!(f, ", and {} more gaps", count - 1) } else { Ok(()) }
             }
-            Self::Aside { bytes } => {
+            Self::Quarantined { bytes } => {
                 write!(f, "{bytes} bytes quarantined by recovery: they are not in the log")
             }
             Self::Overlap { expected, begins } => {
@@ -231,7 +231,7 @@ impl fmt::Display for Wrong {
             Self::IndexEntry { entry } => write!(f, "entry {entry} does not point to its batch"),
             Self::Orphan => f.write_str("an index without its segment"),
             Self::Snapshot(error) => error.fmt(f),
-            Self::BehindEnd { offset, end } => {
+            Self::BeyondLogEnd { offset, end } => {
                 write!(f, "refers to offset {offset}, but the log ends at {end}")
             }
             Self::Epochs => f.write_str("leader epochs are not increasing"),

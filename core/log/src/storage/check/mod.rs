@@ -3,7 +3,7 @@
 //! The check reads the same files with the same code as [`LogDir::open`](super::LogDir::open) and
 //! log recovery, but changes nothing: a batch that recovery would truncate becomes a [`Finding`].
 
-mod damage;
+mod corruption;
 mod finding;
 mod partition;
 mod segment;
@@ -13,8 +13,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub use damage::{LogDamage, find_damage};
-pub use finding::{Finding, Severity, Wrong};
+pub use corruption::{LogCorruption, find_corruption};
+pub use finding::{Finding, FindingKind, Severity};
 use ottla_wire::base::{Offset, TopicPartition};
 
 use super::dir::{CLEAN_SHUTDOWN, LOCK, read_checkpoint};
@@ -23,7 +23,7 @@ use super::{Checkpoint, Disk, LogDir, MetaProperties, StorageError};
 
 /// The result of checking a log directory.
 #[derive(Debug, Default)]
-pub struct Checked {
+pub struct CheckReport {
     /// The problems, in the order they were found.
     pub findings: Vec<Finding>,
     /// The directory's `meta.properties`, if present.
@@ -51,13 +51,13 @@ struct Context<'a> {
     read: &'a dyn Fn(u64),
 }
 
-impl Checked {
-    fn add(&mut self, severity: Severity, path: &Path, wrong: Wrong) {
-        self.findings.push(Finding { severity, path: path.to_owned(), wrong });
+impl CheckReport {
+    fn add(&mut self, severity: Severity, path: &Path, kind: FindingKind) {
+        self.findings.push(Finding { severity, path: path.to_owned(), kind });
     }
 
     fn failed(&mut self, path: &Path, error: StorageError) {
-        self.add(Severity::Error, path, Wrong::Storage(error));
+        self.add(Severity::Error, path, FindingKind::Storage(error));
     }
 }
 
@@ -83,15 +83,15 @@ fn is_log(name: &str) -> bool {
 
 /// Checks everything in a log directory.
 #[must_use]
-pub fn check_dir(disk: &dyn Disk, path: &Path) -> Checked {
+pub fn check_dir(disk: &dyn Disk, path: &Path) -> CheckReport {
     check_dir_with(disk, path, &|_| {})
 }
 
 /// Like [`check_dir`], but repeatedly calls `read` with the number of additional segment bytes
 /// processed.
 #[must_use]
-pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Checked {
-    let mut checked = Checked::default();
+pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> CheckReport {
+    let mut checked = CheckReport::default();
     let entries = match disk.list(path) {
         Ok(entries) => entries,
         Err(error) => {
@@ -113,18 +113,18 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
                 logs.insert(partition, path.join(&entry.name));
             }
             DirKind::Stray => {
-                checked.add(Severity::Warning, &path.join(&entry.name), Wrong::Stray);
+                checked.add(Severity::Warning, &path.join(&entry.name), FindingKind::Stray);
             }
             DirKind::Delete | DirKind::Future | DirKind::Other => {}
         }
     }
     let has_meta = entries.iter().any(|entry| entry.name == "meta.properties");
     if !has_meta && !logs.is_empty() {
-        checked.add(Severity::Warning, path, Wrong::NoMeta);
+        checked.add(Severity::Warning, path, FindingKind::NoMeta);
     }
     let clean = entries.iter().any(|entry| entry.name == CLEAN_SHUTDOWN);
     if !clean && !in_use && !logs.is_empty() {
-        checked.add(Severity::Note, path, Wrong::Unclean);
+        checked.add(Severity::Note, path, FindingKind::Unclean);
     }
     let partition = TopicPartition::new("", 0);
     let mut context = Context { disk, partition, may_be_torn: in_use || !clean, in_use, read };
@@ -141,7 +141,7 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
 }
 
 /// Whether a process has the directory open. Never creates the lock file.
-fn in_use(disk: &dyn Disk, path: &Path, checked: &mut Checked) -> bool {
+fn in_use(disk: &dyn Disk, path: &Path, checked: &mut CheckReport) -> bool {
     let lock = path.join(LOCK);
     if !disk.exists(&lock).unwrap_or(false) {
         return false;
@@ -149,12 +149,12 @@ fn in_use(disk: &dyn Disk, path: &Path, checked: &mut Checked) -> bool {
     match disk.lock(&lock) {
         Ok(Some(_)) => false,
         Ok(None) => {
-            checked.add(Severity::Note, path, Wrong::InUse);
+            checked.add(Severity::Note, path, FindingKind::InUse);
             true
         }
         Err(error) => {
             let error = StorageError::io("lock", &lock, error);
-            checked.add(Severity::Warning, path, Wrong::Storage(error));
+            checked.add(Severity::Warning, path, FindingKind::Storage(error));
             false
         }
     }
@@ -165,14 +165,14 @@ fn checkpoints(
     context: &Context<'_>,
     path: &Path,
     logs: &BTreeMap<TopicPartition, (Offset, Offset)>,
-    checked: &mut Checked,
+    checked: &mut CheckReport,
 ) {
     for which in Checkpoint::ALL {
         let file = path.join(which.file_name());
         let entries = match read_checkpoint(context.disk, path, which) {
             Ok(entries) => entries,
             Err(error) => {
-                checked.add(Severity::Warning, &file, Wrong::Storage(error));
+                checked.add(Severity::Warning, &file, FindingKind::Storage(error));
                 continue;
             }
         };
@@ -188,7 +188,7 @@ fn checkpoints(
                 Checkpoint::RecoveryPoint | Checkpoint::HighWatermark => Severity::Warning,
             };
             let (start, end) = (*start, *end);
-            checked.add(severity, &file, Wrong::Checkpoint { partition, offset, start, end });
+            checked.add(severity, &file, FindingKind::Checkpoint { partition, offset, start, end });
         }
     }
 }

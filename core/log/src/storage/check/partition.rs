@@ -6,7 +6,7 @@ use std::path::Path;
 use ottla_wire::base::Offset;
 
 use super::segment::{self, Indexes, Segment};
-use super::{Checked, Context, Severity, Wrong};
+use super::{CheckReport, Context, FindingKind, Severity};
 use crate::partition::decode_snapshot;
 use crate::storage::names::{self, FileKind, LEADER_EPOCH_CHECKPOINT};
 use crate::storage::{StorageError, read_leader_epochs, read_partition_metadata};
@@ -28,7 +28,7 @@ struct Files {
 pub(super) fn check(
     context: &Context<'_>,
     dir: &Path,
-    checked: &mut Checked,
+    checked: &mut CheckReport,
 ) -> Option<(Offset, Offset)> {
     let files = match list(context, dir) {
         Ok(files) => files,
@@ -40,10 +40,10 @@ pub(super) fn check(
     let range = segments(context, dir, &files, checked);
     for base in files.indexes.iter().filter(|base| !files.logs.contains_key(base)) {
         let path = dir.join(names::segment_file(*base, names::INDEX));
-        checked.add(Severity::Warning, &path, Wrong::Orphan);
+        checked.add(Severity::Warning, &path, FindingKind::Orphan);
     }
     for (name, bytes) in &files.aside {
-        checked.add(Severity::Warning, &dir.join(name), Wrong::Aside { bytes: *bytes });
+        checked.add(Severity::Warning, &dir.join(name), FindingKind::Quarantined { bytes: *bytes });
     }
     if let Some((_, end)) = range {
         snapshots(context, dir, &files, end, checked);
@@ -80,7 +80,7 @@ fn segments(
     context: &Context<'_>,
     dir: &Path,
     files: &Files,
-    checked: &mut Checked,
+    checked: &mut CheckReport,
 ) -> Option<(Offset, Offset)> {
     let (first, _) = files.logs.first_key_value()?;
     let mut end = *first;
@@ -88,8 +88,8 @@ fn segments(
     for (base, len) in &files.logs {
         let path = dir.join(names::segment_file(*base, names::LOG));
         if *base < end {
-            let wrong = Wrong::Overlap { expected: end, begins: *base };
-            checked.add(Severity::Error, &path, wrong);
+            let kind = FindingKind::Overlap { expected: end, begins: *base };
+            checked.add(Severity::Error, &path, kind);
         }
         if *base > end {
             holes.push((end, *base));
@@ -104,13 +104,19 @@ fn segments(
         end = end.max(found.unwrap_or(*base));
     }
     if let Some((from, next)) = holes.first().copied() {
-        let wrong = Wrong::Hole { from, next, count: holes.len() };
-        checked.add(Severity::Note, dir, wrong);
+        let kind = FindingKind::OffsetGap { from, next, count: holes.len() };
+        checked.add(Severity::Note, dir, kind);
     }
     Some((*first, end))
 }
 
-fn snapshots(context: &Context<'_>, dir: &Path, files: &Files, end: Offset, checked: &mut Checked) {
+fn snapshots(
+    context: &Context<'_>,
+    dir: &Path,
+    files: &Files,
+    end: Offset,
+    checked: &mut CheckReport,
+) {
     for offset in &files.snapshots {
         let path = dir.join(names::segment_file(*offset, names::SNAPSHOT));
         let content = match context.disk.read_small(&path, MAX_SNAPSHOT) {
@@ -123,20 +129,20 @@ fn snapshots(context: &Context<'_>, dir: &Path, files: &Files, end: Offset, chec
             }
         };
         if let Err(error) = decode_snapshot(&content) {
-            checked.add(Severity::Warning, &path, Wrong::Snapshot(error));
+            checked.add(Severity::Warning, &path, FindingKind::Snapshot(error));
         } else if *offset > end && !context.in_use {
-            let wrong = Wrong::BehindEnd { offset: *offset, end };
-            checked.add(Severity::Warning, &path, wrong);
+            let kind = FindingKind::BeyondLogEnd { offset: *offset, end };
+            checked.add(Severity::Warning, &path, kind);
         }
     }
 }
 
-fn epochs(context: &Context<'_>, dir: &Path, end: Offset, checked: &mut Checked) {
+fn epochs(context: &Context<'_>, dir: &Path, end: Offset, checked: &mut CheckReport) {
     let path = dir.join(LEADER_EPOCH_CHECKPOINT);
     let epochs = match read_leader_epochs(context.disk, dir) {
         Ok(epochs) => epochs,
         Err(error) => {
-            checked.add(Severity::Warning, &path, Wrong::Storage(error));
+            checked.add(Severity::Warning, &path, FindingKind::Storage(error));
             return;
         }
     };
@@ -145,10 +151,10 @@ fn epochs(context: &Context<'_>, dir: &Path, end: Offset, checked: &mut Checked)
         _ => true,
     };
     if !epochs.windows(2).all(rising) {
-        checked.add(Severity::Warning, &path, Wrong::Epochs);
+        checked.add(Severity::Warning, &path, FindingKind::Epochs);
     }
     if let Some(last) = epochs.last().filter(|last| last.start_offset > end && !context.in_use) {
-        let wrong = Wrong::BehindEnd { offset: last.start_offset, end };
-        checked.add(Severity::Warning, &path, wrong);
+        let kind = FindingKind::BeyondLogEnd { offset: last.start_offset, end };
+        checked.add(Severity::Warning, &path, kind);
     }
 }

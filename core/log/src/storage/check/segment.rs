@@ -4,9 +4,9 @@ use std::path::Path;
 
 use ottla_wire::base::Offset;
 
-use super::{Checked, Context, Severity, Wrong};
-use crate::storage::index::{IndexFile, OffsetEntry, Place, TimeEntry};
-use crate::storage::segment::{Damage, Part, Survey};
+use super::{CheckReport, Context, FindingKind, Severity};
+use crate::storage::index::{IndexFile, LogLocation, OffsetEntry, TimeEntry};
+use crate::storage::segment::{Corruption, Part, SegmentScanner};
 use crate::storage::{OpenMode, StorageError, names};
 
 /// Which index files exist.
@@ -29,13 +29,13 @@ pub(super) fn check(
     context: &Context<'_>,
     dir: &Path,
     segment: &Segment,
-    checked: &mut Checked,
+    checked: &mut CheckReport,
 ) -> Option<Offset> {
     let Segment { base, len, next, indexes } = segment;
     let (base, len) = (*base, *len);
-    let place = Place { disk: context.disk, dir };
-    let path = place.path(base, names::LOG);
-    let file = match place.open(base, names::LOG, OpenMode::Read) {
+    let location = LogLocation { disk: context.disk, dir };
+    let path = location.path(base, names::LOG);
+    let file = match location.open(base, names::LOG, OpenMode::Read) {
         Ok(file) => file,
         // A running broker has just deleted the segment.
         Err(_) if context.in_use && !context.disk.exists(&path).unwrap_or(true) => return None,
@@ -44,19 +44,20 @@ pub(super) fn check(
             return None;
         }
     };
-    let mut entries = OffsetEntries::read(context, place, base, indexes.offset && len > 0, checked);
+    let mut entries =
+        OffsetEntries::read(context, location, base, indexes.offset && len > 0, checked);
     let size = u32::try_from(len).unwrap_or(u32::MAX);
-    let mut survey = Survey::new(file, base, (0, base), size, *next);
-    let mut seen = Seen { told: 0, damages: Vec::new(), more: 0 };
+    let mut scanner = SegmentScanner::new(file, base, (0, base), size, *next);
+    let mut seen = SegmentFindings { reported: 0, corruptions: Vec::new(), more: 0 };
     loop {
-        match survey.next() {
+        match scanner.next() {
             Ok(Some(Part::Batch(batch))) => {
                 entries.see(base, batch.position, batch.header.last_offset());
                 checked.batches += 1;
                 checked.bytes += batch.header.size_in_bytes() as u64;
-                seen.tell(context, batch.position);
+                seen.report_progress(context, batch.position);
             }
-            Ok(Some(Part::Damage(damage))) => seen.add(damage),
+            Ok(Some(Part::Corruption(corruption))) => seen.add(corruption),
             Ok(None) => break,
             Err(error) => {
                 checked.failed(&path, StorageError::io("read", &path, error));
@@ -65,52 +66,52 @@ pub(super) fn check(
         }
     }
     // Progress also counts bytes that are not valid batches.
-    (context.read)(len - u64::from(seen.told));
+    (context.read)(len - u64::from(seen.reported));
     checked.segments += 1;
-    let is_whole = seen.damages.is_empty();
+    let is_whole = seen.corruptions.is_empty();
     seen.report(context, &path, *next, checked);
     if len == 0 {
-        return Some(survey.end_offset());
+        return Some(scanner.end_offset());
     }
     for (there, suffix) in [(indexes.offset, names::INDEX), (indexes.time, names::TIME_INDEX)] {
         if !there && !context.in_use {
-            checked.add(Severity::Warning, &place.path(base, suffix), Wrong::NoIndex);
+            checked.add(Severity::Warning, &location.path(base, suffix), FindingKind::NoIndex);
         }
     }
     // In a corrupt segment, dangling index entries are only a symptom.
     if is_whole && !context.in_use {
         if let Some(entry) = entries.wrong() {
-            let path = place.path(base, names::INDEX);
-            checked.add(Severity::Warning, &path, Wrong::IndexEntry { entry });
+            let path = location.path(base, names::INDEX);
+            checked.add(Severity::Warning, &path, FindingKind::IndexEntry { entry });
         }
         if indexes.time {
-            time_index(place, base, survey.end_offset(), checked);
+            time_index(location, base, scanner.end_offset(), checked);
         }
     }
-    Some(survey.end_offset())
+    Some(scanner.end_offset())
 }
 
 /// The maximum number of corrupt ranges reported per file.
-const PLACES: usize = 20;
+const MAX_REPORTED: usize = 20;
 
 /// The scan state of one segment.
-struct Seen {
+struct SegmentFindings {
     /// The position up to which progress was reported.
-    told: u32,
-    damages: Vec<Damage>,
+    reported: u32,
+    corruptions: Vec<Corruption>,
     /// The number of corrupt ranges beyond the reporting limit.
     more: usize,
 }
 
-impl Seen {
-    fn tell(&mut self, context: &Context<'_>, position: u32) {
-        (context.read)(u64::from(position - self.told));
-        self.told = position;
+impl SegmentFindings {
+    fn report_progress(&mut self, context: &Context<'_>, position: u32) {
+        (context.read)(u64::from(position - self.reported));
+        self.reported = position;
     }
 
-    fn add(&mut self, damage: Damage) {
-        if self.damages.len() < PLACES {
-            self.damages.push(damage);
+    fn add(&mut self, corruption: Corruption) {
+        if self.corruptions.len() < MAX_REPORTED {
+            self.corruptions.push(corruption);
         } else {
             self.more += 1;
         }
@@ -121,29 +122,29 @@ impl Seen {
         context: &Context<'_>,
         path: &Path,
         segment_behind: Option<Offset>,
-        checked: &mut Checked,
+        checked: &mut CheckReport,
     ) {
-        for damage in &self.damages {
-            let next = damage.next.or(segment_behind);
+        for corruption in &self.corruptions {
+            let next = corruption.next.or(segment_behind);
             let torn = next.is_none() && context.may_be_torn;
             // A write in progress on a running broker is not corruption.
             if torn && context.in_use {
                 continue;
             }
             let severity = if torn { Severity::Warning } else { Severity::Error };
-            let wrong = Wrong::Batches {
+            let kind = FindingKind::Batches {
                 partition: context.partition.clone(),
-                position: damage.position.into(),
-                bytes: (damage.end - damage.position).into(),
-                problem: damage.problem,
-                from: damage.from,
+                position: corruption.position.into(),
+                bytes: (corruption.end - corruption.position).into(),
+                problem: corruption.problem,
+                from: corruption.from,
                 next,
                 torn,
             };
-            checked.add(severity, path, wrong);
+            checked.add(severity, path, kind);
         }
         if self.more > 0 {
-            checked.add(Severity::Error, path, Wrong::MorePlaces { count: self.more });
+            checked.add(Severity::Error, path, FindingKind::MoreCorruption { count: self.more });
         }
     }
 }
@@ -159,21 +160,21 @@ struct OffsetEntries {
 impl OffsetEntries {
     fn read(
         context: &Context<'_>,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         there: bool,
-        checked: &mut Checked,
+        checked: &mut CheckReport,
     ) -> Self {
         let mut found = Self { entries: Vec::new(), next: 0, wrong: None };
         if !there {
             return found;
         }
-        match IndexFile::<OffsetEntry>::read_all(place, base) {
+        match IndexFile::<OffsetEntry>::read_all(location, base) {
             Ok(entries) => found.entries = entries,
             Err(_) if context.in_use => {}
             Err(error) => {
-                let path = place.path(base, names::INDEX);
-                checked.add(Severity::Warning, &path, Wrong::Storage(error));
+                let path = location.path(base, names::INDEX);
+                checked.add(Severity::Warning, &path, FindingKind::Storage(error));
             }
         }
         found
@@ -197,15 +198,15 @@ impl OffsetEntries {
 }
 
 /// Checks that a time index's entries increase and stay within the segment.
-fn time_index(place: Place<'_>, base: Offset, end: Offset, checked: &mut Checked) {
-    let path = place.path(base, names::TIME_INDEX);
-    match IndexFile::<TimeEntry>::read_all(place, base) {
+fn time_index(location: LogLocation<'_>, base: Offset, end: Offset, checked: &mut CheckReport) {
+    let path = location.path(base, names::TIME_INDEX);
+    match IndexFile::<TimeEntry>::read_all(location, base) {
         Ok(entries) => {
             let beyond = |entry: &TimeEntry| base.plus(i64::from(entry.relative_offset)) >= end;
             if let Some(entry) = entries.iter().position(beyond) {
-                checked.add(Severity::Warning, &path, Wrong::IndexEntry { entry });
+                checked.add(Severity::Warning, &path, FindingKind::IndexEntry { entry });
             }
         }
-        Err(error) => checked.add(Severity::Warning, &path, Wrong::Storage(error)),
+        Err(error) => checked.add(Severity::Warning, &path, FindingKind::Storage(error)),
     }
 }

@@ -45,7 +45,7 @@ impl Fixture {
             job.run().unwrap();
         }
         for which in Checkpoint::ALL.into_iter().filter(|which| *which != Checkpoint::LogStart) {
-            opened.note(which, log.partition(), Some(log.log_end_offset()));
+            opened.update_checkpoint(which, log.partition(), Some(log.log_end_offset()));
         }
         opened.write_checkpoints().unwrap();
         if clean {
@@ -64,7 +64,7 @@ impl Fixture {
     }
 
     /// Runs the check and verifies that progress counts every byte once.
-    fn check(&self) -> Checked {
+    fn check(&self) -> CheckReport {
         let read = Cell::new(0);
         let add = |bytes| read.set(read.get() + bytes);
         let checked = check_dir_with(&RealDisk, self.dir.path(), &add);
@@ -83,9 +83,9 @@ fn append(log: &mut Log, timestamp: i64) {
     log.append(Tick::at(1), &bytes, &[meta]).unwrap();
 }
 
-fn errors(checked: &Checked) -> Vec<String> {
+fn errors(checked: &CheckReport) -> Vec<String> {
     let worth = checked.findings.iter().filter(|finding| finding.severity > Severity::Note);
-    worth.map(|finding| format!("{}: {}", finding.severity.name(), finding.wrong)).collect()
+    worth.map(|finding| format!("{}: {}", finding.severity.name(), finding.kind)).collect()
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_directory_that_was_closed_is_whole() {
 fn an_unclean_stop_is_no_damage() {
     let fixture = Fixture::new(false);
     let checked = fixture.check();
-    assert!(matches!(checked.findings[..], [Finding { wrong: Wrong::Unclean, .. }]));
+    assert!(matches!(checked.findings[..], [Finding { kind: FindingKind::Unclean, .. }]));
     let last = *fixture.segments.last().unwrap();
     let log = fixture.file(last, names::LOG);
     let len = RealDisk.stat(&log).unwrap().unwrap().len;
@@ -129,7 +129,7 @@ fn damage_in_a_segment_is_found_where_it_is() {
     let second = batch.size_in_bytes() as u64;
     fixture.write(&first, second + 90, &[0xff]);
     let checked = fixture.check();
-    let Wrong::Batches { position, problem, torn, .. } = checked.findings[0].wrong else {
+    let FindingKind::Batches { position, problem, torn, .. } = checked.findings[0].kind else {
         panic!("{:?}", checked.findings)
     };
     assert_eq!((position, problem, torn), (second, Problem::Checksum, false));
@@ -196,15 +196,15 @@ fn a_directory_in_use_is_said_to_be() {
     let fixture = Fixture::new(true);
     let _held = RealDisk.lock(&fixture.dir.path().join(LOCK)).unwrap().unwrap();
     let checked = fixture.check();
-    assert!(matches!(checked.findings[..], [Finding { wrong: Wrong::InUse, .. }]));
+    assert!(matches!(checked.findings[..], [Finding { kind: FindingKind::InUse, .. }]));
 }
 
 #[test]
 fn damage_is_told_from_a_torn_end_and_from_a_hole() {
     let fixture = Fixture::new(true);
     let dir = fixture.dir.path().join("t-0");
-    assert_eq!(find_damage(&RealDisk, &dir.join("nowhere")).unwrap(), []);
-    assert_eq!(find_damage(&RealDisk, &dir).unwrap(), []);
+    assert_eq!(find_corruption(&RealDisk, &dir.join("nowhere")).unwrap(), []);
+    assert_eq!(find_corruption(&RealDisk, &dir).unwrap(), []);
     let [first, second, last] = fixture.segments[..] else { panic!("three segments") };
     let of = |base| fixture.file(base, names::LOG);
     let content = RealDisk.read_small(&of(first), 1 << 20).unwrap().unwrap();
@@ -218,17 +218,17 @@ fn damage_is_told_from_a_torn_end_and_from_a_hole() {
     file.set_len(len - 1).unwrap();
     let lost = |path, position, bytes, problem, from: i64, next: Option<i64>| {
         let (from, next) = (Offset(from), next.map(Offset));
-        LogDamage { path, position, bytes, problem, from, next }
+        LogCorruption { path, position, bytes, problem, from, next }
     };
     let torn = lost(of(last), len - size, size - 1, Problem::Truncated, 198, None);
-    let found = find_damage(&RealDisk, &dir).unwrap();
+    let found = find_corruption(&RealDisk, &dir).unwrap();
     let damaged = lost(of(first), 2 * size, size, Problem::Checksum, 4, Some(6));
     assert_eq!(found, [damaged.clone(), torn.clone()]);
     assert!(found[0].to_string().ends_with("offsets 4 to 5 cannot be read"), "{}", found[0]);
     assert!(found[1].to_string().ends_with("from offset 198 on can be read"), "{}", found[1]);
 
     RealDisk.remove_file(&of(second)).unwrap();
-    let found = find_damage(&RealDisk, &dir).unwrap();
+    let found = find_corruption(&RealDisk, &dir).unwrap();
     let missing = lost(of(last), 0, 0, Problem::Missing, second.0, Some(last.0));
     assert_eq!(found, [damaged, missing, torn]);
     assert_eq!(file.len().unwrap(), len - 1);

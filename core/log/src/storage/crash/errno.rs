@@ -87,7 +87,7 @@ impl fmt::Debug for ErrnoDisk {
 }
 
 impl DiskLayer for ErrnoDisk {
-    fn below(&self) -> &dyn Disk {
+    fn inner(&self) -> &dyn Disk {
         &*self.inner
     }
 

@@ -21,7 +21,7 @@ impl fmt::Debug for CrashFile {
 
 impl DiskFile for CrashFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        self.disk.look(|tree| {
+        self.disk.inspect(|tree| {
             let start = usize::try_from(position).unwrap_or(usize::MAX);
             let content = tree.content(self.inode).get(start..).unwrap_or_default();
             let count = content.len().min(buf.len());
@@ -48,7 +48,7 @@ impl DiskFile for CrashFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.disk.look(|tree| Ok(tree.content(self.inode).len() as u64))
+        self.disk.inspect(|tree| Ok(tree.content(self.inode).len() as u64))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

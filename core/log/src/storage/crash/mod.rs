@@ -80,11 +80,11 @@ impl CrashDisk {
     #[must_use]
     pub fn copy(&self, survival: Survival) -> Self {
         let state = self.state.lock();
-        let mut dice = Rng::with_seed(match survival {
+        let mut rng = Rng::with_seed(match survival {
             Survival::Random(seed) => seed,
             _ => 0,
         });
-        let tree = state.tree.survive(survival, &mut dice);
+        let tree = state.tree.survive(survival, &mut rng);
         let boots = state.boots + u64::from(survival != Survival::Written);
         let state = State { tree, boots, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
@@ -100,7 +100,7 @@ impl CrashDisk {
     }
 
     /// Runs a read-only call.
-    fn look<T>(&self, run: impl FnOnce(&Tree) -> io::Result<T>) -> io::Result<T> {
+    fn inspect<T>(&self, run: impl FnOnce(&Tree) -> io::Result<T>) -> io::Result<T> {
         let state = self.state.lock();
         if state.dead { Err(power_lost()) } else { run(&state.tree) }
     }
@@ -141,18 +141,18 @@ impl Drop for CrashLock {
 
 impl Disk for CrashDisk {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        if self.look(|tree| Ok(tree.is_dir(dir)))? {
+        if self.inspect(|tree| Ok(tree.is_dir(dir)))? {
             return Ok(());
         }
         self.call(|tree| tree.create_dir_all(dir))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        self.look(|tree| tree.list(dir))
+        self.inspect(|tree| tree.list(dir))
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let found = self.look(|tree| Ok(tree.file(path)))?;
+        let found = self.inspect(|tree| Ok(tree.file(path)))?;
         let inode = match (found, mode) {
             (Some(inode), OpenMode::Truncate) => {
                 self.call(|tree| tree.set_len(inode, 0))?;
@@ -190,7 +190,7 @@ impl Disk for CrashDisk {
     }
 
     fn stat(&self, path: &Path) -> io::Result<Option<FileStat>> {
-        self.look(|tree| Ok(tree.stat(path)))
+        self.inspect(|tree| Ok(tree.stat(path)))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {

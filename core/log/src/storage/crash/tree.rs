@@ -286,18 +286,18 @@ impl Tree {
     }
 
     /// Returns the tree that survives a power loss.
-    pub(super) fn survive(&self, survival: Survival, dice: &mut Rng) -> Self {
+    pub(super) fn survive(&self, survival: Survival, rng: &mut Rng) -> Self {
         let mut tree = Self { next_inode: self.next_inode, ..Self::default() };
         // Iterate in inode order, so that a seed always gives the same disk.
         let inodes: BTreeMap<_, _> = self.files.iter().collect();
         for (inode, file) in inodes {
-            let content = file.survive(survival, dice);
+            let content = file.survive(survival, rng);
             let file = FileData { synced: content.clone(), pending: Vec::new(), live: content };
             tree.files.insert(*inode, file);
         }
         let mut reached = vec![ROOT];
         while let Some(number) = reached.pop() {
-            let names = self.dirs.get(&number).map(|data| data.survive(survival, dice));
+            let names = self.dirs.get(&number).map(|data| data.survive(survival, rng));
             let names = names.unwrap_or_default();
             reached.extend(names.values().filter_map(|node| match node {
                 Node::Dir(number) => Some(*number),
@@ -311,16 +311,16 @@ impl Tree {
 }
 
 impl FileData {
-    fn survive(&self, survival: Survival, dice: &mut Rng) -> Vec<u8> {
+    fn survive(&self, survival: Survival, rng: &mut Rng) -> Vec<u8> {
         let mut content = self.synced.clone();
         match survival {
             Survival::Written => return self.live.clone(),
             Survival::Synced => {}
             Survival::Random(_) => {
-                let kept = dice.usize(..=self.pending.len());
+                let kept = rng.usize(..=self.pending.len());
                 self.pending.iter().take(kept).for_each(|op| op.apply(&mut content));
                 if let Some(next @ Op::Write(_, bytes)) = self.pending.get(kept) {
-                    let torn = next.torn(dice.usize(..=bytes.len()), dice.bool());
+                    let torn = next.torn(rng.usize(..=bytes.len()), rng.bool());
                     torn.apply(&mut content);
                 }
             }
@@ -330,13 +330,13 @@ impl FileData {
 }
 
 impl DirData {
-    fn survive(&self, survival: Survival, dice: &mut Rng) -> BTreeMap<String, Node> {
+    fn survive(&self, survival: Survival, rng: &mut Rng) -> BTreeMap<String, Node> {
         let mut names = self.synced.clone();
         match survival {
             Survival::Written => return self.live.clone(),
             Survival::Synced => {}
             Survival::Random(_) => {
-                let kept = dice.usize(..=self.pending.len());
+                let kept = rng.usize(..=self.pending.len());
                 self.pending.iter().take(kept).for_each(|change| change.apply(&mut names));
             }
         }

@@ -21,19 +21,20 @@ pub(super) struct Boot {
     /// The boot id to persist once every log has been recovered.
     pending: Mutex<Option<String>>,
     /// Whether other brokers have yet to learn of the loss.
-    is_secret: AtomicBool,
+    is_unreported: AtomicBool,
 }
 
 impl Boot {
     /// Compares the stored boot id with the current one. If either is unknown, no loss is assumed.
-    pub(super) fn look(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
+    pub(super) fn detect(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
         // Treat an unreadable file as missing.
         let before = layout::read_text(disk, &dir.join(BOOT), MAX_FILE).unwrap_or_default();
         let now = disk.boot_id().filter(|now| *now != before.trim());
         let lost_power = now.is_some() && !before.is_empty();
-        let this = Self { lost_power, pending: Mutex::new(now), is_secret: AtomicBool::new(false) };
+        let this =
+            Self { lost_power, pending: Mutex::new(now), is_unreported: AtomicBool::new(false) };
         if !lost_power {
-            this.write_down(disk, dir)?;
+            this.persist(disk, dir)?;
         }
         Ok(this)
     }
@@ -43,14 +44,14 @@ impl Boot {
     }
 
     /// While other brokers do not know of the loss, the new boot id is not persisted.
-    pub(super) fn keep_secret(&self, is_secret: bool) {
-        self.is_secret.store(is_secret, Ordering::Relaxed);
+    pub(super) fn set_unreported(&self, is_unreported: bool) {
+        self.is_unreported.store(is_unreported, Ordering::Relaxed);
     }
 
     /// Persists the boot id once every log has been recovered, so that this loss is not detected
     /// again.
-    pub(super) fn write_down(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        if self.is_secret.load(Ordering::Relaxed) {
+    pub(super) fn persist(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+        if self.is_unreported.load(Ordering::Relaxed) {
             return Ok(());
         }
         let mut pending = self.pending.lock();

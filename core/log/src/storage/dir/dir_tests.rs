@@ -72,10 +72,14 @@ fn checkpoints_and_the_clean_mark_survive_in_kafkas_form() {
     let opened = open(dir.path()).unwrap();
     assert!(!opened.was_clean());
     let partition = TopicPartition::new("cmp", 1);
-    opened.note(Checkpoint::RecoveryPoint, &TopicPartition::new("cmp", 0), Some(Offset(30_114)));
-    opened.note(Checkpoint::RecoveryPoint, &partition, Some(Offset(29_886)));
-    opened.note(Checkpoint::LogStart, &partition, Some(Offset(5)));
-    opened.note(Checkpoint::LogStart, &partition, None);
+    opened.update_checkpoint(
+        Checkpoint::RecoveryPoint,
+        &TopicPartition::new("cmp", 0),
+        Some(Offset(30_114)),
+    );
+    opened.update_checkpoint(Checkpoint::RecoveryPoint, &partition, Some(Offset(29_886)));
+    opened.update_checkpoint(Checkpoint::LogStart, &partition, Some(Offset(5)));
+    opened.update_checkpoint(Checkpoint::LogStart, &partition, None);
     opened.mark_clean(11).unwrap();
     drop(opened);
     let recovery = text(dir.path(), "recovery-point-offset-checkpoint");
@@ -113,7 +117,7 @@ fn a_deleted_log_is_renamed_then_removed() {
     let path = opened.partition_dir(&partition);
     let env = opened.env().clone();
     let log = Log::create(env, &path, partition.clone(), config, Tick::at(1)).unwrap();
-    opened.note_log(&log);
+    opened.update_log_checkpoints(&log);
     opened.delete_log(log, Uuid::from_u128(9), Tick::at(1)).unwrap();
     assert!(!path.exists());
     assert_eq!(opened.checkpoint(Checkpoint::RecoveryPoint, &partition), None);
@@ -137,7 +141,7 @@ fn another_topics_directory_is_set_aside() {
     let config = Arc::new(LogConfig::default());
     let env = opened.env().clone();
     Log::create(env, &path, partition.clone(), config, Tick::at(1)).unwrap();
-    let kept = opened.set_aside(&partition, Uuid::from_u128(9)).unwrap();
+    let kept = opened.mark_stray(&partition, Uuid::from_u128(9)).unwrap();
     assert!(kept.ends_with("again-0.00000000000000000000000000000009-stray"));
     assert!(kept.exists() && !path.exists());
     drop(opened);
@@ -167,7 +171,7 @@ fn a_directory_is_not_clean_while_logs_await_recovery() {
         });
     assert_eq!(again.progress().logs(), (1, 1));
     let (log, _) = opened.into_iter().next().unwrap().1.unwrap();
-    again.note_log(&log);
+    again.update_log_checkpoints(&log);
     again.mark_clean(1).unwrap();
     drop((log, again));
     assert!(open(dir.path()).unwrap().was_clean());

@@ -40,16 +40,16 @@ pub(super) fn write_new(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<
 }
 
 fn replace(disk: &dyn Disk, path: &Path, content: &[u8], sync: bool) -> Result<(), StorageError> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".tmp");
-    let beside = PathBuf::from(beside);
-    let file = disk.open(&beside, OpenMode::Truncate);
-    let file = file.map_err(|error| StorageError::io("open", &beside, error))?;
+    let mut temp = path.as_os_str().to_owned();
+    temp.push(".tmp");
+    let temp = PathBuf::from(temp);
+    let file = disk.open(&temp, OpenMode::Truncate);
+    let file = file.map_err(|error| StorageError::io("open", &temp, error))?;
     let written = file.write_at(&[IoSlice::new(content)], 0);
     let written = written.and_then(|()| if sync { file.sync_data() } else { Ok(()) });
-    written.map_err(|error| StorageError::io("write", &beside, error))?;
-    let renamed = disk.rename(&beside, path);
-    renamed.map_err(|error| StorageError::io("rename", &beside, error))
+    written.map_err(|error| StorageError::io("write", &temp, error))?;
+    let renamed = disk.rename(&temp, path);
+    renamed.map_err(|error| StorageError::io("rename", &temp, error))
 }
 
 /// Reads the lines of a text file; empty if there is no file.

@@ -19,8 +19,8 @@ pub use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
 pub use layout::{read_partition_metadata, write_partition_metadata};
 pub(super) use layout::{read_text, write_unsynced};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
-pub use moved::settle_moves;
-pub(super) use moved::where_to;
+pub use moved::complete_interrupted_moves;
+pub(super) use moved::read_move_target;
 use ottla_wire::base::{HashSet, Offset, Tick, TopicPartition};
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -28,7 +28,8 @@ use uuid::Uuid;
 use super::disk::DirLock;
 use super::names::{self, DirKind};
 use super::{
-    DeleteJob, DirHealth, Disk, Log, LogEnv, LogState, RecoveryProgress, RoomRules, StorageError,
+    DeleteJob, DirHealth, Disk, FreeSpaceConfig, Log, LogEnv, LogState, RecoveryProgress,
+    StorageError,
 };
 
 /// The lock file's name.
@@ -74,16 +75,16 @@ struct Checkpoints {
     entries: [BTreeMap<TopicPartition, Offset>; Checkpoint::COUNT],
     changed: [bool; Checkpoint::COUNT],
     /// Deleted logs that still appear in the files on disk.
-    gone: HashSet<TopicPartition>,
+    deleted: HashSet<TopicPartition>,
 }
 
 impl Checkpoints {
     /// The deleted logs that will be absent from the next checkpoint files written.
-    fn no_longer_named(&self) -> HashSet<TopicPartition> {
+    fn deleted_and_unlisted(&self) -> HashSet<TopicPartition> {
         let named = |partition: &TopicPartition| {
             self.entries.iter().any(|entries| entries.contains_key(partition))
         };
-        self.gone.iter().filter(|partition| !named(partition)).cloned().collect()
+        self.deleted.iter().filter(|partition| !named(partition)).cloned().collect()
     }
 }
 
@@ -105,7 +106,7 @@ impl LogDir {
         let lock = lock.map_err(|error| StorageError::io("lock", &lock_path, error))?;
         let lock = lock.ok_or_else(|| StorageError::Locked { dir: path.to_owned() })?;
         let meta = meta::load_or_create(&*disk, path, owner, fresh_id, now.wall_ms)?;
-        let boot = boot::Boot::look(&*disk, path)?;
+        let boot = boot::Boot::detect(&*disk, path)?;
         let was_clean = take_clean_mark(&*disk, path)?;
         let Scan { partitions, stale, futures } = scan(&*disk, path)?;
         let mut checkpoints = Checkpoints::default();
@@ -116,7 +117,7 @@ impl LogDir {
         }
         let named = checkpoints.entries.iter().flat_map(BTreeMap::keys);
         let gone = named.filter(|named| partitions.binary_search(named).is_err());
-        checkpoints.gone = gone.cloned().collect();
+        checkpoints.deleted = gone.cloned().collect();
         let progress = Arc::new(RecoveryProgress::of_logs(partitions.len()));
         // After a clean shutdown there is nothing to recover.
         let unopened =
@@ -141,8 +142,8 @@ impl LogDir {
     }
 
     /// Enables the free space guard on this directory's disk. Call it before opening any log.
-    pub fn keep_room(&mut self, rules: RoomRules) {
-        self.env.disk = self.env.health.keep_room(&self.env.disk, rules);
+    pub fn enable_space_guard(&mut self, rules: FreeSpaceConfig) {
+        self.env.disk = self.env.health.enable_space_guard(&self.env.disk, rules);
     }
 
     /// Reads a directory's `meta.properties` without opening it; `None` if there is none yet. The
@@ -223,8 +224,8 @@ impl LogDir {
 
     /// Sets whether other brokers have yet to learn that this directory [lost
     /// power](Self::lost_power). While that is so, the next start must detect the loss again.
-    pub fn keep_loss_secret(&self, is_secret: bool) {
-        self.boot.keep_secret(is_secret);
+    pub fn set_loss_unreported(&self, is_unreported: bool) {
+        self.boot.set_unreported(is_unreported);
     }
 
     /// A partition's checkpointed state, for [`super::OpenLog`].
@@ -251,7 +252,12 @@ impl LogDir {
 
     /// Updates a checkpoint entry in memory; [`LogDir::write_checkpoints`] persists it. `None`
     /// removes the partition.
-    pub fn note(&self, which: Checkpoint, partition: &TopicPartition, offset: Option<Offset>) {
+    pub fn update_checkpoint(
+        &self,
+        which: Checkpoint,
+        partition: &TopicPartition,
+        offset: Option<Offset>,
+    ) {
         let mut checkpoints = self.checkpoints.lock();
         let Some(map) = checkpoints.entries.get_mut(which.index()) else { return };
         let changed = match offset {
@@ -269,10 +275,18 @@ impl LogDir {
     }
 
     /// Records a log's recovery point and log start offset, and marks it as opened.
-    pub fn note_log(&self, log: &Log) {
+    pub fn update_log_checkpoints(&self, log: &Log) {
         self.unopened.lock().remove(log.partition());
-        self.note(Checkpoint::RecoveryPoint, log.partition(), Some(log.recovery_point()));
-        self.note(Checkpoint::LogStart, log.partition(), log.log_start_to_checkpoint());
+        self.update_checkpoint(
+            Checkpoint::RecoveryPoint,
+            log.partition(),
+            Some(log.recovery_point()),
+        );
+        self.update_checkpoint(
+            Checkpoint::LogStart,
+            log.partition(),
+            log.log_start_to_checkpoint(),
+        );
     }
 
     /// Writes the checkpoint files that have changed. Blocks on fsync, so call it from a thread
@@ -280,7 +294,7 @@ impl LogDir {
     pub fn write_checkpoints(&self) -> Result<(), StorageError> {
         self.env.health.check()?;
         let _alone = self.writing.lock();
-        let settled = self.checkpoints.lock().no_longer_named();
+        let settled = self.checkpoints.lock().deleted_and_unlisted();
         for which in Checkpoint::ALL {
             let entries = {
                 let mut checkpoints = self.checkpoints.lock();
@@ -296,13 +310,13 @@ impl LogDir {
                 if let Some(flag) = self.checkpoints.lock().changed.get_mut(which.index()) {
                     *flag = true;
                 }
-                return Err(self.env.health.judge(error));
+                return Err(self.env.health.handle_error(error));
             }
         }
-        self.checkpoints.lock().gone.retain(|partition| !settled.contains(partition));
+        self.checkpoints.lock().deleted.retain(|partition| !settled.contains(partition));
         if self.unopened.lock().is_empty() {
-            let written = self.boot.write_down(&*self.env.disk, &self.path);
-            written.map_err(|error| self.env.health.judge(error))?;
+            let written = self.boot.persist(&*self.env.disk, &self.path);
+            written.map_err(|error| self.env.health.handle_error(error))?;
         }
         Ok(())
     }
@@ -312,12 +326,12 @@ impl LogDir {
     ///
     /// # Errors
     /// Fails if the checkpoint files cannot be written.
-    pub fn begin_anew(&self, partition: &TopicPartition) -> Result<(), StorageError> {
-        if !self.checkpoints.lock().gone.remove(partition) {
+    pub fn clear_stale_checkpoints(&self, partition: &TopicPartition) -> Result<(), StorageError> {
+        if !self.checkpoints.lock().deleted.remove(partition) {
             return Ok(());
         }
-        self.note(Checkpoint::RecoveryPoint, partition, None);
-        self.note(Checkpoint::HighWatermark, partition, None);
+        self.update_checkpoint(Checkpoint::RecoveryPoint, partition, None);
+        self.update_checkpoint(Checkpoint::HighWatermark, partition, None);
         self.write_checkpoints()
     }
 
@@ -349,7 +363,7 @@ impl LogDir {
         for which in Checkpoint::ALL {
             let written = self.checkpoint(which, log.partition());
             if written.is_some_and(|written| written > offset) {
-                self.note(which, log.partition(), Some(offset));
+                self.update_checkpoint(which, log.partition(), Some(offset));
             }
         }
         self.write_checkpoints()
@@ -391,7 +405,7 @@ impl LogDir {
     pub fn delete_log(&self, log: Log, unique: Uuid, now: Tick) -> Result<(), StorageError> {
         let partition = log.partition().clone();
         let delay = log.config().file_delete_delay_ms;
-        log.dir_moves();
+        log.mark_dir_renamed();
         drop(log);
         self.delete_unopened(&partition, delay, unique, now)
     }
@@ -412,7 +426,7 @@ impl LogDir {
 
     /// Renames a partition directory that belongs to another topic of the same name, or to no
     /// topic, to make way for a new one. As in Kafka, it is kept as `topic-N.<uuid>-stray`.
-    pub fn set_aside(
+    pub fn mark_stray(
         &self,
         partition: &TopicPartition,
         unique: Uuid,
@@ -422,12 +436,12 @@ impl LogDir {
 
     /// Like [`Self::mark_stray`], for a directory found at startup that belongs to no topic. The
     /// rename is synced, and the partition is dropped from the list of those found.
-    pub fn leave_out(
+    pub fn mark_stray_at_startup(
         &mut self,
         partition: &TopicPartition,
         unique: Uuid,
     ) -> Result<PathBuf, StorageError> {
-        let to = self.set_aside(partition, unique)?;
+        let to = self.mark_stray(partition, unique)?;
         self.partitions.retain(|found| found != partition);
         let synced = self.env.disk.sync_dir(&self.path);
         synced.map_err(|e| self.env.health.fail(StorageError::io("sync", &self.path, e)))?;
@@ -438,13 +452,13 @@ impl LogDir {
         self.env.health.check()?;
         self.unopened.lock().remove(partition);
         for which in Checkpoint::ALL {
-            self.note(which, partition, None);
+            self.update_checkpoint(which, partition, None);
         }
-        self.checkpoints.lock().gone.insert(partition.clone());
+        self.checkpoints.lock().deleted.insert(partition.clone());
         let from = self.partition_dir(partition);
         let to = self.path.join(name);
         let renamed = self.env.disk.rename(&from, &to);
-        renamed.map_err(|e| self.env.health.judge(StorageError::io("rename", &from, e)))?;
+        renamed.map_err(|e| self.env.health.handle_error(StorageError::io("rename", &from, e)))?;
         Ok(to)
     }
 

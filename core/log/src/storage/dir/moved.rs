@@ -12,7 +12,7 @@ use crate::storage::{Disk, Log, StorageError};
 
 /// Reads the move marker: the id of the log directory whose future replica was about to replace
 /// this log.
-pub(in crate::storage) fn where_to(disk: &dyn Disk, partition_dir: &Path) -> Option<Uuid> {
+pub(in crate::storage) fn read_move_target(disk: &dyn Disk, partition_dir: &Path) -> Option<Uuid> {
     let text = read_text(disk, &partition_dir.join(MOVED), 64).ok()?;
     parse_base64_uuid(text.trim())
 }
@@ -43,7 +43,9 @@ impl LogDir {
         self.env.health.check()?;
         let to = self.path.join(names::delete_dir(partition, unique));
         let renamed = self.env.disk.rename(path, &to);
-        renamed.map_err(|error| self.env.health.judge(StorageError::io("rename", path, error)))?;
+        renamed.map_err(|error| {
+            self.env.health.handle_error(StorageError::io("rename", path, error))
+        })?;
         self.deletions.lock().push((now.monotonic_ms, to));
         Ok(())
     }
@@ -54,7 +56,7 @@ impl LogDir {
     ///
     /// # Errors
     /// On failure the original log remains current.
-    pub(in crate::storage) fn hand_over(
+    pub(in crate::storage) fn replace_with_future(
         &self,
         to: &Self,
         copy: (&Log, &Path),
@@ -64,39 +66,43 @@ impl LogDir {
         let partition = log.partition();
         // Write the target's checkpoints first: they apply as soon as the future replica is
         // renamed.
-        to.begin_anew(partition)?;
-        to.note_log(log);
-        to.note(Checkpoint::HighWatermark, partition, high_watermark);
+        to.clear_stale_checkpoints(partition)?;
+        to.update_log_checkpoints(log);
+        to.update_checkpoint(Checkpoint::HighWatermark, partition, high_watermark);
         let home = self.partition_dir(partition);
         let target = base64_uuid(to.meta.directory_id);
         let marked = to.write_checkpoints().and_then(|()| {
             self.env.health.check()?;
             let marked = write_atomically(&*self.env.disk, &home.join(MOVED), target.as_bytes());
-            marked.map_err(|error| self.env.health.judge(error))
+            marked.map_err(|error| self.env.health.handle_error(error))
         });
-        let moved = marked.and_then(|()| to.take_in(path, partition));
+        let moved = marked.and_then(|()| to.rename_future(path, partition));
         if moved.is_err() {
-            Checkpoint::ALL.into_iter().for_each(|which| to.note(which, partition, None));
-            self.unmark(partition)?;
+            Checkpoint::ALL
+                .into_iter()
+                .for_each(|which| to.update_checkpoint(which, partition, None));
+            self.remove_move_marker(partition)?;
         }
         moved
     }
 
     /// Durably renames a future replica to its partition's name.
-    fn take_in(&self, path: &Path, partition: &TopicPartition) -> Result<(), StorageError> {
-        let place = self.partition_dir(partition);
-        let renamed = self.env.disk.rename(path, &place);
-        renamed.map_err(|error| self.env.health.judge(StorageError::io("rename", path, error)))?;
+    fn rename_future(&self, path: &Path, partition: &TopicPartition) -> Result<(), StorageError> {
+        let target = self.partition_dir(partition);
+        let renamed = self.env.disk.rename(path, &target);
+        renamed.map_err(|error| {
+            self.env.health.handle_error(StorageError::io("rename", path, error))
+        })?;
         self.env.disk.sync_dir(&self.path).map_err(|error| {
             // The rollback is best effort; reporting the sync failure matters more.
-            drop(self.env.disk.rename(&place, path));
+            drop(self.env.disk.rename(&target, path));
             self.env.health.fail(StorageError::io("sync", &self.path, error))
         })
     }
 
     /// Removes the move marker, so that the log in this directory remains current. With the marker
     /// present, the next start might choose the future replica.
-    fn unmark(&self, partition: &TopicPartition) -> Result<(), StorageError> {
+    fn remove_move_marker(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         let home = self.partition_dir(partition);
         let mark = home.join(MOVED);
         let disk = &self.env.disk;
@@ -113,7 +119,7 @@ impl LogDir {
 ///
 /// # Errors
 /// Fails if a replaced log cannot be renamed.
-pub fn settle_moves(
+pub fn complete_interrupted_moves(
     dirs: &mut [LogDir],
     now: Tick,
     mut unique: impl FnMut() -> Uuid,
@@ -126,7 +132,7 @@ pub fn settle_moves(
             let target = others
                 .clone()
                 .next()
-                .and_then(|_| where_to(&*dir.env.disk, &dir.partition_dir(partition)));
+                .and_then(|_| read_move_target(&*dir.env.disk, &dir.partition_dir(partition)));
             if others.any(|other| Some(other.meta.directory_id) == target) {
                 old.push((at, partition.clone()));
             }

@@ -41,15 +41,15 @@ impl LogDir {
             }
         };
         // The calling thread works too, so one log or one thread needs no workers.
-        let helpers = threads.min(partitions.len()).saturating_sub(1);
+        let workers = threads.min(partitions.len()).saturating_sub(1);
         std::thread::scope(|scope| {
-            for _ in 0..helpers {
+            for _ in 0..workers {
                 // If a worker thread cannot be spawned, the others take over its share.
-                let helper = std::thread::Builder::new().spawn_scoped(scope, || {
+                let worker = std::thread::Builder::new().spawn_scoped(scope, || {
                     allow_blocking();
                     work();
                 });
-                if helper.is_err() {
+                if worker.is_err() {
                     break;
                 }
             }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use ottla_wire::base::Offset;
 
+use crate::storage::block_cache::BlockCache;
 use crate::storage::error::Problem;
-use crate::storage::mapped::Mapped;
 use crate::storage::names::{CLEANED, segment_file};
 use crate::storage::unsynced::Unsynced;
-use crate::storage::{Disk, DiskFile, OpenMode, StorageError, Trouble};
+use crate::storage::{Disk, DiskFile, ErrorClass, OpenMode, StorageError};
 
 /// The largest index that is read in full, enough for all the entries a segment can have.
 const MAX_FILE: usize = 512 << 20;
@@ -19,14 +19,14 @@ const TAIL: usize = 64;
 
 /// The location of a log's files.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place<'a> {
+pub(crate) struct LogLocation<'a> {
     /// The file system.
     pub(crate) disk: &'a dyn Disk,
     /// The partition's directory.
     pub(crate) dir: &'a Path,
 }
 
-impl Place<'_> {
+impl LogLocation<'_> {
     /// The path of one of a segment's files.
     pub(crate) fn path(&self, base: Offset, suffix: &str) -> PathBuf {
         self.dir.join(segment_file(base, suffix))
@@ -65,7 +65,7 @@ pub(crate) trait Entry: Copy + PartialEq + std::fmt::Debug {
 /// An index: entries in the file, followed by entries in memory.
 #[derive(Debug)]
 pub(crate) struct IndexFile<E> {
-    pub(super) map: Option<Mapped>,
+    pub(super) map: Option<BlockCache>,
     /// The file handle, kept from the first write until the next sync.
     file: Option<Arc<dyn DiskFile>>,
     /// The number of entries in the file.
@@ -102,13 +102,17 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// Reads the file's entry count and last entry, and sanity-checks them.
-    pub(crate) fn load(&mut self, place: Place<'_>, base: Offset) -> Result<(), StorageError> {
+    pub(crate) fn load(
+        &mut self,
+        location: LogLocation<'_>,
+        base: Offset,
+    ) -> Result<(), StorageError> {
         if self.loaded {
             return Ok(());
         }
-        let path = place.path(base, E::SUFFIX);
+        let path = location.path(base, E::SUFFIX);
         let unreadable = |error| unreadable(&path, error);
-        let file = open::<E>(place, base, OpenMode::Read)?;
+        let file = open::<E>(location, base, OpenMode::Read)?;
         let len = file.len().map_err(unreadable)?;
         let entries = u32::try_from(len / E::SIZE as u64).unwrap_or(u32::MAX);
         if !len.is_multiple_of(E::SIZE as u64) {
@@ -137,11 +141,14 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// Reads all entries in the file and verifies their order, for read-only checks.
-    pub(crate) fn read_all(place: Place<'_>, base: Offset) -> Result<Vec<E>, StorageError> {
+    pub(crate) fn read_all(
+        location: LogLocation<'_>,
+        base: Offset,
+    ) -> Result<Vec<E>, StorageError> {
         let mut index = Self::on_disk();
-        index.load(place, base)?;
-        let path = place.path(base, E::SUFFIX);
-        let bytes = place.disk.read_small(&path, MAX_FILE);
+        index.load(location, base)?;
+        let path = location.path(base, E::SUFFIX);
+        let bytes = location.disk.read_small(&path, MAX_FILE);
         let bytes = bytes.map_err(|error| StorageError::io("read", &path, error))?;
         let bytes = bytes.unwrap_or_default();
         let each = bytes.chunks_exact(E::SIZE).filter_map(E::decode);
@@ -185,13 +192,13 @@ impl<E: Entry> IndexFile<E> {
     /// Writes the tail to the file, which exists afterwards even if the index is empty.
     pub(crate) fn write_tail(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
     ) -> Result<(), StorageError> {
         if !self.loaded || (self.tail.is_empty() && self.written > 0) {
             return Ok(());
         }
-        let file = self.writable(place, base, OpenMode::Create)?;
+        let file = self.writable(location, base, OpenMode::Create)?;
         if self.tail.is_empty() {
             return Ok(());
         }
@@ -199,9 +206,9 @@ impl<E: Entry> IndexFile<E> {
         self.tail.iter().for_each(|entry| entry.encode(&mut bytes));
         let end = self.written as usize * E::SIZE;
         file.write_at(&[IoSlice::new(&bytes)], end as u64)
-            .map_err(|error| StorageError::io("write", &place.path(base, E::SUFFIX), error))?;
+            .map_err(|error| StorageError::io("write", &location.path(base, E::SUFFIX), error))?;
         if let Some(map) = &mut self.map {
-            map.grown_behind(end);
+            map.invalidate_tail(end);
         }
         self.written = self.entries();
         self.tail.clear();
@@ -213,21 +220,21 @@ impl<E: Entry> IndexFile<E> {
     /// the old file.
     pub(crate) fn replace_file(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
     ) -> Result<(), StorageError> {
-        let path = place.path(base, E::SUFFIX);
-        let mut beside = path.clone().into_os_string();
-        beside.push(CLEANED);
-        let beside = PathBuf::from(beside);
+        let path = location.path(base, E::SUFFIX);
+        let mut temp = path.clone().into_os_string();
+        temp.push(CLEANED);
+        let temp = PathBuf::from(temp);
         let mut bytes = Vec::with_capacity(self.tail.len() * E::SIZE);
         self.tail.iter().for_each(|entry| entry.encode(&mut bytes));
-        let written = place.disk.open(&beside, OpenMode::Truncate).and_then(|file| {
+        let written = location.disk.open(&temp, OpenMode::Truncate).and_then(|file| {
             file.write_at(&[IoSlice::new(&bytes)], 0)?;
             file.sync_data()?;
-            place.disk.rename(&beside, &path)
+            location.disk.rename(&temp, &path)
         });
-        written.map_err(|error| StorageError::io("write", &beside, error))?;
+        written.map_err(|error| StorageError::io("write", &temp, error))?;
         self.map = None;
         self.file = None;
         self.written = u32::try_from(self.tail.len()).unwrap_or(u32::MAX);
@@ -244,14 +251,14 @@ impl<E: Entry> IndexFile<E> {
     /// Returns the file for writing. It stays open until it is synced.
     fn writable(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         mode: OpenMode,
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
         if let Some(file) = &self.file {
             return Ok(Arc::clone(file));
         }
-        let file = open::<E>(place, base, mode)?;
+        let file = open::<E>(location, base, mode)?;
         self.file = Some(Arc::clone(&file));
         Ok(file)
     }
@@ -276,8 +283,8 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// Frees the lookup cache if it has been unused since the previous call.
-    pub(crate) fn rest(&mut self) {
-        if self.map.as_mut().is_some_and(Mapped::rest) {
+    pub(crate) fn evict_if_idle(&mut self) {
+        if self.map.as_mut().is_some_and(BlockCache::check_idle) {
             self.map = None;
         }
     }
@@ -285,13 +292,13 @@ impl<E: Entry> IndexFile<E> {
     /// Returns the file if a lookup might block on reading its pages, and `None` otherwise.
     pub(crate) fn cold_file(
         &self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
     ) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
         if self.warm || (self.loaded && self.written == 0) {
             return Ok(None);
         }
-        open::<E>(place, base, OpenMode::Read).map(Some)
+        open::<E>(location, base, OpenMode::Read).map(Some)
     }
 
     /// Records that the file's pages are now in the page cache.
@@ -303,11 +310,11 @@ impl<E: Entry> IndexFile<E> {
     /// [`Self::take_unsynced`].
     pub(crate) fn prepare_sync(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
     ) -> Result<(), StorageError> {
         if self.dirty && self.loaded {
-            self.write_tail(place, base)?;
+            self.write_tail(location, base)?;
             // Most logs are idle most of the time, so free the buffer.
             self.tail = Vec::new();
         }
@@ -324,62 +331,71 @@ impl<E: Entry> IndexFile<E> {
     }
 
     /// Returns the file if it may have unsynced writes, and marks it clean.
-    pub(crate) fn take_unsynced(&mut self, place: Place<'_>, base: Offset) -> Option<Unsynced> {
+    pub(crate) fn take_unsynced(
+        &mut self,
+        location: LogLocation<'_>,
+        base: Offset,
+    ) -> Option<Unsynced> {
         if !self.dirty || !self.loaded {
             return None;
         }
         self.dirty = false;
-        let closed = || Unsynced::Closed(place.path(base, E::SUFFIX));
+        let closed = || Unsynced::Closed(location.path(base, E::SUFFIX));
         Some(self.file.take().map_or_else(closed, Unsynced::Open))
     }
 
     /// Truncates the index to the leading entries that satisfy `keep`.
     pub(crate) fn truncate(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         keep: impl Fn(&E) -> bool,
     ) -> Result<(), StorageError> {
-        self.load(place, base)?;
+        self.load(location, base)?;
         let kept_tail = self.tail.partition_point(&keep);
         if kept_tail == 0 {
-            let kept = u32::try_from(self.count_on_file(place, base, keep)?).unwrap_or(0);
+            let kept = u32::try_from(self.count_on_file(location, base, keep)?).unwrap_or(0);
             if kept < self.written {
-                self.cut(place, base, kept)?;
+                self.truncate_file(location, base, kept)?;
             }
         }
         self.tail.truncate(kept_tail);
         self.last = match (self.tail.last(), self.written.checked_sub(1)) {
             (Some(last), _) => Some(*last),
-            (None, Some(at)) => Some(self.on_file(place, base, at as usize)?),
+            (None, Some(at)) => Some(self.on_file(location, base, at as usize)?),
             (None, None) => None,
         };
         Ok(())
     }
 
     /// Clears the index for a rebuild, truncating any existing file.
-    pub(crate) fn reset(&mut self, place: Place<'_>, base: Offset) -> Result<(), StorageError> {
+    pub(crate) fn reset(
+        &mut self,
+        location: LogLocation<'_>,
+        base: Offset,
+    ) -> Result<(), StorageError> {
         *self = Self::new();
-        let path = place.path(base, E::SUFFIX);
-        let stat = place.disk.stat(&path).map_err(|e| StorageError::io("stat", &path, e))?;
+        let path = location.path(base, E::SUFFIX);
+        let stat = location.disk.stat(&path).map_err(|e| StorageError::io("stat", &path, e))?;
         match stat {
-            Some(stat) if stat.len > 0 => self.cut(place, base, 0),
+            Some(stat) if stat.len > 0 => self.truncate_file(location, base, 0),
             _ => Ok(()),
         }
     }
 
     /// Truncates the file to `entries` entries.
-    pub(super) fn cut(
+    pub(super) fn truncate_file(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         entries: u32,
     ) -> Result<(), StorageError> {
         self.map = None;
-        let file = self.writable(place, base, OpenMode::Write)?;
+        let file = self.writable(location, base, OpenMode::Write)?;
         let len = u64::from(entries) * E::SIZE as u64;
-        file.set_len(len)
-            .map_err(|error| StorageError::io("truncate", &place.path(base, E::SUFFIX), error))?;
+        file.set_len(len).map_err(|error| {
+            StorageError::io("truncate", &location.path(base, E::SUFFIX), error)
+        })?;
         self.written = entries;
         self.dirty = true;
         Ok(())
@@ -388,11 +404,11 @@ impl<E: Entry> IndexFile<E> {
     /// Truncates the index to the first `entries` entries in the file, of which `last` is the last.
     pub(super) fn keep_first(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         (entries, last): (usize, Option<E>),
     ) -> Result<(), StorageError> {
-        self.cut(place, base, u32::try_from(entries).unwrap_or(0))?;
+        self.truncate_file(location, base, u32::try_from(entries).unwrap_or(0))?;
         self.last = last;
         Ok(())
     }
@@ -400,12 +416,12 @@ impl<E: Entry> IndexFile<E> {
 
 /// Opens an index file. A missing file is reported as corrupt, so that it gets rebuilt.
 pub(super) fn open<E: Entry>(
-    place: Place<'_>,
+    location: LogLocation<'_>,
     base: Offset,
     mode: OpenMode,
 ) -> Result<Arc<dyn DiskFile>, StorageError> {
-    let path = place.path(base, E::SUFFIX);
-    place.disk.open(&path, mode).map_err(|error| match error.kind() {
+    let path = location.path(base, E::SUFFIX);
+    location.disk.open(&path, mode).map_err(|error| match error.kind() {
         ErrorKind::NotFound => {
             StorageError::Corrupt { path, position: 0, problem: Problem::Missing }
         }
@@ -422,7 +438,7 @@ pub(super) fn corrupt(path: &Path, position: u64) -> StorageError {
 /// The error for an unreadable index. A bad sector counts as mere index corruption, since the index
 /// can be rebuilt from the segment; transient errors stay I/O errors.
 pub(super) fn unreadable(path: &Path, error: io::Error) -> StorageError {
-    if Trouble::of(&error) != Trouble::Damage {
+    if ErrorClass::of(&error) != ErrorClass::Damage {
         return StorageError::io("read", path, error);
     }
     tracing::warn!(path = %path.display(), %error, "cannot read an index file");

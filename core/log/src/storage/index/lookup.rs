@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use ottla_wire::base::Offset;
 
-use super::file::{Entry, IndexFile, Place, corrupt, open, read_exact, unreadable};
-use crate::storage::mapped::Mapped;
+use super::file::{Entry, IndexFile, LogLocation, corrupt, open, read_exact, unreadable};
+use crate::storage::block_cache::BlockCache;
 use crate::storage::{DiskFile, OpenMode, StorageError};
 
 /// The read size for scanning a whole index; a multiple of both entry sizes.
@@ -15,36 +15,36 @@ impl<E: Entry> IndexFile<E> {
     /// The last entry that satisfies `holds`, which must be true for a prefix of the entries only.
     pub(crate) fn last_where(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         holds: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, StorageError> {
-        self.load(place, base)?;
+        self.load(location, base)?;
         let in_tail = self.tail.partition_point(&holds);
         if let Some(entry) = in_tail.checked_sub(1).and_then(|at| self.tail.get(at)) {
             return Ok(Some(*entry));
         }
-        let count = self.count_on_file(place, base, holds)?;
-        count.checked_sub(1).map(|at| self.on_file(place, base, at)).transpose()
+        let count = self.count_on_file(location, base, holds)?;
+        count.checked_sub(1).map(|at| self.on_file(location, base, at)).transpose()
     }
 
     /// The first entry that does not satisfy `holds`, or the `nth` entry after it.
     pub(crate) fn beyond(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         nth: usize,
         holds: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, StorageError> {
-        self.load(place, base)?;
+        self.load(location, base)?;
         let in_tail = self.tail.partition_point(&holds);
         let written = self.written as usize;
         if in_tail > 0 || written == 0 {
             return Ok(self.tail.get(in_tail + nth).copied());
         }
-        let at = self.count_on_file(place, base, holds)? + nth;
+        let at = self.count_on_file(location, base, holds)? + nth;
         match at.checked_sub(written) {
-            None => self.on_file(place, base, at).map(Some),
+            None => self.on_file(location, base, at).map(Some),
             Some(in_tail) => Ok(self.tail.get(in_tail).copied()),
         }
     }
@@ -52,7 +52,7 @@ impl<E: Entry> IndexFile<E> {
     /// The number of leading entries in the file that satisfy `holds`.
     pub(super) fn count_on_file(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         holds: impl Fn(&E) -> bool,
     ) -> Result<usize, StorageError> {
@@ -60,7 +60,7 @@ impl<E: Entry> IndexFile<E> {
         let mut file = None;
         while low < high {
             let middle = low + (high - low) / 2;
-            if holds(&self.look_at(place, base, middle, &mut file)?) {
+            if holds(&self.read_cached(location, base, middle, &mut file)?) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -72,17 +72,17 @@ impl<E: Entry> IndexFile<E> {
     /// Reads one entry of the file.
     pub(super) fn on_file(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         at: usize,
     ) -> Result<E, StorageError> {
-        self.look_at(place, base, at, &mut None)
+        self.read_cached(location, base, at, &mut None)
     }
 
     /// Reads one entry of the file, opening `file` only on a cache miss.
-    fn look_at(
+    fn read_cached(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         at: usize,
         file: &mut Option<Arc<dyn DiskFile>>,
@@ -92,15 +92,15 @@ impl<E: Entry> IndexFile<E> {
             let file = match file {
                 Some(file) => file,
                 None => {
-                    let path = place.path(base, E::SUFFIX);
-                    file.insert(place.disk.open(&path, OpenMode::Read)?)
+                    let path = location.path(base, E::SUFFIX);
+                    file.insert(location.disk.open(&path, OpenMode::Read)?)
                 }
             };
             read_exact(&**file, bytes, position)
         };
         if !self.map.as_ref().is_some_and(|map| map.serves(end)) {
             self.map = None;
-            self.map = Mapped::of(end, E::SIZE);
+            self.map = BlockCache::of(end, E::SIZE);
         }
         let mut alone = [0; 16];
         let found = match &mut self.map {
@@ -111,53 +111,53 @@ impl<E: Entry> IndexFile<E> {
             }
         };
         let entry = found.map(E::decode);
-        let entry = entry.map_err(|error| unreadable(&place.path(base, E::SUFFIX), error))?;
+        let entry = entry.map_err(|error| unreadable(&location.path(base, E::SUFFIX), error))?;
         // Zeros appear where a write never reached the disk.
         let whole = entry.filter(|entry| at == 0 || !entry.is_blank());
-        whole.ok_or_else(|| corrupt(&place.path(base, E::SUFFIX), start as u64))
+        whole.ok_or_else(|| corrupt(&location.path(base, E::SUFFIX), start as u64))
     }
 
     /// The last entry of the longest prefix that is valid, ascending and satisfies `keep`. The scan
     /// is linear, because unsynced entries may hold garbage after an unclean shutdown.
     pub(crate) fn last_trusted(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         keep: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, StorageError> {
-        Ok(self.trusted(place, base, keep)?.1)
+        Ok(self.trusted(location, base, keep)?.1)
     }
 
     /// Truncates the index after [`IndexFile::last_trusted`].
     pub(crate) fn keep_trusted(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         keep: impl Fn(&E) -> bool,
     ) -> Result<(), StorageError> {
-        let trusted = self.trusted(place, base, keep)?;
-        self.keep_first(place, base, trusted)
+        let trusted = self.trusted(location, base, keep)?;
+        self.keep_first(location, base, trusted)
     }
 
     /// The number of trusted entries in the file, and the last of them.
     fn trusted(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         keep: impl Fn(&E) -> bool,
     ) -> Result<(usize, Option<E>), StorageError> {
-        self.load(place, base)?;
+        self.load(location, base)?;
         let (mut count, mut previous): (_, Option<E>) = (0, None);
         let end = self.written as usize * E::SIZE;
         if end == 0 {
             return Ok((0, None));
         }
-        let file = open::<E>(place, base, OpenMode::Read)?;
+        let file = open::<E>(location, base, OpenMode::Read)?;
         let mut chunk = vec![0; CHUNK.min(end)];
         for start in (0..end).step_by(CHUNK) {
             let bytes = chunk.get_mut(..CHUNK.min(end - start)).unwrap_or_default();
             let read = read_exact(&*file, bytes, start as u64);
-            read.map_err(|error| unreadable(&place.path(base, E::SUFFIX), error))?;
+            read.map_err(|error| unreadable(&location.path(base, E::SUFFIX), error))?;
             for entry in bytes.chunks_exact(E::SIZE).filter_map(E::decode) {
                 let rises = previous.is_none_or(|previous| entry.follows(previous));
                 if !rises || !entry.is_sane() || !keep(&entry) {

@@ -10,6 +10,6 @@ mod lookup;
 mod offset;
 mod time;
 
-pub(crate) use file::{IndexFile, Place};
+pub(crate) use file::{IndexFile, LogLocation};
 pub(crate) use offset::OffsetEntry;
 pub(crate) use time::TimeEntry;

@@ -12,7 +12,7 @@
 
 use ottla_wire::base::{Bug, Offset};
 
-use super::file::{Entry, IndexFile, Place};
+use super::file::{Entry, IndexFile, LogLocation};
 use crate::storage::{StorageError, names};
 
 /// One entry of an offset index.
@@ -60,23 +60,23 @@ impl IndexFile<OffsetEntry> {
     /// The entry at which to start searching for `offset`: the last one not after it.
     pub(crate) fn entry_before(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         offset: Offset,
     ) -> Result<Option<OffsetEntry>, StorageError> {
         let target = offset.0.saturating_sub(base.0);
         if Bug::IndexOffByOne.is_planted() {
             let before = |entry: &OffsetEntry| i64::from(entry.relative_offset) <= target;
-            return self.beyond(place, base, 0, before);
+            return self.beyond(location, base, 0, before);
         }
-        self.last_where(place, base, |entry| i64::from(entry.relative_offset) <= target)
+        self.last_where(location, base, |entry| i64::from(entry.relative_offset) <= target)
     }
 
     /// An upper bound on the end position of a read from `offset`, covering both the batch that
     /// contains it and `max_bytes` from its start. `None` if that may be past the last entry.
-    pub(crate) fn reach(
+    pub(crate) fn read_end_bound(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         offset: Offset,
         max_bytes: u32,
@@ -85,17 +85,17 @@ impl IndexFile<OffsetEntry> {
         let before = |entry: &OffsetEntry| i64::from(entry.relative_offset) < target;
         // Older Kafka versions wrote one entry per set of batches, at its start, so only the second
         // entry is certain to come after the batch.
-        let second = self.beyond(place, base, 1, before)?;
+        let second = self.beyond(location, base, 1, before)?;
         Ok(second.map(|second| u64::from(second.position) + u64::from(max_bytes)))
     }
 
     /// The last known batch start that is not after `position`.
     pub(crate) fn boundary_before(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         position: u32,
     ) -> Result<Option<OffsetEntry>, StorageError> {
-        self.last_where(place, base, |entry| entry.position <= position)
+        self.last_where(location, base, |entry| entry.position <= position)
     }
 }

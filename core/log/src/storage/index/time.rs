@@ -13,7 +13,7 @@
 
 use ottla_wire::base::Offset;
 
-use super::file::{Entry, IndexFile, Place};
+use super::file::{Entry, IndexFile, LogLocation};
 use crate::storage::{StorageError, names};
 
 /// One entry of a time index.
@@ -61,11 +61,11 @@ impl IndexFile<TimeEntry> {
     /// that is not later.
     pub(crate) fn entry_before(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         base: Offset,
         timestamp: i64,
     ) -> Result<Option<TimeEntry>, StorageError> {
-        self.last_where(place, base, |entry| entry.timestamp <= timestamp)
+        self.last_where(location, base, |entry| entry.timestamp <= timestamp)
     }
 
     /// Appends an entry if its timestamp is later than the last one's (`TimeIndex.maybeAppend`).

@@ -60,7 +60,7 @@ impl Log {
             written = self.write(parts, batches);
         }
         self.poison(written)?;
-        self.env.health.wrote(size);
+        self.env.health.record_written(size);
         self.next_offset = last.plus(1);
         self.appended_ms = Some(now.monotonic_ms);
         self.flush.appended(first, last);
@@ -71,8 +71,8 @@ impl Log {
 
     fn write(&mut self, parts: &[IoSlice<'_>], batches: &[BatchMeta]) -> Result<u32, StorageError> {
         let interval = self.config.index_interval_bytes;
-        let (place, _, active) = self.parts();
-        active.append(place, parts, batches, interval)
+        let (location, _, active) = self.parts();
+        active.append(location, parts, batches, interval)
     }
 
     /// Checks that the batches follow the log end offset and add up to `size`. Returns the first

@@ -12,8 +12,8 @@ impl Log {
     /// requires. Returns the flush that must succeed before the directory may be marked clean.
     pub fn close(&mut self, now: Tick) -> Result<Option<FlushJob>, StorageError> {
         self.env.health.check()?;
-        let (place, _, active) = self.parts();
-        match active.seal(place) {
+        let (location, _, active) = self.parts();
+        match active.seal(location) {
             // A corrupt index is rebuilt when the segment is next read.
             Err(StorageError::Corrupt { .. }) | Ok(()) => {}
             failed => self.poison(failed)?,
@@ -44,13 +44,13 @@ impl Log {
                     next = behind;
                     continue;
                 }
-                Err(error) if self.look_now(&error)? => continue,
+                Err(error) if self.scan_now(&error)? => continue,
                 Err(error) => return Err(error),
             };
             match self.visit_slice(&slice, next, visitor) {
                 Ok(end) => next = end,
                 // Retry from the start of the slice, this time skipping the corruption.
-                Err(error) if self.look_now(&error)? => {}
+                Err(error) if self.scan_now(&error)? => {}
                 Err(error) => return Err(error),
             }
         }

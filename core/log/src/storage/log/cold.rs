@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_wire::base::{Offset, Tick};
 
 use super::Log;
-use crate::storage::direct::HeldFile;
+use crate::storage::direct::BufferedFile;
 use crate::storage::segment::Segment;
 use crate::storage::{DiskFile, LogSlice, StorageError};
 
@@ -19,16 +19,16 @@ const CHUNK: usize = 256 * 1024;
 /// Extra bytes loaded past the requested range, because the next batch's header is read too.
 const SLACK: u64 = 16 * 1024;
 /// The amount prefetched after the requested range, since a consumer of old records keeps reading.
-const AHEAD: u64 = 1024 * 1024;
+const READ_AHEAD: u64 = 1024 * 1024;
 /// Shorter reads go through the page cache, where read-ahead benefits the reads that follow.
-const DIRECT_FROM: u64 = 256 * 1024;
+const MIN_DIRECT_BYTES: u64 = 256 * 1024;
 /// The maximum size of a cold read while appends are going on, except for a larger first batch.
 /// Consumers of old records then advance in small steps, and no append waits behind a long read.
 const STEP: u32 = 256 * 1024;
 /// How long a direct read counts as recent.
 const RECENT_MS: u64 = 10_000;
 /// A log without appends for this long counts as idle.
-const STILL_MS: u64 = 1_000;
+const IDLE_MS: u64 = 1_000;
 
 /// A file range that a read is about to touch, to be loaded into memory on a thread that may block.
 #[derive(Debug)]
@@ -43,17 +43,17 @@ pub struct ColdRange {
     /// Whether the range may be read with direct I/O.
     direct: bool,
     /// The log's truncation generation when the range was requested.
-    history: Arc<()>,
-    held: Option<Arc<HeldFile>>,
+    generation: Arc<()>,
+    buffer: Option<Arc<BufferedFile>>,
 }
 
 /// Tracks recent appends to any of the logs on one thread.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Appending {
+pub struct AppendActivity {
     at_ms: Option<u64>,
 }
 
-impl Appending {
+impl AppendActivity {
     /// Records an append.
     pub fn note(&mut self, now: Tick) {
         self.at_ms = Some(now.monotonic_ms);
@@ -61,8 +61,8 @@ impl Appending {
 
     /// Whether something was appended within the last second.
     #[must_use]
-    pub fn goes_on(&self, now: Tick) -> bool {
-        self.at_ms.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < STILL_MS)
+    pub fn is_recent(&self, now: Tick) -> bool {
+        self.at_ms.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < IDLE_MS)
     }
 }
 
@@ -103,9 +103,9 @@ impl ColdRange {
     /// Fails if the file cannot be read.
     pub fn warm(&mut self) -> io::Result<()> {
         if self.direct
-            && let Some(held) = HeldFile::read(&self.file, self.position, self.end)
+            && let Some(held) = BufferedFile::read(&self.file, self.position, self.end)
         {
-            self.held = Some(Arc::new(held));
+            self.buffer = Some(Arc::new(held));
             return Ok(());
         }
         // The kernel's own read-ahead fetches megabytes, which fill the device queue.
@@ -121,7 +121,7 @@ impl ColdRange {
             at += read as u64;
         }
         if !self.is_index {
-            self.file.will_need(self.end, AHEAD.min(self.end - self.position));
+            self.file.will_need(self.end, READ_AHEAD.min(self.end - self.position));
         }
         Ok(())
     }
@@ -130,7 +130,7 @@ impl ColdRange {
     /// direct read buffer.
     #[must_use]
     pub fn missed(&self, found: &LogSlice) -> Option<Self> {
-        if self.held.is_none() || found.is_empty() || found.held().is_some() {
+        if self.buffer.is_none() || found.is_empty() || found.held().is_some() {
             return None;
         }
         // The next read searches for the records again, starting at the index position.
@@ -141,10 +141,10 @@ impl ColdRange {
             position: if same { self.position.min(found.position) } else { found.position },
             end: found.position + u64::from(found.length) + SLACK,
             base: found.segment_base_offset,
-            history: Arc::clone(&self.history),
+            generation: Arc::clone(&self.generation),
             is_index: false,
             direct: false,
-            held: None,
+            buffer: None,
         })
     }
 
@@ -177,7 +177,7 @@ impl Log {
         now: Tick,
         start: Offset,
         max_bytes: u32,
-        appending: Appending,
+        appending: AppendActivity,
     ) -> Result<ColdRead, StorageError> {
         let warm = ColdRead { max_bytes, range: None };
         if start < self.log_start || start >= self.next_offset || self.active.is_recent(start) {
@@ -190,19 +190,19 @@ impl Log {
         if !range.is_cold() {
             return Ok(warm);
         }
-        if max_bytes <= STEP || !appending.goes_on(now) {
-            return Ok(ColdRead { max_bytes, range: Some(self.directed(now, start, range)) });
+        if max_bytes <= STEP || !appending.is_recent(now) {
+            return Ok(ColdRead { max_bytes, range: Some(self.choose_io_mode(now, start, range)) });
         }
         let range = self.range_of(start, STEP)?;
-        let range = range.is_cold().then(|| self.directed(now, start, range));
+        let range = range.is_cold().then(|| self.choose_io_mode(now, start, range));
         Ok(ColdRead { max_bytes: STEP, range })
     }
 
     /// The range that a read touches, or the segment's whole index if that is not in memory.
     fn range_of(&mut self, start: Offset, max_bytes: u32) -> Result<ColdRange, StorageError> {
         let at = self.segment_for(start);
-        let history = Arc::clone(&self.history);
-        self.ask(at, |place, segment: &mut Segment| {
+        let generation = Arc::clone(&self.generation);
+        self.with_segment(at, |location, segment: &mut Segment| {
             let base = segment.base_offset();
             let range = |file, position, end| ColdRange {
                 file,
@@ -211,28 +211,28 @@ impl Log {
                 base,
                 is_index: false,
                 direct: false,
-                history: Arc::clone(&history),
-                held: None,
+                generation: Arc::clone(&generation),
+                buffer: None,
             };
-            if let Some(file) = segment.cold_index(place)? {
+            if let Some(file) = segment.cold_index(location)? {
                 return Ok(ColdRange { is_index: true, ..range(file, 0, u64::MAX) });
             }
-            let position = u64::from(segment.position_before(place, start)?);
-            let end = segment.reach(place, start, max_bytes)? + SLACK;
+            let position = u64::from(segment.position_before(location, start)?);
+            let end = segment.read_end_bound(location, start, max_bytes)? + SLACK;
             let end = end.min(u64::from(segment.size()));
-            Ok(range(segment.file(place)?, position, end))
+            Ok(range(segment.file(location)?, position, end))
         })
     }
 
     /// Decides whether a range is read with direct I/O.
-    fn directed(&mut self, now: Tick, start: Offset, range: ColdRange) -> ColdRange {
-        if range.is_index || range.end - range.position < DIRECT_FROM {
+    fn choose_io_mode(&mut self, now: Tick, start: Offset, range: ColdRange) -> ColdRange {
+        if range.is_index || range.end - range.position < MIN_DIRECT_BYTES {
             return range;
         }
         // A direct read blocks appends to the same file.
         let is_active = range.base == self.active.base_offset();
         let written = self.appended_ms.filter(|_| is_active);
-        if written.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < STILL_MS) {
+        if written.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < IDLE_MS) {
             return range;
         }
         let reads = self.direct_reads.get_or_insert_default();
@@ -242,13 +242,17 @@ impl Log {
     /// Makes reads of a segment use the loaded buffer, until [`Self::restore_file`]. Returns the
     /// segment's own file handle, which may not be open; `None` if there is no buffer or the log
     /// has been truncated since.
-    pub(crate) fn put_in_place(&mut self, range: &ColdRange) -> Option<Option<Arc<dyn DiskFile>>> {
-        let held = range.held.clone().filter(|_| Arc::ptr_eq(&range.history, &self.history))?;
+    pub(crate) fn install_buffer(
+        &mut self,
+        range: &ColdRange,
+    ) -> Option<Option<Arc<dyn DiskFile>>> {
+        let held =
+            range.buffer.clone().filter(|_| Arc::ptr_eq(&range.generation, &self.generation))?;
         Some(self.segment_of(range)?.replace_file(Some(held)))
     }
 
     /// Restores the handle that [`Self::install_buffer`] returned.
-    pub(crate) fn put_back(&mut self, range: &ColdRange, own: Option<Arc<dyn DiskFile>>) {
+    pub(crate) fn restore_file(&mut self, range: &ColdRange, own: Option<Arc<dyn DiskFile>>) {
         if let Some(segment) = self.segment_of(range) {
             segment.replace_file(own);
         }

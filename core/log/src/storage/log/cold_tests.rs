@@ -61,8 +61,17 @@ impl DiskFile for Slow {
 
 fn range(file: Arc<dyn DiskFile>, position: u64, end: u64) -> ColdRange {
     let base = Offset::ZERO;
-    let history = Arc::default();
-    ColdRange { file, position, end, base, is_index: false, direct: false, history, held: None }
+    let generation = Arc::default();
+    ColdRange {
+        file,
+        position,
+        end,
+        base,
+        is_index: false,
+        direct: false,
+        generation,
+        buffer: None,
+    }
 }
 
 #[test]
@@ -139,7 +148,7 @@ fn brought(log: &mut Log, start: Offset, max_bytes: u32) -> Option<ColdRange> {
     }
     range.direct = true;
     range.warm().unwrap();
-    range.held.is_some().then_some(range)
+    range.buffer.is_some().then_some(range)
 }
 
 #[test]
@@ -151,10 +160,10 @@ fn a_read_finds_what_was_brought_into_memory() {
         let plain = log.read(start, 3_000, Offset(1_200), true).unwrap();
         assert!(plain.held().is_none());
         log.release_handles();
-        let own = log.put_in_place(&range).unwrap();
+        let own = log.install_buffer(&range).unwrap();
         assert!(own.is_none());
         let slice = log.read(start, 3_000, Offset(1_200), true).unwrap();
-        log.put_back(&range, own);
+        log.restore_file(&range, own);
         assert_eq!(slice.held().unwrap(), plain.read_to_vec().unwrap());
         assert_eq!((slice.position, slice.length), (plain.position, plain.length));
         assert!(log.read(start, 3_000, Offset(1_200), true).unwrap().held().is_none());
@@ -170,15 +179,15 @@ fn what_was_brought_into_memory_is_of_no_use_once_the_log_is_cut() {
     // Different records are written at the same position.
     log.truncate_to(Tick::at(2), Offset(1_180)).unwrap();
     append(&mut log, 20, b"another");
-    assert!(log.put_in_place(&range).is_none());
+    assert!(log.install_buffer(&range).is_none());
     let Some(range) = brought(&mut log, start, 3_000) else { return };
     log.truncate_fully(Tick::at(2), log.first_base_offset()).unwrap();
     append(&mut log, 400, b"another");
-    assert!(log.put_in_place(&range).is_none());
+    assert!(log.install_buffer(&range).is_none());
     // The buffer is not valid for another log of the same partition either.
     let Some(range) = brought(&mut log, start, 3_000) else { return };
     let other = tempfile::tempdir().unwrap();
-    assert!(self::log(other.path()).put_in_place(&range).is_none());
+    assert!(self::log(other.path()).install_buffer(&range).is_none());
 }
 
 #[test]
@@ -192,9 +201,9 @@ fn a_read_of_large_batches_finds_them_all_in_memory() {
     for max_bytes in [10, 100_000, 1 << 20] {
         for start in (0..end.0).map(Offset) {
             let Some(range) = brought(&mut log, start, max_bytes) else { return };
-            let own = log.put_in_place(&range).unwrap();
+            let own = log.install_buffer(&range).unwrap();
             let slice = log.read(start, max_bytes, end, true).unwrap();
-            log.put_back(&range, own);
+            log.restore_file(&range, own);
             assert!(slice.held().is_some(), "{max_bytes} bytes from {start}");
             assert!(range.missed(&slice).is_none());
         }
@@ -207,14 +216,14 @@ fn a_segment_that_is_written_to_is_read_through_the_cache() {
     let mut log = empty(dir.path(), 20_000);
     let long = |base| ColdRange { base, ..range(Slow::new(STRIDE), 0, 1_000_000) };
     // Nothing has been appended since the log was opened.
-    assert!(log.directed(Tick::at(1), Offset(0), long(Offset(0))).direct);
+    assert!(log.choose_io_mode(Tick::at(1), Offset(0), long(Offset(0))).direct);
     append(&mut log, 400, b"a value of a record");
     let appended = Tick::at(1).monotonic_ms;
     let active = log.active.base_offset();
     let at = |after_ms| Tick { monotonic_ms: appended + after_ms, ..Tick::at(1) };
-    assert!(!log.directed(at(STILL_MS - 1), Offset(900), long(active)).direct);
-    assert!(log.directed(at(STILL_MS - 1), Offset(500), long(Offset(0))).direct);
-    assert!(log.directed(at(STILL_MS), Offset(900), long(active)).direct);
+    assert!(!log.choose_io_mode(at(IDLE_MS - 1), Offset(900), long(active)).direct);
+    assert!(log.choose_io_mode(at(IDLE_MS - 1), Offset(500), long(Offset(0))).direct);
+    assert!(log.choose_io_mode(at(IDLE_MS), Offset(900), long(active)).direct);
 }
 
 #[test]
@@ -222,15 +231,15 @@ fn a_reader_of_old_records_comes_in_small_steps_while_others_append() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = empty(dir.path(), 1_000_000);
     append(&mut log, 90, &[7; 5_000]);
-    let index = log.cold_read(Tick::at(1), Offset(0), 1 << 20, Appending::default()).unwrap();
+    let index = log.cold_read(Tick::at(1), Offset(0), 1 << 20, AppendActivity::default()).unwrap();
     let mut index = index.range.unwrap();
     index.warm().unwrap();
     assert!(log.warmed(&index));
-    let second = Tick { monotonic_ms: STILL_MS, ..Tick::at(1) };
-    let (idle, mut busy) = (Appending::default(), Appending::default());
+    let second = Tick { monotonic_ms: IDLE_MS, ..Tick::at(1) };
+    let (idle, mut busy) = (AppendActivity::default(), AppendActivity::default());
     busy.note(Tick { monotonic_ms: 1, ..second });
-    assert!(busy.goes_on(second) && !idle.goes_on(second));
-    assert!(!busy.goes_on(Tick { monotonic_ms: 1 + STILL_MS, ..second }));
+    assert!(busy.is_recent(second) && !idle.is_recent(second));
+    assert!(!busy.is_recent(Tick { monotonic_ms: 1 + IDLE_MS, ..second }));
     let mut ask = |front, max_bytes, appending| {
         log.closed.front_mut().unwrap().replace_file(Some(Slow::new(front)));
         let read = log.cold_read(second, Offset(0), max_bytes, appending).unwrap();
@@ -258,7 +267,7 @@ fn what_was_not_brought_into_memory_is_asked_for_again() {
     let end = longer.position + u64::from(longer.length) + SLACK;
     assert_eq!((missed.position, missed.end), (0, end));
     missed.warm().unwrap();
-    assert!(missed.held.is_none() && missed.missed(&longer).is_none());
+    assert!(missed.buffer.is_none() && missed.missed(&longer).is_none());
     // For records in another segment, the range covers that segment's file from the records on.
     let other = log.read(Offset(1_100), 3_000, Offset(1_200), true).unwrap();
     assert!(other.segment_base_offset > Offset(0));

@@ -14,7 +14,7 @@ use ottla_wire::record::{BatchBuilder, BatchHeader, BatchIter, Compression};
 use proptest::prelude::*;
 
 use super::*;
-use crate::storage::check::find_damage;
+use crate::storage::check::find_corruption;
 use crate::storage::crash::CrashDisk;
 use crate::storage::{BatchMeta, OpenLog, OpenMode, Problem, RecoveryProgress, names};
 
@@ -118,7 +118,7 @@ impl Fixture {
                     continue;
                 }
                 Err(error) => {
-                    self.look_into(&error);
+                    self.handle_read_error(&error);
                     continue;
                 }
             };
@@ -137,7 +137,7 @@ impl Fixture {
             if next == before {
                 // The client reports corrupt records, and `ottla doctor` gives the offset to resume
                 // at.
-                let known = find_damage(&self.disk, DIR.as_ref()).unwrap();
+                let known = find_corruption(&self.disk, DIR.as_ref()).unwrap();
                 let here = known.into_iter().find(|damage| damage.next.is_none_or(|to| to > next));
                 next = here.unwrap().next.unwrap_or(end).max(next.plus(1));
             }
@@ -146,12 +146,12 @@ impl Fixture {
     }
 
     /// Handles a read error as the log's owner does.
-    fn look_into(&mut self, error: &StorageError) {
-        match self.log.look_into(Tick::at(5), error).unwrap() {
-            Look::Begin(job) => {
-                let again = self.log.look_into(Tick::at(5), error).unwrap();
-                assert!(matches!(again, Look::UnderWay));
-                self.log.looked(Tick::at(5), job.run()).unwrap();
+    fn handle_read_error(&mut self, error: &StorageError) {
+        match self.log.request_scan(Tick::at(5), error).unwrap() {
+            ScanDecision::Start(job) => {
+                let again = self.log.request_scan(Tick::at(5), error).unwrap();
+                assert!(matches!(again, ScanDecision::InFlight));
+                self.log.complete_scan(Tick::at(5), job.run()).unwrap();
             }
             other => panic!("{other:?}: {error}"),
         }
@@ -185,7 +185,7 @@ fn a_read_across_any_wrong_byte_loses_one_batch_and_changes_no_file() {
             // Test a consumer that starts at the front, and one just after the corrupt batch.
             let behind = fixture.log.read(Offset(fourth), 1, Offset(i64::MAX), true);
             if let Err(error) = behind {
-                fixture.look_into(&error);
+                fixture.handle_read_error(&error);
             }
             let end = fixture.log.log_end_offset();
             let slice = fixture.log.read(Offset(fourth), 1, end, true).unwrap();
@@ -216,7 +216,7 @@ fn who_stands_at_the_damage_is_told_where_it_ends() {
     let end = fixture.log.log_end_offset();
     let error = fixture.log.read(Offset(batches[1]), 1, end, true).unwrap_err();
     assert!(matches!(error, StorageError::Corrupt { problem: Problem::Header, .. }), "{error}");
-    fixture.look_into(&error);
+    fixture.handle_read_error(&error);
     let error = fixture.log.read(Offset(batches[1]), 1, end, true).unwrap_err();
     let StorageError::Damaged { from, next, .. } = error else { panic!("{error}") };
     assert_eq!((from.0, next.0), (batches[1], batches[2]));
@@ -256,7 +256,7 @@ fn a_wrong_index_loses_no_record_and_lets_none_go_early() {
                 let at = 1_000 + i64::try_from(at).unwrap();
                 let hit = match fixture.log.offset_for_timestamp(at) {
                     Err(error) => {
-                        fixture.look_into(&error);
+                        fixture.handle_read_error(&error);
                         fixture.log.offset_for_timestamp(at).unwrap()
                     }
                     found => found.unwrap(),
@@ -269,7 +269,7 @@ fn a_wrong_index_loses_no_record_and_lets_none_go_early() {
 
 /// A fault injected into a log's files.
 #[derive(Clone, Copy, Debug)]
-enum Harm {
+enum Injection {
     /// Bits of a segment are flipped.
     Flip { segment: usize, at: usize, by: u8 },
     /// A part of a segment reads as zeros.
@@ -280,16 +280,16 @@ enum Harm {
     NoIndex { segment: usize, time: bool },
 }
 
-fn harm() -> impl Strategy<Value = Harm> {
+fn harm() -> impl Strategy<Value = Injection> {
     let segment = 0..4_usize;
     prop_oneof![
         4 => (segment.clone(), 0..4_000_usize, 1..=255_u8)
-            .prop_map(|(segment, at, by)| Harm::Flip { segment, at, by }),
+            .prop_map(|(segment, at, by)| Injection::Flip { segment, at, by }),
         1 => (segment.clone(), 0..4_000_usize, 1..600_usize)
-            .prop_map(|(segment, at, len)| Harm::Zeros { segment, at, len }),
+            .prop_map(|(segment, at, len)| Injection::Zeros { segment, at, len }),
         1 => (segment.clone(), 0..200_usize, any::<bool>())
-            .prop_map(|(segment, at, time)| Harm::Index { segment, at, time }),
-        1 => (segment, any::<bool>()).prop_map(|(segment, time)| Harm::NoIndex { segment, time }),
+            .prop_map(|(segment, at, time)| Injection::Index { segment, at, time }),
+        1 => (segment, any::<bool>()).prop_map(|(segment, time)| Injection::NoIndex { segment, time }),
     ]
 }
 
@@ -314,20 +314,20 @@ impl Fixture {
     }
 
     /// Injects the fault and records the batches that it hits.
-    fn suffer(&self, harm: Harm, hit: &mut BTreeSet<i64>) {
+    fn inject(&self, harm: Injection, hit: &mut BTreeSet<i64>) {
         let bases: Vec<Offset> = self.log.base_offsets().collect();
         let kind = |time| if time { names::TIME_INDEX } else { names::INDEX };
         let (base, at, len, by) = match harm {
-            Harm::Flip { segment, at, by } => (bases[segment], at, 1, Some(by)),
-            Harm::Zeros { segment, at, len } => (bases[segment], at, len, None),
-            Harm::Index { segment, at, time } => {
+            Injection::Flip { segment, at, by } => (bases[segment], at, 1, Some(by)),
+            Injection::Zeros { segment, at, len } => (bases[segment], at, len, None),
+            Injection::Index { segment, at, time } => {
                 let path = self.file(bases[segment], kind(time));
                 if at < self.content(&path).len() {
                     self.flip(&path, at, 0x55);
                 }
                 return;
             }
-            Harm::NoIndex { segment, time } => {
+            Injection::NoIndex { segment, time } => {
                 let _ = self.disk.remove_file(&self.file(bases[segment], kind(time)));
                 return;
             }
@@ -364,7 +364,7 @@ proptest! {
         let mut fixture = Fixture::new();
         fixture.reopen(LogState { clean: true, ..LogState::default() });
         let mut hit = BTreeSet::new();
-        harms.iter().for_each(|harm| fixture.suffer(*harm, &mut hit));
+        harms.iter().for_each(|harm| fixture.inject(*harm, &mut hit));
         let sizes = fixture.sizes();
         let mut whole = fixture.batches.clone();
         whole.retain(|at, _| !hit.contains(at));

@@ -10,9 +10,9 @@ use ottla_wire::base::{Bug, Offset, Tick, may_block};
 
 use super::Log;
 use super::reserve::Excess;
-use crate::storage::index::Place;
-use crate::storage::patience::no_descriptor;
+use crate::storage::index::LogLocation;
 use crate::storage::segment::Segment;
+use crate::storage::shortage::is_out_of_descriptors;
 use crate::storage::unsynced::Unsynced;
 use crate::storage::{DirHealth, Disk, StorageError};
 
@@ -34,11 +34,11 @@ pub(super) struct FlushState {
     /// Whether a segment got its final index entries since the last flush.
     sealed: bool,
     /// The auxiliary files replaced since the last flush.
-    beside: Vec<Cow<'static, str>>,
+    aux_files: Vec<Cow<'static, str>>,
     /// Whether the partition directory has been renamed; shared with flush jobs.
     moved: Arc<AtomicBool>,
     /// The number of flush jobs in flight.
-    out: u32,
+    in_flight: u32,
     /// The number of in-flight jobs that predate the last truncation, and the offset truncated to.
     /// Those jobs have not synced the records now past that offset.
     stale: (u32, Offset),
@@ -53,9 +53,9 @@ impl FlushState {
             new_files: true,
             new_dir: true,
             sealed: false,
-            beside: Vec::new(),
+            aux_files: Vec::new(),
             moved: Arc::default(),
-            out: 0,
+            in_flight: 0,
             stale: (0, Offset::ZERO),
         }
     }
@@ -78,14 +78,14 @@ impl FlushState {
     pub(super) fn truncated(&mut self, end: Offset) {
         self.recovery_point = self.recovery_point.min(end);
         let (older, lowest) = self.stale;
-        self.stale = (self.out, if older > 0 { lowest.min(end) } else { end });
+        self.stale = (self.in_flight, if older > 0 { lowest.min(end) } else { end });
     }
 
     /// Records a completed job and returns the offset up to which it covers the log's current
     /// contents.
-    fn come_back(&mut self, upto: Offset) -> Offset {
-        assert!(self.out > 0, "a flush completed that was never started");
-        self.out -= 1;
+    fn job_completed(&mut self, upto: Offset) -> Offset {
+        assert!(self.in_flight > 0, "a flush completed that was never started");
+        self.in_flight -= 1;
         match &mut self.stale {
             (0, _) => upto,
             (older, end) => {
@@ -98,8 +98,8 @@ impl FlushState {
     /// Records that an auxiliary file in the partition directory was replaced without a sync.
     pub(super) fn replaced(&mut self, name: impl Into<Cow<'static, str>>) {
         let name = name.into();
-        if !self.beside.contains(&name) {
-            self.beside.push(name);
+        if !self.aux_files.contains(&name) {
+            self.aux_files.push(name);
         }
         self.new_files = true;
     }
@@ -144,7 +144,7 @@ impl FlushJob {
             if is_gone && self.moved.load(Ordering::Acquire) {
                 return Ok(self.upto);
             }
-            if !(no_descriptor(&error) && may_block()) {
+            if !(is_out_of_descriptors(&error) && may_block()) {
                 return Err(self.health.fail(StorageError::io("sync", &self.dir, error)));
             }
         }
@@ -155,13 +155,13 @@ impl FlushJob {
     ///
     /// # Errors
     /// The same as for [`FlushJob::run`].
-    pub fn give_back(&self) -> Result<(), StorageError> {
-        let given = self.excess.iter().try_for_each(Excess::give_back);
-        given.map_err(|e| self.health.judge(StorageError::io("truncate", &self.dir, e)))
+    pub fn release_excess(&self) -> Result<(), StorageError> {
+        let given = self.excess.iter().try_for_each(Excess::release);
+        given.map_err(|e| self.health.handle_error(StorageError::io("truncate", &self.dir, e)))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.excess.iter().try_for_each(Excess::give_back)?;
+        self.excess.iter().try_for_each(Excess::release)?;
         self.files.iter().try_for_each(|file| file.sync(&*self.disk))?;
         if self.sync_dir {
             self.disk.sync_dir(&self.dir)?;
@@ -216,20 +216,20 @@ impl Log {
         self.env.health.check()?;
         // Do the fallible work first, because a file that has been marked clean must end up in a
         // job.
-        let (place, mut segments) = self.segments_before(upto);
-        let prepared = segments.try_for_each(|segment| segment.prepare_sync(place));
+        let (location, mut segments) = self.segments_before(upto);
+        let prepared = segments.try_for_each(|segment| segment.prepare_sync(location));
         drop(segments);
         self.poison(prepared)?;
         let (mut files, mut excess) = (Vec::new(), Vec::new());
         let last = self.active.base_offset();
-        let (place, segments) = self.segments_before(upto);
+        let (location, segments) = self.segments_before(upto);
         for segment in segments {
             excess.extend(segment.take_excess());
             let is_closed = segment.base_offset() < last;
-            segment.take_unsynced(place, is_closed, &mut files);
+            segment.take_unsynced(location, is_closed, &mut files);
         }
         // A torn or missing auxiliary file is detected on read and rebuilt from the log.
-        let beside = std::mem::take(&mut self.flush.beside);
+        let beside = std::mem::take(&mut self.flush.aux_files);
         files.extend(beside.into_iter().map(|name| Unsynced::Closed(self.dir.join(&*name))));
         let job = FlushJob {
             files,
@@ -242,7 +242,7 @@ impl Log {
             health: Arc::clone(&self.env.health),
             upto,
         };
-        self.flush.out += 1;
+        self.flush.in_flight += 1;
         self.flush.new_dir = false;
         self.flush.sealed = false;
         if upto == self.next_offset {
@@ -256,29 +256,32 @@ impl Log {
     }
 
     /// The segments that start before an offset.
-    fn segments_before(&mut self, upto: Offset) -> (Place<'_>, impl Iterator<Item = &mut Segment>) {
-        let (place, closed, active) = self.parts();
+    fn segments_before(
+        &mut self,
+        upto: Offset,
+    ) -> (LogLocation<'_>, impl Iterator<Item = &mut Segment>) {
+        let (location, closed, active) = self.parts();
         let all = closed.iter_mut().chain(std::iter::once(active));
-        (place, all.take_while(move |segment| segment.base_offset() < upto))
+        (location, all.take_while(move |segment| segment.base_offset() < upto))
     }
 
     /// Signals that the partition directory is about to be renamed, so that an in-flight flush does
     /// not mistake its absence for a disk failure.
-    pub(crate) fn dir_moves(&self) {
+    pub(crate) fn mark_dir_renamed(&self) {
         self.flush.moved.store(true, Ordering::Release);
     }
 
     /// Completes a flush job: everything before `upto` is durable.
     pub fn flushed(&mut self, upto: Offset) {
         let upto = if Bug::StaleSync.is_planted() { self.next_offset } else { upto };
-        let upto = self.flush.come_back(upto).min(self.next_offset);
+        let upto = self.flush.job_completed(upto).min(self.next_offset);
         self.flush.recovery_point = self.flush.recovery_point.max(upto);
         self.check_offsets();
     }
 
     /// Whether a flush job is in flight.
     pub(crate) fn is_flushing(&self) -> bool {
-        self.flush.out > 0
+        self.flush.in_flight > 0
     }
 
     /// Asserts the invariants of the log's offsets.

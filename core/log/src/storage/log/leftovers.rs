@@ -4,15 +4,15 @@ use std::io;
 
 use ottla_wire::base::{HashMap, Offset};
 
-use crate::storage::index::Place;
+use crate::storage::index::LogLocation;
 use crate::storage::names::{self, CLEANED, FileKind, SWAP};
 use crate::storage::segment::Walk;
 use crate::storage::{DirEntry, OpenMode, StorageError};
 
 /// Removes `.deleted` and `.cleaned` files, completes interrupted swaps, and lists the remaining
 /// files.
-pub(super) fn clear(place: Place<'_>) -> Result<Vec<DirEntry>, StorageError> {
-    let files = list(place)?;
+pub(super) fn clear(location: LogLocation<'_>) -> Result<Vec<DirEntry>, StorageError> {
+    let files = list(location)?;
     let leftover = |kind| matches!(kind, FileKind::Deleted | FileKind::Cleaned | FileKind::Swap);
     if !files.iter().any(|file| leftover(names::classify(&file.name))) {
         return Ok(files);
@@ -26,11 +26,11 @@ pub(super) fn clear(place: Place<'_>) -> Result<Vec<DirEntry>, StorageError> {
     let mut swaps = HashMap::default();
     for file in &files {
         match names::classify(&file.name) {
-            FileKind::Deleted | FileKind::Cleaned => remove(place, &file.name)?,
+            FileKind::Deleted | FileKind::Cleaned => remove(location, &file.name)?,
             FileKind::Swap => {
                 let base = base_of(&file.name, SWAP);
                 if base.is_none() || unfinished.is_some_and(|least| base >= Some(least)) {
-                    remove(place, &file.name)?;
+                    remove(location, &file.name)?;
                 } else {
                     swaps.insert(file.name.clone(), base);
                 }
@@ -39,14 +39,14 @@ pub(super) fn clear(place: Place<'_>) -> Result<Vec<DirEntry>, StorageError> {
         }
     }
     if !swaps.is_empty() {
-        finish_swaps(place, &files, &swaps)?;
+        finish_swaps(location, &files, &swaps)?;
     }
-    list(place)
+    list(location)
 }
 
 /// Removes the segments that a cleaned segment replaces, then renames the cleaned one into place.
 fn finish_swaps(
-    place: Place<'_>,
+    location: LogLocation<'_>,
     files: &[DirEntry],
     swaps: &HashMap<String, Option<Offset>>,
 ) -> Result<(), StorageError> {
@@ -55,7 +55,7 @@ fn finish_swaps(
     for file in logs.filter(|file| file.name.ends_with(".log.swap")) {
         if let Some(base) = base_of(&file.name, SWAP) {
             first = first.min(base);
-            end = end.max(end_of(place, file, base)?);
+            end = end.max(end_of(location, file, base)?);
         }
     }
     for file in files {
@@ -67,23 +67,27 @@ fn finish_swaps(
             _ => false,
         };
         if replaced {
-            remove(place, &file.name)?;
+            remove(location, &file.name)?;
         }
     }
     for name in swaps.keys() {
-        let from = place.dir.join(name);
-        let to = place.dir.join(name.trim_end_matches(SWAP));
-        let renamed = place.disk.rename(&from, &to);
+        let from = location.dir.join(name);
+        let to = location.dir.join(name.trim_end_matches(SWAP));
+        let renamed = location.disk.rename(&from, &to);
         renamed.map_err(|error| StorageError::io("rename", &from, error))?;
     }
-    tracing::info!(dir = %place.dir.display(), files = swaps.len(), "completed a segment swap");
+    tracing::info!(dir = %location.dir.display(), files = swaps.len(), "completed a segment swap");
     Ok(())
 }
 
 /// One past the last offset of a cleaned segment.
-fn end_of(place: Place<'_>, file: &DirEntry, base: Offset) -> Result<Offset, StorageError> {
-    let path = place.dir.join(&file.name);
-    let open = place.disk.open(&path, OpenMode::Read);
+fn end_of(
+    location: LogLocation<'_>,
+    file: &DirEntry,
+    base: Offset,
+) -> Result<Offset, StorageError> {
+    let path = location.dir.join(&file.name);
+    let open = location.disk.open(&path, OpenMode::Read);
     let open = open.map_err(|error| StorageError::io("open", &path, error))?;
     let mut walk = Walk::new(&*open, 0, u32::try_from(file.len).unwrap_or(u32::MAX));
     let mut end = base;
@@ -106,17 +110,17 @@ fn base_of(name: &str, suffix: &str) -> Option<Offset> {
     }
 }
 
-fn list(place: Place<'_>) -> Result<Vec<DirEntry>, StorageError> {
-    let entries = place.disk.list(place.dir);
-    let mut entries = entries.map_err(|error| StorageError::io("list", place.dir, error))?;
+fn list(location: LogLocation<'_>) -> Result<Vec<DirEntry>, StorageError> {
+    let entries = location.disk.list(location.dir);
+    let mut entries = entries.map_err(|error| StorageError::io("list", location.dir, error))?;
     entries.retain(|entry| !entry.is_dir);
     Ok(entries)
 }
 
 /// Removes a file from the partition directory, ignoring a missing file.
-pub(super) fn remove(place: Place<'_>, name: &str) -> Result<(), StorageError> {
-    let path = place.dir.join(name);
-    match place.disk.remove_file(&path) {
+pub(super) fn remove(location: LogLocation<'_>, name: &str) -> Result<(), StorageError> {
+    let path = location.dir.join(name);
+    match location.disk.remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(StorageError::io("delete", &path, error))
         }

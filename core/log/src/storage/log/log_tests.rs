@@ -98,7 +98,7 @@ fn a_sync_that_a_deletion_overtakes_is_no_failing_disk() {
     let mut deleted = log(dir.path(), LogConfig::default());
     fill(&mut deleted, 1);
     let job = deleted.take_flush_job(Tick::at(1), Offset(3)).unwrap().unwrap();
-    deleted.dir_moves();
+    deleted.mark_dir_renamed();
     RealDisk.rename(&dir.path().join("t-0"), &renamed).unwrap();
     assert_eq!(job.run().unwrap(), Offset(3));
 
@@ -161,7 +161,7 @@ fn each_byte_is_handed_to_the_disk_once_but_for_the_last_page() {
         }
         let before = log.dirty_bytes();
         let job = log.take_write_back_job(MOST);
-        let bytes: u32 = job.pieces.iter().map(|(_, _, len)| len).sum();
+        let bytes: u32 = job.ranges.iter().map(|(_, _, len)| len).sum();
         assert!(bytes <= MOST);
         handed += u64::from(bytes);
         log.written_back(job.run().unwrap());
@@ -220,7 +220,7 @@ fn room_taken_ahead_does_not_show_and_is_given_back() {
 }
 
 fn cold(log: &mut Log, start: Offset) -> Option<ColdRange> {
-    log.cold_read(Tick::at(1), start, 1000, Appending::default()).unwrap().range
+    log.cold_read(Tick::at(1), start, 1000, AppendActivity::default()).unwrap().range
 }
 
 #[test]

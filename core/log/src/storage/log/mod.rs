@@ -7,9 +7,9 @@
 mod append;
 mod close;
 mod cold;
+mod corruption_scan;
 mod flush;
 mod leftovers;
-mod look;
 mod progress;
 mod read;
 mod recovery;
@@ -26,9 +26,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use append::Appended;
-pub use cold::{Appending, ColdRange, ColdRead};
+pub use cold::{AppendActivity, ColdRange, ColdRead};
+pub use corruption_scan::{ScanDecision, ScanJob, ScanResult};
 pub use flush::FlushJob;
-pub use look::{Look, LookFound, LookJob};
 use ottla_wire::base::{Offset, Tick, TopicPartition};
 pub use progress::RecoveryProgress;
 pub use recovery::{OpenLog, Recovery};
@@ -37,7 +37,7 @@ pub use retention::{DeleteJob, Retired};
 pub use times::TimestampHit;
 pub use write_back::WriteBackJob;
 
-use super::index::Place;
+use super::index::LogLocation;
 use super::segment::Segment;
 use super::{DirHealth, Disk, LogConfig, StorageError};
 
@@ -99,7 +99,7 @@ pub struct Log {
     write_back: write_back::WriteBack,
     deletions: retention::Deletions,
     /// A token replaced on every truncation, which invalidates data read before it.
-    history: Arc<()>,
+    generation: Arc<()>,
     direct_reads: Option<Box<cold::DirectReads>>,
 }
 
@@ -114,7 +114,7 @@ impl Log {
     ) -> Result<Self, StorageError> {
         env.health.check()?;
         let made = env.disk.create_dir_all(dir);
-        made.map_err(|e| env.health.judge(StorageError::io("create directory", dir, e)))?;
+        made.map_err(|e| env.health.handle_error(StorageError::io("create directory", dir, e)))?;
         let jitter = roll::jitter(&config, &partition, Offset::ZERO);
         let active = Segment::new(Offset::ZERO, now.wall_ms, jitter);
         Ok(Self::assemble(env, dir, partition, config, VecDeque::new(), active, now))
@@ -147,7 +147,7 @@ impl Log {
             flush: flush::FlushState::new(next_offset, now),
             write_back,
             deletions: retention::Deletions::default(),
-            history: Arc::default(),
+            generation: Arc::default(),
             direct_reads: None,
         }
     }
@@ -172,7 +172,7 @@ impl Log {
     /// The offset where the records end, if the log's tail was lost and nothing has been appended
     /// since.
     #[must_use]
-    pub fn lost_end(&self) -> Option<Offset> {
+    pub fn lost_tail_start(&self) -> Option<Offset> {
         self.lost_from.filter(|from| *from < self.next_offset && self.active.size() == 0)
     }
 
@@ -256,14 +256,14 @@ impl Log {
 
     /// Splits the borrow, so that a segment can be borrowed mutably together with the location of
     /// its files.
-    fn parts(&mut self) -> (Place<'_>, &mut VecDeque<Segment>, &mut Segment) {
-        (Place { disk: &*self.env.disk, dir: &self.dir }, &mut self.closed, &mut self.active)
+    fn parts(&mut self) -> (LogLocation<'_>, &mut VecDeque<Segment>, &mut Segment) {
+        (LogLocation { disk: &*self.env.disk, dir: &self.dir }, &mut self.closed, &mut self.active)
     }
 
     /// Takes the log directory offline if `result` indicates a disk failure. As after any other
     /// error, the log is unchanged.
     fn poison<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
-        result.map_err(|error| self.env.health.judge(error))
+        result.map_err(|error| self.env.health.handle_error(error))
     }
 }
 

@@ -137,7 +137,7 @@ impl Run {
             Op::FlushAll => self.flush(now, self.log.log_end_offset())?,
             Op::WriteCheckpoints => {
                 let start = self.log.log_start_offset().0;
-                self.dir.note_log(&self.log);
+                self.dir.update_log_checkpoints(&self.log);
                 self.dir.write_checkpoints()?;
                 self.model.start_on_disk = self.model.start_on_disk.max(start);
             }
@@ -238,7 +238,7 @@ impl Run {
         }
         self.model.flushed = end.0;
         self.model.older.clear();
-        self.dir.note_log(&self.log);
+        self.dir.update_log_checkpoints(&self.log);
         let start = self.log.log_start_offset();
         self.dir.mark_clean(1)?;
         self.model.start_on_disk = start.0;

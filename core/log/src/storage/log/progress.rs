@@ -23,7 +23,7 @@ pub struct RecoveryProgress {
     /// The bytes scanned, plus those skipped because they precede a recovery point.
     bytes_done: AtomicU64,
     /// The bytes truncated.
-    bytes_cut: AtomicU64,
+    bytes_truncated: AtomicU64,
 }
 
 impl RecoveryProgress {
@@ -57,7 +57,7 @@ impl RecoveryProgress {
     }
 
     pub(super) fn log_is_open(&self, recovery: &Recovery) {
-        self.bytes_cut.fetch_add(recovery.truncated_bytes, Ordering::Relaxed);
+        self.bytes_truncated.fetch_add(recovery.truncated_bytes, Ordering::Relaxed);
         if recovery.segments > 0 {
             self.logs_scanned.fetch_add(1, Ordering::Relaxed);
         }
@@ -82,7 +82,7 @@ impl fmt::Display for RecoveryProgress {
             get(&self.logs_scanned),
             get(&self.bytes_done) >> 20,
             get(&self.bytes_total) >> 20,
-            get(&self.bytes_cut)
+            get(&self.bytes_truncated)
         )
     }
 }

@@ -3,7 +3,7 @@
 use ottla_wire::base::Offset;
 
 use super::Log;
-use crate::storage::index::Place;
+use crate::storage::index::LogLocation;
 use crate::storage::segment::Segment;
 use crate::storage::{LogSlice, Problem, StorageError, names};
 
@@ -44,14 +44,15 @@ impl Log {
         min_one: bool,
     ) -> Result<LogSlice, StorageError> {
         if start >= upper || start == self.next_offset {
-            return self.nothing();
+            return self.empty_slice();
         }
         // Start at the segment that may contain the offset; compaction may have removed the offset.
         let first = self.segment_for(start);
         for at in first..=self.closed.len() {
             let next_base = self.end_of(at);
             let range = Range { start, max_bytes, upper, min_one, next_base };
-            let slice = self.ask(at, |place, segment| read_segment(place, segment, &range))?;
+            let slice =
+                self.with_segment(at, |location, segment| read_segment(location, segment, &range))?;
             if let Some(slice) = slice {
                 return Ok(slice);
             }
@@ -59,36 +60,36 @@ impl Log {
                 break;
             }
         }
-        self.nothing()
+        self.empty_slice()
     }
 
     /// Runs a query on the segment at index `at`; the active segment is last. [`Log::request_scan`]
     /// handles any corruption that the query reports.
-    pub(super) fn ask<T>(
+    pub(super) fn with_segment<T>(
         &mut self,
         at: usize,
-        question: impl FnOnce(Place<'_>, &mut Segment) -> Result<T, StorageError>,
+        query: impl FnOnce(LogLocation<'_>, &mut Segment) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        let (place, closed, active) = self.parts();
+        let (location, closed, active) = self.parts();
         let is_closed = at < closed.len();
         let segment = closed.get_mut(at).unwrap_or(active);
         let opened = segment.is_open();
         let base = segment.base_offset();
-        let answer = question(place, segment);
+        let result = query(location, segment);
         if is_closed && !opened && segment.is_open() {
             self.note_open(base);
         }
-        answer
+        result
     }
 
     /// An empty slice at the log end offset.
-    fn nothing(&mut self) -> Result<LogSlice, StorageError> {
-        let (place, _, active) = self.parts();
+    fn empty_slice(&mut self) -> Result<LogSlice, StorageError> {
+        let (location, _, active) = self.parts();
         Ok(LogSlice {
             position: u64::from(active.size()),
             length: 0,
             segment_base_offset: active.base_offset(),
-            file: active.file(place)?,
+            file: active.file(location)?,
         })
     }
 
@@ -102,7 +103,7 @@ impl Log {
     /// Outstanding slices and jobs keep their handles.
     pub fn release_synced_handles(&mut self) {
         self.release_closed_handles();
-        self.active.rest();
+        self.active.release_files();
     }
 
     /// Like [`Self::release_synced_handles`], but closes all files, syncing them first where
@@ -110,9 +111,9 @@ impl Log {
     pub fn release_handles(&mut self) {
         let open = std::mem::take(&mut self.open_files);
         open.into_iter().for_each(|base| self.close_closed(base));
-        let (place, _, active) = self.parts();
-        let synced = active.sync(place);
-        active.rest();
+        let (location, _, active) = self.parts();
+        let synced = active.sync(location);
+        active.release_files();
         self.note_sync(synced);
     }
 
@@ -128,22 +129,22 @@ impl Log {
     }
 
     /// Frees the index caches of segments that have had no lookups since the previous call.
-    pub fn rest_indexes(&mut self) {
+    pub fn evict_idle_indexes(&mut self) {
         for at in 0..self.open_files.len() {
             let base = self.open_files.get(at).copied();
             if let Some(segment) = base.and_then(|base| self.closed_at(base)) {
-                segment.rest_indexes();
+                segment.evict_idle_indexes();
             }
         }
-        self.active.rest_indexes();
+        self.active.evict_idle_indexes();
     }
 
     /// Closes the files of one closed segment, syncing them first if needed.
     fn close_closed(&mut self, base: Offset) {
-        let place = Place { disk: &*self.env.disk, dir: &self.dir };
+        let location = LogLocation { disk: &*self.env.disk, dir: &self.dir };
         let Ok(at) = self.closed.binary_search_by_key(&base, Segment::base_offset) else { return };
         let Some(segment) = self.closed.get_mut(at) else { return };
-        let synced = segment.sync(place);
+        let synced = segment.sync(location);
         segment.release();
         self.note_sync(synced);
     }
@@ -184,24 +185,24 @@ struct Range {
 
 /// Reads from one segment; `None` if it has nothing at or after the start offset.
 fn read_segment(
-    place: Place<'_>,
+    location: LogLocation<'_>,
     segment: &mut Segment,
     range: &Range,
 ) -> Result<Option<LogSlice>, StorageError> {
-    if let Some(damage) = segment.damage_at(range.start) {
+    if let Some(damage) = segment.corruption_at(range.start) {
         return Err(StorageError::Damaged {
-            path: place.path(segment.base_offset(), names::LOG),
+            path: location.path(segment.base_offset(), names::LOG),
             position: damage.position.into(),
             problem: damage.problem,
             from: damage.from,
             next: damage.next.unwrap_or(range.next_base),
         });
     }
-    let Some(first) = segment.find(place, range.start)? else { return Ok(None) };
+    let Some(first) = segment.find(location, range.start)? else { return Ok(None) };
     if first.base_offset >= range.next_base {
         // The base offset is corrupt; the checksum does not cover it.
         return Err(StorageError::Corrupt {
-            path: place.path(segment.base_offset(), names::LOG),
+            path: location.path(segment.base_offset(), names::LOG),
             position: first.position.into(),
             problem: Problem::Offsets,
         });
@@ -210,15 +211,15 @@ fn read_segment(
         segment.size()
     } else {
         // The batch that contains the upper bound is excluded entirely.
-        segment.find(place, range.upper)?.map_or(segment.size(), |bound| bound.position)
+        segment.find(location, range.upper)?.map_or(segment.size(), |bound| bound.position)
     };
-    let end = end.min(segment.whole_until(first.position));
-    let mut length = segment.whole_batches(place, first.position, end, range.max_bytes)?;
+    let end = end.min(segment.valid_until(first.position));
+    let mut length = segment.whole_batches(location, first.position, end, range.max_bytes)?;
     if length == 0 && range.min_one && end > first.position {
         length = first.size;
     }
     Ok(Some(LogSlice {
-        file: segment.file(place)?,
+        file: segment.file(location)?,
         position: u64::from(first.position),
         length,
         segment_base_offset: segment.base_offset(),

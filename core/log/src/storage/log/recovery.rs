@@ -13,9 +13,9 @@ use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
 
 use super::progress::RecoveryProgress;
 use super::{Log, LogEnv, LogState, leftovers, roll};
-use crate::storage::index::Place;
+use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
-use crate::storage::segment::{BatchVisitor, Damage, MAX_SIZE, Scan, Segment};
+use crate::storage::segment::{BatchVisitor, Corruption, MAX_SIZE, Scan, Segment};
 use crate::storage::{DirEntry, LogConfig, StorageError};
 
 /// Statistics on opening a log.
@@ -76,7 +76,7 @@ impl Log {
         let disk = &*open.env.disk;
         let made = disk.create_dir_all(open.dir);
         made.map_err(|error| StorageError::io("create directory", open.dir, error))?;
-        leftovers::clear(Place { disk, dir: open.dir })
+        leftovers::clear(LogLocation { disk, dir: open.dir })
     }
 
     /// Like [`Self::open`], with the file list that [`Self::files`] returned.
@@ -124,13 +124,13 @@ struct Opening<'a> {
 }
 
 impl<'a> Opening<'a> {
-    fn place(&self) -> Place<'a> {
-        Place { disk: &*self.open.env.disk, dir: self.open.dir }
+    fn location(&self) -> LogLocation<'a> {
+        LogLocation { disk: &*self.open.env.disk, dir: self.open.dir }
     }
 
     /// Finds the segments and removes orphaned indexes.
     fn over(open: &'a OpenLog<'a>, files: &[DirEntry]) -> Result<Self, StorageError> {
-        let place = Place { disk: &*open.env.disk, dir: open.dir };
+        let location = LogLocation { disk: &*open.env.disk, dir: open.dir };
         let mut logs = BTreeMap::new();
         let (mut indexes, mut time_indexes) = (BTreeMap::new(), BTreeMap::new());
         for file in files {
@@ -150,7 +150,7 @@ impl<'a> Opening<'a> {
         for orphan in orphans {
             let (dir, file) = (open.dir.display(), &orphan.name);
             tracing::warn!(%dir, file, "deleting an orphaned index without a log file");
-            leftovers::remove(place, &orphan.name)?;
+            leftovers::remove(location, &orphan.name)?;
         }
         let mut segments = VecDeque::new();
         let mut unindexed = HashSet::default();
@@ -174,11 +174,11 @@ impl<'a> Opening<'a> {
     fn load_clean(&mut self, visitor: &mut dyn BatchVisitor) -> Result<(), StorageError> {
         let last = self.segments.len().saturating_sub(1);
         self.rebuild_indexes(last)?;
-        let place = self.place();
+        let location = self.location();
         let Some(segment) = self.segments.back_mut() else { return Ok(()) };
         let base = segment.base_offset();
         if segment.size() == 0 || !self.unindexed.contains(&base) {
-            match segment.load_end(place) {
+            match segment.load_end(location) {
                 Ok(end) => {
                     self.end = end;
                     self.end_is_loaded = true;
@@ -216,14 +216,14 @@ impl<'a> Opening<'a> {
             let Some(mut empty) = self.segments.pop_front_if(|first| first.size() == 0) else {
                 break;
             };
-            empty.remove_empty(self.place())?;
+            empty.remove_empty(self.location())?;
         }
         Ok(())
     }
 
     /// Rebuilds the missing or wrongly sized indexes of the first `count` segments.
     fn rebuild_indexes(&mut self, count: usize) -> Result<(), StorageError> {
-        let place = self.place();
+        let location = self.location();
         let interval = self.open.config.index_interval_bytes;
         for at in 0..count {
             let limit = self.base_at(at + 1);
@@ -236,8 +236,8 @@ impl<'a> Opening<'a> {
                 partition = %self.open.partition, base_offset = %base,
                 "rebuilding a missing or corrupt index"
             );
-            let found = Segment::look(place, (base, size), limit, interval)?;
-            found.refuse_old_format(place, None)?;
+            let found = Segment::rescan(location, (base, size), limit, interval)?;
+            found.reject_old_format(location, None)?;
             segment.adopt(found);
             segment.close();
             self.recovery.rebuilt_indexes += 1;
@@ -259,7 +259,7 @@ impl<'a> Opening<'a> {
         let total: u64 = self.segments.iter().skip(first).map(|s| u64::from(s.size())).sum();
         let progress = self.open.progress;
         progress.will_scan(total);
-        let place = self.place();
+        let location = self.location();
         let LogState { clean, lost_power, recovery_point: synced, .. } = self.open.state;
         let mut expected = None;
         let mut good = first;
@@ -282,7 +282,7 @@ impl<'a> Opening<'a> {
             let may_be_torn = !clean && (next.is_none() || lost_power);
             let mut begin = Begin { inner: visitor, begun: &mut begun };
             let mut scan = Scan {
-                place,
+                location,
                 interval: self.open.config.index_interval_bytes,
                 limit: next,
                 torn_from: may_be_torn.then_some(synced),
@@ -297,19 +297,19 @@ impl<'a> Opening<'a> {
             self.recovery.segments += 1;
             self.recovery.batches += scanned.batches;
             self.recovery.bytes += scanned.bytes;
-            self.recovery.truncated_bytes += u64::from(scanned.cut());
+            self.recovery.truncated_bytes += u64::from(scanned.truncated_bytes());
             if let Some(torn) = scanned.torn {
-                self.say_torn(base, &torn);
+                self.log_torn_tail(base, &torn);
             }
         }
         self.end = expected.unwrap_or(self.end);
-        self.set_aside_behind(good)
+        self.quarantine_after(good)
     }
 
-    fn say_torn(&self, base: Offset, torn: &Damage) {
+    fn log_torn_tail(&self, base: Offset, torn: &Corruption) {
         tracing::warn!(
             partition = %self.open.partition,
-            file = %self.place().path(base, names::LOG).display(),
+            file = %self.location().path(base, names::LOG).display(),
             position = torn.position,
             bytes = torn.end - torn.position,
             log_end_offset = %torn.from,
@@ -320,18 +320,18 @@ impl<'a> Opening<'a> {
     }
 
     /// Quarantines all segments after the first `keep`, starting from the last.
-    fn set_aside_behind(&mut self, keep: usize) -> Result<(), StorageError> {
-        let place = self.place();
+    fn quarantine_after(&mut self, keep: usize) -> Result<(), StorageError> {
+        let location = self.location();
         while self.segments.len() > keep {
             let Some(mut segment) = self.segments.pop_back() else { break };
             self.recovery.removed_segments += 1;
             if segment.size() == 0 {
-                segment.remove_empty(place)?;
+                segment.remove_empty(location)?;
                 continue;
             }
             self.recovery.truncated_bytes += u64::from(segment.size());
             let base = segment.base_offset();
-            let kept = segment.set_aside(place)?;
+            let kept = segment.quarantine(location)?;
             tracing::warn!(
                 partition = %self.open.partition,
                 first_offset = %base,
@@ -344,8 +344,8 @@ impl<'a> Opening<'a> {
         if self.recovery.removed_segments > 0 {
             // A segment that reappeared after a power loss would follow the records written in its
             // place.
-            let synced = place.disk.sync_dir(place.dir);
-            synced.map_err(|error| StorageError::io("sync", place.dir, error))?;
+            let synced = location.disk.sync_dir(location.dir);
+            synced.map_err(|error| StorageError::io("sync", location.dir, error))?;
         }
         Ok(())
     }
@@ -361,7 +361,7 @@ impl<'a> Opening<'a> {
                 "truncating the whole log and quarantining its segments: the log end offset is \
                  below the log start offset"
             );
-            self.set_aside_behind(0)?;
+            self.quarantine_after(0)?;
         }
         let active = match self.segments.pop_back() {
             Some(mut last) => {
@@ -396,14 +396,14 @@ impl<'a> Opening<'a> {
         );
         log.opened_at(self.end, point, open.state);
         log.lost_from = lost_from;
-        if log.go_on_behind(open.now, open.state.end)? {
+        if log.skip_lost_tail(open.now, open.state.end)? {
             // Flush the intentional gap, so that the next recovery does not take it for a lost tail
             // and drop what follows.
             if let Some(job) = log.take_flush_job(open.now, log.next_offset)? {
                 log.flushed(job.run()?);
             }
         }
-        log.say_all_damage();
+        log.log_all_corruption();
         Ok(log)
     }
 }
@@ -412,23 +412,23 @@ impl Opening<'_> {
     /// The offset where the records end, if the log skipped a lost tail and has had no appends
     /// since. Followers still have to fetch past that gap.
     fn lost_from(&mut self, active: &Segment) -> Option<Offset> {
-        let place = self.place();
+        let location = self.location();
         let may_have = active.size() == 0 && !self.open.config.compact;
         let last = self.segments.back_mut().filter(|_| may_have)?;
         // An unreadable segment has lost more than its tail.
-        last.load_end(place).ok().filter(|end| *end < active.base_offset())
+        last.load_end(location).ok().filter(|end| *end < active.base_offset())
     }
 
     /// Loads the state needed to append to the last segment. The recovery scan may have started
     /// after corruption near its front.
     fn load_last(&mut self, mut last: Segment) -> Result<Segment, StorageError> {
-        let place = self.place();
-        match last.load_end(place) {
+        let location = self.location();
+        match last.load_end(location) {
             Err(StorageError::Corrupt { .. }) => {
                 let interval = self.open.config.index_interval_bytes;
                 let of = (last.base_offset(), last.size());
-                last.adopt(Segment::look(place, of, None, interval)?);
-                last.load_end(place)?;
+                last.adopt(Segment::rescan(location, of, None, interval)?);
+                last.load_end(location)?;
             }
             end => self.end = end?,
         }

@@ -101,7 +101,7 @@ fn ask<T>(log: &mut Log, question: impl Fn(&mut Log) -> Result<T, StorageError>)
     loop {
         match question(log) {
             Ok(answer) => return answer,
-            Err(error) => assert!(log.look_now(&error).unwrap(), "{error}"),
+            Err(error) => assert!(log.scan_now(&error).unwrap(), "{error}"),
         }
     }
 }
@@ -159,7 +159,7 @@ fn readable(log: &mut Log) -> Vec<i64> {
                 next = header.next_offset();
             }
             Err(StorageError::Damaged { next: behind, .. }) => next = behind,
-            Err(error) => assert!(log.look_now(&error).unwrap(), "{error}"),
+            Err(error) => assert!(log.scan_now(&error).unwrap(), "{error}"),
         }
     }
     found
@@ -287,15 +287,15 @@ fn a_lost_end_is_known_until_something_is_written_behind_it() {
     RealDisk.remove_file(&fixture.segment(last, names::LOG)).unwrap();
     let killed = LogState { end: Offset(200), ..LogState::default() };
     let (log, _) = fixture.open_as(killed);
-    assert_eq!(log.lost_end(), Some(last));
+    assert_eq!(log.lost_tail_start(), Some(last));
     drop(log);
     let stopped = LogState { clean: true, recovery_point: Offset(200), ..killed };
     let (mut log, _) = fixture.open_as(stopped);
-    assert_eq!((log.lost_end(), log.log_end_offset()), (Some(last), Offset(200)));
+    assert_eq!((log.lost_tail_start(), log.log_end_offset()), (Some(last), Offset(200)));
     append(&mut log, 5000);
-    assert_eq!(log.lost_end(), None);
+    assert_eq!(log.lost_tail_start(), None);
     drop(log);
-    assert_eq!(fixture.open_as(stopped).0.lost_end(), None);
+    assert_eq!(fixture.open_as(stopped).0.lost_tail_start(), None);
 }
 
 #[test]

@@ -12,9 +12,9 @@ use super::Log;
 use crate::storage::{DirHealth, DiskFile};
 
 /// The segment size from which space is preallocated; appends to smaller segments do not stall.
-pub(crate) const FIRST: u32 = 1 << 20;
+pub(crate) const MIN_PREALLOCATE_SIZE: u32 = 1 << 20;
 /// The maximum size of one preallocation.
-const MOST: u32 = 64 << 20;
+const MAX_STEP: u32 = 64 << 20;
 
 /// A preallocation to run on a thread that may block.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl ReserveJob {
             return;
         }
         match self.file.reserve(self.from.into(), self.len.into()) {
-            Ok(()) => self.health.took(self.len.into()),
+            Ok(()) => self.health.record_preallocated(self.len.into()),
             Err(error) => tracing::debug!(%error, "cannot preallocate segment space"),
         }
     }
@@ -54,7 +54,7 @@ pub(crate) struct Excess {
 
 impl Excess {
     /// Releases the space, unless a truncation has made the segment active again.
-    pub(crate) fn give_back(&self) -> io::Result<()> {
+    pub(crate) fn release(&self) -> io::Result<()> {
         // Hold the lock so that the segment is not reopened between the check and the truncation.
         let sealed = self.seal.0.lock();
         if *sealed { self.file.set_len(self.size.into()) } else { Ok(()) }
@@ -72,10 +72,10 @@ impl Reserved {
     /// The next range to preallocate for a segment of `size` bytes: as much again as it holds,
     /// before the current range runs out.
     fn next(&mut self, size: u32, limit: u32) -> Option<(u32, u32)> {
-        if size < FIRST || self.upto >= limit {
+        if size < MIN_PREALLOCATE_SIZE || self.upto >= limit {
             return None;
         }
-        let step = size.min(MOST);
+        let step = size.min(MAX_STEP);
         let from = self.upto.max(size);
         if from - size > step / 2 {
             return None;
@@ -126,8 +126,8 @@ impl Log {
         let size = self.active.size();
         let (from, len) = self.active.reserved().next(size, limit)?;
         let seal = self.active.reserved().shared_seal();
-        let (place, _, active) = self.parts();
-        let file = active.file(place).ok()?;
+        let (location, _, active) = self.parts();
+        let file = active.file(location).ok()?;
         Some(ReserveJob { file, from, len, seal, health: Arc::clone(&self.env.health) })
     }
 }
@@ -143,11 +143,11 @@ mod tests {
         let mut taken: Vec<(u32, u32)> = Vec::new();
         for size in (0..limit).step_by(16 << 10) {
             if let Some((from, len)) = reserved.next(size, limit) {
-                assert!(from >= size && len <= MOST);
+                assert!(from >= size && len <= MAX_STEP);
                 taken.push((from, len));
             }
         }
-        assert_eq!(taken.first(), Some(&(FIRST, FIRST)));
+        assert_eq!(taken.first(), Some(&(MIN_PREALLOCATE_SIZE, MIN_PREALLOCATE_SIZE)));
         let ends = taken.iter().map(|(from, len)| from + len);
         assert!(ends.zip(taken.iter().skip(1)).all(|(end, (from, _))| end == *from));
         assert_eq!(taken.last().map(|(from, len)| from + len), Some(limit));

@@ -56,7 +56,7 @@ impl DeleteJob {
             other => other,
         };
         let judged = |path: &PathBuf, result| {
-            gone(result).map_err(|e| self.health.judge(StorageError::io("delete", path, e)))
+            gone(result).map_err(|e| self.health.handle_error(StorageError::io("delete", path, e)))
         };
         // Continue after a failure to free as much space as possible; the next start removes the
         // rest.
@@ -115,7 +115,7 @@ impl Log {
         let before_start = self.count_before_start(settled);
         self.retire_first(now, before_start, Reason::LogStart, &mut retired)?;
         if self.config.delete {
-            let too_much = self.count_too_much(settled);
+            let too_much = self.count_over_size(settled);
             self.retire_first(now, too_much, Reason::Size, &mut retired)?;
             let too_old = self.count_too_old(now, high_watermark)?;
             self.retire_first(now, too_old, Reason::Age, &mut retired)?;
@@ -135,18 +135,18 @@ impl Log {
     /// Counts the segments before the log start offset. The active one is only included when disk
     /// space is needed.
     fn count_before_start(&self, high_watermark: Offset) -> usize {
-        let lacks_room = self.env.health.is_refusing();
+        let lacks_space = self.env.health.is_rejecting();
         self.spans()
             .take_while(|(segment, end, active)| {
                 let goes = *end <= self.log_start
                     || Bug::DeleteTooMuch.is_planted() && segment.base_offset() < self.log_start;
-                let may_go = !active || lacks_room && segment.size() > 0;
+                let may_go = !active || lacks_space && segment.size() > 0;
                 may_go && *end <= high_watermark && goes
             })
             .count()
     }
 
-    fn count_too_much(&self, high_watermark: Offset) -> usize {
+    fn count_over_size(&self, high_watermark: Offset) -> usize {
         let Ok(limit) = u64::try_from(self.config.retention_bytes) else { return 0 };
         let Some(mut excess) = self.size_in_bytes().checked_sub(limit) else { return 0 };
         if Bug::RetainTooLittle.is_planted() {
@@ -173,7 +173,9 @@ impl Log {
             if empty || *end > high_watermark {
                 return Ok(at);
             }
-            if !self.ask(at, |place, segment| segment.is_too_old(place, now, retention))? {
+            if !self.with_segment(at, |location, segment| {
+                segment.is_too_old(location, now, retention)
+            })? {
                 return Ok(at);
             }
         }
@@ -191,7 +193,7 @@ impl Log {
             // A log always needs an active segment. If the disk is too full to roll, delete only
             // the others.
             let rolled = self.roll_at(now, self.next_offset).map(drop);
-            rolled.or_else(StorageError::unless_it_passes)?;
+            rolled.or_else(StorageError::ignore_if_transient)?;
         }
         let count = count.min(self.closed.len());
         for _ in 0..count {
@@ -222,8 +224,8 @@ impl Log {
     /// Renames a segment's files and schedules their deletion.
     pub(super) fn retire(&mut self, now: Tick, segment: &mut Segment) -> Result<(), StorageError> {
         self.open_files.retain(|base| *base != segment.base_offset());
-        let (place, _, _) = self.parts();
-        let renamed = segment.retire(place);
+        let (location, _, _) = self.parts();
+        let renamed = segment.retire(location);
         let files = self.poison(renamed)?;
         let due = now.monotonic_ms.saturating_add(self.config.file_delete_delay_ms);
         self.deletions.waiting.push_back((due, files));

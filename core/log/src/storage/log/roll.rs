@@ -5,12 +5,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use ottla_wire::base::{Offset, Tick, TopicPartition};
 
 use super::Log;
-use crate::storage::index::Place;
+use crate::storage::index::LogLocation;
 use crate::storage::segment::{MAX_SIZE, Segment};
 use crate::storage::{LogConfig, StorageError};
 
 /// The maximum number of closed segments per log that await a sync, each with three open files.
-const MOST_UNSYNCED: usize = 32;
+const MAX_UNSYNCED_SEGMENTS: usize = 32;
 
 impl Log {
     /// Kafka's condition (`LogSegment.shouldRoll`): the bytes do not fit, the segment is too old,
@@ -24,33 +24,35 @@ impl Log {
     ) -> bool {
         let active = &self.active;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let room = self.config.segment_bytes.min(MAX_SIZE).checked_sub(bytes);
-        let full = active.size() > 0 && room.is_none_or(|room| active.size() > room);
+        let available = self.config.segment_bytes.min(MAX_SIZE).checked_sub(bytes);
+        let full = active.size() > 0 && available.is_none_or(|available| active.size() > available);
         let waited = active.time_waited(now.wall_ms, timestamp);
         let old = self.config.segment_ms >= 0
             && active.size() > 0
             && waited > self.config.segment_ms.saturating_sub(active.jitter_ms());
-        let asked = full || old || active.index_is_full(self.config.segment_index_bytes);
-        let over = MAX_SIZE.checked_sub(bytes).is_none_or(|room| active.size() > room);
-        (asked && !self.lags()) || (over && active.size() > 0) || !active.can_hold(last_offset)
+        let due = full || old || active.index_is_full(self.config.segment_index_bytes);
+        let over = MAX_SIZE.checked_sub(bytes).is_none_or(|available| active.size() > available);
+        (due && !self.has_flush_backlog())
+            || (over && active.size() > 0)
+            || !active.can_hold(last_offset)
     }
 
     /// Whether so many closed segments await a sync, with their files open, that rolling is
     /// deferred while the active segment can still grow. Settings can demand a segment per batch,
     /// faster than any disk can sync.
-    fn lags(&self) -> bool {
+    fn has_flush_backlog(&self) -> bool {
         // An in-flight flush keeps those files open too.
         let synced = if self.is_flushing() { self.recovery_point() } else { self.next_offset };
         let waits = |segment: &Segment| {
             segment.is_open() && (segment.is_unsynced() || segment.base_offset() >= synced)
         };
-        self.closed.len() >= MOST_UNSYNCED
-            && self.closed.iter().rev().take(MOST_UNSYNCED).all(waits)
+        self.closed.len() >= MAX_UNSYNCED_SEGMENTS
+            && self.closed.iter().rev().take(MAX_UNSYNCED_SEGMENTS).all(waits)
     }
 
     /// Whether `bytes`, which include `batches` earlier batches not yet written and end at offset
     /// `last`, fit in the active segment. The first batch of a segment is always written alone.
-    pub(in crate::storage) fn has_room(
+    pub(in crate::storage) fn fits_active_segment(
         &self,
         now: Tick,
         (bytes, batches): (usize, usize),
@@ -81,8 +83,8 @@ impl Log {
             // an empty index full.
             return Ok(base);
         }
-        let (place, _, active) = self.parts();
-        match active.seal(place) {
+        let (location, _, active) = self.parts();
+        match active.seal(location) {
             // A corrupt index is rebuilt when the segment is next read.
             Err(StorageError::Corrupt { .. }) | Ok(()) => {}
             failed => self.poison(failed)?,
@@ -103,9 +105,9 @@ impl Log {
     /// Ensures that the next record gets an offset of at least `end`, which the log is known to
     /// have reached, so that no offset is reused. The extent of corruption at the tail is unknown,
     /// so nothing is appended after it in the same file. Returns true if this leaves a gap.
-    pub(super) fn go_on_behind(&mut self, now: Tick, end: Offset) -> Result<bool, StorageError> {
+    pub(super) fn skip_lost_tail(&mut self, now: Tick, end: Offset) -> Result<bool, StorageError> {
         let active = &self.active;
-        let ends_whole = active.damage().last().is_none_or(|damage| damage.next.is_some());
+        let ends_whole = active.corruptions().last().is_none_or(|damage| damage.next.is_some());
         let mut from = end.max(self.next_offset);
         if from == self.next_offset && ends_whole {
             return Ok(false);
@@ -128,8 +130,8 @@ impl Log {
     pub(super) fn fresh_segment(&self, now: Tick, base: Offset) -> Result<Segment, StorageError> {
         let jitter = jitter(&self.config, &self.partition, base);
         let mut fresh = Segment::new(base, now.wall_ms, jitter);
-        let place = Place { disk: &*self.env.disk, dir: &self.dir };
-        self.poison(fresh.file(place))?;
+        let location = LogLocation { disk: &*self.env.disk, dir: &self.dir };
+        self.poison(fresh.file(location))?;
         Ok(fresh)
     }
 }
@@ -137,12 +139,12 @@ impl Log {
 /// The jitter subtracted from `segment.ms` for one segment, up to `segment.jitter.ms`, so that many
 /// partitions do not roll at once. Kafka picks it at random; core has no RNG and uses a hash.
 pub(super) fn jitter(config: &LogConfig, partition: &TopicPartition, base: Offset) -> i64 {
-    let most = config.segment_jitter_ms.min(config.segment_ms);
-    if most <= 0 {
+    let max = config.segment_jitter_ms.min(config.segment_ms);
+    if max <= 0 {
         return 0;
     }
     let mut hasher = DefaultHasher::new();
     partition.hash(&mut hasher);
     base.hash(&mut hasher);
-    (hasher.finish() >> 1).cast_signed() % most
+    (hasher.finish() >> 1).cast_signed() % max
 }

@@ -6,7 +6,7 @@ use ottla_wire::record::{BatchHeader, RecordIter, TimestampType, decompress, ver
 
 use super::Log;
 use crate::storage::error::Problem;
-use crate::storage::index::Place;
+use crate::storage::index::LogLocation;
 use crate::storage::segment::{Segment, Step};
 use crate::storage::{StorageError, names};
 
@@ -33,11 +33,11 @@ impl Log {
     ) -> Result<Option<TimestampHit>, StorageError> {
         let start = self.log_start;
         for at in 0..self.segment_count() {
-            let hit = self.ask(at, |place, segment| {
-                if segment.largest(place)?.timestamp < timestamp {
+            let hit = self.with_segment(at, |location, segment| {
+                if segment.largest(location)?.timestamp < timestamp {
                     return Ok(None);
                 }
-                first_since(place, segment, timestamp, start)
+                first_since(location, segment, timestamp, start)
             })?;
             if hit.is_some() {
                 return Ok(hit);
@@ -50,14 +50,14 @@ impl Log {
     pub fn offset_of_max_timestamp(&mut self) -> Result<Option<TimestampHit>, StorageError> {
         let mut best: Option<(i64, Offset, usize)> = None;
         for at in 0..self.segment_count() {
-            let largest = self.ask(at, |place, segment| segment.largest(place))?;
+            let largest = self.with_segment(at, |location, segment| segment.largest(location))?;
             if largest.timestamp >= 0 && best.is_none_or(|(time, ..)| largest.timestamp > time) {
                 best = Some((largest.timestamp, largest.offset, at));
             }
         }
         let Some((largest, offset, at)) = best else { return Ok(None) };
-        self.ask(at, |place, segment| match segment.find_step(place, offset)? {
-            Some(step) => first_record(place, segment, step, |time, _| time == largest),
+        self.with_segment(at, |location, segment| match segment.find_step(location, offset)? {
+            Some(step) => first_record(location, segment, step, |time, _| time == largest),
             None => Ok(None),
         })
     }
@@ -65,15 +65,15 @@ impl Log {
 
 /// The first record of a segment, at or after `start`, whose timestamp is at least `timestamp`.
 fn first_since(
-    place: Place<'_>,
+    location: LogLocation<'_>,
     segment: &mut Segment,
     timestamp: i64,
     start: Offset,
 ) -> Result<Option<TimestampHit>, StorageError> {
     let mut from = start;
-    while let Some(step) = segment.find_timestamp(place, timestamp, from)? {
+    while let Some(step) = segment.find_timestamp(location, timestamp, from)? {
         let wanted = |time, offset| time >= timestamp && offset >= start;
-        let hit = first_record(place, segment, step, wanted)?;
+        let hit = first_record(location, segment, step, wanted)?;
         if hit.is_some() {
             return Ok(hit);
         }
@@ -84,13 +84,13 @@ fn first_since(
 
 /// The first record of a batch that satisfies `wanted`.
 fn first_record(
-    place: Place<'_>,
+    location: LogLocation<'_>,
     segment: &mut Segment,
     step: Step,
     wanted: impl Fn(i64, Offset) -> bool,
 ) -> Result<Option<TimestampHit>, StorageError> {
-    let file = segment.file(place)?;
-    let path = || place.path(segment.base_offset(), names::LOG);
+    let file = segment.file(location)?;
+    let path = || location.path(segment.base_offset(), names::LOG);
     let corrupt = |problem| StorageError::Corrupt {
         path: path(),
         position: u64::from(step.position),

@@ -24,7 +24,7 @@ impl Log {
             self.truncate_fully(now, offset)?;
             return Ok(true);
         }
-        self.history = Arc::default();
+        self.generation = Arc::default();
         let removes = self.active.base_offset() > offset;
         // Delete from the end, so that the remaining segments are always a prefix of the log.
         while self.active.base_offset() > offset {
@@ -32,16 +32,16 @@ impl Log {
             self.open_files.retain(|base| *base != previous.base_offset());
             let mut last = std::mem::replace(&mut self.active, previous);
             let retired = self.retire(now, &mut last);
-            self.whole(retired)?;
+            self.fail_dir_on_io_error(retired)?;
         }
-        let (place, _, active) = self.parts();
+        let (location, _, active) = self.parts();
         active.reserved().reopen();
-        let cut = active.truncate_to(place, offset);
-        let end = self.whole(cut)?.unwrap_or(offset).min(offset);
+        let truncated = active.truncate_to(location, offset);
+        let end = self.fail_dir_on_io_error(truncated)?.unwrap_or(offset).min(offset);
         self.ended_at(end);
-        self.sync_cut()?;
+        self.sync_truncation()?;
         if removes {
-            self.sync_names()?;
+            self.sync_partition_dir()?;
         }
         tracing::info!(partition = %self.partition, log_end_offset = %end, "truncated the log to log_end_offset: its tail was \
              lost or diverges from the log it replicates");
@@ -51,7 +51,7 @@ impl Log {
     /// The base offset of the batch that contains `offset`; `offset` itself if none does.
     pub(crate) fn batch_start(&mut self, offset: Offset) -> Result<Offset, StorageError> {
         let at = self.closed.partition_point(|segment| segment.base_offset() <= offset);
-        let (place, closed, active) = self.parts();
+        let (location, closed, active) = self.parts();
         let segment = if active.base_offset() <= offset {
             active
         } else {
@@ -60,7 +60,7 @@ impl Log {
                 None => return Ok(offset),
             }
         };
-        let found = segment.find(place, offset)?;
+        let found = segment.find(location, offset)?;
         Ok(found.map_or(offset, |found| found.base_offset.min(offset)))
     }
 
@@ -68,43 +68,47 @@ impl Log {
     /// [`LogDir::truncate_fully`](crate::storage::LogDir::truncate_fully).
     pub fn truncate_fully(&mut self, now: Tick, offset: Offset) -> Result<(), StorageError> {
         self.env.health.check()?;
-        self.history = Arc::default();
+        self.generation = Arc::default();
         let fresh = self.fresh_segment(now, offset)?;
         let mut last = std::mem::replace(&mut self.active, fresh);
         let mut retired = self.retire(now, &mut last);
         while let Some(mut segment) = self.closed.pop_back() {
             retired = retired.and_then(|()| self.retire(now, &mut segment));
         }
-        self.whole(retired)?;
+        self.fail_dir_on_io_error(retired)?;
         self.open_files.clear();
         self.flush.rolled();
         self.ended_at(offset);
         self.log_start = offset;
-        self.sync_names()
+        self.sync_partition_dir()
     }
 
     /// Makes the truncation durable. If it were lost after the next roll, old records would precede
     /// new ones with the same offsets.
-    fn sync_cut(&mut self) -> Result<(), StorageError> {
+    fn sync_truncation(&mut self) -> Result<(), StorageError> {
         let mut files = Vec::new();
-        let (place, _, active) = self.parts();
-        let prepared = active.prepare_sync(place);
-        active.take_unsynced(place, false, &mut files);
-        self.whole(prepared)?;
+        let (location, _, active) = self.parts();
+        let prepared = active.prepare_sync(location);
+        active.take_unsynced(location, false, &mut files);
+        self.fail_dir_on_io_error(prepared)?;
         let synced = files.iter().try_for_each(|file| file.sync(&*self.env.disk));
-        self.whole(synced.map_err(|error| StorageError::io("sync", &self.dir, error)))
+        self.fail_dir_on_io_error(
+            synced.map_err(|error| StorageError::io("sync", &self.dir, error)),
+        )
     }
 
     /// Makes the segment deletions durable: a deleted segment that reappeared after a power loss
     /// would append old records to the new ones. Truncation is rare, so the cost is acceptable.
-    fn sync_names(&self) -> Result<(), StorageError> {
+    fn sync_partition_dir(&self) -> Result<(), StorageError> {
         let synced = self.env.disk.sync_dir(&self.dir);
-        self.whole(synced.map_err(|error| StorageError::io("sync", &self.dir, error)))
+        self.fail_dir_on_io_error(
+            synced.map_err(|error| StorageError::io("sync", &self.dir, error)),
+        )
     }
 
     /// Takes the log directory offline on any I/O error, because a partially truncated log must not
     /// be written to.
-    fn whole<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+    fn fail_dir_on_io_error<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         result.map_err(|error| match error {
             StorageError::Io { .. } => self.env.health.fail(error),
             other => other,

@@ -42,7 +42,7 @@ impl WriteBack {
 #[derive(Debug)]
 pub struct WriteBackJob {
     /// The file, start position and length of each range.
-    pub(super) pieces: Vec<(Arc<dyn DiskFile>, u32, u32)>,
+    pub(super) ranges: Vec<(Arc<dyn DiskFile>, u32, u32)>,
     health: Arc<DirHealth>,
     dir: Arc<std::path::Path>,
     upto: u64,
@@ -56,8 +56,8 @@ impl WriteBackJob {
     /// Fails on a write-back error. The kernel reports it only once, so a later sync would miss it;
     /// the log directory goes offline as after a failed sync.
     pub fn run(self) -> Result<u64, StorageError> {
-        let mut pieces = self.pieces.iter();
-        let written = pieces
+        let mut ranges = self.ranges.iter();
+        let written = ranges
             .try_for_each(|(file, from, len)| file.write_back(u64::from(*from), u64::from(*len)));
         let failed = |error| self.health.fail(StorageError::io("write", &self.dir, error));
         written.map_err(failed).map(|()| self.upto)
@@ -72,28 +72,28 @@ impl Log {
     }
 
     /// Returns a job that writes back about `max_bytes` of the oldest dirty data.
-    pub fn take_write_back_job(&mut self, most: u32) -> WriteBackJob {
+    pub fn take_write_back_job(&mut self, max_bytes: u32) -> WriteBackJob {
         let (base, mut from) = self.write_back.next;
         let first = self.segment_for(base);
-        let (place, closed, active) = self.parts();
-        let mut room = most;
-        let mut pieces = Vec::new();
+        let (location, closed, active) = self.parts();
+        let mut budget = max_bytes;
+        let mut ranges = Vec::new();
         let mut next = (base, from);
         let last = active.base_offset();
         for segment in closed.range_mut(first..).chain(std::iter::once(active)) {
             let (base, size) = (segment.base_offset(), segment.size());
             let end = if base == last { size - size % PAGE } else { size };
-            let len = end.saturating_sub(from).min(room);
+            let len = end.saturating_sub(from).min(budget);
             // A closed file has already been synced, so it is not reopened for write-back.
             if len > 0
                 && segment.is_open()
-                && let Ok(file) = segment.file(place)
+                && let Ok(file) = segment.file(location)
             {
-                pieces.push((file, from, len));
+                ranges.push((file, from, len));
             }
             next = (base, from + len);
-            room -= len;
-            if room == 0 {
+            budget -= len;
+            if budget == 0 {
                 break;
             }
             from = 0;
@@ -101,10 +101,10 @@ impl Log {
         let state = &mut self.write_back;
         state.next = next;
         // If budget remains, everything except the last page was taken.
-        state.taken = if room > 0 { state.appended } else { state.taken + u64::from(most) };
+        state.taken = if budget > 0 { state.appended } else { state.taken + u64::from(max_bytes) };
         state.taken = state.taken.min(state.appended);
         let (health, dir) = (Arc::clone(&self.env.health), Arc::clone(&self.dir));
-        WriteBackJob { pieces, health, dir, upto: self.write_back.taken }
+        WriteBackJob { ranges, health, dir, upto: self.write_back.taken }
     }
 
     /// Completes a write-back job.

@@ -7,7 +7,7 @@
 mod joining;
 mod pieces;
 mod read;
-mod shed;
+mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -18,13 +18,13 @@ pub use joining::JoiningMark;
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::TopicId;
 pub use read::read_metadata;
-pub use shed::shed_covered;
+pub use repair::drop_corrupt_prefix;
 
 use super::{Problem, StorageError};
 
 /// The contents of a metadata log.
 #[derive(Clone, Debug, Default)]
-pub struct MetadataSeen {
+pub struct MetadataScan {
     /// The metadata image at the end of the log. After a fault it is best effort and skips
     /// unreadable entries.
     pub image: MetadataImage,

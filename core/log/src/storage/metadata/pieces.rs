@@ -13,7 +13,7 @@ const SECTOR: usize = 512;
 #[derive(Debug, PartialEq)]
 pub(super) enum Piece<'a> {
     /// A batch with a valid size, checksum and offset.
-    Whole {
+    Valid {
         /// The batch's byte position.
         position: usize,
         /// The batch header.
@@ -42,20 +42,20 @@ pub(super) fn pieces(bytes: &[u8], base: Offset) -> Vec<Piece<'_>> {
         match batch(rest) {
             Ok((header, whole)) if header.base_offset == next => {
                 next = header.next_offset();
-                pieces.push(Piece::Whole { position, header, bytes: whole });
+                pieces.push(Piece::Valid { position, header, bytes: whole });
                 position += whole.len();
             }
             wrong => {
                 let problem = wrong.err().unwrap_or(Problem::Offsets);
                 let found = (1..rest.len()).find_map(|skipped| {
-                    let goes_on = continues(rest.get(skipped..)?, next, skipped)?;
-                    Some((skipped, goes_on))
+                    let resume_at = continues(rest.get(skipped..)?, next, skipped)?;
+                    Some((skipped, resume_at))
                 });
                 let torn = found.is_none() && is_torn(rest, position);
                 pieces.push(Piece::Bad { position, problem, torn });
-                let (skipped, goes_on) = found.unwrap_or((rest.len(), next));
+                let (skipped, resume_at) = found.unwrap_or((rest.len(), next));
                 position += skipped;
-                next = goes_on;
+                next = resume_at;
             }
         }
     }
@@ -80,10 +80,10 @@ fn continues(bytes: &[u8], next: Offset, skipped: usize) -> Option<Offset> {
     if bytes.get(16) != Some(&2) {
         return None;
     }
-    let most = i64::try_from(skipped).unwrap_or(i64::MAX);
+    let max_gap = i64::try_from(skipped).unwrap_or(i64::MAX);
     let offset = batch(bytes).ok()?.0.base_offset;
     let ahead = offset.0.saturating_sub(next.0);
-    (0..=most).contains(&ahead).then_some(offset)
+    (0..=max_gap).contains(&ahead).then_some(offset)
 }
 
 /// Whether the last batch is incomplete or has a sector that was never written.

@@ -9,7 +9,7 @@ use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchIter, RecordIter, decompress, verify_crc};
 
 use super::pieces::{Piece, pieces};
-use super::{MetadataFault, MetadataSeen};
+use super::{MetadataFault, MetadataScan};
 use crate::storage::names::{self, FileKind};
 use crate::storage::{Disk, Problem, StorageError};
 
@@ -81,10 +81,10 @@ pub fn read_metadata(
     disk: &dyn Disk,
     dir: &Path,
     was_closed: bool,
-) -> Result<Option<MetadataSeen>, StorageError> {
+) -> Result<Option<MetadataScan>, StorageError> {
     let Some(files) = Files::list(disk, dir)? else { return Ok(None) };
     let is_joining = super::JoiningMark::of(dir).is_set(disk)?;
-    Ok(Some(MetadataSeen { is_joining, ..scan(disk, &files, was_closed)?.finish(&files) }))
+    Ok(Some(MetadataScan { is_joining, ..scan(disk, &files, was_closed)?.finish(&files) }))
 }
 
 /// The fault of a metadata log, if any, tolerating a tail torn by a crash.
@@ -112,7 +112,7 @@ fn scan(disk: &dyn Disk, files: &Files, was_closed: bool) -> Result<Reading, Sto
 /// The state of a metadata log scan.
 #[derive(Default)]
 struct Reading {
-    seen: MetadataSeen,
+    seen: MetadataScan,
     /// The records of each entry, in order.
     entries: Vec<Vec<MetadataRecord>>,
     /// The first offset not covered by a snapshot.
@@ -162,7 +162,7 @@ impl Reading {
         let mut bad = None;
         for piece in pieces(bytes, base) {
             match piece {
-                Piece::Whole { position, header, bytes } => {
+                Piece::Valid { position, header, bytes } => {
                     let offset = header.base_offset;
                     if bound.is_some_and(|bound| offset >= bound) {
                         break;
@@ -228,7 +228,7 @@ impl Reading {
         }
     }
 
-    fn finish(mut self, files: &Files) -> MetadataSeen {
+    fn finish(mut self, files: &Files) -> MetadataScan {
         self.seen.is_empty = files.voted && self.next == Offset::ZERO;
         let all: Vec<MetadataRecord> = self.entries.iter().flatten().cloned().collect();
         let whole = MetadataImage::default().apply(&all);

@@ -40,7 +40,7 @@ fn put(disk: &CrashDisk, name: &str, content: &[u8]) {
     }
 }
 
-fn read(disk: &CrashDisk, was_closed: bool) -> MetadataSeen {
+fn read(disk: &CrashDisk, was_closed: bool) -> MetadataScan {
     read_metadata(disk, Path::new(DIR), was_closed).unwrap().unwrap()
 }
 
@@ -141,14 +141,14 @@ fn is_mended(disk: &CrashDisk) {
     let logs: Vec<&str> =
         files.iter().map(|f| f.name.as_str()).filter(|n| n.ends_with(".log")).collect();
     assert_eq!(logs, ["00000000000000000006.log"]);
-    assert!(!shed_covered(disk, Path::new(DIR)).unwrap(), "nothing is left to do");
+    assert!(!drop_corrupt_prefix(disk, Path::new(DIR)).unwrap(), "nothing is left to do");
 }
 
 #[test]
 fn what_the_snapshot_holds_may_be_damaged() {
     let disk = covered();
     assert_eq!(read(&disk, true).fault, None);
-    assert!(shed_covered(&disk, Path::new(DIR)).unwrap());
+    assert!(drop_corrupt_prefix(&disk, Path::new(DIR)).unwrap());
     is_mended(&disk);
 }
 
@@ -158,10 +158,10 @@ fn a_crash_while_damage_is_taken_away_costs_nothing() {
         let disk = covered();
         let calls = disk.calls();
         disk.fault_at(calls + at, Fault::PowerLoss);
-        let ended = shed_covered(&disk, Path::new(DIR)).is_ok();
+        let ended = drop_corrupt_prefix(&disk, Path::new(DIR)).is_ok();
         for survival in [Survival::Written, Survival::Synced, Survival::Random(at)] {
             let after = disk.restart(survival);
-            shed_covered(&after, Path::new(DIR)).unwrap();
+            drop_corrupt_prefix(&after, Path::new(DIR)).unwrap();
             is_mended(&after);
         }
         if ended {
@@ -179,7 +179,7 @@ fn damage_behind_the_snapshot_is_refused_and_left_as_it_is() {
     let disk = with_log(&log);
     put_snapshot(&disk, 6);
     let calls = disk.calls();
-    let error = shed_covered(&disk, Path::new(DIR)).unwrap_err();
+    let error = drop_corrupt_prefix(&disk, Path::new(DIR)).unwrap_err();
     let expected = format!("00000000000000000000.log at byte {eighth}: checksum mismatch");
     assert!(error.to_string().ends_with(&expected), "{error}");
     assert_eq!(disk.calls(), calls, "nothing was written");

@@ -144,8 +144,8 @@ impl PartitionLog {
         let checked = match (records, from_client) {
             (Records::Checked(checked), _) => *checked,
             (Records::Built(batch), true) => validate_built(batch, rules, now.wall_ms),
-            (Records::Foreign(bytes), true) => validate(bytes, rules, now.wall_ms),
-            (Records::Foreign(bytes), false) => validate_internal(bytes, rules, now.wall_ms),
+            (Records::Untrusted(bytes), true) => validate(bytes, rules, now.wall_ms),
+            (Records::Untrusted(bytes), false) => validate_internal(bytes, rules, now.wall_ms),
             (Records::Built(batch), false) => {
                 validate_internal(batch.to_bytes(), rules, now.wall_ms)
             }
@@ -168,8 +168,8 @@ impl PartitionLog {
                 return Ok(Examined::Duplicate(info));
             }
             // Check free space last, because a duplicate needs none.
-            if let Err(error) = self.log.health().check_room() {
-                self.producers.refused(&producer);
+            if let Err(error) = self.log.health().check_free_space() {
+                self.producers.on_rejected(&producer);
                 return Err(error.into());
             }
         }
@@ -197,12 +197,12 @@ impl PartitionLog {
         mut producer: ProducerBatch,
         epoch: LeaderEpoch,
     ) -> Result<AppendInfo, AppendError> {
-        let meta = place(checked, &mut producer, self.log.log_end_offset(), epoch);
+        let meta = assign_offsets(checked, &mut producer, self.log.log_end_offset(), epoch);
         self.changed = true;
         let header = checked.header.encode();
         let parts = [IoSlice::new(&header), IoSlice::new(&checked.payload)];
         let written = self.log.append_parts(now, &parts, &[meta]);
-        let written = written.inspect_err(|_| self.producers.refused(&producer))?;
+        let written = written.inspect_err(|_| self.producers.on_rejected(&producer))?;
         self.appended(written, epoch, written.first_offset)?;
         self.producers.apply(&producer);
         Ok(AppendInfo {
@@ -219,13 +219,13 @@ impl PartitionLog {
 }
 
 /// Assigns a batch its leader epoch and its offsets, starting at `first`.
-pub(super) fn place(
+pub(super) fn assign_offsets(
     checked: &mut Validated,
     producer: &mut ProducerBatch,
     first: Offset,
     epoch: LeaderEpoch,
 ) -> BatchMeta {
-    checked.stamp(first, epoch);
+    checked.assign_offsets(first, epoch);
     producer.base_offset = first;
     BatchMeta {
         size: u32::try_from(checked.size()).unwrap_or(u32::MAX),

@@ -9,7 +9,7 @@ use ottla_wire::record::{
     Batch, BatchBuilder, BatchIter, Compression, NO_TIMESTAMP, RecordError, verify_crc,
 };
 
-use super::gather::Together;
+use super::gather::PendingWrite;
 use super::{AppendInfo, BatchMeta, PartitionLog, StorageError};
 use crate::partition::ProducerBatch;
 use crate::storage::LogDir;
@@ -23,7 +23,7 @@ pub struct Replicated {
     /// Whether a new segment was rolled, so that the older ones should be flushed.
     pub rolled: bool,
     /// Why the append stopped early: the fetched data was malformed or failed its checksum.
-    pub damage: Option<RecordError>,
+    pub corruption: Option<RecordError>,
 }
 
 /// Consecutive batches of a fetch response that are written together.
@@ -47,7 +47,7 @@ impl PartitionLog {
         now: Tick,
         records: &[u8],
     ) -> Result<Replicated, StorageError> {
-        self.check_room()?;
+        self.check_free_space()?;
         let mut done = Replicated::default();
         let mut run = Run::default();
         for batch in BatchIter::new(records) {
@@ -56,7 +56,7 @@ impl PartitionLog {
                 Ok(batch) => batch,
                 Err(RecordError::Truncated { .. }) => break,
                 Err(damage) => {
-                    done.damage = Some(damage);
+                    done.corruption = Some(damage);
                     break;
                 }
             };
@@ -78,10 +78,10 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Fails if the directory is offline or low on space.
-    pub fn check_room(&self) -> Result<(), StorageError> {
+    pub fn check_free_space(&self) -> Result<(), StorageError> {
         let health = self.log.health();
         let is_own = is_internal_topic(&self.log.partition().topic);
-        if is_own && !health.is_full() { health.check() } else { health.check_room() }
+        if is_own && !health.is_full() { health.check() } else { health.check_free_space() }
     }
 
     /// The base offset of the first fetched batch, if this log is empty and starts inside that
@@ -97,9 +97,10 @@ impl PartitionLog {
     /// Whether a batch can share a segment and a write with the preceding ones.
     fn continues(&self, now: Tick, run: &Run, batch: &Batch<'_>) -> bool {
         let (header, size) = (&batch.header, batch.bytes.len());
-        let before = Together { count: run.metas.len(), bytes: run.bytes, epoch: run.epoch };
+        let before = PendingWrite { count: run.metas.len(), bytes: run.bytes, epoch: run.epoch };
         let place = (header.max_timestamp, header.last_offset());
-        run.metas.is_empty() || self.takes(now, &before, size, header.partition_leader_epoch, place)
+        run.metas.is_empty()
+            || self.can_coalesce(now, &before, size, header.partition_leader_epoch, place)
     }
 
     fn write_run(
@@ -116,7 +117,7 @@ impl PartitionLog {
         self.changed = true;
         let written = self.log.append_parts(now, &[IoSlice::new(batches)], &metas)?;
         self.appended(written, epoch, first.base_offset)?;
-        if !Bug::FollowerForgets.is_planted() {
+        if !Bug::FollowerSkipsProducerState.is_planted() {
             producers.iter().for_each(|batch| self.producers.apply(batch));
         }
         done.bytes += bytes as u64;
@@ -127,7 +128,7 @@ impl PartitionLog {
     /// Starts a leader epoch at the log end offset when this broker becomes leader. Followers that
     /// fetch before its first record already learn of it.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
-        self.owes_epochs |= self.epochs.assign(epoch, self.log.log_end_offset());
+        self.epochs_dirty |= self.epochs.assign(epoch, self.log.log_end_offset());
     }
 
     /// Appends an empty batch at the log end offset if the log's tail was lost. Followers can only
@@ -136,12 +137,12 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Fails on a log directory error.
-    pub fn mark_lost_end(
+    pub fn mark_lost_tail(
         &mut self,
         now: Tick,
         epoch: LeaderEpoch,
     ) -> Result<Option<AppendInfo>, StorageError> {
-        if self.log.lost_end().is_none() {
+        if self.log.lost_tail_start().is_none() {
             return Ok(None);
         }
         let at = self.log.log_end_offset();
@@ -176,7 +177,7 @@ impl PartitionLog {
     /// epoch not above this log's last one, and `end` is its end offset on the leader (KIP-101,
     /// KIP-279).
     #[must_use]
-    pub fn common_end(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
+    pub fn truncation_offset(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
         let own_end = self.log.log_end_offset();
         let own = self.epochs.end_offset_for(epoch, own_end);
         own.map_or(own_end, |(_, own_until)| own_until).min(end).min(own_end)
@@ -193,11 +194,11 @@ impl PartitionLog {
         now: Tick,
         offset: Offset,
     ) -> Result<bool, StorageError> {
-        let cut = dir.truncate(&mut self.log, now, offset)?;
-        if cut {
-            self.was_cut(now)?;
+        let truncated = dir.truncate(&mut self.log, now, offset)?;
+        if truncated {
+            self.on_truncated(now)?;
         }
-        Ok(cut)
+        Ok(truncated)
     }
 
     /// Empties the log and restarts it at `offset`, because the leader has nothing earlier. Blocks
@@ -205,7 +206,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Fails on a log directory error.
-    pub fn restart_at(
+    pub fn truncate_fully_and_start_at(
         &mut self,
         dir: &LogDir,
         now: Tick,
@@ -216,7 +217,7 @@ impl PartitionLog {
         for snapshot in std::mem::take(&mut self.snapshots) {
             self.log.delete_snapshot(snapshot)?;
         }
-        self.was_cut(now)
+        self.on_truncated(now)
     }
 }
 

@@ -20,7 +20,7 @@ fn catch_up(dir: &LogDir, leader: &mut PartitionLog, follower: &mut PartitionLog
         match leader.read_after(from, last, 400, end).expect("the offset is in the leader's log") {
             super::super::LogRead::Diverging { epoch, end_offset } => {
                 cuts += 1;
-                let common = follower.common_end(epoch, end_offset);
+                let common = follower.truncation_offset(epoch, end_offset);
                 assert!(common < from, "every truncation makes progress");
                 follower.truncate_in(dir, Tick::at(1), common).expect("cut");
             }
@@ -28,7 +28,7 @@ fn catch_up(dir: &LogDir, leader: &mut PartitionLog, follower: &mut PartitionLog
             super::super::LogRead::Records(slice) => {
                 let records = slice.read_to_vec().expect("read");
                 let done = follower.append_as_follower(Tick::at(1), &records).expect("appended");
-                assert_eq!(done.damage, None);
+                assert_eq!(done.corruption, None);
             }
         }
     }
@@ -105,12 +105,12 @@ fn damage_on_the_way_is_not_taken() {
     let second = BatchIter::new(&records).nth(1).expect("three").expect("whole").position;
     *records.get_mut(second + 70).expect("a record") ^= 1;
     let done = follower.append_as_follower(Tick::at(1), &records).expect("appended");
-    assert!(matches!(done.damage, Some(RecordError::Crc { .. })));
+    assert!(matches!(done.corruption, Some(RecordError::Crc { .. })));
     assert_eq!(follower.log().log_end_offset(), Offset(2));
     // An incomplete last batch arrives again with the next fetch, and existing batches are skipped.
     let records = Bytes::from(whole(&mut leader));
     let cut = records.slice(..records.len() - 1);
-    assert_eq!(follower.append_as_follower(Tick::at(1), &cut).expect("appended").damage, None);
+    assert_eq!(follower.append_as_follower(Tick::at(1), &cut).expect("appended").corruption, None);
     assert_eq!(follower.log().log_end_offset(), Offset(4));
     follower.append_as_follower(Tick::at(1), &records).expect("appended");
     assert_eq!(whole(&mut follower), records);
@@ -136,7 +136,7 @@ fn batches_that_go_back_on_their_way_are_not_written() {
 fn a_follower_that_is_too_far_behind_begins_anew() {
     let (disk, mut follower) = fresh();
     append(&mut follower, 1, batch(5, 0, 0, 2)).expect("appended");
-    follower.restart_at(&dir(&disk), Tick::at(1), Offset(40)).expect("emptied");
+    follower.truncate_fully_and_start_at(&dir(&disk), Tick::at(1), Offset(40)).expect("emptied");
     assert_eq!(follower.log().log_start_offset(), Offset(40));
     assert_eq!(follower.log().log_end_offset(), Offset(40));
     assert!(follower.producers().is_empty() && follower.epochs().entries().is_empty());
@@ -150,9 +150,9 @@ fn a_log_that_begins_inside_a_batch_is_followed() {
     let records = leader.read(Offset(0), u32::MAX, Offset(3)).expect("read");
     let records = records.read_to_vec().expect("read");
     let (dir, mut log) = (dir(&follower.0), follower.1);
-    log.restart_at(&dir, Tick::at(1), Offset(2)).expect("empty");
+    log.truncate_fully_and_start_at(&dir, Tick::at(1), Offset(2)).expect("empty");
     assert_eq!(log.begins_inside(&records), Some(Offset(0)));
-    log.restart_at(&dir, Tick::at(1), Offset(0)).expect("empty");
+    log.truncate_fully_and_start_at(&dir, Tick::at(1), Offset(0)).expect("empty");
     assert_eq!(log.begins_inside(&records), None);
     log.append_as_follower(Tick::at(1), &records).expect("appended");
     assert_eq!(log.log().log_end_offset(), Offset(3));
@@ -168,16 +168,16 @@ fn followers_reach_an_end_that_was_lost() {
     drop(leader);
     let state = LogState { end: Offset(9), ..LogState::default() };
     let mut leader = open(&disk.restart(Survival::Written), state);
-    assert_eq!(leader.log().lost_end(), Some(Offset(3)));
+    assert_eq!(leader.log().lost_tail_start(), Some(Offset(3)));
     let (disk, mut follower) = fresh();
     catch_up(&dir(&disk), &mut leader, &mut follower);
     assert_eq!(follower.log().log_end_offset(), Offset(3));
 
     let (now, epoch) = (Tick::at(1), LeaderEpoch(2));
     leader.begin_epoch(epoch);
-    let mark = leader.mark_lost_end(now, epoch).expect("written").expect("the tail was lost");
+    let mark = leader.mark_lost_tail(now, epoch).expect("written").expect("the tail was lost");
     assert_eq!((mark.first_offset, mark.log_end), (Offset(9), Offset(10)));
-    assert_eq!(leader.mark_lost_end(now, epoch).expect("nothing to do"), None);
+    assert_eq!(leader.mark_lost_tail(now, epoch).expect("nothing to do"), None);
     catch_up(&dir(&disk), &mut leader, &mut follower);
     assert_eq!(follower.log().log_end_offset(), Offset(10));
     assert_eq!(follower.last_epoch(), Some(epoch));

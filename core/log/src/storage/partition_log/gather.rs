@@ -9,18 +9,18 @@ use bytes::Bytes;
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{BatchHeader, Records, Validated};
 
-use super::append::{Examined, place};
+use super::append::{Examined, assign_offsets};
 use super::{AppendContext, AppendError, AppendInfo, BatchMeta, PartitionLog, StorageError};
-use crate::partition::{Before, ProducerBatch};
+use crate::partition::{ProducerBatch, ProducerUndo};
 
 /// The maximum size of a coalesced write, unless a single batch is larger.
-const MOST_BYTES: usize = 1 << 20;
+const MAX_WRITE_BYTES: usize = 1 << 20;
 
 /// The result of one append.
 pub type AppendOutcome = Result<AppendInfo, AppendError>;
 
 /// A summary of the batches collected for one write so far.
-pub(super) struct Together {
+pub(super) struct PendingWrite {
     pub(super) count: usize,
     pub(super) bytes: usize,
     pub(super) epoch: LeaderEpoch,
@@ -34,7 +34,7 @@ struct Staged {
     /// The index of the first staged batch's outcome.
     from: usize,
     /// The previous state of their producers, for rollback.
-    before: Before,
+    before: ProducerUndo,
 }
 
 impl Staged {
@@ -44,7 +44,7 @@ impl Staged {
             bytes: 0,
             epoch: LeaderEpoch::NONE,
             from: 0,
-            before: Before::default(),
+            before: ProducerUndo::default(),
         }
     }
 
@@ -72,7 +72,7 @@ impl PartitionLog {
         staged.batches.reserve(appends.size_hint().0);
         for (records, context) in appends {
             let epoch = context.leader_epoch;
-            if self.log.health().is_refusing() {
+            if self.log.health().is_rejecting() {
                 // Write the staged batches first, because a rejection updates the producer's state.
                 self.write_staged(now, &mut staged, outcomes);
             }
@@ -81,7 +81,7 @@ impl PartitionLog {
                 Err(error) => Err(error.into()),
             };
             let outcome = match examined {
-                Err(refused) => Err(refused),
+                Err(rejected) => Err(rejected),
                 Ok(Examined::Duplicate(info)) => {
                     let log_end = staged.end().unwrap_or(info.log_end);
                     Ok(AppendInfo { log_end, ..info })
@@ -110,23 +110,23 @@ impl PartitionLog {
         let end = staged.end().unwrap_or(self.log.log_end_offset());
         let last = end.plus(i64::from(checked.header.last_offset_delta));
         let (count, bytes) = (staged.batches.len(), staged.bytes);
-        let before = Together { count, bytes, epoch: staged.epoch };
-        self.takes(now, &before, checked.size(), epoch, (checked.header.max_timestamp, last))
+        let before = PendingWrite { count, bytes, epoch: staged.epoch };
+        self.can_coalesce(now, &before, checked.size(), epoch, (checked.header.max_timestamp, last))
     }
 
     /// Whether a batch of `size` bytes, with the given largest timestamp and last offset, can share
     /// a segment and a write with the preceding ones.
-    pub(super) fn takes(
+    pub(super) fn can_coalesce(
         &self,
         now: Tick,
-        before: &Together,
+        before: &PendingWrite,
         size: usize,
         epoch: LeaderEpoch,
         (timestamp, last): (i64, Offset),
     ) -> bool {
         let bytes = before.bytes + size;
-        let alike = before.count == 0 || (before.epoch == epoch && bytes <= MOST_BYTES);
-        alike && self.log.has_room(now, (bytes, before.count), timestamp, last)
+        let alike = before.count == 0 || (before.epoch == epoch && bytes <= MAX_WRITE_BYTES);
+        alike && self.log.fits_active_segment(now, (bytes, before.count), timestamp, last)
     }
 
     /// Assigns a batch the offsets after the staged batches, and stages it.
@@ -142,11 +142,11 @@ impl PartitionLog {
         if staged.batches.is_empty() {
             (staged.epoch, staged.from) = (epoch, from);
         }
-        let meta = place(&mut checked, &mut producer, first, epoch);
+        let meta = assign_offsets(&mut checked, &mut producer, first, epoch);
         let log_append_time = checked.log_append_time;
         staged.push(checked, meta);
         // Update the producer state before the write, so that later batches are checked against it.
-        self.producers.apply_ahead(&producer, &mut staged.before);
+        self.producers.apply_pending(&producer, &mut staged.before);
         AppendInfo {
             first_offset: first,
             last_offset: meta.last_offset,
@@ -166,16 +166,16 @@ impl PartitionLog {
         if let Some((first, ..)) = batches.first() {
             let headers =
                 batches.iter().filter_map(|(_, header, _)| BatchHeader::parse(header).ok());
-            let refused: Vec<_> = headers.map(|header| ProducerBatch::from(&header)).collect();
-            let producers = refused.iter().map(|batch| batch.producer_id);
-            self.producers.take_back(before, producers, first.base_offset);
-            refused.iter().for_each(|batch| self.producers.refused(batch));
+            let rejected: Vec<_> = headers.map(|header| ProducerBatch::from(&header)).collect();
+            let producers = rejected.iter().map(|batch| batch.producer_id);
+            self.producers.roll_back(before, producers, first.base_offset);
+            rejected.iter().for_each(|batch| self.producers.on_rejected(batch));
         }
         // Appends that were already rejected keep their own error.
-        let company = outcomes.iter_mut().skip(from).filter(|outcome| outcome.is_ok());
-        for (at, outcome) in company.enumerate() {
+        let affected = outcomes.iter_mut().skip(from).filter(|outcome| outcome.is_ok());
+        for (at, outcome) in affected.enumerate() {
             let offline = self.log.health().check().err().filter(|_| at > 0);
-            *outcome = Err(offline.unwrap_or_else(|| error.again()).into());
+            *outcome = Err(offline.unwrap_or_else(|| error.duplicate()).into());
         }
     }
 

@@ -24,8 +24,8 @@ use ottla_wire::record::ValidationRules;
 pub use queries::{FoundOffset, LogRead, OffsetQuery};
 
 use super::{
-    Appended, BatchMeta, EpochStart, FlushJob, Log, LogConfig, Look, LookFound, Recovery, Retired,
-    StorageError,
+    Appended, BatchMeta, EpochStart, FlushJob, Log, LogConfig, Recovery, Retired, ScanDecision,
+    ScanResult, StorageError,
 };
 use crate::partition::{LeaderEpochCache, LogBounds, ProducerStates, encode_snapshot};
 
@@ -53,7 +53,7 @@ pub struct PartitionLog {
     /// do.
     changed: bool,
     /// Whether the leader epoch checkpoint is out of date and must still be written.
-    owes_epochs: bool,
+    epochs_dirty: bool,
     /// Whether the checkpoint still lists epochs before the log start offset. They are harmless and
     /// ignored on read, so they are only dropped with the next necessary write: replacing a file
     /// can block for as long as the disk is busy.
@@ -63,7 +63,7 @@ pub struct PartitionLog {
 #[derive(Clone, Copy, Debug, Default)]
 struct Synced {
     reached: Offset,
-    under_way: Offset,
+    in_flight: Offset,
 }
 
 impl PartitionLog {
@@ -155,7 +155,7 @@ impl PartitionLog {
         job: Result<Option<FlushJob>, StorageError>,
     ) -> Result<Option<FlushJob>, StorageError> {
         if let Ok(Some(_)) = &job {
-            self.synced.under_way = self.newest_snapshot();
+            self.synced.in_flight = self.newest_snapshot();
         }
         job
     }
@@ -184,7 +184,7 @@ impl PartitionLog {
     pub fn flushed(&mut self, upto: Offset) {
         self.log.flushed(upto);
         if !self.log.is_flushing() {
-            self.synced.reached = self.synced.under_way;
+            self.synced.reached = self.synced.in_flight;
         }
     }
 
@@ -192,21 +192,25 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Fails if a new segment cannot be created.
-    pub fn look_into(&mut self, now: Tick, error: &StorageError) -> Result<Look, StorageError> {
+    pub fn request_scan(
+        &mut self,
+        now: Tick,
+        error: &StorageError,
+    ) -> Result<ScanDecision, StorageError> {
         let before = self.log.active_base_offset();
-        let look = self.log.look_into(now, error)?;
+        let decision = self.log.request_scan(now, error)?;
         if self.log.active_base_offset() != before {
             self.take_snapshot()?;
         }
-        Ok(look)
+        Ok(decision)
     }
 
     /// See [`Log::complete_scan`].
     ///
     /// # Errors
     /// Fails if the scan could not read the segment.
-    pub fn looked(&mut self, now: Tick, found: LookFound) -> Result<(), StorageError> {
-        self.log.looked(now, found)
+    pub fn complete_scan(&mut self, now: Tick, found: ScanResult) -> Result<(), StorageError> {
+        self.log.complete_scan(now, found)
     }
 
     /// Returns a job that preallocates space for the next appends, if one is due.
@@ -215,8 +219,8 @@ impl PartitionLog {
     }
 
     /// See [`Log::take_write_back_job`].
-    pub fn take_write_back_job(&mut self, most: u32) -> super::WriteBackJob {
-        self.log.take_write_back_job(most)
+    pub fn take_write_back_job(&mut self, max_bytes: u32) -> super::WriteBackJob {
+        self.log.take_write_back_job(max_bytes)
     }
 
     /// See [`Log::written_back`].
@@ -241,8 +245,8 @@ impl PartitionLog {
     }
 
     /// See [`Log::evict_idle_indexes`].
-    pub fn rest_indexes(&mut self) {
-        self.log.rest_indexes();
+    pub fn evict_idle_indexes(&mut self) {
+        self.log.evict_idle_indexes();
     }
 
     /// Whether renamed files await deletion.
@@ -264,12 +268,12 @@ impl PartitionLog {
         if !self.log.truncate_to(now, offset)? {
             return Ok(false);
         }
-        self.was_cut(now)?;
+        self.on_truncated(now)?;
         Ok(true)
     }
 
     /// Brings snapshots, leader epochs and producer state in line with a truncated log.
-    fn was_cut(&mut self, now: Tick) -> Result<(), StorageError> {
+    fn on_truncated(&mut self, now: Tick) -> Result<(), StorageError> {
         self.changed = true;
         let end = self.log.log_end_offset();
         while let Some(last) = self.snapshots.last().copied().filter(|last| *last > end) {
@@ -291,7 +295,7 @@ impl PartitionLog {
         if !self.changed {
             return Ok(None);
         }
-        if self.owes_epochs || self.has_old_epochs {
+        if self.epochs_dirty || self.has_old_epochs {
             self.write_epochs()?;
         }
         self.take_snapshot()?;
@@ -340,15 +344,15 @@ impl PartitionLog {
     ) -> Result<(), StorageError> {
         let snapshot = written.rolled.map_or(Ok(()), |base| self.snapshot_at(base));
         // The snapshot is optional: an older one plus a longer replay gives the same state.
-        snapshot.or_else(StorageError::unless_it_passes)?;
-        if self.epochs.assign(epoch, start) || self.owes_epochs {
-            self.write_epochs().or_else(StorageError::unless_it_passes)?;
+        snapshot.or_else(StorageError::ignore_if_transient)?;
+        if self.epochs.assign(epoch, start) || self.epochs_dirty {
+            self.write_epochs().or_else(StorageError::ignore_if_transient)?;
         }
         Ok(())
     }
 
     fn write_epochs(&mut self) -> Result<(), StorageError> {
-        self.owes_epochs = true;
+        self.epochs_dirty = true;
         let entries: Vec<EpochStart> = self
             .epochs
             .entries()
@@ -356,7 +360,7 @@ impl PartitionLog {
             .map(|entry| EpochStart { epoch: entry.epoch, start_offset: entry.start_offset })
             .collect();
         self.log.write_leader_epochs(&entries)?;
-        (self.owes_epochs, self.has_old_epochs) = (false, false);
+        (self.epochs_dirty, self.has_old_epochs) = (false, false);
         Ok(())
     }
 }

@@ -46,7 +46,7 @@ impl PartitionLog {
             snapshots: BTreeSet::new(),
             synced: Synced::default(),
             changed: false,
-            owes_epochs: false,
+            epochs_dirty: false,
             has_old_epochs: false,
         })
     }
@@ -100,7 +100,7 @@ impl PartitionLog {
             snapshots,
             synced: Synced::default(),
             changed,
-            owes_epochs: false,
+            epochs_dirty: false,
             has_old_epochs: false,
         };
         this.drop_stray_snapshots(scanned_from)?;
@@ -133,7 +133,7 @@ impl PartitionLog {
                 this.flushed(job.run()?);
             }
         }
-        if scanned_from.is_some() && Bug::CutTooMuch.is_planted() {
+        if scanned_from.is_some() && Bug::RecoveryTruncatesTooMuch.is_planted() {
             this.truncate_to(open.now, this.log.log_end_offset().plus(-1))?;
         }
         Ok((this, recovery))

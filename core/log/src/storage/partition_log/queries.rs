@@ -3,7 +3,7 @@
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
 
 use super::{PartitionLog, StorageError};
-use crate::storage::{Appending, ColdRange, ColdRead, LogSlice};
+use crate::storage::{AppendActivity, ColdRange, ColdRead, LogSlice};
 
 /// The result of a read.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl PartitionLog {
         now: Tick,
         start: Offset,
         max_bytes: u32,
-        appending: Appending,
+        appending: AppendActivity,
     ) -> Result<ColdRead, StorageError> {
         self.log.cold_read(now, start, max_bytes, appending)
     }
@@ -79,11 +79,11 @@ impl PartitionLog {
     }
 
     /// Runs a read that uses the data loaded for `range`.
-    pub fn read_held<T>(&mut self, range: &ColdRange, read: impl FnOnce(&mut Self) -> T) -> T {
-        let Some(own) = self.log.put_in_place(range) else { return read(self) };
-        let answer = read(self);
-        self.log.put_back(range, own);
-        answer
+    pub fn read_buffered<T>(&mut self, range: &ColdRange, read: impl FnOnce(&mut Self) -> T) -> T {
+        let Some(own) = self.log.install_buffer(range) else { return read(self) };
+        let result = read(self);
+        self.log.restore_file(range, own);
+        result
     }
 
     /// See [`Log::warmed`](crate::storage::Log::warmed).

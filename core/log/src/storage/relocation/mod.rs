@@ -1,7 +1,7 @@
 //! Moving a replica to another log directory of the same broker (KIP-113).
 //!
 //! [`decide`] handles an AlterReplicaLogDirs request. A [`MoveProgress`] chooses the next step
-//! while a [`FutureLog`] catches up in its own directory, until it replaces the current log:
+//! while a [`FutureReplicaView`] catches up in its own directory, until it replaces the current log:
 //!
 //! ```text
 //! /data1/orders-0/                     the current log, which keeps taking appends
@@ -16,10 +16,10 @@
 //! After a crash at any point, one of the two logs is complete. Up to step 2 it is the old one. If
 //! both have the partition's name, the marker in the old one shows that the new one is current.
 
-mod copy;
-mod pursuit;
-mod verdict;
+mod decision;
+mod future_log;
+mod progress;
 
-pub use copy::LogCopy;
-pub use pursuit::{Change, Found, Next, Pursuit};
-pub use verdict::{Directory, Verdict, Wanted, decide};
+pub use decision::{DirMoveDecision, DirMoveRequest, Directory, decide};
+pub use future_log::FutureLog;
+pub use progress::{Change, Found, MoveProgress, Next};

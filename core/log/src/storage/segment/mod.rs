@@ -11,28 +11,28 @@
 //!
 //! There is no padding before, between or after the batches.
 
-mod cut;
-mod look;
 mod read;
 mod reader;
 mod recent;
 mod recover;
-mod survey;
+mod rescan;
+mod scanner;
 mod time;
+mod truncate;
 mod walk;
 
 use std::io::{ErrorKind, IoSlice};
 use std::sync::Arc;
 
-pub(crate) use look::Looked;
 use ottla_wire::base::Offset;
 pub use recover::BatchVisitor;
 pub(crate) use recover::Scan;
-pub(crate) use survey::{Damage, Part, Survey};
+pub(crate) use rescan::ScanState;
+pub(crate) use scanner::{Corruption, Part, SegmentScanner};
 pub(crate) use walk::{Step, Walk};
 
 use self::recent::Recent;
-use super::index::{IndexFile, OffsetEntry, Place, TimeEntry};
+use super::index::{IndexFile, LogLocation, OffsetEntry, TimeEntry};
 use super::log::reserve::{Excess, Reserved};
 use super::unsynced::Unsynced;
 use super::{DiskFile, OpenMode, Problem, StorageError, names};
@@ -81,9 +81,9 @@ pub(crate) struct Segment {
     bytes_since_index: u32,
     recent: Option<Box<Recent>>,
     /// The known corrupt ranges, in file order.
-    damage: Vec<Damage>,
+    corruptions: Vec<Corruption>,
     /// Whether a full scan is in flight, or when the last one ran.
-    looked: Looked,
+    scan_state: ScanState,
     /// Whether the file may have unsynced writes.
     dirty: bool,
     reserved: Reserved,
@@ -104,8 +104,8 @@ impl Segment {
             jitter_ms,
             bytes_since_index: 0,
             recent: None,
-            damage: Vec::new(),
-            looked: Looked::Never,
+            corruptions: Vec::new(),
+            scan_state: ScanState::Never,
             dirty: true,
             reserved: Reserved::default(),
         }
@@ -145,13 +145,16 @@ impl Segment {
     }
 
     /// Returns the file, opening it if necessary.
-    pub(crate) fn file(&mut self, place: Place<'_>) -> Result<Arc<dyn DiskFile>, StorageError> {
+    pub(crate) fn file(
+        &mut self,
+        location: LogLocation<'_>,
+    ) -> Result<Arc<dyn DiskFile>, StorageError> {
         if let Some(file) = &self.file {
             return Ok(Arc::clone(file));
         }
         // Do not recreate a non-empty segment as an empty file if it was deleted externally.
         let mode = if self.size == 0 { OpenMode::Create } else { OpenMode::Write };
-        let file = match place.open(self.base_offset, names::LOG, mode) {
+        let file = match location.open(self.base_offset, names::LOG, mode) {
             Err(StorageError::Io { path, source, .. }) if source.kind() == ErrorKind::NotFound => {
                 let problem = Problem::Missing;
                 return Err(StorageError::Corrupt { path, position: 0, problem });
@@ -176,7 +179,7 @@ impl Segment {
     /// error counts as a disk failure regardless of the original error.
     pub(crate) fn append(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         parts: &[IoSlice<'_>],
         batches: &[BatchMeta],
         index_interval: u32,
@@ -184,10 +187,10 @@ impl Segment {
         // Write the indexes first, so that a full disk fails the append before the batch is
         // written.
         if self.offset_index.tail_is_full() || self.time_index.tail_is_full() {
-            self.write_indexes(place)?;
+            self.write_indexes(location)?;
         }
-        let largest = self.largest(place)?;
-        let file = self.file(place)?;
+        let largest = self.largest(location)?;
+        let file = self.file(location)?;
         let position = self.size;
         self.dirty = true;
         if let Err(error) = file.write_at(parts, u64::from(position)) {
@@ -199,7 +202,7 @@ impl Segment {
                     "{error}, and truncating the partial write failed: {cut}"
                 )),
             };
-            let path = place.path(self.base_offset, names::LOG);
+            let path = location.path(self.base_offset, names::LOG);
             return Err(StorageError::io("write", &path, error));
         }
         if position == 0 {
@@ -233,11 +236,14 @@ impl Segment {
     }
 
     /// The largest timestamp and its batch, from the time index if not known yet.
-    pub(crate) fn largest(&mut self, place: Place<'_>) -> Result<TimestampOffset, StorageError> {
+    pub(crate) fn largest(
+        &mut self,
+        location: LogLocation<'_>,
+    ) -> Result<TimestampOffset, StorageError> {
         if let Some(largest) = self.largest {
             return Ok(largest);
         }
-        self.time_index.load(place, self.base_offset)?;
+        self.time_index.load(location, self.base_offset)?;
         let largest = self.time_index.last().map_or(
             TimestampOffset { timestamp: -1, offset: self.base_offset },
             |last| TimestampOffset {
@@ -257,25 +263,25 @@ impl Segment {
     }
 
     /// Writes the buffered entries of both indexes.
-    pub(crate) fn write_indexes(&mut self, place: Place<'_>) -> Result<(), StorageError> {
-        self.offset_index.write_tail(place, self.base_offset)?;
-        self.time_index.write_tail(place, self.base_offset)
+    pub(crate) fn write_indexes(&mut self, location: LogLocation<'_>) -> Result<(), StorageError> {
+        self.offset_index.write_tail(location, self.base_offset)?;
+        self.time_index.write_tail(location, self.base_offset)
     }
 
     /// Adds the final time index entry and writes both indexes, as needed when the segment is
     /// rolled or its log is closed (`LogSegment.onBecomeInactiveSegment`). If this or the roll
     /// fails, the segment remains writable.
-    pub(crate) fn seal(&mut self, place: Place<'_>) -> Result<(), StorageError> {
+    pub(crate) fn seal(&mut self, location: LogLocation<'_>) -> Result<(), StorageError> {
         if self.is_untouched() {
             return Ok(());
         }
         if let Some(largest) = self.largest.filter(|largest| largest.timestamp >= 0) {
-            self.time_index.load(place, self.base_offset)?;
+            self.time_index.load(location, self.base_offset)?;
             self.time_index.maybe_push(time_entry(self.base_offset, largest));
         }
         // An empty segment needs a log file too.
-        self.file(place)?;
-        self.write_indexes(place)
+        self.file(location)?;
+        self.write_indexes(location)
     }
 
     /// Marks the segment as sealed and frees the resources that only appends need.
@@ -296,11 +302,11 @@ impl Segment {
     /// Outstanding slices keep their handles.
     pub(crate) fn release(&mut self) {
         self.recent = None;
-        self.rest();
+        self.release_files();
     }
 
     /// Like [`Self::release`], for the active segment: keeps the ring of recent batches.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn release_files(&mut self) {
         if !self.dirty {
             self.file = None;
         }
@@ -322,9 +328,9 @@ impl Segment {
     }
 
     /// Frees the index caches if they have been unused since the previous call.
-    pub(crate) fn rest_indexes(&mut self) {
-        self.offset_index.rest();
-        self.time_index.rest();
+    pub(crate) fn evict_idle_indexes(&mut self) {
+        self.offset_index.evict_if_idle();
+        self.time_index.evict_if_idle();
     }
 
     /// Whether the file is open.
@@ -339,17 +345,17 @@ impl Segment {
 
     /// Writes the data that the next sync must cover. Does all the fallible work before
     /// [`Self::take_unsynced`].
-    pub(crate) fn prepare_sync(&mut self, place: Place<'_>) -> Result<(), StorageError> {
+    pub(crate) fn prepare_sync(&mut self, location: LogLocation<'_>) -> Result<(), StorageError> {
         if self.dirty && self.size == 0 || self.reserved.is_sealed() {
-            match self.file(place) {
+            match self.file(location) {
                 // A new segment's file is created lazily. A file deleted externally is reported by
                 // the next read.
                 Ok(_) | Err(StorageError::Corrupt { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
-        self.offset_index.prepare_sync(place, self.base_offset)?;
-        self.time_index.prepare_sync(place, self.base_offset)?;
+        self.offset_index.prepare_sync(location, self.base_offset)?;
+        self.time_index.prepare_sync(location, self.base_offset)?;
         if self.file.is_none() {
             // After a crash there can be more unsynced segments than the process has file
             // descriptors.
@@ -360,21 +366,22 @@ impl Segment {
     }
 
     /// Syncs the open files so that they can be closed. Opens no file.
-    pub(crate) fn sync(&mut self, place: Place<'_>) -> Result<(), StorageError> {
+    pub(crate) fn sync(&mut self, location: LogLocation<'_>) -> Result<(), StorageError> {
         let own = match self.file.as_ref().filter(|_| self.dirty) {
             Some(file) => file.sync_data().map(|()| self.dirty = false),
             None => Ok(()),
         };
         let synced = own.and_then(|()| self.offset_index.sync());
         let synced = synced.and_then(|()| self.time_index.sync());
-        synced.map_err(|e| StorageError::io("sync", &place.path(self.base_offset, names::LOG), e))
+        synced
+            .map_err(|e| StorageError::io("sync", &location.path(self.base_offset, names::LOG), e))
     }
 
     /// Adds the files that need a sync to `files` and marks them clean. `is_closed` means that the
     /// segment takes no more appends.
     pub(crate) fn take_unsynced(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         is_closed: bool,
         files: &mut Vec<Unsynced>,
     ) {
@@ -383,11 +390,11 @@ impl Segment {
             files.push(match self.file.clone() {
                 Some(file) if is_closed => Unsynced::Full(file, self.size),
                 Some(file) => Unsynced::Open(file),
-                None => Unsynced::Closed(place.path(base, names::LOG)),
+                None => Unsynced::Closed(location.path(base, names::LOG)),
             });
         }
-        files.extend(self.offset_index.take_unsynced(place, base));
-        files.extend(self.time_index.take_unsynced(place, base));
+        files.extend(self.offset_index.take_unsynced(location, base));
+        files.extend(self.time_index.take_unsynced(location, base));
     }
 
     /// Returns the file if the segment is sealed and has preallocated space to release.

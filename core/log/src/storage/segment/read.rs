@@ -5,15 +5,15 @@ use std::sync::Arc;
 use ottla_wire::base::Offset;
 
 use super::recent::Found;
-use super::{Damage, Segment, Step, Walk};
-use crate::storage::index::{OffsetEntry, Place};
+use super::{Corruption, Segment, Step, Walk};
+use crate::storage::index::{LogLocation, OffsetEntry};
 use crate::storage::{DiskFile, StorageError, names};
 
 impl Segment {
     /// The first batch that ends at or after `offset`; `None` if there is none in this segment.
     pub(crate) fn find(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         offset: Offset,
     ) -> Result<Option<Found>, StorageError> {
         if let Some(found) = self.recent.as_ref().and_then(|recent| recent.find(offset)) {
@@ -22,15 +22,15 @@ impl Segment {
         if self.size == 0 {
             return Ok(None);
         }
-        let start = self.offset_index.entry_before(place, self.base_offset, offset)?;
-        let file = self.file(place)?;
+        let start = self.offset_index.entry_before(location, self.base_offset, offset)?;
+        let file = self.file(location)?;
         let mut walk = self.walk(&*file, start, self.size);
-        while let Some(step) = self.next_step(place, &mut walk)? {
+        while let Some(step) = self.next_step(location, &mut walk)? {
             if step.last_offset >= offset {
                 if step.base_offset > offset || !step.is_dense {
                     // This is either compaction or a corrupt offset, which the next batch would
                     // contradict.
-                    self.next_step(place, &mut walk)?;
+                    self.next_step(location, &mut walk)?;
                 }
                 return Ok(Some(step.found()));
             }
@@ -39,16 +39,17 @@ impl Segment {
     }
 
     /// The corrupt range of this segment that covers `offset`, if any.
-    pub(crate) fn damage_at(&self, offset: Offset) -> Option<&Damage> {
-        let ends_before = |damage: &Damage| damage.next.is_some_and(|next| next <= offset);
-        let at = self.damage.partition_point(ends_before);
-        self.damage.get(at).filter(|damage| damage.from <= offset)
+    pub(crate) fn corruption_at(&self, offset: Offset) -> Option<&Corruption> {
+        let ends_before =
+            |corruption: &Corruption| corruption.next.is_some_and(|next| next <= offset);
+        let at = self.corruptions.partition_point(ends_before);
+        self.corruptions.get(at).filter(|corruption| corruption.from <= offset)
     }
 
     /// The position of the first corrupt range at or after `position`, or the segment's end.
-    pub(crate) fn whole_until(&self, position: u32) -> u32 {
-        let at = self.damage.partition_point(|damage| damage.position < position);
-        self.damage.get(at).map_or(self.size, |damage| damage.position)
+    pub(crate) fn valid_until(&self, position: u32) -> u32 {
+        let at = self.corruptions.partition_point(|corruption| corruption.position < position);
+        self.corruptions.get(at).map_or(self.size, |corruption| corruption.position)
     }
 
     /// Whether `offset` is in one of the last few batches appended.
@@ -59,9 +60,9 @@ impl Segment {
     /// The offset index's file, if a lookup might block on reading it.
     pub(crate) fn cold_index(
         &self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
     ) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
-        self.offset_index.cold_file(place, self.base_offset)
+        self.offset_index.cold_file(location, self.base_offset)
     }
 
     /// Records that the offset index is now in the page cache.
@@ -72,21 +73,22 @@ impl Segment {
     /// The position at which to start searching for `offset`, at or before its batch.
     pub(crate) fn position_before(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         offset: Offset,
     ) -> Result<u32, StorageError> {
-        let entry = self.offset_index.entry_before(place, self.base_offset, offset)?;
+        let entry = self.offset_index.entry_before(location, self.base_offset, offset)?;
         Ok(entry.map_or(0, |entry| entry.position))
     }
 
     /// An upper bound on the end position of a read of up to `max_bytes` from `offset`.
-    pub(crate) fn reach(
+    pub(crate) fn read_end_bound(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         offset: Offset,
         max_bytes: u32,
     ) -> Result<u64, StorageError> {
-        let reach = self.offset_index.reach(place, self.base_offset, offset, max_bytes)?;
+        let reach =
+            self.offset_index.read_end_bound(location, self.base_offset, offset, max_bytes)?;
         Ok(reach.unwrap_or(u64::from(self.size)).min(u64::from(self.size)))
     }
 
@@ -94,7 +96,7 @@ impl Segment {
     /// end by `end`.
     pub(crate) fn whole_batches(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         start: u32,
         end: u32,
         max_bytes: u32,
@@ -103,15 +105,15 @@ impl Segment {
         if end <= limit {
             return Ok(end.saturating_sub(start));
         }
-        let boundary = self.offset_index.boundary_before(place, self.base_offset, limit)?;
+        let boundary = self.offset_index.boundary_before(location, self.base_offset, limit)?;
         let boundary = boundary.filter(|boundary| boundary.position > start);
         let mut last = boundary.map_or(start, |boundary| boundary.position);
-        let file = self.file(place)?;
+        let file = self.file(location)?;
         let mut walk = match boundary {
             Some(_) => self.walk(&*file, boundary, end),
             None => self.walk_at(&*file, start, end),
         };
-        while let Some(step) = self.next_step(place, &mut walk)? {
+        while let Some(step) = self.next_step(location, &mut walk)? {
             if step.end() > limit {
                 break;
             }
@@ -129,19 +131,19 @@ impl Segment {
     ) -> Walk<'a> {
         let Some(entry) = start else { return self.walk_at(file, 0, end) };
         let named = self.base_offset.plus(i64::from(entry.relative_offset));
-        self.walk_at(file, entry.position, end).named(named)
+        self.walk_at(file, entry.position, end).expect_last_offset(named)
     }
 
     /// Walks the batches from the batch boundary `start` to `end`.
     fn walk_at<'a>(&'a self, file: &'a dyn DiskFile, start: u32, end: u32) -> Walk<'a> {
-        Walk::new(file, start, end).of_segment(&self.damage, self.base_offset)
+        Walk::new(file, start, end).of_segment(&self.corruptions, self.base_offset)
     }
 
     pub(super) fn next_step(
         &self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         walk: &mut Walk<'_>,
     ) -> Result<Option<Step>, StorageError> {
-        walk.next().map_err(|stop| stop.at(place.path(self.base_offset, names::LOG)))
+        walk.next().map_err(|stop| stop.at(location.path(self.base_offset, names::LOG)))
     }
 }

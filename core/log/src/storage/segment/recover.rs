@@ -7,12 +7,13 @@
 use ottla_wire::base::Offset;
 use ottla_wire::record::BatchHeader;
 
-use super::super::log::reserve::FIRST;
+use super::super::log::reserve::MIN_PREALLOCATE_SIZE;
 use super::{
-    BatchMeta, Damage, Part, Segment, Step, Survey, TimestampOffset, relative, time_entry,
+    BatchMeta, Corruption, Part, Segment, SegmentScanner, Step, TimestampOffset, relative,
+    time_entry,
 };
 use crate::storage::error::Problem;
-use crate::storage::index::{OffsetEntry, Place};
+use crate::storage::index::{LogLocation, OffsetEntry};
 use crate::storage::{StorageError, names};
 
 /// Receives the headers of the batches that recovery reads, in order and without gaps.
@@ -32,7 +33,7 @@ impl BatchVisitor for () {
 
 /// The parameters of a segment scan.
 pub(crate) struct Scan<'a> {
-    pub(crate) place: Place<'a>,
+    pub(crate) location: LogLocation<'a>,
     /// `index.interval.bytes`.
     pub(crate) interval: u32,
     /// Base offset of the next segment, if there is one.
@@ -55,12 +56,12 @@ pub(crate) struct Scanned {
     /// Bytes that were read.
     pub(crate) bytes: u64,
     /// The torn tail that was truncated.
-    pub(crate) torn: Option<Damage>,
+    pub(crate) torn: Option<Corruption>,
 }
 
 impl Scanned {
     /// The number of bytes truncated.
-    pub(crate) fn cut(&self) -> u32 {
+    pub(crate) fn truncated_bytes(&self) -> u32 {
         self.torn.map_or(0, |torn| torn.end - torn.position)
     }
 }
@@ -73,20 +74,20 @@ impl Segment {
         scan: &mut Scan<'_>,
         recovery_point: Offset,
     ) -> Result<Scanned, StorageError> {
-        let place = scan.place;
+        let location = scan.location;
         let base = self.base_offset;
         self.recent = None;
-        let start = match self.trusted_start(place, recovery_point) {
+        let start = match self.trusted_start(location, recovery_point) {
             Some((entry, step)) => {
                 let kept = entry.relative_offset;
-                self.offset_index.keep_trusted(place, base, |e| e.relative_offset <= kept)?;
-                self.time_index.keep_trusted(place, base, |e| e.relative_offset <= kept)?;
+                self.offset_index.keep_trusted(location, base, |e| e.relative_offset <= kept)?;
+                self.time_index.keep_trusted(location, base, |e| e.relative_offset <= kept)?;
                 self.largest = None;
                 (step.position, step.base_offset)
             }
             None => {
-                self.offset_index.reset(place, base)?;
-                self.time_index.reset(place, base)?;
+                self.offset_index.reset(location, base)?;
+                self.time_index.reset(location, base)?;
                 self.largest = Some(TimestampOffset { timestamp: -1, offset: base });
                 (0, base)
             }
@@ -94,18 +95,18 @@ impl Segment {
         // The trusted prefix counts as progress.
         (scan.progress)(u64::from(start.0));
         let scanned = self.scan(scan, start)?;
-        self.refuse_old_format(place, scanned.torn)?;
+        self.reject_old_format(location, scanned.torn)?;
         if let Some(torn) = scanned.torn {
-            self.cut_file(place, torn.position)?;
-        } else if self.size >= FIRST {
+            self.truncate_file(location, torn.position)?;
+        } else if self.size >= MIN_PREALLOCATE_SIZE {
             // Release the preallocated space that a crash leaves past the end.
-            let path = place.path(base, names::LOG);
-            let given_back = self.file(place)?.set_len(self.size.into());
+            let path = location.path(base, names::LOG);
+            let given_back = self.file(location)?.set_len(self.size.into());
             given_back.map_err(|error| StorageError::io("truncate", &path, error))?;
         }
         self.dirty = true;
         self.first_timestamp = None;
-        self.write_indexes(place)?;
+        self.write_indexes(location)?;
         self.release_indexes();
         Ok(scanned)
     }
@@ -114,7 +115,7 @@ impl Segment {
     /// Everything before the recovery point was synced and needs no validation.
     fn trusted_start(
         &mut self,
-        place: Place<'_>,
+        location: LogLocation<'_>,
         recovery_point: Offset,
     ) -> Option<(OffsetEntry, Step)> {
         if recovery_point <= self.base_offset {
@@ -122,14 +123,14 @@ impl Segment {
         }
         let base = self.base_offset;
         // An unreadable index is rebuilt like a corrupt one.
-        self.time_index.load(place, base).ok()?;
+        self.time_index.load(location, base).ok()?;
         let bound = relative(base, recovery_point);
         let entry = self
             .offset_index
-            .last_trusted(place, base, |entry| entry.relative_offset < bound)
+            .last_trusted(location, base, |entry| entry.relative_offset < bound)
             .ok()
             .flatten()?;
-        let file = self.file(place).ok()?;
+        let file = self.file(location).ok()?;
         let mut walk = super::Walk::new(&*file, entry.position, self.size);
         let step = walk.next().ok().flatten()?;
         let matches = step.last_offset == base.plus(i64::from(entry.relative_offset))
@@ -139,16 +140,17 @@ impl Segment {
 
     /// Fails on messages of format 0 or 1. They are not corruption, so the log must not be opened
     /// without them.
-    pub(crate) fn refuse_old_format(
+    pub(crate) fn reject_old_format(
         &self,
-        place: Place<'_>,
-        torn: Option<Damage>,
+        location: LogLocation<'_>,
+        torn: Option<Corruption>,
     ) -> Result<(), StorageError> {
         let problem = Problem::OldFormat;
-        match self.damage.iter().chain(&torn).find(|damage| damage.problem == problem) {
+        match self.corruptions.iter().chain(&torn).find(|corruption| corruption.problem == problem)
+        {
             None => Ok(()),
             Some(old) => {
-                let path = place.path(self.base_offset, names::LOG);
+                let path = location.path(self.base_offset, names::LOG);
                 Err(StorageError::Corrupt { path, position: old.position.into(), problem })
             }
         }
@@ -161,14 +163,14 @@ impl Segment {
         scan: &mut Scan<'_>,
         start: (u32, Offset),
     ) -> Result<Scanned, StorageError> {
-        let path = scan.place.path(self.base_offset, names::LOG);
-        let file = self.file(scan.place)?;
-        let mut survey = Survey::new(file, self.base_offset, start, self.size, scan.limit);
-        let mut largest = self.largest(scan.place)?;
+        let path = scan.location.path(self.base_offset, names::LOG);
+        let file = self.file(scan.location)?;
+        let mut scanner = SegmentScanner::new(file, self.base_offset, start, self.size, scan.limit);
+        let mut largest = self.largest(scan.location)?;
         self.bytes_since_index = 0;
         let (mut batches, mut torn) = (0, None);
         while let Some(part) =
-            survey.next().map_err(|error| StorageError::io("read", &path, error))?
+            scanner.next().map_err(|error| StorageError::io("read", &path, error))?
         {
             match part {
                 Part::Batch(batch) => {
@@ -178,12 +180,12 @@ impl Segment {
                     batches += 1;
                     (scan.progress)(u64::from(meta.size));
                 }
-                Part::Damage(damage) => {
-                    let may_be_torn = scan.torn_from.is_some_and(|from| damage.from >= from);
-                    if damage.next.is_none() && may_be_torn {
-                        torn = Some(damage);
+                Part::Corruption(corruption) => {
+                    let may_be_torn = scan.torn_from.is_some_and(|from| corruption.from >= from);
+                    if corruption.next.is_none() && may_be_torn {
+                        torn = Some(corruption);
                     } else {
-                        self.damage.push(damage);
+                        self.corruptions.push(corruption);
                     }
                 }
             }
@@ -193,7 +195,7 @@ impl Segment {
             self.time_index.maybe_push(time_entry(self.base_offset, largest));
         }
         let bytes = u64::from(self.size - start.0);
-        Ok(Scanned { end_offset: survey.end_offset(), batches, bytes, torn })
+        Ok(Scanned { end_offset: scanner.end_offset(), batches, bytes, torn })
     }
 
     /// Updates the indexes as an append would have (`LogSegment.recover`).

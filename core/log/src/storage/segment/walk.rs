@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use ottla_wire::base::Offset;
 
-use super::Damage;
+use super::Corruption;
 use super::recent::Found;
 use crate::storage::error::Problem;
 use crate::storage::{DiskFile, StorageError};
@@ -67,7 +67,7 @@ pub(crate) struct Walk<'a> {
     file: &'a dyn DiskFile,
     position: u32,
     end: u32,
-    damage: &'a [Damage],
+    corruptions: &'a [Corruption],
     /// The lowest valid base offset for the remaining batches.
     floor: Offset,
     /// The highest valid last offset for the next batch.
@@ -81,26 +81,26 @@ pub(crate) struct Walk<'a> {
 impl<'a> Walk<'a> {
     /// Starts at `position`, where a batch must start, and ends at `end`.
     pub(crate) fn new(file: &'a dyn DiskFile, position: u32, end: u32) -> Self {
-        let (damage, chunk) = (&[][..], Vec::new());
+        let (corruptions, chunk) = (&[][..], Vec::new());
         let (floor, ceiling) = (Offset(i64::MIN), Offset(i64::MAX));
-        Self { file, position, end, damage, floor, ceiling, chunk, chunk_at: 0, chunk_len: 0 }
+        Self { file, position, end, corruptions, floor, ceiling, chunk, chunk_at: 0, chunk_len: 0 }
     }
 
     /// Sets the segment's known corrupt ranges and its base offset.
-    pub(super) fn of_segment(self, damage: &'a [Damage], base: Offset) -> Self {
-        Self { damage, floor: base, ..self }
+    pub(super) fn of_segment(self, corruptions: &'a [Corruption], base: Offset) -> Self {
+        Self { corruptions, floor: base, ..self }
     }
 
     /// Requires the first batch to end by `last_offset`, as its index entry claims, because a
     /// corrupt index would make a reader miss batches. It may end earlier: older Kafka versions
     /// wrote one entry per set of batches, at its start.
-    pub(super) fn named(self, last_offset: Offset) -> Self {
+    pub(super) fn expect_last_offset(self, last_offset: Offset) -> Self {
         Self { ceiling: last_offset, ..self }
     }
 
     /// The next batch; `None` at the end.
     pub(crate) fn next(&mut self) -> Result<Option<Step>, Stop> {
-        self.pass_damage();
+        self.skip_corruption();
         if self.position >= self.end {
             let is_named = self.ceiling < Offset(i64::MAX);
             return if is_named { Err(Stop::Bad(self.end, Problem::Index)) } else { Ok(None) };
@@ -123,9 +123,9 @@ impl<'a> Walk<'a> {
         Ok(Some(step))
     }
 
-    fn pass_damage(&mut self) {
-        let behind = self.damage.partition_point(|damage| damage.end <= self.position);
-        for damage in self.damage.get(behind..).unwrap_or_default() {
+    fn skip_corruption(&mut self) {
+        let behind = self.corruptions.partition_point(|damage| damage.end <= self.position);
+        for damage in self.corruptions.get(behind..).unwrap_or_default() {
             if damage.position > self.position {
                 return;
             }

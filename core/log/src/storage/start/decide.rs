@@ -5,8 +5,11 @@ use std::path::{Path, PathBuf};
 
 use ottla_wire::base::TopicPartition;
 
-use super::{Asked, DirSeen, FoundLog, Plan, Seen, StartRefusal, Unknown, lost};
-use crate::storage::MetadataSeen;
+use super::{
+    DirInventory, FoundLog, Inventory, Plan, StartupConflict, StartupSettings, UnknownLogsPolicy,
+    lost,
+};
+use crate::storage::MetadataScan;
 
 /// Chooses the directory for the metadata log: the configured one, else the one that has it, else
 /// the first. `has_metadata` inspects a directory that is not in `log.dirs`.
@@ -14,30 +17,36 @@ use crate::storage::MetadataSeen;
 /// # Errors
 /// Fails if there are several metadata logs, if the configured directory has none while another has
 /// one, or if the directories do not belong together.
-pub fn home(
-    asked: &Asked,
-    dirs: &[DirSeen],
+pub fn choose_metadata_dir(
+    settings: &StartupSettings,
+    dirs: &[DirInventory],
     has_metadata: &dyn Fn(&Path) -> bool,
-) -> Result<PathBuf, StartRefusal> {
+) -> Result<PathBuf, StartupConflict> {
     for (at, dir) in dirs.iter().enumerate() {
         if let Some(same) = dirs.iter().take(at).find(|other| other.real == dir.real) {
-            return Err(StartRefusal::Twice { first: same.path.clone(), second: dir.path.clone() });
+            return Err(StartupConflict::Twice {
+                first: same.path.clone(),
+                second: dir.path.clone(),
+            });
         }
     }
-    owner(asked, dirs)?;
-    let found: Vec<&DirSeen> = dirs.iter().filter(|dir| dir.has_metadata).collect();
-    let named = asked.metadata_dir.as_ref();
+    owner(settings, dirs)?;
+    let found: Vec<&DirInventory> = dirs.iter().filter(|dir| dir.has_metadata).collect();
+    let named = settings.metadata_dir.as_ref();
     match (named, found.as_slice()) {
         (Some(named), []) => Ok(named.clone()),
         (Some(named), [first, ..]) => {
             if found.iter().any(|dir| dir.path == *named) || has_metadata(named) {
                 return Ok(named.clone());
             }
-            Err(StartRefusal::MetadataElsewhere { named: named.clone(), found: first.path.clone() })
+            Err(StartupConflict::MetadataElsewhere {
+                named: named.clone(),
+                found: first.path.clone(),
+            })
         }
         (None, [only]) => Ok(only.path.clone()),
         (None, []) => Ok(dirs.first().map(|dir| dir.path.clone()).unwrap_or_default()),
-        (None, several) => Err(StartRefusal::TwoMetadata {
+        (None, several) => Err(StartupConflict::TwoMetadata {
             found: several.iter().map(|dir| (dir.path.clone(), 0)).collect(),
         }),
     }
@@ -47,34 +56,34 @@ pub fn home(
 ///
 /// # Errors
 /// Fails if the logs and the metadata disagree and no setting says how to resolve that.
-pub fn decide(asked: &Asked, seen: &Seen) -> Result<Plan, StartRefusal> {
-    let cluster_id = owner(asked, &seen.dirs)?;
-    places(&seen.dirs)?;
+pub fn decide(settings: &StartupSettings, seen: &Inventory) -> Result<Plan, StartupConflict> {
+    let cluster_id = owner(settings, &seen.dirs)?;
+    check_locations(&seen.dirs)?;
     let metadata = seen.metadata.as_ref();
     let fault = metadata.and_then(|metadata| metadata.fault.as_ref());
-    if let Some(fault) = fault.filter(|_| asked.unknown == Unknown::Refuse) {
-        return Err(StartRefusal::Metadata(fault.clone()));
+    if let Some(fault) = fault.filter(|_| settings.unknown == UnknownLogsPolicy::Refuse) {
+        return Err(StartupConflict::Metadata(fault.clone()));
     }
     if metadata.is_none()
-        && asked.metadata_dir.is_none()
+        && settings.metadata_dir.is_none()
         && let Some(dir) = seen.dirs.iter().find(|dir| dir.unusable.is_some())
         && seen.dirs.iter().any(|dir| !dir.is_new())
     {
         // The metadata log may be in the unreadable directory.
         let why = dir.unusable.clone().unwrap_or_default();
-        return Err(StartRefusal::Unusable { dir: dir.path.clone(), why });
+        return Err(StartupConflict::Unusable { dir: dir.path.clone(), why });
     }
     let mut plan = Plan {
-        metadata_dir: seen.home.clone(),
+        metadata_dir: seen.metadata_dir.clone(),
         cluster_id,
         renew_metadata: fault.is_some(),
         ..Plan::default()
     };
-    sort_logs(asked, seen, &mut plan)?;
+    sort_logs(settings, seen, &mut plan)?;
     if let Some(metadata) = metadata {
         // A node that has yet to join has never had the logs that its metadata refers to.
         if !metadata.is_joining {
-            lost::find(asked, seen, metadata, &mut plan)?;
+            lost::find(settings, seen, metadata, &mut plan)?;
         }
         // Replace a log that has lost all entries, since a new one can bootstrap.
         plan.renew_metadata |= metadata.is_empty;
@@ -83,21 +92,21 @@ pub fn decide(asked: &Asked, seen: &Seen) -> Result<Plan, StartRefusal> {
 }
 
 /// Checks for misplaced, unmounted and duplicated directories.
-fn places(dirs: &[DirSeen]) -> Result<(), StartRefusal> {
+fn check_locations(dirs: &[DirInventory]) -> Result<(), StartupConflict> {
     for new in dirs.iter().filter(|dir| dir.is_new()) {
         let dir = new.path.clone();
-        if let Some(found) = new.beside.clone() {
-            return Err(StartRefusal::Level { dir, found });
+        if let Some(found) = new.nearby_log_dir.clone() {
+            return Err(StartupConflict::Level { dir, found });
         }
         if let Some(mount) = new.awaits_mount.clone() {
-            return Err(StartRefusal::Unmounted { dir, mount });
+            return Err(StartupConflict::Unmounted { dir, mount });
         }
     }
-    let ids = |dir: &DirSeen| dir.id().map(|id| (id, dir.path.clone()));
+    let ids = |dir: &DirInventory| dir.id().map(|id| (id, dir.path.clone()));
     let mut known = BTreeMap::new();
     for (id, second) in dirs.iter().filter_map(ids) {
         if let Some(first) = known.insert(id, second.clone()) {
-            return Err(StartRefusal::Copy { first, second });
+            return Err(StartupConflict::Copy { first, second });
         }
     }
     Ok(())
@@ -105,7 +114,10 @@ fn places(dirs: &[DirSeen]) -> Result<(), StartRefusal> {
 
 /// Checks that all directories with an owner belong to this node of one cluster, and returns the
 /// cluster id.
-fn owner(asked: &Asked, dirs: &[DirSeen]) -> Result<Option<String>, StartRefusal> {
+fn owner(
+    settings: &StartupSettings,
+    dirs: &[DirInventory],
+) -> Result<Option<String>, StartupConflict> {
     let owned: Vec<_> =
         dirs.iter().filter_map(|dir| Some((&dir.path, dir.meta.as_ref()?))).collect();
     let Some((first, theirs)) = owned.first() else { return Ok(None) };
@@ -114,22 +126,26 @@ fn owner(asked: &Asked, dirs: &[DirSeen]) -> Result<Option<String>, StartRefusal
         .find(|(_, meta)| (&meta.cluster_id, meta.node_id) != (&theirs.cluster_id, theirs.node_id));
     if let Some((second, other)) = other {
         let whose = |meta: &crate::storage::MetaProperties| (meta.node_id, meta.cluster_id.clone());
-        return Err(StartRefusal::Owners {
+        return Err(StartupConflict::Owners {
             first: ((*first).clone(), whose(theirs)),
             second: ((*second).clone(), whose(other)),
         });
     }
     // A start that was rejected for its `node.id` leaves only `meta.properties` behind.
     let is_used = dirs.iter().any(|dir| dir.has_metadata || !dir.partitions.is_empty());
-    if theirs.node_id != asked.node_id && is_used {
-        let (found, asked) = (theirs.node_id, asked.node_id);
-        return Err(StartRefusal::OtherNode { dir: (*first).clone(), found, asked });
+    if theirs.node_id != settings.node_id && is_used {
+        let (found, settings) = (theirs.node_id, settings.node_id);
+        return Err(StartupConflict::OtherNode { dir: (*first).clone(), found, asked: settings });
     }
     Ok(Some(theirs.cluster_id.clone()))
 }
 
 /// Finds logs of unknown topics, and partitions present in two directories.
-fn sort_logs(asked: &Asked, seen: &Seen, plan: &mut Plan) -> Result<(), StartRefusal> {
+fn sort_logs(
+    settings: &StartupSettings,
+    seen: &Inventory,
+    plan: &mut Plan,
+) -> Result<(), StartupConflict> {
     let mut unknown = Vec::new();
     let mut homes = BTreeMap::new();
     for dir in &seen.dirs {
@@ -137,7 +153,7 @@ fn sort_logs(asked: &Asked, seen: &Seen, plan: &mut Plan) -> Result<(), StartRef
             let (partition, topic_id) = (partition.clone(), *topic_id);
             let log = FoundLog { dir: dir.path.clone(), partition, topic_id };
             match claim(seen.metadata.as_ref(), &log) {
-                Claim::Deleted => plan.set_aside.push(log),
+                Claim::Deleted => plan.deleted_logs.push(log),
                 Claim::None => unknown.push(log),
                 Claim::Topic => {}
             }
@@ -146,33 +162,33 @@ fn sort_logs(asked: &Asked, seen: &Seen, plan: &mut Plan) -> Result<(), StartRef
     for dir in &seen.dirs {
         for partition in dir.partitions.keys() {
             let here = |log: &FoundLog| log.dir == dir.path && log.partition == *partition;
-            if plan.set_aside.iter().any(here) {
+            if plan.deleted_logs.iter().any(here) {
                 continue;
             }
             if let Some(first) = homes.insert(partition.clone(), &dir.path) {
-                return twofold(seen, partition, (first, &dir.path));
+                return duplicate_partition(seen, partition, (first, &dir.path));
             }
         }
     }
-    match asked.unknown {
-        Unknown::Refuse if !unknown.is_empty() => {
+    match settings.unknown {
+        UnknownLogsPolicy::Refuse if !unknown.is_empty() => {
             let metadata = seen.metadata.is_some().then(|| plan.metadata_dir.clone());
-            return Err(StartRefusal::Unknown { logs: unknown, metadata });
+            return Err(StartupConflict::Unknown { logs: unknown, metadata });
         }
-        Unknown::Refuse => {}
-        Unknown::TakeIn => {
-            if let Some(logs) = namesakes(seen.metadata.as_ref(), &unknown) {
-                return Err(StartRefusal::Namesakes { logs });
+        UnknownLogsPolicy::Refuse => {}
+        UnknownLogsPolicy::TakeIn => {
+            if let Some(logs) = name_conflicts(seen.metadata.as_ref(), &unknown) {
+                return Err(StartupConflict::Namesakes { logs });
             }
-            plan.take_in = unknown;
+            plan.import = unknown;
         }
-        Unknown::SetAside => plan.give_up = unknown,
+        UnknownLogsPolicy::SetAside => plan.abandon = unknown,
     }
     Ok(())
 }
 
 /// The logs that cannot be imported because their name belongs to a topic with another id.
-fn namesakes(metadata: Option<&MetadataSeen>, unknown: &[FoundLog]) -> Option<Vec<FoundLog>> {
+fn name_conflicts(metadata: Option<&MetadataScan>, unknown: &[FoundLog]) -> Option<Vec<FoundLog>> {
     let mut ids = BTreeMap::new();
     for topic in metadata.iter().flat_map(|metadata| metadata.image.topics()) {
         ids.insert(topic.name.clone(), topic.id);
@@ -186,11 +202,11 @@ fn namesakes(metadata: Option<&MetadataSeen>, unknown: &[FoundLog]) -> Option<Ve
 }
 
 /// Reports a partition present in two directories; the operator must choose which one to keep.
-fn twofold(
-    seen: &Seen,
+fn duplicate_partition(
+    seen: &Inventory,
     partition: &TopicPartition,
     (first, second): (&Path, &Path),
-) -> Result<(), StartRefusal> {
+) -> Result<(), StartupConflict> {
     let image = seen.metadata.as_ref().map(|metadata| &metadata.image);
     let assigned = image
         .and_then(|image| image.partition(&partition.topic, partition.partition))
@@ -199,8 +215,8 @@ fn twofold(
     let dir = |path: &Path| seen.dirs.iter().find(|dir| dir.path == path);
     let current = [first, second]
         .into_iter()
-        .find(|path| dir(path).and_then(DirSeen::id).is_some_and(|id| assigned.contains(&id)));
-    Err(StartRefusal::Twofold {
+        .find(|path| dir(path).and_then(DirInventory::id).is_some_and(|id| assigned.contains(&id)));
+    Err(StartupConflict::Twofold {
         partition: partition.clone(),
         first: first.to_owned(),
         second: second.to_owned(),
@@ -218,7 +234,7 @@ enum Claim {
     None,
 }
 
-fn claim(metadata: Option<&MetadataSeen>, log: &FoundLog) -> Claim {
+fn claim(metadata: Option<&MetadataScan>, log: &FoundLog) -> Claim {
     let Some(metadata) = metadata else { return Claim::None };
     let FoundLog { partition, topic_id, .. } = log;
     let topic = metadata.image.topic(&partition.topic);

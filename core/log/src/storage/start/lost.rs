@@ -5,8 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 use uuid::Uuid;
 
-use super::{Asked, DirSeen, Missing, Plan, Seen, StartRefusal, Where};
-use crate::storage::MetadataSeen;
+use super::{
+    DirInventory, ExpectedLocation, Inventory, MissingLogsPolicy, Plan, StartupConflict,
+    StartupSettings,
+};
+use crate::storage::MetadataScan;
 
 /// Finds the missing partitions. They are recreated if their disk was replaced by an empty one or
 /// if they never had a directory; any other loss prevents the start.
@@ -14,29 +17,31 @@ use crate::storage::MetadataSeen;
 /// # Errors
 /// Fails if logs are missing and nothing indicates that this is intended.
 pub(super) fn find(
-    asked: &Asked,
-    seen: &Seen,
-    metadata: &MetadataSeen,
+    settings: &StartupSettings,
+    seen: &Inventory,
+    metadata: &MetadataScan,
     plan: &mut Plan,
-) -> Result<(), StartRefusal> {
-    for (assigned, partitions) in missing(asked, seen, metadata, plan) {
+) -> Result<(), StartupConflict> {
+    for (assigned, partitions) in missing(settings, seen, metadata, plan) {
         let here = seen.dirs.iter().find(|dir| dir.id() == Some(assigned));
-        let place = match here {
+        let location = match here {
             // A failed directory keeps its partitions until it is back.
             Some(dir) if dir.unusable.is_some() => continue,
-            Some(dir) => in_place(seen, plan, dir, &partitions, had_failed(asked, metadata, dir)),
+            Some(dir) => {
+                in_place(seen, plan, dir, &partitions, had_failed(settings, metadata, dir))
+            }
             None if seen.dirs.iter().any(|dir| dir.unusable.is_some() && dir.meta.is_none()) => {
                 continue;
             }
             None => elsewhere(seen, metadata, assigned),
         };
-        if let Some(place) = place.filter(|_| asked.missing == Missing::Refuse) {
-            return Err(StartRefusal::Missing { partitions, place });
+        if let Some(location) = location.filter(|_| settings.missing == MissingLogsPolicy::Refuse) {
+            return Err(StartupConflict::Missing { partitions, place: location });
         }
         if here.is_none() {
-            plan.gone.insert(assigned);
+            plan.lost_dirs.insert(assigned);
         }
-        plan.anew.extend(partitions);
+        plan.recreate.extend(partitions);
     }
     Ok(())
 }
@@ -44,20 +49,20 @@ pub(super) fn find(
 /// This node's partitions that are in no directory, grouped by their assigned directory. An
 /// unassigned partition has never been opened.
 fn missing(
-    asked: &Asked,
-    seen: &Seen,
-    metadata: &MetadataSeen,
+    settings: &StartupSettings,
+    seen: &Inventory,
+    metadata: &MetadataScan,
     plan: &Plan,
 ) -> BTreeMap<Uuid, Vec<TopicPartition>> {
     let mut found: BTreeSet<&TopicPartition> =
         seen.dirs.iter().flat_map(|dir| dir.partitions.keys()).collect();
-    for log in &plan.give_up {
+    for log in &plan.abandon {
         found.remove(&log.partition);
     }
     let mut missing: BTreeMap<Uuid, Vec<TopicPartition>> = BTreeMap::new();
     for topic in metadata.image.topics() {
         for (image, index) in topic.partitions.iter().zip(0..) {
-            let at = image.replicas.iter().position(|id| *id == BrokerId(asked.node_id));
+            let at = image.replicas.iter().position(|id| *id == BrokerId(settings.node_id));
             let Some(at) = at else { continue };
             let assigned = image.directories.get(at).copied().unwrap_or_default();
             let partition = TopicPartition::new(topic.name.clone(), index);
@@ -73,8 +78,8 @@ fn missing(
 }
 
 /// Whether the directory was offline when the broker's metadata was last written.
-fn had_failed(asked: &Asked, metadata: &MetadataSeen, dir: &DirSeen) -> bool {
-    let broker = metadata.image.broker(BrokerId(asked.node_id));
+fn had_failed(settings: &StartupSettings, metadata: &MetadataScan, dir: &DirInventory) -> bool {
+    let broker = metadata.image.broker(BrokerId(settings.node_id));
     let usable = broker.map_or(&[][..], |broker| &broker.log_dirs);
     !usable.is_empty() && dir.id().is_some_and(|id| !usable.contains(&id))
 }
@@ -83,46 +88,52 @@ fn had_failed(asked: &Asked, metadata: &MetadataSeen, dir: &DirSeen) -> bool {
 /// directory failure, since a topic is committed before its directories are created. Otherwise they
 /// were removed externally.
 fn in_place(
-    seen: &Seen,
+    seen: &Inventory,
     plan: &Plan,
-    dir: &DirSeen,
+    dir: &DirInventory,
     partitions: &[TopicPartition],
     had_failed: bool,
-) -> Option<Where> {
+) -> Option<ExpectedLocation> {
     let home = seen.dirs.iter().find(|dir| dir.path == plan.metadata_dir);
     let had = |partition| dir.checkpointed.get(partition).is_some_and(|at| *at > Offset::ZERO);
     let stopped = dir.was_closed || !had_failed && home.is_some_and(|home| home.was_closed);
-    (stopped || partitions.iter().any(had)).then(|| Where::Inside(dir.path.clone()))
+    (stopped || partitions.iter().any(had)).then(|| ExpectedLocation::Inside(dir.path.clone()))
 }
 
 /// Handles partitions whose assigned directory id is not present. Returns `None` if an empty disk
 /// has replaced that directory.
-fn elsewhere(seen: &Seen, metadata: &MetadataSeen, assigned: Uuid) -> Option<Where> {
-    let Some(note) = seen.notes.iter().find(|note| note.id == assigned) else {
-        return Some(Where::Unnamed(assigned));
+fn elsewhere(
+    seen: &Inventory,
+    metadata: &MetadataScan,
+    assigned: Uuid,
+) -> Option<ExpectedLocation> {
+    let Some(note) = seen.dir_locations.iter().find(|note| note.id == assigned) else {
+        return Some(ExpectedLocation::Unnamed(assigned));
     };
-    let place = seen.dirs.iter().find(|dir| dir.path == note.path || dir.real == note.path);
-    let Some(dir) = place else { return Some(Where::LeftOut(note.path.clone())) };
+    let location = seen.dirs.iter().find(|dir| dir.path == note.path || dir.real == note.path);
+    let Some(dir) = location else { return Some(ExpectedLocation::LeftOut(note.path.clone())) };
     if !dir.exists {
-        return Some(Where::Gone(note.path.clone()));
+        return Some(ExpectedLocation::Gone(note.path.clone()));
     }
     let mounted = dir.mounted_at.as_ref().filter(|_| !note.mounted_at.as_os_str().is_empty());
     match mounted {
         Some(now) if *now != note.mounted_at => {
             let (dir, now, before) = (note.path.clone(), now.clone(), note.mounted_at.clone());
             Some(if before.starts_with(&now) {
-                Where::NotMounted { dir, mount: before }
+                ExpectedLocation::NotMounted { dir, mount: before }
             } else {
-                Where::Covered { dir, mount: now }
+                ExpectedLocation::Covered { dir, mount: now }
             })
         }
         // Another directory with its own partitions is at that path, so the disks were swapped.
-        _ if dir.id().is_some_and(|id| is_in_use(metadata, id)) => Some(Where::Unnamed(assigned)),
+        _ if dir.id().is_some_and(|id| is_in_use(metadata, id)) => {
+            Some(ExpectedLocation::Unnamed(assigned))
+        }
         _ => None,
     }
 }
 
-fn is_in_use(metadata: &MetadataSeen, id: Uuid) -> bool {
+fn is_in_use(metadata: &MetadataScan, id: Uuid) -> bool {
     let mut partitions = metadata.image.topics().flat_map(|topic| &topic.partitions);
     partitions.any(|partition| partition.directories.contains(&id))
 }

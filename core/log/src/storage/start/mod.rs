@@ -5,29 +5,29 @@
 //! start never hides, renames or empties data that was in use just because one side knows less than
 //! the other. The order of `log.dirs` is irrelevant.
 
+mod conflict;
 mod decide;
-mod look;
+mod inspect;
+mod locations;
 mod lost;
-mod notes;
-mod refusal;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-pub use decide::{decide, home};
-pub use look::{look, look_at_metadata};
-pub use notes::{Note, read_notes, write_notes};
+pub use conflict::{ExpectedLocation, StartupConflict, summarize_partitions};
+pub use decide::{choose_metadata_dir, decide};
+pub use inspect::{inspect, inspect_metadata};
+pub use locations::{DirLocation, read_dir_locations, write_dir_locations};
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
-pub use refusal::{StartRefusal, Where, named};
 use uuid::Uuid;
 
-use super::{MetaProperties, MetadataSeen};
+use super::{MetaProperties, MetadataScan};
 
 /// What to do with logs whose topics the metadata does not know (`ottla.unknown.logs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Unknown {
+pub enum UnknownLogsPolicy {
     /// Do not start.
     #[default]
     Refuse,
@@ -39,7 +39,7 @@ pub enum Unknown {
 
 /// What to do with partitions whose logs are missing (`ottla.missing.logs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Missing {
+pub enum MissingLogsPolicy {
     /// Do not start.
     #[default]
     Refuse,
@@ -49,7 +49,7 @@ pub enum Missing {
 
 /// The settings that govern the startup checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct StartupSettings {
     /// `node.id`.
     pub node_id: i32,
     /// `log.dirs`.
@@ -57,14 +57,14 @@ pub struct Asked {
     /// `metadata.log.dir`, if set.
     pub metadata_dir: Option<PathBuf>,
     /// `ottla.unknown.logs`.
-    pub unknown: Unknown,
+    pub unknown: UnknownLogsPolicy,
     /// `ottla.missing.logs`.
-    pub missing: Missing,
+    pub missing: MissingLogsPolicy,
 }
 
 /// The state in which an entry of `log.dirs` was found.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct DirSeen {
+pub struct DirInventory {
     /// The path as configured.
     pub path: PathBuf,
     /// The canonical path, if it can be resolved.
@@ -86,13 +86,13 @@ pub struct DirSeen {
     /// The recovery points in the directory's checkpoint.
     pub checkpointed: BTreeMap<TopicPartition, Offset>,
     /// An existing log directory one level above or below, if this one is new.
-    pub beside: Option<PathBuf>,
+    pub nearby_log_dir: Option<PathBuf>,
     /// The mount point of a not yet mounted file system that would contain the directory, if it is
     /// new.
     pub awaits_mount: Option<PathBuf>,
 }
 
-impl DirSeen {
+impl DirInventory {
     /// Whether the directory has never been used.
     #[must_use]
     pub fn is_new(&self) -> bool {
@@ -120,7 +120,7 @@ pub struct FoundLog {
 
 /// State read from the files of a log that is being imported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Traces {
+pub struct ImportHints {
     /// The log's last leader epoch.
     pub epoch: LeaderEpoch,
     /// The highest known producer id that wrote to the log.
@@ -137,27 +137,27 @@ pub struct Plan {
     /// Whether to quarantine the metadata log and rebuild it from its readable entries.
     pub renew_metadata: bool,
     /// Logs to import as topics.
-    pub take_in: Vec<FoundLog>,
+    pub import: Vec<FoundLog>,
     /// Logs of deleted topics, which are renamed.
-    pub set_aside: Vec<FoundLog>,
+    pub deleted_logs: Vec<FoundLog>,
     /// Logs of unknown topics that the operator has chosen to abandon, which are renamed too.
-    pub give_up: Vec<FoundLog>,
+    pub abandon: Vec<FoundLog>,
     /// The ids of permanently lost log directories, whose partitions are recreated in other
     /// directories.
-    pub gone: BTreeSet<Uuid>,
+    pub lost_dirs: BTreeSet<Uuid>,
     /// Partitions to recreate empty.
-    pub anew: Vec<TopicPartition>,
+    pub recreate: Vec<TopicPartition>,
 }
 
 /// Everything that the startup inspection found.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct Inventory {
     /// The log directories, in the order of `log.dirs`.
-    pub dirs: Vec<DirSeen>,
+    pub dirs: Vec<DirInventory>,
     /// The directory that holds, or will hold, the metadata log.
-    pub home: PathBuf,
+    pub metadata_dir: PathBuf,
     /// The contents of the metadata log, if there is one.
-    pub metadata: Option<MetadataSeen>,
+    pub metadata: Option<MetadataScan>,
     /// The locations of the log directories at the last start.
-    pub notes: Vec<Note>,
+    pub dir_locations: Vec<DirLocation>,
 }

@@ -22,7 +22,7 @@ fn topic_id(topic: u128) -> TopicId {
 
 /// Builds metadata for topics `t0`, `t1` …, with their partitions assigned to the given
 /// directories.
-fn metadata(topics: &[&[Uuid]]) -> MetadataSeen {
+fn metadata(topics: &[&[Uuid]]) -> MetadataScan {
     let mut records = Vec::new();
     for (topic, directories) in (0..).zip(topics) {
         let topic_id = topic_id(topic);
@@ -45,7 +45,7 @@ fn metadata(topics: &[&[Uuid]]) -> MetadataSeen {
         }
     }
     let image = MetadataImage::default().apply(&records).unwrap().0;
-    MetadataSeen { image, ..MetadataSeen::default() }
+    MetadataScan { image, ..MetadataScan::default() }
 }
 
 fn partition(topic: u128, index: i32) -> TopicPartition {
@@ -53,39 +53,43 @@ fn partition(topic: u128, index: i32) -> TopicPartition {
 }
 
 /// A directory of node 1 with partitions of these topics.
-fn dir(path: &str, id: Uuid, partitions: &[(u128, i32)]) -> DirSeen {
+fn dir(path: &str, id: Uuid, partitions: &[(u128, i32)]) -> DirInventory {
     let of = |(topic, index): &(u128, i32)| (partition(*topic, *index), Some(topic_id(*topic)));
-    DirSeen {
+    DirInventory {
         path: path.into(),
         real: path.into(),
         exists: true,
         meta: Some(MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: id }),
         partitions: partitions.iter().map(of).collect(),
-        ..DirSeen::default()
+        ..DirInventory::default()
     }
 }
 
-fn fresh(path: &str) -> DirSeen {
-    DirSeen { path: path.into(), real: path.into(), exists: true, ..DirSeen::default() }
+fn fresh(path: &str) -> DirInventory {
+    DirInventory { path: path.into(), real: path.into(), exists: true, ..DirInventory::default() }
 }
 
-fn note(id: Uuid, path: &str) -> Note {
-    Note { id, mounted_at: path.into(), path: path.into() }
+fn note(id: Uuid, path: &str) -> DirLocation {
+    DirLocation { id, mounted_at: path.into(), path: path.into() }
 }
 
-fn asked() -> Asked {
-    Asked { node_id: 1, ..Asked::default() }
+fn asked() -> StartupSettings {
+    StartupSettings { node_id: 1, ..StartupSettings::default() }
 }
 
 /// Decides as startup does, choosing the metadata log's directory first.
-fn start(asked: &Asked, dirs: Vec<DirSeen>, known: MetadataSeen) -> Result<Plan, StartRefusal> {
-    let home = home(asked, &dirs, &|_| false)?;
+fn start(
+    asked: &StartupSettings,
+    dirs: Vec<DirInventory>,
+    known: MetadataScan,
+) -> Result<Plan, StartupConflict> {
+    let metadata_dir = choose_metadata_dir(asked, &dirs, &|_| false)?;
     let metadata = dirs.iter().any(|dir| dir.has_metadata).then_some(known);
-    let notes = vec![note(A, "/a"), note(B, "/b")];
-    decide(asked, &Seen { dirs, home, metadata, notes })
+    let dir_locations = vec![note(A, "/a"), note(B, "/b")];
+    decide(asked, &Inventory { dirs, metadata_dir, metadata, dir_locations })
 }
 
-fn home_of(mut dir: DirSeen) -> DirSeen {
+fn home_of(mut dir: DirInventory) -> DirInventory {
     dir.has_metadata = true;
     dir
 }
@@ -96,14 +100,14 @@ fn the_order_of_directories_means_nothing() {
     for dirs in [vec![old(), fresh("/new")], vec![fresh("/new"), old()]] {
         let plan = start(&asked(), dirs, metadata(&[&[A]])).unwrap();
         assert_eq!(plan.metadata_dir, Path::new("/a"));
-        assert!(plan.set_aside.is_empty() && plan.anew.is_empty());
+        assert!(plan.deleted_logs.is_empty() && plan.recreate.is_empty());
     }
 }
 
 #[test]
 fn logs_without_metadata_are_not_hidden() {
     let without = || vec![dir("/a", A, &[(0, 0), (1, 0)]), fresh("/new")];
-    let refused = start(&asked(), without(), MetadataSeen::default()).unwrap_err();
+    let refused = start(&asked(), without(), MetadataScan::default()).unwrap_err();
     let text = refused.to_string();
     assert!(
         text.starts_with(
@@ -112,12 +116,12 @@ fn logs_without_metadata_are_not_hidden() {
         "{text}"
     );
 
-    let take_in = Asked { unknown: Unknown::TakeIn, ..asked() };
-    let plan = start(&take_in, without(), MetadataSeen::default()).unwrap();
-    assert_eq!((plan.take_in.len(), plan.give_up.len()), (2, 0));
-    let set_aside = Asked { unknown: Unknown::SetAside, ..asked() };
-    let plan = start(&set_aside, without(), MetadataSeen::default()).unwrap();
-    assert_eq!((plan.take_in.len(), plan.give_up.len()), (0, 2));
+    let take_in = StartupSettings { unknown: UnknownLogsPolicy::TakeIn, ..asked() };
+    let plan = start(&take_in, without(), MetadataScan::default()).unwrap();
+    assert_eq!((plan.import.len(), plan.abandon.len()), (2, 0));
+    let set_aside = StartupSettings { unknown: UnknownLogsPolicy::SetAside, ..asked() };
+    let plan = start(&set_aside, without(), MetadataScan::default()).unwrap();
+    assert_eq!((plan.import.len(), plan.abandon.len()), (0, 2));
 }
 
 #[test]
@@ -129,9 +133,9 @@ fn older_metadata_does_not_win_but_a_deletion_does() {
         refused.to_string().starts_with("the metadata in /a does not know the topics of 1 "),
         "{refused}"
     );
-    let deleted = MetadataSeen { deleted: [topic_id(1)].into_iter().collect(), ..older };
+    let deleted = MetadataScan { deleted: [topic_id(1)].into_iter().collect(), ..older };
     let plan = start(&asked(), dirs(), deleted).unwrap();
-    assert_eq!(plan.set_aside.len(), 1);
+    assert_eq!(plan.deleted_logs.len(), 1);
 }
 
 #[test]
@@ -139,34 +143,34 @@ fn a_replaced_disk_begins_anew_and_nothing_else_does() {
     let known = || metadata(&[&[A, B]]);
     let a = || home_of(dir("/a", A, &[(0, 0)]));
     let plan = start(&asked(), vec![a(), fresh("/b")], known()).unwrap();
-    assert_eq!((plan.anew, plan.gone), (vec![partition(0, 1)], BTreeSet::from([B])));
+    assert_eq!((plan.recreate, plan.lost_dirs), (vec![partition(0, 1)], BTreeSet::from([B])));
 
     let refusals = [
         (vec![a()], "log.dirs does not list /b, which holds 1 partition (t0-1)"),
         (vec![a(), fresh("/c")], "log.dirs does not list /b, which holds 1 partition (t0-1)"),
         (
-            vec![a(), DirSeen { exists: false, ..fresh("/b") }],
+            vec![a(), DirInventory { exists: false, ..fresh("/b") }],
             "/b, which held 1 partition (t0-1), does not exist",
         ),
         (
-            vec![a(), DirSeen { mounted_at: Some("/".into()), ..fresh("/b") }],
+            vec![a(), DirInventory { mounted_at: Some("/".into()), ..fresh("/b") }],
             "nothing is mounted at /b, so /b lacks 1 partition (t0-1): mount it",
         ),
         (
-            vec![a(), DirSeen { mounted_at: Some("/b/new".into()), ..fresh("/b") }],
+            vec![a(), DirInventory { mounted_at: Some("/b/new".into()), ..fresh("/b") }],
             "hidden by the file system now mounted at /b/new",
         ),
     ];
     for (dirs, expected) in refusals {
         let text = start(&asked(), dirs.clone(), known()).unwrap_err().to_string();
         assert!(text.contains(expected), "{text}");
-        let anew = Asked { missing: Missing::MakeAnew, ..asked() };
-        assert_eq!(start(&anew, dirs, known()).unwrap().anew, [partition(0, 1)]);
+        let anew = StartupSettings { missing: MissingLogsPolicy::MakeAnew, ..asked() };
+        assert_eq!(start(&anew, dirs, known()).unwrap().recreate, [partition(0, 1)]);
     }
     // A failed disk keeps its partitions.
-    let failed = DirSeen { unusable: Some("I/O error".into()), ..fresh("/b") };
+    let failed = DirInventory { unusable: Some("I/O error".into()), ..fresh("/b") };
     let plan = start(&asked(), vec![a(), failed], known()).unwrap();
-    assert!(plan.anew.is_empty() && plan.gone.is_empty());
+    assert!(plan.recreate.is_empty() && plan.lost_dirs.is_empty());
 }
 
 #[test]
@@ -174,10 +178,10 @@ fn what_was_taken_out_of_a_directory_is_missed() {
     let known = || metadata(&[&[A]]);
     let empty = || home_of(dir("/a", A, &[]));
     // The topic was committed just before a crash.
-    assert_eq!(start(&asked(), vec![empty()], known()).unwrap().anew, [partition(0, 0)]);
-    let closed = DirSeen { was_closed: true, ..empty() };
+    assert_eq!(start(&asked(), vec![empty()], known()).unwrap().recreate, [partition(0, 0)]);
+    let closed = DirInventory { was_closed: true, ..empty() };
     let flushed =
-        DirSeen { checkpointed: BTreeMap::from([(partition(0, 0), Offset(3))]), ..empty() };
+        DirInventory { checkpointed: BTreeMap::from([(partition(0, 0), Offset(3))]), ..empty() };
     for dir in [closed, flushed] {
         let text = start(&asked(), vec![dir], known()).unwrap_err().to_string();
         assert!(text.starts_with("/a is missing 1 partition (t0-0)"), "{text}");
@@ -200,11 +204,11 @@ fn a_partition_that_a_failed_disk_never_got_begins_there_later() {
             log_dirs: usable.clone(),
         });
         image = image.apply(&[broker]).unwrap().0;
-        let known = MetadataSeen { image: image.clone(), ..MetadataSeen::default() };
-        let closed = DirSeen { was_closed: true, ..home_of(dir("/a", A, &[])) };
+        let known = MetadataScan { image: image.clone(), ..MetadataScan::default() };
+        let closed = DirInventory { was_closed: true, ..home_of(dir("/a", A, &[])) };
         let plan = start(&asked(), vec![closed, dir("/b", B, &[])], known);
         match usable.contains(&B) {
-            false => assert_eq!(plan.unwrap().anew, [partition(0, 0)]),
+            false => assert_eq!(plan.unwrap().recreate, [partition(0, 0)]),
             true => assert!(plan.unwrap_err().to_string().starts_with("/b is missing 1 partition")),
         }
     }
@@ -215,8 +219,8 @@ fn directories_that_do_not_belong_together_are_refused() {
     let mut other = dir("/b", B, &[]);
     let meta = MetaProperties { cluster_id: "d".into(), node_id: 1, directory_id: B };
     other.meta = Some(meta);
-    let twice = DirSeen { real: "/a".into(), ..fresh("/link") };
-    let level = DirSeen { beside: Some("/b/data".into()), ..fresh("/b") };
+    let twice = DirInventory { real: "/a".into(), ..fresh("/link") };
+    let level = DirInventory { nearby_log_dir: Some("/b/data".into()), ..fresh("/b") };
     let a = || home_of(dir("/a", A, &[]));
     let refusals = [
         (vec![a(), other], "/a belongs to node 1 of cluster c, but /b to node 1 of cluster d"),
@@ -232,12 +236,12 @@ fn directories_that_do_not_belong_together_are_refused() {
         let text = start(&asked(), dirs, metadata(&[&[A]])).unwrap_err().to_string();
         assert!(text.starts_with(expected), "{text}");
     }
-    let elsewhere = Asked { node_id: 2, ..asked() };
+    let elsewhere = StartupSettings { node_id: 2, ..asked() };
     let text = start(&elsewhere, vec![a()], metadata(&[])).unwrap_err().to_string();
     assert!(text.starts_with("/a belongs to node 1, but node.id is 2"), "{text}");
     // A directory without data can change owner.
     start(&elsewhere, vec![dir("/a", A, &[])], metadata(&[])).unwrap();
-    let named = Asked { metadata_dir: Some("/new".into()), ..asked() };
+    let named = StartupSettings { metadata_dir: Some("/new".into()), ..asked() };
     let text = start(&named, vec![a(), fresh("/new")], metadata(&[])).unwrap_err().to_string();
     assert!(text.starts_with("metadata.log.dir is /new, but the metadata log is in /a"), "{text}");
 }
@@ -245,17 +249,17 @@ fn directories_that_do_not_belong_together_are_refused() {
 #[test]
 fn damaged_metadata_is_renewed_only_if_asked_to() {
     let fault = MetadataFault::Missing { path: "/a/x.log".into() };
-    let damaged = MetadataSeen { fault: Some(fault.clone()), ..metadata(&[&[A]]) };
+    let damaged = MetadataScan { fault: Some(fault.clone()), ..metadata(&[&[A]]) };
     let dirs = || vec![home_of(dir("/a", A, &[(0, 0), (1, 0)]))];
     let refused = start(&asked(), dirs(), damaged.clone()).unwrap_err();
-    assert_eq!(refused, StartRefusal::Metadata(fault));
-    let take_in = Asked { unknown: Unknown::TakeIn, ..asked() };
+    assert_eq!(refused, StartupConflict::Metadata(fault));
+    let take_in = StartupSettings { unknown: UnknownLogsPolicy::TakeIn, ..asked() };
     let plan = start(&take_in, dirs(), damaged).unwrap();
-    assert!(plan.renew_metadata && plan.take_in.len() == 1);
+    assert!(plan.renew_metadata && plan.import.len() == 1);
 }
 
 /// Generates directories with distinct ids, and partitions spread over them.
-fn worlds() -> impl Strategy<Value = (Vec<DirSeen>, MetadataSeen)> {
+fn worlds() -> impl Strategy<Value = (Vec<DirInventory>, MetadataScan)> {
     let ids = [A, B, Uuid::from_u128(0xc)];
     let assigned = proptest::collection::vec(0..3_usize, 0..8);
     let found = proptest::collection::vec((0..4_u128, 0..3_i32, 0..3_usize), 0..10);
@@ -268,7 +272,7 @@ fn worlds() -> impl Strategy<Value = (Vec<DirSeen>, MetadataSeen)> {
                 found.iter().filter(|(_, _, dir)| *dir == at).map(|(t, p, _)| (*t, *p)).collect();
             let mut seen = match state {
                 0 => fresh(path),
-                1 => DirSeen { exists: false, ..fresh(path) },
+                1 => DirInventory { exists: false, ..fresh(path) },
                 _ => dir(path, id, &here),
             };
             seen.was_closed = state == 2;
@@ -293,13 +297,13 @@ proptest! {
     fn no_log_is_given_up_by_itself((dirs, known) in worlds()) {
         let has_metadata = dirs.iter().any(|dir| dir.has_metadata);
         if let Ok(plan) = start(&asked(), dirs.clone(), known.clone()) {
-            prop_assert!(plan.set_aside.is_empty() && plan.take_in.is_empty());
+            prop_assert!(plan.deleted_logs.is_empty() && plan.import.is_empty());
             prop_assert!(!plan.renew_metadata);
             for (partition, _) in dirs.iter().flat_map(|dir| &dir.partitions) {
                 prop_assert!(has_metadata, "{partition} is hidden");
                 let claimed = known.image.partition(&partition.topic, partition.partition);
                 prop_assert!(claimed.is_some(), "{partition} is hidden");
-                prop_assert!(!plan.anew.contains(partition), "{partition} is emptied");
+                prop_assert!(!plan.recreate.contains(partition), "{partition} is emptied");
             }
         }
     }
@@ -313,7 +317,7 @@ proptest! {
         let other = start(&asked(), turned, known);
         prop_assert_eq!(one.is_ok(), other.is_ok(), "{:?} {:?}", one, other);
         if let (Ok(one), Ok(other)) = (one, other) {
-            prop_assert_eq!(one.anew, other.anew);
+            prop_assert_eq!(one.recreate, other.recreate);
             if dirs.iter().any(|dir| dir.has_metadata) {
                 prop_assert_eq!(one.metadata_dir, other.metadata_dir);
             }
@@ -323,9 +327,9 @@ proptest! {
     /// The overrides that the error messages recommend do let the broker start.
     #[test]
     fn there_is_a_way_on((dirs, known) in worlds()) {
-        let asked = Asked { unknown: Unknown::TakeIn, missing: Missing::MakeAnew, ..asked() };
+        let asked = StartupSettings { unknown: UnknownLogsPolicy::TakeIn, missing: MissingLogsPolicy::MakeAnew, ..asked() };
         match start(&asked, dirs, known) {
-            Ok(_) | Err(StartRefusal::Twofold { .. }) => {}
+            Ok(_) | Err(StartupConflict::Twofold { .. }) => {}
             Err(refusal) => prop_assert!(false, "{refusal}"),
         }
     }

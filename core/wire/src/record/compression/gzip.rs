@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 
-use super::{Compression, RecordError, within};
+use super::{Compression, RecordError, check_limit};
 
 const BROKEN: RecordError = RecordError::Codec(Compression::Gzip);
 /// Java only looks for another member if more than this many bytes remain; fewer cannot hold one.
@@ -16,11 +16,11 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
     let mut out = Vec::with_capacity(input.len().saturating_mul(2).min(limit));
     let mut decoder = GzDecoder::new(input);
     loop {
-        let room = limit.saturating_sub(out.len());
-        let most = u64::try_from(room).unwrap_or(u64::MAX).saturating_add(1);
-        let read = (&mut decoder).take(most).read_to_end(&mut out);
+        let capacity = limit.saturating_sub(out.len());
+        let max_read = u64::try_from(capacity).unwrap_or(u64::MAX).saturating_add(1);
+        let read = (&mut decoder).take(max_read).read_to_end(&mut out);
         read.map_err(|_| BROKEN)?;
-        out = within(out, limit)?;
+        out = check_limit(out, limit)?;
         let rest = decoder.into_inner();
         decoder = GzDecoder::new(rest);
         if rest.len() <= NO_MEMBER || decoder.header().is_none() {

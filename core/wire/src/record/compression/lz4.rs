@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 
 use lz4_flex::frame::{BlockMode, BlockSize, Error, FrameDecoder, FrameEncoder, FrameInfo};
 
-use super::{Compression, RecordError, within};
+use super::{Compression, RecordError, check_limit};
 
 const BROKEN: RecordError = RecordError::Codec(Compression::Lz4);
 
@@ -22,17 +22,17 @@ const CONTENT_SIZE: u8 = 1 << 3;
 /// Rejects, before decompressing, what Java cannot read: non-standard frames, linked blocks, and a
 /// frame without an end mark.
 pub(super) fn check(input: &[u8]) -> Result<(), RecordError> {
-    survey(input).map(drop)
+    scan_blocks(input).map(drop)
 }
 
 /// An upper bound of the decompressed size, assuming that all blocks are full.
-pub(super) fn unpacked_bound(input: &[u8]) -> usize {
+pub(super) fn decompressed_bound(input: &[u8]) -> usize {
     // A rejected frame is never decompressed.
-    survey(input).unwrap_or(0)
+    scan_blocks(input).unwrap_or(0)
 }
 
 /// Scans the frame's blocks and returns an upper bound of their decompressed size.
-fn survey(input: &[u8]) -> Result<usize, RecordError> {
+fn scan_blocks(input: &[u8]) -> Result<usize, RecordError> {
     let (magic, rest) = input.split_first_chunk::<4>().ok_or(BROKEN)?;
     let [flags, block_size] = *rest.first_chunk::<2>().ok_or(BROKEN)?;
     if *magic != MAGIC {
@@ -64,15 +64,15 @@ fn survey(input: &[u8]) -> Result<usize, RecordError> {
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordError> {
     // The initial capacity is a guess, bounded by the actual input size.
     let mut out = Vec::with_capacity(input.len().saturating_mul(2).min(limit));
-    let most = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
-    match FrameDecoder::new(input).take(most).read_to_end(&mut out) {
-        Err(error) if !is_of_content(&error) => Err(BROKEN),
-        _ => within(out, limit),
+    let max_read = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
+    match FrameDecoder::new(input).take(max_read).read_to_end(&mut out) {
+        Err(error) if !is_content_mismatch(&error) => Err(BROKEN),
+        _ => check_limit(out, limit),
     }
 }
 
 /// Whether all blocks were decoded and only the content size or content checksum is wrong.
-fn is_of_content(error: &io::Error) -> bool {
+fn is_content_mismatch(error: &io::Error) -> bool {
     let error = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     matches!(error, Some(Error::ContentChecksumError | Error::ContentLengthError { .. }))
 }

@@ -103,7 +103,7 @@ pub fn compress(
 
 /// Checks, without decompressing, that Java's readers can decompress a section. Data that they
 /// cannot read must not be stored: every consumer of the partition would get stuck on it.
-pub(super) fn check_packed(codec: Compression, input: &[u8]) -> Result<(), RecordError> {
+pub(super) fn check_java_readable(codec: Compression, input: &[u8]) -> Result<(), RecordError> {
     match codec {
         Compression::Lz4 => lz4::check(input),
         Compression::Zstd => zstd::check(input),
@@ -113,18 +113,18 @@ pub(super) fn check_packed(codec: Compression, input: &[u8]) -> Result<(), Recor
 
 /// An upper bound of a section's decompressed size, from its block headers. For gzip it is the size
 /// in the trailer, which may be false, in which case decompression takes longer than expected.
-pub(super) fn unpacked_bound(codec: Compression, input: &[u8]) -> usize {
+pub(super) fn decompressed_bound(codec: Compression, input: &[u8]) -> usize {
     match codec {
         Compression::None => input.len(),
         Compression::Gzip => gzip::stated_size(input),
-        Compression::Snappy => snappy::unpacked_bound(input),
-        Compression::Lz4 => lz4::unpacked_bound(input),
-        Compression::Zstd => zstd::unpacked_bound(input),
+        Compression::Snappy => snappy::decompressed_bound(input),
+        Compression::Lz4 => lz4::decompressed_bound(input),
+        Compression::Zstd => zstd::decompressed_bound(input),
     }
 }
 
 /// Checks the output, which was read up to one byte past `limit`, against the limit.
-fn within(out: Vec<u8>, limit: usize) -> Result<Vec<u8>, RecordError> {
+fn check_limit(out: Vec<u8>, limit: usize) -> Result<Vec<u8>, RecordError> {
     if out.len() > limit { Err(RecordError::DecompressedTooLarge { limit }) } else { Ok(out) }
 }
 

@@ -26,7 +26,7 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
 
 /// Sums the sizes that the blocks declare, up to the first corrupt one; no block may exceed its
 /// size.
-pub(super) fn unpacked_bound(input: &[u8]) -> usize {
+pub(super) fn decompressed_bound(input: &[u8]) -> usize {
     let mut bound = 0usize;
     let sum = |block: &[u8]| {
         let length = snap::raw::decompress_len(block).map_err(|_| BROKEN)?;
@@ -77,8 +77,8 @@ fn append(out: &mut Vec<u8>, block: &[u8], limit: usize) -> Result<(), RecordErr
     }
     let start = out.len();
     out.resize(start + length, 0);
-    let place = out.get_mut(start..).ok_or(BROKEN)?;
-    let written = Decoder::new().decompress(block, place).map_err(|_| BROKEN)?;
+    let target = out.get_mut(start..).ok_or(BROKEN)?;
+    let written = Decoder::new().decompress(block, target).map_err(|_| BROKEN)?;
     if written == length { Ok(()) } else { Err(BROKEN) }
 }
 
@@ -91,8 +91,8 @@ pub(super) fn compress(input: &[u8]) -> Result<Vec<u8>, RecordError> {
     for chunk in input.chunks(CHUNK) {
         let start = out.len() + 4;
         out.resize(start + snap::raw::max_compress_len(chunk.len()), 0);
-        let place = out.get_mut(start..).ok_or(BROKEN)?;
-        let written = encoder.compress(chunk, place).map_err(|_| BROKEN)?;
+        let target = out.get_mut(start..).ok_or(BROKEN)?;
+        let written = encoder.compress(chunk, target).map_err(|_| BROKEN)?;
         let length = i32::try_from(written).map_err(|_| BROKEN)?;
         out.truncate(start + written);
         out.get_mut(start - 4..start).ok_or(BROKEN)?.copy_from_slice(&length.to_be_bytes());

@@ -7,21 +7,21 @@ use std::io::Write;
 use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
 use proptest::prelude::*;
 
-use super::{Compression, check_packed, compress, decompress, unpacked_bound};
+use super::{Compression, check_java_readable, compress, decompress, decompressed_bound};
 use crate::record::RecordError;
 
-const PACKED: [Compression; 4] =
+const CODECS: [Compression; 4] =
     [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
 #[test]
 fn bombs_stop_at_the_limit() {
     let zeros = vec![0u8; 4 << 20];
-    for codec in PACKED {
-        let packed = compress(codec, None, &zeros).unwrap();
+    for codec in CODECS {
+        let compressed = compress(codec, None, &zeros).unwrap();
         let limit = 1 << 20;
-        let result = decompress(codec, &packed, limit);
+        let result = decompress(codec, &compressed, limit);
         assert_eq!(result, Err(RecordError::DecompressedTooLarge { limit }), "{codec:?}");
-        assert_eq!(decompress(codec, &packed, zeros.len()).unwrap(), zeros, "{codec:?}");
+        assert_eq!(decompress(codec, &compressed, zeros.len()).unwrap(), zeros, "{codec:?}");
     }
 }
 
@@ -38,8 +38,9 @@ fn names_and_ids_go_both_ways() {
 const DATA: &[u8] = b"one espresso, one espresso, one espresso";
 
 /// Whether a section may be stored; if so, asserts that it decompresses to `content`.
-fn storable(codec: Compression, packed: &[u8], content: &[u8]) -> bool {
-    let read = check_packed(codec, packed).and_then(|()| decompress(codec, packed, 1 << 20));
+fn storable(codec: Compression, compressed: &[u8], content: &[u8]) -> bool {
+    let read = check_java_readable(codec, compressed)
+        .and_then(|()| decompress(codec, compressed, 1 << 20));
     read.inspect(|read| assert_eq!(&read[..], content, "{codec:?}")).is_ok()
 }
 
@@ -53,7 +54,7 @@ fn lz4(info: FrameInfo, data: &[u8]) -> Vec<u8> {
 fn lz4_frames_are_as_java_reads_them() {
     let frame = |mode| lz4(FrameInfo::new().block_mode(mode).content_checksum(true), DATA);
     let linked = frame(BlockMode::Linked);
-    assert_eq!(check_packed(Compression::Lz4, &linked), Err(RecordError::LinkedBlocks));
+    assert_eq!(check_java_readable(Compression::Lz4, &linked), Err(RecordError::LinkedBlocks));
     // Data that is already stored can still be read.
     assert_eq!(&decompress(Compression::Lz4, &linked, 1 << 20).unwrap()[..], DATA);
 
@@ -89,7 +90,7 @@ fn zstd_windows_are_as_java_sets_aside() {
     let takes = |frame: &[u8], data: &[u8]| storable(Compression::Zstd, frame, data);
     assert!(takes(&zstd_frame(20, DATA), DATA) && takes(&zstd_frame(27, DATA), DATA));
     let large = zstd_frame(28, DATA);
-    let refused = check_packed(Compression::Zstd, &large);
+    let refused = check_java_readable(Compression::Zstd, &large);
     assert_eq!(refused, Err(RecordError::Window(1 << 28)));
     assert_eq!(&decompress(Compression::Zstd, &large, 1 << 20).unwrap()[..], DATA);
     assert!(!takes(&[zstd_frame(20, DATA), large].concat(), DATA));
@@ -122,9 +123,9 @@ proptest! {
     fn there_and_back(data in prop::collection::vec(any::<u8>(), 0..3_000), times in 1usize..60) {
         let data = data.repeat(times);
         for codec in Compression::ALL {
-            let packed = compress(codec, None, &data).unwrap();
-            prop_assert_eq!(&decompress(codec, &packed, data.len()).unwrap()[..], &data[..]);
-            let bound = unpacked_bound(codec, &packed);
+            let compressed = compress(codec, None, &data).unwrap();
+            prop_assert_eq!(&decompress(codec, &compressed, data.len()).unwrap()[..], &data[..]);
+            let bound = decompressed_bound(codec, &compressed);
             prop_assert!((data.len()..data.len() + (256 << 10)).contains(&bound), "{bound}");
         }
     }
@@ -132,10 +133,10 @@ proptest! {
     #[test]
     fn garbage_is_an_error_or_small(data in prop::collection::vec(any::<u8>(), 0..200)) {
         for codec in Compression::ALL {
-            let bound = unpacked_bound(codec, &data);
+            let bound = decompressed_bound(codec, &data);
             if let Ok(out) = decompress(codec, &data, 10_000) {
                 prop_assert!(out.len() <= 10_000);
-                let taken = codec != Compression::Gzip && check_packed(codec, &data).is_ok();
+                let taken = codec != Compression::Gzip && check_java_readable(codec, &data).is_ok();
                 prop_assert!(!taken || out.len() <= bound);
             }
         }

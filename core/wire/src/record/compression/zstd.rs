@@ -9,9 +9,9 @@ use super::{Compression, RecordError};
 /// Kafka's default level.
 const DEFAULT_LEVEL: i32 = 3;
 /// The initial guess of the compression ratio.
-const FIRST_RATIO: usize = 8;
+const INITIAL_RATIO: usize = 8;
 /// The minimum initial guess of the output size, in bytes.
-const FIRST_ROOM: usize = 16 * 1024;
+const INITIAL_CAPACITY: usize = 16 * 1024;
 
 const BROKEN: RecordError = RecordError::Codec(Compression::Zstd);
 
@@ -35,7 +35,7 @@ pub(super) fn check(mut input: &[u8]) -> Result<(), RecordError> {
 }
 
 /// An upper bound of the decompressed size of all frames, assuming full blocks.
-pub(super) fn unpacked_bound(mut input: &[u8]) -> usize {
+pub(super) fn decompressed_bound(mut input: &[u8]) -> usize {
     let mut bound = 0usize;
     while !input.is_empty() {
         // Corruption is reported later, by decompression.
@@ -106,9 +106,9 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
         // Empty input has no frame and so no records.
         return Ok(Vec::new());
     }
-    let guess = input.len().saturating_mul(FIRST_RATIO).max(FIRST_ROOM);
+    let guess = input.len().saturating_mul(INITIAL_RATIO).max(INITIAL_CAPACITY);
     // A frame that declares its size needs one attempt; the size is only trusted up to the guess.
-    let mut room = match zstd_safe::get_frame_content_size(input) {
+    let mut capacity = match zstd_safe::get_frame_content_size(input) {
         Ok(Some(size)) => usize::try_from(size).unwrap_or(usize::MAX).clamp(64, guess),
         Ok(None) => guess,
         Err(_) => return Err(BROKEN),
@@ -116,12 +116,12 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
     .min(limit);
     let mut decompressor = Decompressor::new().map_err(|_| BROKEN)?;
     loop {
-        let mut out = Vec::with_capacity(room);
+        let mut out = Vec::with_capacity(capacity);
         match decompressor.decompress_to_buffer(input, &mut out) {
             Ok(_) => return Ok(out),
             Err(error) if !is_too_small(&error) => return Err(BROKEN),
-            Err(_) if room >= limit => return Err(RecordError::DecompressedTooLarge { limit }),
-            Err(_) => room = room.saturating_mul(4).min(limit),
+            Err(_) if capacity >= limit => return Err(RecordError::DecompressedTooLarge { limit }),
+            Err(_) => capacity = capacity.saturating_mul(4).min(limit),
         }
     }
 }

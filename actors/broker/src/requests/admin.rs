@@ -1,0 +1,28 @@
+//! Helpers shared by the leader election and reassignment requests.
+
+use std::time::Duration;
+
+use kafka_protocol::messages::TopicName;
+use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::ApiError;
+
+/// The upper bound on a request's timeout.
+const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The timeout for requests that do not specify one.
+pub(super) const DEFAULT_TIMEOUT_MS: i32 = 30_000;
+
+/// Converts a request's `timeout_ms` to a bounded duration.
+pub(super) fn request_timeout(timeout_ms: i32) -> Duration {
+    Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(MAX_TIMEOUT)
+}
+
+/// The error message of a rejection, if any.
+pub(super) fn message(refusal: Option<ApiError>) -> Option<StrBytes> {
+    refusal.and_then(|refusal| refusal.message).map(StrBytes::from_string)
+}
+
+/// Converts a topic name for a response.
+pub(super) fn name(topic: &str) -> TopicName {
+    TopicName(StrBytes::from_string(topic.to_owned()))
+}

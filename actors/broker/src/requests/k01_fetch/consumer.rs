@@ -1,0 +1,166 @@
+//! Builds the response to a consumer fetch from the read results.
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::StrBytes;
+use ottla_log::partition::{FetchContext, FetchedState, Isolation, PartitionError};
+use ottla_metadata::MetadataImage;
+use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
+
+use super::super::targets::Target;
+use super::super::{advertise, targets};
+use super::budget::Budget;
+use super::encode::{FetchResponseData, NodeEndpoint, PartitionResponse};
+use super::read::FetchRead;
+use super::replica_selector::ReplicaSelector;
+use super::{LOW_MEMORY_WAIT_MS, Limits, Request, reject};
+use crate::node::Node;
+use crate::storage::replies::ReadReply;
+
+/// The first version whose response names the current leader.
+const LEADERS: i16 = 16;
+
+/// Serves one fetch.
+pub(super) async fn serve(
+    mut request: Request,
+    context: FetchContext,
+    mut limits: Limits,
+    rack: StrBytes,
+) {
+    if request.reply.is_rationed() {
+        limits.max_wait_ms = limits.max_wait_ms.min(LOW_MEMORY_WAIT_MS);
+    }
+    let node = std::sync::Arc::clone(&request.node);
+    let image = node.image.load_full();
+    let version = request.header.version;
+    let closest = ReplicaSelector::for_rack(&node, &image, &rack);
+    let preferred: Vec<Option<BrokerId>> =
+        context.partitions.iter().map(|requested| closest.as_ref()?.replica(requested)).collect();
+    if preferred.iter().any(Option::is_some) {
+        // Do not make the consumer wait for data that it should fetch from another replica.
+        limits.max_wait_ms = 0;
+    }
+    let Some(mut reading) = FetchRead::begin(&node, &image, &context.partitions, limits).await
+    else {
+        return;
+    };
+    if let Some(core) = reading.core() {
+        request.reply.served_by(core);
+    }
+    if reading.wait(request.reply.hung_up()).await.is_none() {
+        return;
+    }
+    let found = std::mem::take(&mut reading.found);
+    let mut budget = Budget::new(limits.max_bytes);
+    let responses: Vec<PartitionResponse> = context
+        .partitions
+        .iter()
+        .zip(found)
+        .zip(reading.targets())
+        .zip(preferred)
+        .map(|(((requested, found), target), preferred)| {
+            let aborted = limits.isolation == Isolation::ReadCommitted;
+            let mut response = partition_response(found, version, aborted);
+            response.topic = Some(requested.topic.clone());
+            response.index = requested.partition;
+            if response.error == 0
+                && let Some(replica) = preferred
+            {
+                (response.preferred, response.records) = (Some(replica), None);
+            }
+            response.records =
+                response.records.take().and_then(|slice| budget.take(slice, requested.max_bytes));
+            record_metrics(&node, target, &response, false);
+            response
+        })
+        .collect();
+    conclude(request, &image, &context, responses);
+}
+
+/// Records a partition's response in the metrics, if they are enabled.
+pub(super) fn record_metrics(
+    node: &Node,
+    target: &Result<Target, PartitionError>,
+    response: &PartitionResponse,
+    follows: bool,
+) {
+    let Some(counts) = &node.requests else { return };
+    counts.record_error(ApiKey::Fetch, response.error);
+    if let (Some(slice), Ok(target)) = (&response.records, target) {
+        node.partitions.note_sent(&target.partition, slice.length, follows);
+    }
+}
+
+/// Omits what the client's fetch session already knows, and sends the rest.
+fn conclude(
+    request: Request,
+    image: &MetadataImage,
+    context: &FetchContext,
+    mut partitions: Vec<PartitionResponse>,
+) {
+    let states: Vec<FetchedState> = partitions.iter().map(state).collect();
+    let concluded = match request.node.fetch_sessions.conclude(context, &states) {
+        Ok(concluded) => concluded,
+        Err(error) => return reject(request, error.code()),
+    };
+    let mut told = concluded.included.iter();
+    partitions.retain(|_| told.next().copied().unwrap_or(true));
+    let leaders = targets::leaders(partitions.iter().map(|partition| partition.leader));
+    let nodes = leaders.into_iter().filter_map(|id| node_endpoint(&request, image, id)).collect();
+    let response =
+        FetchResponseData { error: 0, session_id: concluded.session_id, partitions, nodes };
+    let segments = response.encode(request.header.version, request.header.correlation_id);
+    request.reply.send(segments);
+}
+
+pub(super) fn state(response: &PartitionResponse) -> FetchedState {
+    FetchedState {
+        failed: response.error != 0,
+        has_records: response.records.is_some(),
+        diverging: response.diverging.is_some() || response.preferred.is_some(),
+        high_watermark: response.high_watermark,
+        log_start: response.log_start,
+    }
+}
+
+fn node_endpoint(request: &Request, image: &MetadataImage, id: BrokerId) -> Option<NodeEndpoint> {
+    let (endpoint, rack) = targets::leader_endpoint(image, request, id)?;
+    Some(NodeEndpoint {
+        id,
+        host: advertise::host(&request.node, request.peer, id, endpoint).to_owned(),
+        port: endpoint.port,
+        rack: rack.map(str::to_owned),
+    })
+}
+
+pub(super) fn partition_response(
+    found: ReadReply,
+    version: i16,
+    read_committed: bool,
+) -> PartitionResponse {
+    match found {
+        Ok(outcome) => PartitionResponse {
+            high_watermark: outcome.high_watermark,
+            last_stable_offset: outcome.last_stable_offset,
+            log_start: outcome.log_start,
+            diverging: outcome.diverging,
+            aborted: read_committed,
+            records: outcome.records,
+            ..PartitionResponse::default()
+        },
+        Err(refusal) => PartitionResponse {
+            error: refusal.code().code(),
+            high_watermark: Offset::NONE,
+            last_stable_offset: Offset::NONE,
+            log_start: Offset::NONE,
+            aborted: true,
+            leader: leader_of(refusal, version),
+            ..PartitionResponse::default()
+        },
+    }
+}
+
+fn leader_of(refusal: PartitionError, version: i16) -> Option<(BrokerId, LeaderEpoch)> {
+    let moved = refusal.code() == ResponseError::NotLeaderOrFollower;
+    refusal.current_leader().filter(|(leader, _)| version >= LEADERS && moved && leader.0 >= 0)
+}

@@ -1,0 +1,96 @@
+//! Helpers shared by the voter requests, which change a node's role in the metadata quorum.
+
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::ApiError;
+use ottla_quorum::{NotChanged, Part, Standing};
+use ottla_runtime::{sleep, timeout};
+use ottla_wire::base::BrokerId;
+
+use super::Request;
+use super::admin::request_timeout;
+use crate::controller::is_heard;
+
+/// The retry backoff while the quorum is in the middle of a change.
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Converts the reason why a role change failed to a client error.
+fn to_error(why: NotChanged, (node, part): (BrokerId, Part)) -> ApiError {
+    let (code, text) = match why {
+        NotChanged::Later => return ApiError::bare(ResponseError::RequestTimedOut),
+        NotChanged::Unknown => (
+            ResponseError::InvalidRequest,
+            format!(
+                "node {node} is not an observer of the metadata quorum: start it with \
+                 controller.quorum.bootstrap.servers and a controller listener"
+            ),
+        ),
+        NotChanged::Nothing if part == Part::Voter => {
+            (ResponseError::DuplicateVoter, format!("node {node} is already a voter"))
+        }
+        NotChanged::Nothing => {
+            (ResponseError::VoterNotFound, format!("node {node} is not a voter"))
+        }
+        NotChanged::Last => {
+            (ResponseError::InvalidRequest, format!("node {node} is the only voter"))
+        }
+    };
+    ApiError::new(code, text)
+}
+
+/// Changes a node's quorum role, retrying until that is possible or the timeout expires.
+pub(super) async fn change_role(
+    request: &Request,
+    (node, part): (BrokerId, Part),
+    timeout_ms: i32,
+) -> Result<(), ApiError> {
+    let Some(cluster) = request.node.controller.cluster() else {
+        let text = "this node is standalone: it has no controller listener";
+        return Err(ApiError::new(ResponseError::InvalidRequest, text));
+    };
+    if let Some(standing) = cluster.standing().await {
+        check_majority(&standing, (node, part), |id| cluster.has_just_gone(id))?;
+    }
+    let given = async {
+        loop {
+            match cluster.give_part(node, part).await {
+                Err(NotChanged::Later) => sleep(RETRY_BACKOFF).await,
+                given => return given,
+            }
+        }
+    };
+    let given = timeout(request_timeout(timeout_ms), given).await;
+    given.unwrap_or(Err(NotChanged::Later)).map_err(|why| to_error(why, (node, part)))
+}
+
+/// Rejects a change that would leave no live majority of voters: the quorum could then commit
+/// nothing, not even the reversal.
+fn check_majority(
+    standing: &Standing,
+    (node, part): (BrokerId, Part),
+    has_just_gone: impl Fn(BrokerId) -> bool,
+) -> Result<(), ApiError> {
+    let stay = standing.voters.iter().filter(|(id, ..)| part == Part::Voter || *id != node.0);
+    let comes = standing.observers.iter().filter(|(id, ..)| part == Part::Voter && *id == node.0);
+    let voters: Vec<_> = stay.chain(comes).collect();
+    let is_down = |id, silent_ms| !is_heard(silent_ms) || has_just_gone(BrokerId(id));
+    let down = voters.iter().filter(|(id, _, silent_ms)| is_down(*id, *silent_ms));
+    let down: Vec<_> = down.map(|(id, ..)| id.to_string()).collect();
+    if down.is_empty() || down.len() * 2 < voters.len() {
+        return Ok(());
+    }
+    let (count, down) = (voters.len(), down.join(", "));
+    let text = format!(
+        "{count} voters would have no majority (down: {down}): start or remove those first"
+    );
+    Err(ApiError::new(ResponseError::InvalidRequest, text))
+}
+
+/// Rejects a request that carries another cluster's id.
+pub(super) fn check_cluster(request: &Request, id: Option<&StrBytes>) -> Result<(), ApiError> {
+    let is_other = id.is_some_and(|id| **id != *request.node.cluster_id);
+    let refusal = || ApiError::bare(ResponseError::InconsistentClusterId);
+    if is_other { Err(refusal()) } else { Ok(()) }
+}

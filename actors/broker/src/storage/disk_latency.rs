@@ -1,0 +1,95 @@
+//! Slow-disk detection, based on how long file operations take.
+//!
+//! An operation is also slow when its thread waits for a CPU. Offloading would only make that
+//! worse, and the workers would then be slow too. So an operation counts only if its thread slept.
+//! Checking that costs a system call, which is skipped as long as nothing is slow.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ottla_log::storage::Disk;
+use ottla_runtime::monotonic_ms;
+use ottla_wire::base::Tick;
+
+/// A disk that blocks a core for this many milliseconds is slow.
+pub(super) const SLOW_MS: u64 = 8;
+
+/// The disk counts as slow for this many milliseconds after the last slow operation.
+const COOLDOWN_MS: u64 = 1_000;
+
+/// Thread sleeps are counted for this many milliseconds after a long operation.
+const WATCH_MS: u64 = 30_000;
+
+/// Detects from the storage actors' file operations whether a directory's disk is slow.
+pub(super) struct SlowDiskDetector {
+    disk: Arc<dyn Disk>,
+    slow_until_ms: AtomicU64,
+    watched_until_ms: AtomicU64,
+}
+
+/// A file operation in progress on this thread.
+#[derive(Clone, Copy)]
+pub(super) struct TimedOperation {
+    begun_ms: u64,
+    sleeps: Option<u64>,
+}
+
+impl SlowDiskDetector {
+    pub(super) fn of(disk: Arc<dyn Disk>) -> Self {
+        Self { disk, slow_until_ms: 0.into(), watched_until_ms: 0.into() }
+    }
+
+    pub(super) fn begin(&self, now: Tick) -> TimedOperation {
+        let is_watched = now.monotonic_ms < self.watched_until_ms.load(Ordering::Relaxed);
+        let sleeps = if is_watched { self.disk.thread_sleeps() } else { None };
+        TimedOperation { begun_ms: now.monotonic_ms, sleeps }
+    }
+
+    pub(super) fn end(&self, work: TimedOperation) {
+        self.record(work, monotonic_ms(), || self.disk.thread_sleeps());
+    }
+
+    fn record(&self, work: TimedOperation, now_ms: u64, sleeps: impl FnOnce() -> Option<u64>) {
+        if now_ms.saturating_sub(work.begun_ms) < SLOW_MS {
+            return;
+        }
+        self.watched_until_ms.store(now_ms + WATCH_MS, Ordering::Relaxed);
+        if work.sleeps.is_some() && work.sleeps == sleeps() {
+            return;
+        }
+        if self.slow_until_ms.swap(now_ms + COOLDOWN_MS, Ordering::Relaxed) < now_ms {
+            tracing::debug!("slow disk: offloading writes to worker threads");
+        }
+    }
+
+    pub(super) fn is_slow(&self, now: Tick) -> bool {
+        now.monotonic_ms < self.slow_until_ms.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_log::storage::ScratchDisk;
+    use ottla_runtime::now;
+
+    use super::*;
+
+    #[test]
+    fn long_work_is_blamed_on_the_disk_unless_its_thread_has_not_slept() {
+        for (took_ms, before, after, is_slow) in [
+            (SLOW_MS - 1, Some(1), Some(2), false),
+            (SLOW_MS, Some(1), Some(1), false),
+            (SLOW_MS, Some(1), Some(2), true),
+            (SLOW_MS, None, Some(1), true),
+            (SLOW_MS, None, None, true),
+        ] {
+            let (detector, begun) = (SlowDiskDetector::of(Arc::new(ScratchDisk)), now());
+            let work = TimedOperation { begun_ms: begun.monotonic_ms, sleeps: before };
+            let ended = begun.plus_ms(took_ms);
+            detector.record(work, ended.monotonic_ms, || after);
+            assert_eq!(detector.is_slow(ended), is_slow, "{took_ms} ms, {before:?} to {after:?}");
+            assert!(!detector.is_slow(ended.plus_ms(COOLDOWN_MS)));
+            assert_eq!(detector.begin(ended.plus_ms(WATCH_MS)).sleeps, None);
+        }
+    }
+}

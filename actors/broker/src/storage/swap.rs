@@ -1,0 +1,103 @@
+//! The last step of a move to another log directory: between two appends, the future replica
+//! replaces the log.
+
+use std::fmt;
+use std::sync::Arc;
+
+use actix::{Context, Handler, Message};
+use ottla_log::storage::StorageError;
+use ottla_log::storage::relocation::FutureLog;
+use ottla_runtime::{ReplyPort, now};
+
+use super::events::SwapResult;
+use super::messages::LogId;
+use super::offload::OffloadTask;
+use super::slot::Slot;
+use super::{StorageActor, StorageDir};
+
+/// The number of moved logs that are remembered. Their in-flight work returns within seconds.
+const MAX_MOVED_LOGS: usize = 64;
+
+/// Partition → storage, tell: replace the log with its future replica; the reply is `SwapResult`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct SwapLog {
+    pub(crate) log: LogId,
+    pub(crate) pending_swap: Box<PendingSwap>,
+}
+
+/// A future replica that has nearly caught up, and what to do once it has replaced the log.
+pub(crate) struct PendingSwap {
+    pub(crate) copy: Box<FutureLog>,
+    pub(crate) to: Arc<StorageDir>,
+    /// Records the log's new directory. Called on a worker thread.
+    pub(crate) on_swapped: Box<dyn FnOnce() + Send>,
+}
+
+impl fmt::Debug for PendingSwap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PendingSwap").field("copy", &self.copy).finish_non_exhaustive()
+    }
+}
+
+impl Handler<SwapLog> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: SwapLog, _: &mut Context<Self>) {
+        self.run_or_defer(msg.log, move |this| this.swap_log(msg));
+    }
+}
+
+impl StorageActor {
+    fn swap_log(&mut self, SwapLog { log: id, pending_swap }: SwapLog) {
+        self.write_out(id);
+        // If the log is not open, its partition has already been notified.
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        let ends_in_a_gap = slot.log.log().lost_tail_start().is_some();
+        if slot.pending_log_start.is_some() || !slot.awaiting_scan.is_empty() || ends_in_a_gap {
+            // Requests that wait on this log must complete first, and an append must close the gap.
+            return slot.partition.notify(SwapResult::RetryLater(pending_swap));
+        }
+        slot.pending_swap = Some(pending_swap);
+        self.offload(id, OffloadTask::Swap);
+    }
+
+    /// Does the follow-up work after a swap, successful or not.
+    pub(super) fn swap_done(&mut self, id: LogId, result: Result<(), StorageError>) {
+        if let Err(error) = result {
+            let Some(slot) = self.slots.get_mut(id) else { return };
+            let partition = slot.log.log().partition();
+            tracing::error!(%partition, %error, "cannot replace the log with its future replica");
+            slot.partition.notify(SwapResult::Failed);
+            return self.check_health();
+        }
+        let Some(mut slot) = self.slots.remove(id) else { return };
+        self.moved.truncate(MAX_MOVED_LOGS - 1);
+        self.moved.push_front((id, Arc::clone(&slot.partition)));
+        self.handles.remove(&slot);
+        // Everything these replies wait for is already fsynced on the new disk.
+        for synced in slot.waiting.drain(..) {
+            synced.reply.send(&*slot.partition);
+        }
+        slot.partition.notify(SwapResult::Swapped);
+        self.release(slot.log, true, ReplyPort::new(|_| {}));
+    }
+}
+
+impl Slot {
+    /// Replaces the log with its future replica; runs on a worker thread.
+    pub(super) fn swap_log(&mut self, from: &StorageDir) -> Result<(), StorageError> {
+        let leaving =
+            self.pending_swap.take().expect("the log was offloaded with its future replica");
+        let PendingSwap { copy, to, on_swapped } = *leaving;
+        let high_watermark = self.high_watermark.get();
+        copy.promote(&mut self.log, from.log_dir(), high_watermark, now())?;
+        let partition = self.log.log().partition();
+        to.mark_moved_in(partition);
+        // The clean-shutdown state of the new directory does not apply to this log.
+        to.first_open(partition);
+        on_swapped();
+        from.mark_moved_out(partition);
+        Ok(())
+    }
+}

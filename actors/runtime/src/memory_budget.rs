@@ -1,0 +1,338 @@
+//! The memory budget for clients: incoming frames, requests in progress, and responses waiting to
+//! be read.
+//!
+//! While less than half of the budget is used, permits are taken freely and cost only a counter
+//! update. Beyond that, anything above a small allowance must queue for a [`MemoryGrant`] from the
+//! other half: a quarter of the budget is reserved for request frames and a quarter for responses,
+//! so that neither can starve the other. A grant covers the whole frame or response, so its holder
+//! either finishes or is disconnected as too slow.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use ottla_wire::base::{FairQueue, GrantId, HashMap};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The bytes that a connection may always hold, as part of its fixed overhead. Most requests fit,
+/// so they are served even under memory pressure.
+pub const BASE_ALLOWANCE: usize = 4 * 1024;
+/// A holder of more than this must leave half of the shared pool to others.
+const LARGE_HOLDER_BYTES: u64 = 1024 * 1024;
+/// The minimum interval between low-memory warnings.
+const WARN_INTERVAL_MS: u64 = 60_000;
+
+/// What a memory grant is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The frame of a request.
+    Request,
+    /// A response.
+    Response,
+}
+
+/// The memory budget, shared by all connections.
+#[derive(Debug)]
+pub struct MemoryBudget {
+    limit: u64,
+    used: AtomicU64,
+    requests: WaitQueue,
+    responses: WaitQueue,
+    /// The time of the last low-memory warning.
+    last_warned_ms: AtomicU64,
+}
+
+/// The queue of waiters for a grant.
+#[derive(Debug)]
+struct WaitQueue {
+    waiting: AtomicUsize,
+    state: Mutex<(FairQueue, HashMap<GrantId, Waker>)>,
+}
+
+impl WaitQueue {
+    fn new(bytes: u64) -> Self {
+        let state = Mutex::new((FairQueue::new(bytes), HashMap::default()));
+        Self { waiting: AtomicUsize::new(0), state }
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut FairQueue, &mut Vec<GrantId>) -> T) -> T {
+        let mut granted = Vec::new();
+        let mut state = self.state.lock();
+        let (fair_queue, wakers) = &mut *state;
+        let result = change(fair_queue, &mut granted);
+        self.waiting.store(fair_queue.waiting(), Ordering::Relaxed);
+        let woken: Vec<Waker> = granted.iter().filter_map(|id| wakers.remove(id)).collect();
+        // Unlock first: a woken task may release or request memory immediately.
+        drop(state);
+        woken.into_iter().for_each(Waker::wake);
+        result
+    }
+}
+
+impl MemoryBudget {
+    /// Creates a budget of `limit` bytes.
+    #[must_use]
+    pub fn new(limit: u64) -> Arc<Self> {
+        Arc::new(Self {
+            limit,
+            used: AtomicU64::new(0),
+            requests: WaitQueue::new(limit / 4),
+            responses: WaitQueue::new(limit / 4),
+            last_warned_ms: AtomicU64::new(0),
+        })
+    }
+
+    /// The bytes currently in use.
+    #[must_use]
+    pub fn used(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// The total budget in bytes.
+    #[must_use]
+    pub fn limit(&self) -> u64 {
+        self.limit
+    }
+
+    /// Whether a holder of `held` bytes may take more without a grant.
+    #[must_use]
+    pub fn has_capacity(&self, held: usize) -> bool {
+        let share = if held as u64 > LARGE_HOLDER_BYTES { 4 } else { 2 };
+        self.used() < self.limit / share
+    }
+
+    /// Whether memory is tight enough that retained buffers should be shrunk to fit.
+    #[must_use]
+    pub fn is_tight(&self) -> bool {
+        self.used() >= self.limit / 4
+    }
+
+    /// Returns the number of waiters for memory.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.queue(Purpose::Request).waiting.load(Ordering::Relaxed)
+            + self.queue(Purpose::Response).waiting.load(Ordering::Relaxed)
+    }
+
+    /// Whether to log a low-memory warning now; rate-limited.
+    #[must_use]
+    pub fn should_warn(&self, now_ms: u64) -> bool {
+        let last_warned = self.last_warned_ms.load(Ordering::Relaxed);
+        let is_due = last_warned == 0 || now_ms.saturating_sub(last_warned) >= WARN_INTERVAL_MS;
+        let now_ms = now_ms.max(1);
+        is_due
+            && self
+                .last_warned_ms
+                .compare_exchange(last_warned, now_ms, Ordering::Relaxed, Ordering::Relaxed)
+                .is_ok()
+    }
+
+    /// An empty permit.
+    #[must_use]
+    pub fn permit(self: &Arc<Self>) -> MemoryPermit {
+        MemoryPermit { budget: Arc::clone(self), bytes: 0, grant: None }
+    }
+
+    /// Requests a grant from the reserve for `purpose`.
+    #[must_use]
+    pub fn request_grant(self: &Arc<Self>, purpose: Purpose, bytes: u64) -> MemoryGrant {
+        let id =
+            self.queue(purpose).change(|fair_queue, granted| fair_queue.on_request(bytes, granted));
+        MemoryGrant { budget: Arc::clone(self), purpose, id, is_granted: false }
+    }
+
+    /// Takes `bytes` if they are available without waiting.
+    #[must_use]
+    pub fn try_take(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
+        let share = if bytes as u64 > LARGE_HOLDER_BYTES { 4 } else { 2 };
+        if self.used() + bytes as u64 > self.limit / share {
+            return None;
+        }
+        let mut permit = self.permit();
+        permit.hold(bytes);
+        Some(permit)
+    }
+
+    /// Waits until `bytes` are available for `purpose`, and takes them.
+    pub async fn take(self: &Arc<Self>, purpose: Purpose, bytes: usize) -> MemoryPermit {
+        if let Some(permit) = self.try_take(bytes) {
+            return permit;
+        }
+        let mut grant = self.request_grant(purpose, bytes as u64);
+        poll_fn(|cx| grant.poll_granted(cx)).await;
+        let mut permit = self.permit();
+        permit.attach(grant);
+        permit.hold(bytes);
+        permit
+    }
+
+    fn queue(&self, purpose: Purpose) -> &WaitQueue {
+        match purpose {
+            Purpose::Request => &self.requests,
+            Purpose::Response => &self.responses,
+        }
+    }
+
+    fn free(&self, bytes: u64) {
+        let used = self.used.fetch_sub(bytes, Ordering::Relaxed) - bytes;
+        if self.waiting() > 0 {
+            self.distribute_spare(used);
+        }
+    }
+
+    /// Distributes the free part of the shared pool to waiters, half to each queue.
+    #[cold]
+    fn distribute_spare(&self, used: u64) {
+        let spare = (self.limit / 2).saturating_sub(used) / 2;
+        for queue in [&self.requests, &self.responses] {
+            // Checking a queue takes its lock, which is not worth it for small amounts.
+            if spare > self.limit / 32 && queue.waiting.load(Ordering::Relaxed) > 0 {
+                queue.change(|fair_queue, granted| fair_queue.on_spare(spare, granted));
+            }
+        }
+    }
+}
+
+/// A requested memory grant. Dropping it releases the memory or cancels the request.
+#[derive(Debug)]
+pub struct MemoryGrant {
+    budget: Arc<MemoryBudget>,
+    purpose: Purpose,
+    id: GrantId,
+    is_granted: bool,
+}
+
+impl MemoryGrant {
+    /// Whether [`Self::poll_granted`] has seen the grant succeed.
+    #[must_use]
+    pub fn is_granted(&self) -> bool {
+        self.is_granted
+    }
+
+    /// Ready once the memory is granted.
+    pub fn poll_granted(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if !self.is_granted {
+            let mut state = self.budget.queue(self.purpose).state.lock();
+            let (fair_queue, wakers) = &mut *state;
+            if !fair_queue.is_granted(self.id) {
+                wakers.insert(self.id, cx.waker().clone());
+                return Poll::Pending;
+            }
+            drop(state);
+            self.is_granted = true;
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Drop for MemoryGrant {
+    fn drop(&mut self) {
+        let queue = self.budget.queue(self.purpose);
+        if !self.is_granted {
+            queue.state.lock().1.remove(&self.id);
+        }
+        queue.change(|fair_queue, granted| fair_queue.on_release(self.id, granted));
+    }
+}
+
+/// Bytes counted against the [`MemoryBudget`] and released on drop, with the grant that backs them
+/// if memory was short.
+#[derive(Debug)]
+pub struct MemoryPermit {
+    budget: Arc<MemoryBudget>,
+    bytes: u64,
+    grant: Option<Box<MemoryGrant>>,
+}
+
+impl MemoryPermit {
+    /// Resizes the permit to `bytes` in total.
+    pub fn hold(&mut self, bytes: usize) {
+        let bytes = bytes as u64;
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes > before {
+            self.budget.used.fetch_add(bytes - before, Ordering::Relaxed);
+        } else if bytes < before {
+            self.budget.free(before - bytes);
+        }
+    }
+
+    /// Keeps `grant` for as long as the bytes are held.
+    pub fn attach(&mut self, grant: MemoryGrant) {
+        self.grant = Some(Box::new(grant));
+    }
+
+    /// Whether the permit holds a grant, which others may be waiting for.
+    #[must_use]
+    pub fn has_grant(&self) -> bool {
+        self.grant.is_some()
+    }
+
+    /// The bytes held.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+impl Drop for MemoryPermit {
+    fn drop(&mut self) {
+        self.hold(0);
+    }
+}
+
+/// The resources of one request: its memory permit, that of its response, and its arrival time.
+/// Dropped after the last byte of the response is sent.
+#[derive(Debug)]
+pub struct RequestTicket {
+    memory: Option<MemoryPermit>,
+    response: Option<Box<MemoryPermit>>,
+    arrived: Instant,
+}
+
+impl RequestTicket {
+    /// Creates a ticket for a request whose frame is covered by `memory`.
+    #[must_use]
+    pub fn new(memory: MemoryPermit) -> Self {
+        Self { memory: Some(memory), response: None, arrived: Instant::now() }
+    }
+
+    /// Creates a ticket for an in-process request, which has no frame.
+    #[must_use]
+    pub fn free() -> Self {
+        Self { memory: None, response: None, arrived: Instant::now() }
+    }
+
+    /// When the last byte of the request arrived.
+    #[must_use]
+    pub fn arrived(&self) -> std::time::Instant {
+        self.arrived.into_std()
+    }
+
+    /// Bytes of request memory the ticket holds.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.memory.as_ref().map_or(0, MemoryPermit::bytes)
+    }
+
+    /// Attaches the permit that covers the response.
+    pub fn set_response_permit(&mut self, memory: MemoryPermit) {
+        self.response = Some(Box::new(memory));
+    }
+
+    /// Returns the response's permit, if it needed one.
+    pub fn response_permit_mut(&mut self) -> Option<&mut MemoryPermit> {
+        self.response.as_deref_mut()
+    }
+
+    /// Whether the response has a permit.
+    #[must_use]
+    pub fn has_response_permit(&self) -> bool {
+        self.response.is_some()
+    }
+}
+
+#[cfg(test)]
+#[path = "memory_budget_tests.rs"]
+mod tests;

@@ -1,0 +1,85 @@
+//! Tests of memory permits: taking, waiting and waking.
+
+use std::future::Future;
+use std::pin::pin;
+use std::sync::atomic::AtomicUsize;
+use std::task::Wake;
+
+use super::*;
+
+#[derive(Default)]
+struct Woken(AtomicUsize);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+#[test]
+fn half_of_the_memory_is_common_and_who_has_much_stops_at_a_quarter() {
+    let budget = MemoryBudget::new(8 << 20);
+    let mut permit = budget.permit();
+    permit.hold(3 << 20);
+    assert!(budget.has_capacity(0) && !budget.has_capacity(3 << 20) && budget.is_tight());
+    permit.hold(5 << 20);
+    assert!(!budget.has_capacity(0));
+    assert!(budget.try_take(1).is_none());
+    drop(permit);
+    assert!(budget.has_capacity(3 << 20) && !budget.is_tight());
+    assert_eq!(budget.used(), 0);
+}
+
+#[test]
+fn who_waits_is_woken_when_another_is_done() {
+    let budget = MemoryBudget::new(1_000);
+    let woken = Arc::new(Woken::default());
+    let waker = Waker::from(Arc::clone(&woken));
+    let cx = &mut Context::from_waker(&waker);
+    let mut all = budget.permit();
+    all.hold(900);
+    let Poll::Ready(first) = pin!(budget.take(Purpose::Response, 600)).poll(cx) else {
+        panic!("one large grant is always available");
+    };
+    assert!(first.has_grant());
+    let mut second = Box::pin(budget.take(Purpose::Response, 600));
+    assert!(second.as_mut().poll(cx).is_pending() && second.as_mut().poll(cx).is_pending());
+    // Responses cannot use the reserve for requests.
+    let Poll::Ready(request) = pin!(budget.take(Purpose::Request, 600)).poll(cx) else {
+        panic!("responses used the reserve for requests");
+    };
+    assert_eq!((budget.waiting(), woken.0.load(Ordering::SeqCst)), (1, 0));
+    drop(first);
+    assert_eq!(woken.0.load(Ordering::SeqCst), 1);
+    assert!(second.as_mut().poll(cx).is_ready());
+    drop((second, request, all));
+    assert_eq!((budget.waiting(), budget.used()), (0, 0));
+}
+
+#[test]
+fn common_memory_that_is_free_again_goes_to_who_waits() {
+    let budget = MemoryBudget::new(1_000);
+    let woken = Arc::new(Woken::default());
+    let waker = Waker::from(Arc::clone(&woken));
+    let cx = &mut Context::from_waker(&waker);
+    let mut all = budget.permit();
+    all.hold(900);
+    let mut large = budget.request_grant(Purpose::Request, 200);
+    let mut next = budget.request_grant(Purpose::Request, 200);
+    assert!(large.poll_granted(cx).is_ready() && next.poll_granted(cx).is_pending());
+    all.hold(0);
+    assert!(next.poll_granted(cx).is_ready());
+    // Dropping a pending grant removes it from the queue.
+    all.hold(900);
+    let waits = budget.request_grant(Purpose::Request, 200);
+    assert_eq!(budget.waiting(), 1);
+    drop(waits);
+    assert_eq!(budget.waiting(), 0);
+}
+
+#[test]
+fn it_is_said_once_in_a_while() {
+    let budget = MemoryBudget::new(1);
+    let said = [0, 1, 59_000, 60_001, 60_002].map(|now| budget.should_warn(now));
+    assert_eq!(said, [true, false, false, true, false]);
+}

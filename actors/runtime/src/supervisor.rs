@@ -1,0 +1,306 @@
+//! The supervisor: starts actors and handles their exits.
+//!
+//! Each [`ExitReason`] maps to a [`Reaction`]: ignore, restart, or fail permanently. The meaning of
+//! a permanent failure differs between actors, so each must be started with a [`LastResort`].
+//!
+//! A restarted actor is a new value from its factory, behind a new address that is published with a
+//! higher generation. actix's own `Supervisor` restarts an actor that stopped but not one that
+//! panicked, and it would keep the half-updated value.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use actix::{Actor, Addr, Context};
+use parking_lot::Mutex;
+
+use super::actor_stats::{ActorFailure, ActorStats, Kind, KindView};
+use super::clock::monotonic_ms;
+use super::named::{self, ActorName};
+use super::registry::Wanted;
+use super::{
+    Cores, ExitNotice, ExitReason, FatalError, Generation, Reaction, RestartDecision,
+    RestartPolicy, Restarts, Route,
+};
+
+type Factory<A> = Box<dyn Fn(&mut Context<A>, ExitNotice) -> A + Send + Sync>;
+type Publish<A> = Box<dyn Fn(Route<A>) + Send + Sync>;
+
+/// What happens when an actor cannot be kept running, because its log failed or it exceeded the
+/// restart limit.
+pub enum LastResort {
+    /// Keep restarting at the maximum backoff. For stateless actors, which can do no harm and may
+    /// recover later.
+    KeepTrying,
+    /// Take the actor's component offline. The function is called once with the last exit reason;
+    /// after that, users of the component must get a permanent error, not a retriable one.
+    Offline(Box<dyn Fn(ExitReason) + Send + Sync>),
+    /// The actor is essential: report a fatal error, so that the broker stops and is restarted.
+    StopBroker,
+}
+
+impl LastResort {
+    /// Creates [`LastResort::Offline`] with the callback that marks the component offline.
+    pub fn offline(offline: impl Fn(ExitReason) + Send + Sync + 'static) -> Self {
+        Self::Offline(Box::new(offline))
+    }
+}
+
+/// The specification of one supervised actor.
+pub struct Child<A: Actor<Context = Context<A>>> {
+    name: ActorName,
+    core: usize,
+    mailbox: usize,
+    last_resort: LastResort,
+    factory: Factory<A>,
+    publish: Publish<A>,
+}
+
+impl<A: Actor<Context = Context<A>>> Child<A> {
+    /// Describes an actor called `name` that runs on `core`; `factory` runs there at every start.
+    pub fn new(
+        name: impl Into<ActorName>,
+        core: usize,
+        last_resort: LastResort,
+        factory: impl Fn(&mut Context<A>, ExitNotice) -> A + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            name: name.into(),
+            core,
+            mailbox: DEFAULT_MAILBOX,
+            last_resort,
+            factory: Box::new(factory),
+            publish: Box::new(|_| {}),
+        }
+    }
+
+    /// Sets the mailbox capacity; the default is 1,024 messages.
+    #[must_use]
+    pub fn mailbox(mut self, capacity: usize) -> Self {
+        self.mailbox = capacity;
+        self
+    }
+
+    /// Sets the callback that publishes the address, at every start and before the factory runs.
+    #[must_use]
+    pub fn publish(mut self, publish: impl Fn(Route<A>) + Send + Sync + 'static) -> Self {
+        self.publish = Box::new(publish);
+        self
+    }
+}
+
+/// Data messages are bounded by memory permits; a mailbox only needs enough capacity for them.
+const DEFAULT_MAILBOX: usize = 1_024;
+
+/// Starts actors and restarts them after failures.
+#[derive(Clone)]
+pub struct Supervisor(Arc<Shared>);
+
+struct Shared {
+    cores: Arc<Cores>,
+    policy: RestartPolicy,
+    closing: AtomicBool,
+    fatal_error: FatalError,
+    stats: ActorStats,
+    /// The names of the supervised actors, so that a test can inject a fault into each.
+    children: Mutex<Vec<Weak<str>>>,
+}
+
+impl Supervisor {
+    /// Creates a supervisor for actors on `cores`.
+    #[must_use]
+    pub fn new(cores: Arc<Cores>, policy: RestartPolicy) -> Self {
+        Self(Arc::new(Shared {
+            cores,
+            policy,
+            closing: AtomicBool::new(false),
+            fatal_error: FatalError::default(),
+            stats: ActorStats::default(),
+            children: Mutex::default(),
+        }))
+    }
+
+    /// Starts a child and supervises it until it stops on request, fails permanently, or has its
+    /// route removed from a [`Registry`](super::Registry).
+    pub fn start<A: Actor<Context = Context<A>>>(&self, child: Child<A>) -> Arc<Addr<A>> {
+        let mut children = self.0.children.lock();
+        if children.len() == children.capacity() {
+            children.retain(|name| name.strong_count() > 0);
+            // Room for as many again keeps the cost of pruning constant for each start.
+            let living = children.len();
+            children.reserve(living);
+        }
+        children.push(Arc::downgrade(&child.name));
+        drop(children);
+        let supervised = Supervised {
+            kind: self.0.stats.kind(&child.name),
+            supervisor: Arc::clone(&self.0),
+            child,
+            restarts: Mutex::default(),
+            wanted: Wanted::default(),
+        };
+        start(&Arc::new(supervised), Generation(1))
+    }
+
+    /// Disables all further restarts.
+    pub fn close(&self) {
+        self.0.closing.store(true, Ordering::Release);
+    }
+
+    /// The cores on which actors are started.
+    #[must_use]
+    pub fn cores(&self) -> &Arc<Cores> {
+        &self.0.cores
+    }
+
+    /// The names of the actors that are still supervised.
+    #[must_use]
+    pub fn children(&self) -> Vec<ActorName> {
+        self.0.children.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Enables poll time measurement for actors that are started afterwards.
+    pub fn measure(&self) {
+        self.0.stats.measure();
+    }
+
+    /// Returns the statistics per actor kind, and the most recent failures.
+    pub fn view(&self) -> (Vec<KindView>, Vec<ActorFailure>) {
+        self.0.stats.view()
+    }
+
+    /// The broker's fatal error state.
+    #[must_use]
+    pub fn fatal_error(&self) -> &FatalError {
+        &self.0.fatal_error
+    }
+}
+
+/// A supervised child and its restart history.
+struct Supervised<A: Actor<Context = Context<A>>> {
+    supervisor: Arc<Shared>,
+    kind: Arc<Kind>,
+    child: Child<A>,
+    restarts: Mutex<Restarts>,
+    wanted: Wanted,
+}
+
+impl<A: Actor<Context = Context<A>>> Supervised<A> {
+    /// Whether the actor should still run.
+    fn is_wanted(&self) -> bool {
+        self.wanted.get() && !self.supervisor.closing.load(Ordering::Acquire)
+    }
+}
+
+fn start<A: Actor<Context = Context<A>>>(
+    supervised: &Arc<Supervised<A>>,
+    generation: Generation,
+) -> Arc<Addr<A>> {
+    let child = &supervised.child;
+    let (addr, receiver) = named::mailbox::<A>(child.mailbox);
+    let addr = Arc::new(addr);
+    let wanted = supervised.wanted.clone();
+    (child.publish)(Route { addr: Arc::clone(&addr), generation, core: child.core, wanted });
+    if !supervised.wanted.get() {
+        // The route was removed concurrently: return a dead address without starting the actor.
+        return addr;
+    }
+    supervised.kind.started();
+    let watched = Arc::clone(supervised);
+    let exit_notice = ExitNotice::new(move |reason| {
+        watched.kind.ended();
+        on_exit(&watched, generation, reason);
+    });
+    let watched = Arc::clone(supervised);
+    supervised.supervisor.cores.run_on(child.core, move || {
+        let child = &watched.child;
+        let name = Arc::clone(&child.name);
+        let stopwatch = watched.supervisor.stats.stopwatch(&name, &watched.kind);
+        named::run(name, stopwatch, receiver, |context| (child.factory)(context, exit_notice));
+    });
+    addr
+}
+
+fn on_exit<A: Actor<Context = Context<A>>>(
+    supervised: &Arc<Supervised<A>>,
+    generation: Generation,
+    reason: ExitReason,
+) {
+    let name = &*supervised.child.name;
+    match reason.reaction() {
+        Reaction::Ignore => tracing::debug!(actor = name, %reason, "actor stopped"),
+        // The actor's component is being stopped or deleted, or its core is shutting down.
+        _ if !supervised.is_wanted() && reason != ExitReason::Panicked => {
+            tracing::debug!(actor = name, %reason, "actor stopped with its component");
+        }
+        _ if !supervised.is_wanted() => {
+            tracing::error!(actor = name, "actor panicked while it was being stopped");
+        }
+        Reaction::Restart => {
+            supervised.supervisor.stats.record_failure(&supervised.child.name, reason);
+            let verdict = supervised
+                .restarts
+                .lock()
+                .on_failure(monotonic_ms(), &supervised.supervisor.policy);
+            match verdict {
+                RestartDecision::RestartAfter(pause_ms) => {
+                    restart(supervised, generation, reason, pause_ms)
+                }
+                RestartDecision::FailPermanently => {
+                    apply_last_resort(supervised, generation, reason)
+                }
+            }
+        }
+        Reaction::FailPermanently => {
+            supervised.supervisor.stats.record_failure(&supervised.child.name, reason);
+            apply_last_resort(supervised, generation, reason);
+        }
+    }
+}
+
+fn restart<A: Actor<Context = Context<A>>>(
+    supervised: &Arc<Supervised<A>>,
+    generation: Generation,
+    reason: ExitReason,
+    pause_ms: u64,
+) {
+    tracing::error!(actor = &*supervised.child.name, %reason, pause_ms, "actor failed, restarting it");
+    let again = Arc::clone(supervised);
+    supervised.supervisor.cores.run_on(supervised.child.core, move || {
+        actix_rt::spawn(async move {
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            if again.is_wanted() {
+                again.kind.restarted();
+                start(&again, Generation(generation.0 + 1));
+            }
+        });
+    });
+}
+
+fn apply_last_resort<A: Actor<Context = Context<A>>>(
+    supervised: &Arc<Supervised<A>>,
+    generation: Generation,
+    reason: ExitReason,
+) {
+    let name = &*supervised.child.name;
+    match &supervised.child.last_resort {
+        LastResort::KeepTrying => {
+            restart(supervised, generation, reason, supervised.supervisor.policy.max_backoff_ms);
+        }
+        LastResort::Offline(offline) => {
+            supervised.kind.failed_permanently();
+            tracing::error!(actor = name, %reason, "actor failed permanently and is offline");
+            offline(reason);
+        }
+        LastResort::StopBroker => {
+            supervised
+                .supervisor
+                .fatal_error
+                .report(&format!("{name} failed permanently: {reason}"));
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "supervisor_tests.rs"]
+mod tests;

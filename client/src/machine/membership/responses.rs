@@ -1,0 +1,194 @@
+//! Handles the coordinator's responses.
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
+use ottla_wire::base::Tick;
+
+use super::{Membership, Output, Outputs, Stage, count, encoded};
+use crate::machine::Metadata;
+use crate::machine::assignor::{Assignor, Member, Subscription, protocol};
+
+impl Membership {
+    /// Handles a JoinGroup response; `None` if there was no response.
+    pub fn on_joined(
+        &mut self,
+        now: Tick,
+        id: u64,
+        response: Option<&JoinGroupResponse>,
+        out: &mut Outputs,
+    ) {
+        if self.stage != Stage::Joining(id) {
+            return;
+        }
+        let Some(response) = response else { return self.retry_join(now, true, out) };
+        if let Some(error) = ResponseError::try_from_code(response.error_code) {
+            if error == ResponseError::MemberIdRequired {
+                // Rejoin immediately with the assigned member id (KIP-394).
+                self.member_id = response.member_id.as_str().to_owned();
+                return self.join(out);
+            }
+            return self.on_error(now, error, out);
+        }
+        let name = response.protocol_name.as_ref().map_or("", |name| name.as_str());
+        let agreed = Assignor::from_name(name);
+        let Some(assignor) = agreed.filter(|a| self.config.assignors.contains(a)) else {
+            return self.fail(ResponseError::InconsistentGroupProtocol, out);
+        };
+        self.member_id = response.member_id.as_str().to_owned();
+        self.generation = response.generation_id;
+        self.heartbeat_at = now.monotonic_ms.saturating_add(self.config.heartbeat_interval_ms);
+        self.assignor = Some(assignor);
+        self.is_leader = response.leader.as_str() == self.member_id;
+        self.counts.clear();
+        self.led.clear();
+        if !self.is_leader || response.skip_assignment {
+            return self.sync(assignor, Vec::new(), out);
+        }
+        let members = response.members.iter().filter_map(|member| {
+            // A member whose subscription cannot be decoded gets no partitions.
+            let subscription = Subscription::decode(&member.metadata, assignor).ok()?;
+            let instance = member.group_instance_id.as_ref().map(|id| id.as_str().to_owned());
+            Some(subscription.into_member(member.member_id.as_str().to_owned(), instance))
+        });
+        let members: Vec<Member> = members.collect();
+        let topics = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
+        self.stage = Stage::Choosing(members);
+        out.push(Output::NeedTopics(topics));
+    }
+
+    /// Computes the assignment as group leader, once the metadata of the group's topics has
+    /// arrived.
+    pub fn on_topics(&mut self, metadata: &Metadata, out: &mut Outputs) {
+        let (Stage::Choosing(members), Some(assignor)) = (&self.stage, self.assignor) else {
+            return;
+        };
+        let topics = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
+        let counts = count(metadata, &topics);
+        self.led = topics;
+        let assignments = encoded(&assignor.assign(&counts, members));
+        self.counts = counts;
+        self.sync(assignor, assignments, out);
+    }
+
+    fn sync(
+        &mut self,
+        assignor: Assignor,
+        assignments: Vec<(String, bytes::Bytes)>,
+        out: &mut Outputs,
+    ) {
+        let id = self.id();
+        self.stage = Stage::Syncing(id);
+        out.push(Output::Sync { id, assignor, assignments });
+    }
+
+    /// Handles a SyncGroup response; `None` if there was no response.
+    pub fn on_synced(
+        &mut self,
+        now: Tick,
+        id: u64,
+        response: Option<&SyncGroupResponse>,
+        out: &mut Outputs,
+    ) {
+        if self.stage != Stage::Syncing(id) {
+            return;
+        }
+        let Some(response) = response else { return self.retry_join(now, true, out) };
+        if let Some(error) = ResponseError::try_from_code(response.error_code) {
+            return self.on_error(now, error, out);
+        }
+        let Ok(assigned) = protocol::decode_assignment(&response.assignment) else {
+            return self.fail(ResponseError::InconsistentGroupProtocol, out);
+        };
+        // The leader may have used an older subscription, so the assignment is taken as is.
+        self.stage = Stage::Synced(assigned.into_iter().collect());
+        self.heartbeat_at = now.monotonic_ms.saturating_add(self.config.heartbeat_interval_ms);
+    }
+
+    /// Handles the response to a Heartbeat sent in `generation`; `None` if there was no response.
+    pub fn on_heartbeat(
+        &mut self,
+        now: Tick,
+        generation: i32,
+        code: Option<i16>,
+        out: &mut Outputs,
+    ) {
+        self.heartbeat_in_flight = false;
+        if generation != self.generation || !self.should_heartbeat() {
+            return;
+        }
+        let later = now.monotonic_ms.saturating_add(self.config.retry_backoff_ms);
+        let Some(code) = code else {
+            self.heartbeat_at = later;
+            out.push(Output::CoordinatorLost);
+            return;
+        };
+        use ResponseError as E;
+        match ResponseError::try_from_code(code) {
+            None => {}
+            Some(E::RebalanceInProgress) => self.rejoin = true,
+            Some(error @ (E::CoordinatorNotAvailable | E::NotCoordinator)) => {
+                self.heartbeat_at = later;
+                self.on_member_error(error, out);
+            }
+            Some(E::CoordinatorLoadInProgress) => self.heartbeat_at = later,
+            Some(error) => self.on_member_error(error, out),
+        }
+    }
+
+    /// Handles a membership error from any coordinator request.
+    pub fn on_member_error(&mut self, error: ResponseError, out: &mut Outputs) {
+        use ResponseError as E;
+        match error {
+            E::UnknownMemberId => self.reset_member(),
+            E::IllegalGeneration => self.reset_generation(),
+            E::RebalanceInProgress => self.rejoin = true,
+            E::CoordinatorNotAvailable | E::NotCoordinator => out.push(Output::CoordinatorLost),
+            E::FencedInstanceId | E::GroupAuthorizationFailed => self.fail(error, out),
+            _ => {}
+        }
+    }
+
+    /// Fails the membership permanently: the group cannot be joined.
+    pub fn on_fatal_error(&mut self, error: ResponseError, out: &mut Outputs) {
+        self.fail(error, out);
+    }
+
+    fn on_error(&mut self, now: Tick, error: ResponseError, out: &mut Outputs) {
+        use ResponseError as E;
+        match error {
+            E::UnknownMemberId | E::IllegalGeneration => {
+                self.on_member_error(error, out);
+                self.stage = Stage::Idle;
+                self.retry_at = now.monotonic_ms;
+            }
+            E::CoordinatorLoadInProgress => self.retry_join(now, false, out),
+            E::CoordinatorNotAvailable | E::NotCoordinator => self.retry_join(now, true, out),
+            E::RebalanceInProgress => {
+                self.retry_join(now, false, out);
+                // The membership changed, and the next generation is already forming.
+                self.retry_at = now.monotonic_ms;
+            }
+            E::UnknownServerError => self.retry_join(now, false, out),
+            _ => self.fail(error, out),
+        }
+    }
+
+    /// Rejoins after the retry backoff.
+    fn retry_join(&mut self, now: Tick, lost: bool, out: &mut Outputs) {
+        self.stage = Stage::Idle;
+        self.rejoin = true;
+        self.retry_at = now.monotonic_ms.saturating_add(self.config.retry_backoff_ms);
+        if lost {
+            out.push(Output::CoordinatorLost);
+        }
+    }
+
+    fn fail(&mut self, error: ResponseError, out: &mut Outputs) {
+        self.failed = true;
+        // The coordinator would no longer accept this member's requests.
+        self.stage = Stage::Idle;
+        self.generation = -1;
+        self.is_leader = false;
+        out.push(Output::Fatal(error));
+    }
+}

@@ -1,0 +1,85 @@
+//! Accounts for the memory used by the members of all groups on a broker.
+//!
+//! Kafka has no such limit: it keeps a member's metadata until the session expires, which may take
+//! half an hour. The limit here is far above what legitimate members need.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use ottla_wire::base::Tick;
+
+use super::GroupId;
+
+/// The maximum bytes for all group members on a broker: enough for a million typical members.
+const MAX_TOTAL_BYTES: usize = 512 << 20;
+
+/// Members above this size are only admitted up to half the limit, so that a few large members
+/// cannot lock out many small ones.
+pub(super) const LARGE_MEMBER_BYTES: usize = 16 << 10;
+
+/// Tracks the memory used by members. Clones share the counter.
+#[derive(Clone, Debug, Default)]
+pub struct MemberMemory {
+    held: Arc<AtomicUsize>,
+    /// The minute in which the limit was last logged.
+    last_warned: Arc<AtomicU64>,
+}
+
+impl MemberMemory {
+    /// Whether a member may grow from `before` to `after` bytes.
+    pub(super) fn allows(&self, before: usize, after: usize) -> bool {
+        let limit = if after > LARGE_MEMBER_BYTES { MAX_TOTAL_BYTES / 2 } else { MAX_TOTAL_BYTES };
+        let grown = after.saturating_sub(before);
+        grown == 0 || self.held.load(Ordering::Relaxed).saturating_add(grown) <= limit
+    }
+
+    /// Logs that a member was rejected, at most once a minute.
+    pub(super) fn warn_full(&self, now: Tick, group: &GroupId, size: usize) {
+        let minute = now.monotonic_ms / 60_000 + 1;
+        if self.last_warned.swap(minute, Ordering::Relaxed) != minute {
+            let held = self.held.load(Ordering::Relaxed);
+            tracing::warn!(group = %group, size, held, "group member memory limit exceeded");
+        }
+    }
+
+    /// Accounts for `bytes` until the returned reservation is dropped.
+    pub(super) fn reserve(&self, bytes: usize) -> Reservation {
+        self.held.fetch_add(bytes, Ordering::Relaxed);
+        Reservation { of: Some(self.clone()), bytes }
+    }
+}
+
+/// The memory accounted to one member.
+#[derive(Default)]
+pub(super) struct Reservation {
+    of: Option<MemberMemory>,
+    bytes: usize,
+}
+
+impl Reservation {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Clone for Reservation {
+    /// The clone reserves the same amount again.
+    fn clone(&self) -> Self {
+        self.of.as_ref().map_or_else(Self::default, |of| of.reserve(self.bytes))
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        if let Some(of) = &self.of {
+            of.held.fetch_sub(self.bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+impl fmt::Debug for Reservation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Share({})", self.bytes)
+    }
+}

@@ -1,0 +1,103 @@
+//! Pending members, which were assigned an id and must rejoin with it (KIP-394). Most rejoin at
+//! once; of those that never do, only the most recent are kept. Groups created by a rejected join
+//! count towards the same limit.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ottla_wire::base::Tick;
+
+use super::coordinator::Timer;
+use super::rebalance::millis;
+use super::{GroupCoordinator, GroupId, GroupState, MemberId, Outputs};
+
+/// The maximum number of pending members per coordinator.
+const MAX_PENDING: usize = 10_000;
+
+/// The maximum total size of their member ids and group ids, in bytes.
+const MAX_PENDING_BYTES: usize = 16 << 20;
+
+/// The members that were assigned an id, oldest first. Members that have since joined stay in the
+/// queue: they cost little and are evicted in turn.
+#[derive(Debug, Default)]
+pub(super) struct PendingMembers {
+    queue: VecDeque<(GroupId, MemberId)>,
+    bytes: usize,
+}
+
+impl PendingMembers {
+    fn push(&mut self, group: &GroupId, member: &MemberId) {
+        self.bytes += group.len() + member.len();
+        self.queue.push_back((Arc::clone(group), Arc::clone(member)));
+    }
+
+    /// Pops the oldest entry if a limit is exceeded.
+    fn excess(&mut self) -> Option<(GroupId, MemberId)> {
+        if self.queue.len() <= MAX_PENDING && self.bytes <= MAX_PENDING_BYTES {
+            return None;
+        }
+        let (group, member) = self.queue.pop_front()?;
+        self.bytes -= group.len() + member.len();
+        Some((group, member))
+    }
+}
+
+impl GroupCoordinator {
+    /// Adds a pending member, which must rejoin with its assigned id.
+    pub(super) fn add_pending_member(
+        &mut self,
+        now: Tick,
+        id: &GroupId,
+        member: &MemberId,
+        session_ms: i32,
+        out: &mut Outputs,
+    ) {
+        let Some(group) = self.groups.get_mut(id) else { return };
+        let timer = Timer::Session(Arc::clone(id), Arc::clone(member));
+        let deadline = now.monotonic_ms.saturating_add(millis(session_ms));
+        let timer = self.timers.insert(deadline, timer);
+        group.pending_join.insert(Arc::clone(member), Some(timer));
+        self.pending_members.push(id, member);
+        self.evict_excess(now, out);
+    }
+
+    /// Tracks a group that was created by a rejected join.
+    pub(super) fn track_rejected_join(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
+        self.pending_members.push(id, &MemberId::from(""));
+        self.evict_excess(now, out);
+    }
+
+    fn evict_excess(&mut self, now: Tick, out: &mut Outputs) {
+        while let Some((id, member)) = self.pending_members.excess() {
+            self.evict_pending_member(now, &id, &member, out);
+        }
+    }
+
+    /// Evicts a pending member to make space for newer ones. If it does rejoin, it must start over.
+    fn evict_pending_member(
+        &mut self,
+        now: Tick,
+        id: &GroupId,
+        member: &MemberId,
+        out: &mut Outputs,
+    ) {
+        let Some(group) = self.groups.get_mut(id) else { return };
+        match group.pending_join.remove(member) {
+            Some(timer) => {
+                if let Some(timer) = timer {
+                    self.timers.cancel(timer);
+                }
+                tracing::debug!(group = %id, member = %member, "pending member evicted");
+            }
+            // The entry is for a rejected join, which never had a pending member.
+            None if member.is_empty() => {}
+            None => return,
+        }
+        match group.state {
+            GroupState::PreparingRebalance => self.maybe_complete_join(now, id, out),
+            // The group was created only for this member.
+            GroupState::Empty if !self.appends.is_busy(id) => self.expire_group(now, id),
+            _ => {}
+        }
+    }
+}

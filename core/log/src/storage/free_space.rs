@@ -1,0 +1,254 @@
+//! Free space management for a log directory: a minimum that clients must leave to the broker, and
+//! a reserve file for when other programs fill the disk.
+//!
+//! Below the minimum, client records are rejected so that the broker can still write its own data:
+//! metadata, committed offsets and checkpoints. Another program may use up that space too. The
+//! broker then draws on `ottla.reserve`, a file that exists only to be shrunk: each internal write
+//! that hits a full disk releases a chunk of it and is retried.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::{fmt, io};
+
+use parking_lot::Mutex;
+
+use super::{Disk, OpenMode, StorageError};
+
+/// The reserve file, which is shrunk when the disk is full.
+pub(super) const RESERVE: &str = "ottla.reserve";
+/// The free space minimum and the reserve are each capped at the disk size divided by this.
+const DISK_SHARE_DIVISOR: u64 = 16;
+/// The number of chunks in which the reserve is released.
+const RESERVE_CHUNKS: u64 = 16;
+/// The smallest chunk released at once.
+const MIN_RESERVE_CHUNK: u64 = 64 << 10;
+
+/// The free and total space of a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// The bytes available to this process.
+    pub free: u64,
+    /// The size of the file system in bytes.
+    pub total: u64,
+}
+
+impl fmt::Display for DiskSpace {
+    /// Formats as `1.5 MB of 24 MB free`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} free", Size(self.free), Size(self.total))
+    }
+}
+
+/// A byte count in human-readable form.
+struct Size(u64);
+
+impl fmt::Display for Size {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (mut tenths, mut unit) = (u128::from(self.0) * 10, "bytes");
+        for larger in ["KB", "MB", "GB", "TB"] {
+            if tenths < 10_240 {
+                break;
+            }
+            (tenths, unit) = (tenths / 1024, larger);
+        }
+        match (tenths / 10, tenths % 10) {
+            (whole @ 0..10, part @ 1..) => write!(f, "{whole}.{part} {unit}"),
+            (whole, _) => write!(f, "{whole} {unit}"),
+        }
+    }
+}
+
+/// How much space is kept free on the disk of a log directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FreeSpaceConfig {
+    /// The free space, in bytes, below which client records are rejected.
+    pub min_free: u64,
+    /// The size in bytes of the reserve file, for when other programs fill the disk.
+    pub reserve: u64,
+}
+
+impl FreeSpaceConfig {
+    /// Caps both values for a disk of this size, so that a small disk stays usable.
+    #[must_use]
+    pub fn capped_for(self, disk: DiskSpace) -> Self {
+        let cap = disk.total / DISK_SHARE_DIVISOR;
+        Self { min_free: self.min_free.min(cap), reserve: self.reserve.min(cap) }
+    }
+}
+
+/// Tracks the free space and the reserve file of one log directory.
+pub(super) struct SpaceGuard {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    rules: FreeSpaceConfig,
+    /// Whether free space is low, so that client records are rejected.
+    low: AtomicBool,
+    /// How many bytes may be written before the free space must be polled again.
+    bytes_until_poll: PaddedCounter,
+    /// The current size of the reserve file.
+    reserve_bytes: Mutex<u64>,
+    /// Whether part of the reserve was released; clients must not use that space.
+    reserve_used: AtomicBool,
+}
+
+/// A counter on its own cache line, because all cores update it on every write.
+#[repr(align(128))]
+struct PaddedCounter(AtomicI64);
+
+impl fmt::Debug for SpaceGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SpaceGuard").field("dir", &self.dir).finish_non_exhaustive()
+    }
+}
+
+/// A state change caused by polling the free space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SpaceTransition {
+    /// Free space has become low: records are rejected from now on.
+    Low(DiskSpace),
+    /// Free space has recovered: records are accepted again.
+    Enough,
+}
+
+impl SpaceGuard {
+    /// Creates the guard for `dir`; `None` if the file system does not report its free space.
+    pub(super) fn new(disk: &Arc<dyn Disk>, dir: &Path, rules: FreeSpaceConfig) -> Option<Self> {
+        let rules = rules.capped_for(disk.space(dir)?);
+        let held = disk.stat(&dir.join(RESERVE)).ok().flatten().map_or(0, |file| file.len);
+        Some(Self {
+            disk: Arc::clone(disk),
+            dir: dir.to_owned(),
+            rules,
+            low: AtomicBool::new(false),
+            bytes_until_poll: PaddedCounter(AtomicI64::new(0)),
+            reserve_bytes: Mutex::new(held),
+            reserve_used: AtomicBool::new(false),
+        })
+    }
+
+    /// Whether client records are rejected.
+    pub(super) fn is_low(&self) -> bool {
+        self.low.load(Ordering::Relaxed)
+    }
+
+    /// The current free and total space.
+    pub(super) fn space(&self) -> Option<DiskSpace> {
+        self.disk.space(&self.dir)
+    }
+
+    /// The error with which a record is rejected.
+    pub(super) fn disk_full_error(&self) -> StorageError {
+        let free = self.space().map(|space| format!("disk full, only {space}"));
+        let why = free.unwrap_or_else(|| "disk full".to_owned());
+        StorageError::io("write to", &self.dir, io::Error::new(io::ErrorKind::StorageFull, why))
+    }
+
+    /// Records a write of `bytes`. Returns true if it is time to poll the free space.
+    pub(super) fn record_written(&self, bytes: usize) -> bool {
+        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        self.bytes_until_poll.0.fetch_sub(bytes, Ordering::Relaxed) < bytes && !self.is_low()
+    }
+
+    /// Records that `bytes` were preallocated.
+    pub(super) fn record_preallocated(&self, bytes: u64) {
+        self.bytes_until_poll
+            .0
+            .fetch_sub(bytes.min(i64::MAX as u64).cast_signed(), Ordering::Relaxed);
+    }
+
+    /// Polls the free space. To leave the low state, there must also be space to refill the
+    /// reserve, plus some hysteresis so that not every deletion admits a few records.
+    pub(super) fn poll(&self) -> Option<SpaceTransition> {
+        let space = self.space()?;
+        let FreeSpaceConfig { min_free, reserve } = self.rules;
+        let missing = match reserve.saturating_sub(*self.reserve_bytes.lock()) {
+            0 => 0,
+            // The most recently released chunk counts as free space, but is not for clients.
+            missing => missing + self.chunk_size(),
+        };
+        let was_low = self.is_low();
+        let enough = match was_low || self.reserve_used.load(Ordering::Relaxed) {
+            true => min_free + min_free / 4 + missing,
+            false => min_free,
+        };
+        let is_low = space.free < enough.max(1);
+        if !is_low {
+            self.reserve_used.store(false, Ordering::Relaxed);
+        }
+        let left = space.free.saturating_sub(min_free).min(i64::MAX as u64);
+        self.bytes_until_poll.0.store(left.cast_signed(), Ordering::Relaxed);
+        // Two threads may poll at once; only one reports the transition.
+        let changed = was_low != is_low && self.low.swap(is_low, Ordering::Relaxed) == was_low;
+        changed.then_some(if is_low {
+            SpaceTransition::Low(space)
+        } else {
+            SpaceTransition::Enough
+        })
+    }
+
+    /// Whether `bytes` can be preallocated without getting close to the minimum.
+    pub(super) fn can_spare(&self, bytes: u64) -> bool {
+        self.space().is_none_or(|space| space.free / 2 > bytes.saturating_add(self.rules.min_free))
+    }
+
+    /// Grows the reserve file to its configured size if there is enough space, or shrinks it if it
+    /// is too large. Blocks.
+    pub(super) fn refill(&self) {
+        let mut held = self.reserve_bytes.lock();
+        let FreeSpaceConfig { min_free, reserve: wanted } = self.rules;
+        let missing = wanted.saturating_sub(*held);
+        let needed = missing + min_free + min_free / 4;
+        let has_space = !self.is_low() && self.space().is_some_and(|space| space.free >= needed);
+        if *held == wanted || missing > 0 && !has_space {
+            return;
+        }
+        let sized = self.disk.open(&self.dir.join(RESERVE), OpenMode::Create).and_then(|file| {
+            // Allocate first, so that the file size never overstates the allocated space, even
+            // after a crash.
+            if missing > 0 {
+                file.reserve(0, wanted)?;
+            }
+            file.set_len(wanted)
+        });
+        match sized {
+            Ok(()) => {
+                self.record_preallocated(missing);
+                *held = wanted;
+            }
+            // Not every file system supports `fallocate`.
+            Err(error) => {
+                tracing::debug!(dir = %self.dir.display(), %error, "cannot allocate the reserve");
+            }
+        }
+    }
+
+    /// The number of bytes released at once.
+    fn chunk_size(&self) -> u64 {
+        (self.rules.reserve / RESERVE_CHUNKS).max(MIN_RESERVE_CHUNK)
+    }
+
+    /// Releases a chunk of the reserve for a write of `bytes`. Returns false if the reserve is
+    /// exhausted, or if the write is so large that it can only be client records.
+    pub(super) fn release_chunk(&self, bytes: usize) -> bool {
+        let chunk = self.chunk_size();
+        let mut held = self.reserve_bytes.lock();
+        if *held == 0 || bytes as u64 > chunk {
+            return false;
+        }
+        let rest = held.saturating_sub(chunk);
+        let path = self.dir.join(RESERVE);
+        let cut = self.disk.open(&path, OpenMode::Write).and_then(|file| file.set_len(rest));
+        if cut.is_err() {
+            // If even truncation fails, release the whole reserve.
+            drop(self.disk.remove_file(&path));
+        }
+        *held = if cut.is_ok() { rest } else { 0 };
+        self.reserve_used.store(true, Ordering::Relaxed);
+        true
+    }
+}
+
+#[cfg(test)]
+#[path = "free_space_tests.rs"]
+mod tests;

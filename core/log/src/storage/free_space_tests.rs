@@ -1,0 +1,172 @@
+//! Tests with a small disk that another program fills.
+
+use std::sync::atomic::AtomicU64;
+
+use super::*;
+use crate::storage::crash::CrashDisk;
+use crate::storage::{DirHealth, DiskCall, DiskFile, DiskLayer, FileCall};
+
+const MB: u64 = 1 << 20;
+
+/// A 16 MB disk on which another program has a large file.
+#[derive(Clone, Debug)]
+struct Small {
+    disk: CrashDisk,
+    free: Arc<AtomicU64>,
+}
+
+impl Small {
+    fn new() -> Self {
+        Self { disk: CrashDisk::new(), free: Arc::new(AtomicU64::new(16 * MB)) }
+    }
+
+    fn set_free(&self, free: u64) {
+        self.free.store(free, Ordering::Relaxed);
+    }
+
+    fn free(&self) -> u64 {
+        self.free.load(Ordering::Relaxed)
+    }
+
+    fn take(&self, bytes: u64) -> io::Result<()> {
+        let left = self.free().checked_sub(bytes).ok_or(io::ErrorKind::StorageFull)?;
+        self.set_free(left);
+        Ok(())
+    }
+}
+
+impl DiskLayer for Small {
+    fn inner(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn before(&self, call: DiskCall<'_>) -> io::Result<()> {
+        match call {
+            DiskCall::Open(path, OpenMode::Create) if !self.disk.exists(path)? => self.take(1),
+            _ => Ok(()),
+        }
+    }
+
+    fn before_file(&self, _: &Path, file: &dyn DiskFile, call: FileCall<'_>) -> io::Result<()> {
+        match call {
+            FileCall::Write(bufs, _) => self.take(bufs.iter().map(|buf| buf.len() as u64).sum()),
+            FileCall::SetLen(len) => {
+                let before = file.len()?;
+                self.set_free(self.free() + before.saturating_sub(len));
+                self.take(len.saturating_sub(before))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn space(&self, _: &Path) -> Option<DiskSpace> {
+        Some(DiskSpace { free: self.free(), total: 16 * MB })
+    }
+}
+
+fn kept(disk: &Small) -> (Arc<DirHealth>, Arc<dyn Disk>) {
+    kept_by(disk, 64 * MB)
+}
+
+fn kept_by(disk: &Small, min_free: u64) -> (Arc<DirHealth>, Arc<dyn Disk>) {
+    let below: Arc<dyn Disk> = Arc::new(disk.clone());
+    below.create_dir_all(Path::new("/d")).expect("made");
+    let health = DirHealth::new(Path::new("/d"));
+    let disk = health.enable_space_guard(&below, FreeSpaceConfig { min_free, reserve: 8 * MB });
+    (health, disk)
+}
+
+fn write(disk: &Arc<dyn Disk>, bytes: usize) -> io::Result<()> {
+    let file = disk.open(Path::new("/d/file"), OpenMode::Create)?;
+    file.write_at(&[io::IoSlice::new(&vec![1; bytes])], 0)
+}
+
+#[test]
+fn a_small_disk_is_not_kept_empty() {
+    let disk = Small::new();
+    let (health, _) = kept(&disk);
+    assert_eq!(disk.free(), 15 * MB - 1);
+    disk.set_free(MB);
+    health.maintain_free_space();
+    assert!(health.check_free_space().is_ok());
+    disk.set_free(MB - 1);
+    health.maintain_free_space();
+    let refused = health.check_free_space().unwrap_err();
+    assert!(refused.may_pass());
+    assert_eq!(refused.to_string(), "cannot write to /d: disk full, only 1023 KB of 16 MB free");
+    assert!(health.check().is_ok() && health.is_rejecting() && !health.is_full());
+    disk.set_free(MB + MB / 4 - 1);
+    health.maintain_free_space();
+    assert!(health.check_free_space().is_err());
+    disk.set_free(MB + MB / 4);
+    health.maintain_free_space();
+    assert!(health.check_free_space().is_ok());
+}
+
+#[test]
+fn what_is_written_counts_before_the_next_look() {
+    let disk = Small::new();
+    let (health, _) = kept(&disk);
+    disk.set_free(0);
+    health.record_written(usize::try_from(13 * MB).unwrap());
+    assert!(health.check_free_space().is_ok());
+    health.record_written(usize::try_from(2 * MB).unwrap());
+    assert!(health.check_free_space().is_err());
+}
+
+#[test]
+fn the_broker_lives_on_its_reserve_when_others_have_filled_the_disk() {
+    let disk = Small::new();
+    let (health, own) = kept(&disk);
+    disk.set_free(0);
+    assert!(write(&own, 2 << 20).is_err(), "the reserve is not for records");
+    // The full disk has not been detected before this write.
+    write(&own, 4_000).expect("there is a reserve");
+    assert!(health.check_free_space().is_err());
+    let written = (0..).take_while(|_| write(&own, 4_000).is_ok()).count();
+    assert!((200..270).contains(&written), "{written}");
+    assert_eq!(disk.disk.stat(&Path::new("/d").join(RESERVE)).unwrap().unwrap().len, 0);
+    // Records stay rejected until there is also space to refill the whole reserve.
+    disk.set_free(2 * MB);
+    health.maintain_free_space();
+    assert!(health.check_free_space().is_err());
+    disk.set_free(8 * MB);
+    health.maintain_free_space();
+    assert!(health.check_free_space().is_ok());
+    health.maintain_free_space();
+    assert_eq!(disk.free(), 7 * MB);
+}
+
+#[test]
+fn without_a_limit_the_reserve_is_not_for_clients_either() {
+    let disk = Small::new();
+    let (health, own) = kept_by(&disk, 0);
+    disk.set_free(6_000);
+    health.maintain_free_space();
+    write(&own, 5_000).expect("there is free space");
+    assert!(health.check_free_space().is_ok());
+    write(&own, 5_000).expect("there is a reserve");
+    assert!(health.check_free_space().is_err());
+    disk.set_free(MB);
+    health.maintain_free_space();
+    assert!(health.check_free_space().is_ok());
+}
+
+#[test]
+fn a_start_finds_the_reserve_of_the_last_one() {
+    let disk = Small::new();
+    drop(kept(&disk));
+    disk.set_free(0);
+    let (health, own) = kept(&disk);
+    assert!(health.check_free_space().is_err());
+    write(&own, 4_000).expect("there is a reserve");
+}
+
+#[test]
+fn sizes_are_short() {
+    let sizes = [(0, "0 bytes"), (1_023, "1023 bytes"), (1_536, "1.5 KB"), (24 * MB, "24 MB")];
+    for (bytes, text) in sizes {
+        assert_eq!(Size(bytes).to_string(), text);
+    }
+    assert_eq!(Size(u64::MAX).to_string(), "16777215 TB");
+}

@@ -1,0 +1,217 @@
+//! Corruption handling: the affected segment is scanned in full on a thread that may block, and
+//! reads skip its corrupt ranges from then on.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_wire::base::{Bug, Offset, Tick};
+
+use super::Log;
+use crate::storage::index::LogLocation;
+use crate::storage::names::{self, FileKind};
+use crate::storage::segment::{ScanState, Segment};
+use crate::storage::{Disk, Problem, StorageError};
+
+/// The minimum interval between full scans of one segment.
+const RESCAN_INTERVAL_MS: u64 = 60_000;
+/// The maximum number of corrupt ranges logged per file.
+const MAX_LOGGED_RANGES: usize = 10;
+
+/// What to do after a read has hit corruption.
+#[derive(Debug)]
+pub enum ScanDecision {
+    /// Run this job, pass the result to [`Log::complete_scan`], and retry the read.
+    Start(ScanJob),
+    /// A scan is already in flight; retry when it completes.
+    InFlight,
+    /// A scan will not help: the segment was scanned recently, or the error is of another kind.
+    Skip,
+}
+
+/// A full scan of one segment, to run on a thread that may block. It changes no batch, but rebuilds
+/// the indexes in temporary files and swaps them in.
+#[derive(Debug)]
+pub struct ScanJob {
+    disk: Arc<dyn Disk>,
+    dir: Arc<Path>,
+    base: Offset,
+    size: u32,
+    limit: Option<Offset>,
+    interval: u32,
+    generation: Arc<()>,
+}
+
+/// The result of a segment scan, for [`Log::complete_scan`].
+#[derive(Debug)]
+pub struct ScanResult {
+    base: Offset,
+    segment: Result<Segment, StorageError>,
+    generation: Arc<()>,
+}
+
+impl ScanJob {
+    /// Runs the scan.
+    #[must_use]
+    pub fn run(self) -> ScanResult {
+        let Self { base, size, limit, interval, .. } = self;
+        let location = LogLocation { disk: &*self.disk, dir: &self.dir };
+        let segment = Segment::rescan(location, (base, size), limit, interval);
+        ScanResult { base, segment, generation: self.generation }
+    }
+}
+
+impl Log {
+    /// Decides how to handle an error from a read or lookup. A corrupt active segment is rolled
+    /// first, so that appends continue in a new one.
+    ///
+    /// # Errors
+    /// Fails if a new segment cannot be created.
+    pub fn request_scan(
+        &mut self,
+        now: Tick,
+        error: &StorageError,
+    ) -> Result<ScanDecision, StorageError> {
+        let Some(base) = corrupt_segment(error) else { return Ok(ScanDecision::Skip) };
+        if base == self.active.base_offset() && self.active.size() > 0 {
+            self.roll_at(now, self.next_offset)?;
+        }
+        let Some(at) = self.position_of(base) else { return Ok(ScanDecision::Skip) };
+        let looked = self.closed.get(at).map_or(ScanState::InFlight, Segment::scan_state);
+        match looked {
+            ScanState::InFlight => return Ok(ScanDecision::InFlight),
+            ScanState::At(then) if now.monotonic_ms.saturating_sub(then) < RESCAN_INTERVAL_MS => {
+                return Ok(ScanDecision::Skip);
+            }
+            ScanState::At(_) | ScanState::Never => {}
+        }
+        let job = self.scan_job(at);
+        if let Some(segment) = self.closed.get_mut(at) {
+            segment.set_scan_state(ScanState::InFlight);
+        }
+        Ok(ScanDecision::Start(job))
+    }
+
+    /// Applies the result of a scan and logs what it found.
+    ///
+    /// # Errors
+    /// Fails if the scan could not read the segment.
+    pub fn complete_scan(&mut self, now: Tick, found: ScanResult) -> Result<(), StorageError> {
+        let ScanResult { base, segment: found, generation } = found;
+        let Some(at) = self.position_of(base) else { return Ok(()) };
+        let segment = self.closed.get_mut(at).unwrap_or(&mut self.active);
+        segment.set_scan_state(ScanState::At(now.monotonic_ms));
+        let found = found?;
+        // Discard the result if the log has been truncated since.
+        if Arc::ptr_eq(&generation, &self.generation) {
+            self.log_scan_result(at, &found);
+            if let (true, Some(damage)) =
+                (Bug::ReadTruncatesLog.is_planted(), found.corruptions().first())
+            {
+                return self.truncate_to(now, damage.from).map(drop);
+            }
+            self.closed.get_mut(at).unwrap_or(&mut self.active).adopt(found);
+        }
+        Ok(())
+    }
+
+    /// Combines [`Log::request_scan`] and [`Log::complete_scan`], for callers that may block and
+    /// exclude concurrent appends. Returns true if a retry is worthwhile.
+    ///
+    /// # Errors
+    /// Fails if the segment cannot be read.
+    pub fn scan_now(&mut self, error: &StorageError) -> Result<bool, StorageError> {
+        let Some(at) = corrupt_segment(error).and_then(|base| self.position_of(base)) else {
+            return Ok(false);
+        };
+        let segment = self.closed.get(at).unwrap_or(&self.active);
+        if segment.scan_state() != ScanState::Never {
+            return Ok(false);
+        }
+        let found = self.scan_job(at).run();
+        self.complete_scan(Tick::at(0), found)?;
+        Ok(true)
+    }
+
+    fn scan_job(&self, at: usize) -> ScanJob {
+        let segment = self.closed.get(at).unwrap_or(&self.active);
+        ScanJob {
+            disk: Arc::clone(&self.env.disk),
+            dir: Arc::clone(&self.dir),
+            base: segment.base_offset(),
+            size: segment.size(),
+            limit: Some(self.end_of(at)).filter(|end| *end > segment.base_offset()),
+            interval: self.config.index_interval_bytes,
+            generation: Arc::clone(&self.generation),
+        }
+    }
+
+    /// The index of the segment at `base`. The active segment comes after the closed ones.
+    fn position_of(&self, base: Offset) -> Option<usize> {
+        if base == self.active.base_offset() {
+            return Some(self.closed.len());
+        }
+        self.closed.binary_search_by_key(&base, Segment::base_offset).ok()
+    }
+
+    /// The upper bound of the offsets in the segment at index `at`: the next base offset, or the
+    /// log end offset.
+    pub(super) fn end_of(&self, at: usize) -> Offset {
+        match at.checked_add(1) {
+            Some(next) if next < self.closed.len() => {
+                self.closed.get(next).map_or(self.next_offset, Segment::base_offset)
+            }
+            Some(next) if next == self.closed.len() => self.active.base_offset(),
+            _ => self.next_offset,
+        }
+    }
+
+    /// Logs a segment's corrupt ranges.
+    fn log_corruption(&self, at: usize, segment: &Segment) {
+        let (partition, path) = (&self.partition, self.segment_path(segment.base_offset()));
+        let (file, end) = (path.display(), self.end_of(at));
+        for damage in segment.corruptions().iter().take(MAX_LOGGED_RANGES) {
+            tracing::warn!(
+                %partition, %file, position = damage.position, problem = %damage.problem,
+                from_offset = %damage.from, next_offset = %damage.next.unwrap_or(end),
+                "corrupt records cannot be read; later records are still served: see ottla doctor"
+            );
+        }
+        let places = segment.corruptions().len();
+        if places > MAX_LOGGED_RANGES {
+            tracing::warn!(%partition, %file, places, "the segment has more corrupt ranges");
+        }
+    }
+
+    /// Calls [`Log::log_corruption`] for every segment with known corruption.
+    pub(super) fn log_all_corruption(&self) {
+        for (at, segment) in self.closed.iter().chain(std::iter::once(&self.active)).enumerate() {
+            if !segment.corruptions().is_empty() {
+                self.log_corruption(at, segment);
+            }
+        }
+    }
+
+    fn log_scan_result(&self, at: usize, found: &Segment) {
+        let (partition, path) = (&self.partition, self.segment_path(found.base_offset()));
+        let file = path.display();
+        if found.size() == 0 {
+            tracing::warn!(%partition, %file, "segment file is missing: its records are lost");
+        } else if found.corruptions().is_empty() {
+            tracing::warn!(%partition, %file, "rebuilt a corrupt index");
+        } else {
+            self.log_corruption(at, found);
+        }
+    }
+}
+
+/// The base offset of the segment that the error reports as corrupt, if a scan may help.
+fn corrupt_segment(error: &StorageError) -> Option<Offset> {
+    let StorageError::Corrupt { path, problem, .. } = error else { return None };
+    if *problem == Problem::OldFormat {
+        return None;
+    }
+    match names::classify(path.file_name()?.to_str()?) {
+        FileKind::Log(base) | FileKind::Index(base) | FileKind::TimeIndex(base) => Some(base),
+        _ => None,
+    }
+}

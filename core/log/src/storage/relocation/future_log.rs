@@ -1,0 +1,207 @@
+//! The future replica: a log in its own directory that follows the current log.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_wire::base::{LeaderEpoch, Offset, Tick, TopicId, TopicPartition};
+use uuid::Uuid;
+
+use super::Change;
+use crate::storage::{
+    LogConfig, LogDir, LogRead, LogState, OpenLog, PartitionLog, PartitionLogRules,
+    RecoveryProgress, StorageError, names, read_partition_metadata, write_partition_metadata,
+};
+
+/// The read size for the final catch-up during promotion.
+const READ_CHUNK: u32 = 1 << 20;
+
+/// The future replica of a partition's log in another log directory. All its operations block.
+#[derive(Debug)]
+pub struct FutureLog {
+    log: PartitionLog,
+    path: PathBuf,
+    dir: Arc<LogDir>,
+}
+
+impl FutureLog {
+    /// Creates a future replica in `dir`, or resumes the one in `found` unless it belongs to
+    /// another topic.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn open(
+        dir: &Arc<LogDir>,
+        (partition, topic_id): (&TopicPartition, TopicId),
+        (config, rules): (Arc<LogConfig>, PartitionLogRules),
+        found: Option<PathBuf>,
+        (now, unique): (Tick, Uuid),
+    ) -> Result<Self, StorageError> {
+        let disk = &*dir.env().disk;
+        let is_ours = |path: &PathBuf| {
+            read_partition_metadata(disk, path).is_ok_and(|id| id == Some(topic_id))
+        };
+        let (found, other) = match found {
+            Some(path) if is_ours(&path) => (Some(path), None),
+            other => (None, other),
+        };
+        if let Some(other) = other {
+            dir.discard_future(partition, &other, Uuid::from_u128(unique.as_u128() ^ 1), now)?;
+        }
+        if dir.has_partition_dir(partition)? {
+            // A topic of the same name left this directory where the future replica has to go.
+            dir.mark_stray(partition, Uuid::from_u128(unique.as_u128() ^ 2))?;
+        }
+        let is_new = found.is_none();
+        let fresh = || dir.path().join(names::future_dir(partition, unique));
+        let path = found.unwrap_or_else(fresh);
+        let open = OpenLog {
+            env: dir.env().clone(),
+            dir: &path,
+            partition: partition.clone(),
+            config,
+            state: LogState { lost_power: dir.lost_power(), ..LogState::default() },
+            now,
+            progress: &RecoveryProgress::default(),
+        };
+        let log = if is_new {
+            let log = PartitionLog::create(&open, rules)?;
+            write_partition_metadata(disk, &path, topic_id)?;
+            log
+        } else {
+            PartitionLog::open(&open, rules)?.0
+        };
+        Ok(Self { log, path, dir: Arc::clone(dir) })
+    }
+
+    /// The future replica's log end offset.
+    #[must_use]
+    pub fn end(&self) -> Offset {
+        self.log.log().log_end_offset()
+    }
+
+    /// The leader epoch of the last record; -1 if there is none.
+    #[must_use]
+    pub fn last_epoch(&self) -> LeaderEpoch {
+        self.log.last_epoch().unwrap_or(LeaderEpoch::NONE)
+    }
+
+    /// The future replica's size in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.log.log().size_in_bytes()
+    }
+
+    /// The future replica's own directory inside its log directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Applies the outcome of a read of the current log. `records` are those after the future
+    /// replica's log end offset.
+    ///
+    /// # Errors
+    /// Fails on a log directory error, a full disk or corrupt records.
+    pub fn change(
+        &mut self,
+        now: Tick,
+        change: Change,
+        records: &[u8],
+    ) -> Result<(), StorageError> {
+        match change {
+            Change::Append => self.append(now, records),
+            Change::Truncate(epoch, end) => {
+                let common = self.log.truncation_offset(epoch, end);
+                self.log.truncate_in(&self.dir, now, common).map(drop)
+            }
+            Change::TruncateFully(start) => {
+                self.log.truncate_fully_and_start_at(&self.dir, now, start)
+            }
+        }
+    }
+
+    fn append(&mut self, now: Tick, records: &[u8]) -> Result<(), StorageError> {
+        if let Some(at) = self.log.begins_inside(records) {
+            self.log.truncate_fully_and_start_at(&self.dir, now, at)?;
+        }
+        let done = self.log.append_as_follower(now, records)?;
+        match done.corruption {
+            None => Ok(()),
+            Some(damage) => {
+                let source = std::io::Error::new(std::io::ErrorKind::InvalidData, damage);
+                Err(StorageError::Io { action: "copy to", path: self.path.clone(), source })
+            }
+        }
+    }
+
+    /// Flushes the future replica.
+    ///
+    /// # Errors
+    /// Fails if the flush fails, which takes the directory offline.
+    pub fn sync(&mut self, now: Tick) -> Result<(), StorageError> {
+        if let Some(job) = self.log.take_flush_job(now)? {
+            let upto = job.run()?;
+            self.log.flushed(upto);
+        }
+        Ok(())
+    }
+
+    /// Discards the future replica.
+    ///
+    /// # Errors
+    /// Fails if its directory cannot be renamed.
+    pub fn discard(self, now: Tick, unique: Uuid) -> Result<(), StorageError> {
+        let Self { log, path, dir } = self;
+        let partition = log.log().partition().clone();
+        drop(log);
+        dir.discard_future(&partition, &path, unique, now)
+    }
+
+    /// Copies the rest of `log`, which is in `from`, and then replaces it. There must be no
+    /// concurrent appends. Afterwards the caller opens the partition's log in the new log directory
+    /// and deletes the old one.
+    ///
+    /// # Errors
+    /// Fails on an error in either directory; the original log then remains current.
+    pub fn promote(
+        mut self,
+        log: &mut PartitionLog,
+        from: &LogDir,
+        high_watermark: Option<Offset>,
+        now: Tick,
+    ) -> Result<(), StorageError> {
+        while self.end() != log.log().log_end_offset() {
+            let (end, epoch) = (self.end(), self.last_epoch());
+            let change = match log.read_after(end, epoch, READ_CHUNK, Offset(i64::MAX)) {
+                Ok(LogRead::Records(slice)) => {
+                    let records = slice.read_to_vec();
+                    let records = records.map_err(|error| {
+                        StorageError::io("read", &from.partition_dir(log.log().partition()), error)
+                    })?;
+                    self.change(now, Change::Append, &records)?;
+                    // Without progress the loop would never end.
+                    if self.end() == end {
+                        let got = end;
+                        let expected = log.log().log_end_offset();
+                        return Err(StorageError::OutOfOrder { expected, got });
+                    }
+                    continue;
+                }
+                Ok(LogRead::Diverging { epoch, end_offset }) => Change::Truncate(epoch, end_offset),
+                Err(StorageError::OffsetOutOfRange { start, .. }) => Change::TruncateFully(start),
+                Err(error) => return Err(error),
+            };
+            self.change(now, change, &[])?;
+        }
+        self.log.advance_log_start(log.log().log_start_offset())?;
+        if let Some(job) = self.log.close(now)? {
+            let upto = job.run()?;
+            self.log.flushed(upto);
+        }
+        from.replace_with_future(&self.dir, (self.log.log(), &self.path), high_watermark)
+    }
+}
+
+#[cfg(test)]
+#[path = "future_log_tests.rs"]
+mod tests;

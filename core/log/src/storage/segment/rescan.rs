@@ -1,0 +1,91 @@
+//! A full scan of a segment after a read has hit corruption. No batch is modified.
+
+use std::io::ErrorKind;
+
+use ottla_wire::base::Offset;
+
+use super::{Corruption, Scan, Segment};
+use crate::storage::index::LogLocation;
+use crate::storage::{OpenMode, Problem, StorageError, names};
+
+/// When a segment was last scanned in full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ScanState {
+    /// The segment has not been scanned since its log was opened.
+    Never,
+    /// A scan is running on another thread.
+    InFlight,
+    /// The monotonic time of the last scan.
+    At(u64),
+}
+
+impl Segment {
+    /// Scans the segment of `size` bytes at `base`, finds its corrupt ranges and rebuilds its
+    /// indexes. Pass the result to [`Segment::adopt`].
+    pub(crate) fn rescan(
+        location: LogLocation<'_>,
+        (base, size): (Offset, u32),
+        limit: Option<Offset>,
+        interval: u32,
+    ) -> Result<Self, StorageError> {
+        let mut found = Self::new(base, 0, 0);
+        let file = match location.open(base, names::LOG, OpenMode::Read) {
+            Ok(file) => file,
+            // The file was deleted externally, so there is nothing left to read.
+            Err(StorageError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
+                return Ok(found);
+            }
+            Err(error) => return Err(error),
+        };
+        let path = location.path(base, names::LOG);
+        let len = file.len().map_err(|error| StorageError::io("stat", &path, error))?;
+        let there = u32::try_from(len).unwrap_or(u32::MAX).min(size);
+        found.size = there;
+        found.file = Some(file);
+        let (visitor, progress) = (&mut (), &|_| {});
+        let mut scan = Scan { location, interval, limit, torn_from: None, visitor, progress };
+        let scanned = found.scan(&mut scan, (0, base))?;
+        if there < size {
+            let (problem, from) = (Problem::Truncated, scanned.end_offset);
+            let (position, end) = (there, size);
+            found.corruptions.push(Corruption { position, end, problem, from, next: None });
+            found.size = size;
+        }
+        let indexed = found.offset_index.replace_file(location, base);
+        if let Err(error) = indexed.and_then(|()| found.time_index.replace_file(location, base)) {
+            tracing::warn!(%error, "cannot write a rebuilt index: keeping it in memory");
+            found.offset_index.keep_in_memory();
+            found.time_index.keep_in_memory();
+        }
+        found.release();
+        Ok(found)
+    }
+
+    /// Applies the result of a scan of this segment.
+    pub(crate) fn adopt(&mut self, found: Self) {
+        self.size = found.size;
+        self.corruptions = found.corruptions;
+        self.offset_index = found.offset_index;
+        self.time_index = found.time_index;
+        self.largest = found.largest;
+        self.recent = None;
+        if self.size == 0 {
+            self.file = None;
+        }
+    }
+
+    /// When the segment was last scanned in full.
+    pub(crate) fn scan_state(&self) -> ScanState {
+        self.scan_state
+    }
+
+    /// Updates the scan state.
+    pub(crate) fn set_scan_state(&mut self, looked: ScanState) {
+        self.scan_state = looked;
+    }
+
+    /// The known corrupt ranges, in file order.
+    pub(crate) fn corruptions(&self) -> &[Corruption] {
+        &self.corruptions
+    }
+}

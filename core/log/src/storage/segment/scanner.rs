@@ -1,0 +1,214 @@
+//! Splits a segment into valid batches and the corrupt ranges between them.
+//!
+//! A corrupt byte costs only its own batch. After a bad batch, the scanner looks for the next valid
+//! one where the bad batch's length points, or else byte by byte. A batch is valid if its checksum
+//! matches and its offsets fit between its neighbours', since the checksum does not cover the base
+//! offset.
+
+use std::io;
+use std::sync::Arc;
+
+use ottla_wire::base::Offset;
+use ottla_wire::record::BatchHeader;
+
+use super::reader::{Checked, PEEK, Reader};
+use crate::storage::DiskFile;
+use crate::storage::error::Problem;
+
+/// A corrupt byte range of a segment, and the offsets that it makes unreadable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Corruption {
+    /// The byte position where the range starts.
+    pub(crate) position: u32,
+    /// The position of the next valid batch, or the end of the file.
+    pub(crate) end: u32,
+    /// The problem at the start of the range.
+    pub(crate) problem: Problem,
+    /// The first offset that cannot be read.
+    pub(crate) from: Offset,
+    /// The next readable offset; `None` if no valid batch follows in the file.
+    pub(crate) next: Option<Offset>,
+}
+
+/// A valid batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ValidBatch {
+    pub(crate) position: u32,
+    pub(crate) header: BatchHeader,
+}
+
+/// A part of a segment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Part {
+    Batch(ValidBatch),
+    Corruption(Corruption),
+}
+
+/// A read-only sequential scanner over a segment.
+pub(crate) struct SegmentScanner {
+    reader: Reader,
+    base: Offset,
+    /// The exclusive upper bound of the segment's offsets.
+    limit: Offset,
+    /// The end offset of the batches returned so far.
+    end_offset: Offset,
+    /// A batch that was read but is held back until the next one confirms its offset.
+    held: Option<ValidBatch>,
+}
+
+impl SegmentScanner {
+    /// Creates a scanner over a segment of `size` bytes, starting at a batch whose position and
+    /// offset are known. `limit` is the base offset of the next segment, if any.
+    pub(crate) fn new(
+        file: Arc<dyn DiskFile>,
+        base: Offset,
+        (start, offset): (u32, Offset),
+        size: u32,
+        limit: Option<Offset>,
+    ) -> Self {
+        let furthest = base.plus(i64::from(i32::MAX)).plus(1);
+        Self {
+            reader: Reader::new(file, start, size),
+            base,
+            limit: limit.unwrap_or(furthest).min(furthest),
+            end_offset: offset,
+            held: None,
+        }
+    }
+
+    /// One past the last offset of the batches returned so far.
+    pub(crate) fn end_offset(&self) -> Offset {
+        self.end_offset
+    }
+
+    /// Returns the next part; `None` at the end.
+    pub(crate) fn next(&mut self) -> io::Result<Option<Part>> {
+        loop {
+            let at = self.reader.position();
+            let problem = match self.reader.next()? {
+                Checked::End => return Ok(self.emit_held()),
+                Checked::Bad(problem) => problem,
+                Checked::Good(header) => {
+                    let batch = ValidBatch { position: position(at), header };
+                    let floor = self.held.map_or(self.end_offset, |held| held.header.next_offset());
+                    let Err(problem) = self.fits(&header, floor) else {
+                        let given = self.emit_held();
+                        self.held = Some(batch);
+                        if given.is_some() {
+                            return Ok(given);
+                        }
+                        continue;
+                    };
+                    if let Some(astray) = self.take_misplaced(&header) {
+                        self.held = Some(batch);
+                        return Ok(Some(Part::Corruption(Corruption {
+                            position: astray.position,
+                            end: position(at),
+                            problem: Problem::Offsets,
+                            from: self.end_offset,
+                            next: Some(header.base_offset),
+                        })));
+                    }
+                    self.reader.seek(at);
+                    problem
+                }
+            };
+            // Return the held batch first; the next call reads the bad one again.
+            let given = self.emit_held();
+            return match given {
+                Some(given) => Ok(Some(given)),
+                None => Ok(Some(Part::Corruption(self.skip_corruption(at, problem)?))),
+            };
+        }
+    }
+
+    /// Checks that a batch can follow one that ends at `floor`.
+    fn fits(&self, header: &BatchHeader, floor: Offset) -> Result<(), Problem> {
+        let (first, last) = (header.base_offset, header.last_offset());
+        if first < floor || last < first {
+            Err(Problem::Offsets)
+        } else if last.0.saturating_sub(self.base.0) > i64::from(i32::MAX) {
+            Err(Problem::OffsetOverflow)
+        } else if last >= self.limit && first > floor {
+            // Only a batch after a gap is suspect; a contiguous one is valid whatever the next base
+            // offset.
+            Err(Problem::Offsets)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn emit_held(&mut self) -> Option<Part> {
+        let held = self.held.take()?;
+        self.end_offset = held.header.next_offset();
+        Some(Part::Batch(held))
+    }
+
+    /// Resolves two valid batches with contradictory offsets: the first is the corrupt one if it
+    /// left a gap before itself and the second fits without it.
+    fn take_misplaced(&mut self, next: &BatchHeader) -> Option<ValidBatch> {
+        let fits = self.fits(next, self.end_offset).is_ok();
+        let leaves_gap = |held: &mut ValidBatch| held.header.base_offset > self.end_offset;
+        self.held.take_if(|held| fits && leaves_gap(held))
+    }
+
+    /// Returns the corrupt range from `at` to the next valid batch, and moves the reader there.
+    fn skip_corruption(&mut self, at: u64, problem: Problem) -> io::Result<Corruption> {
+        let next = self.find_next(at)?;
+        let end = next.as_ref().map_or(self.reader.end(), |(at, _)| *at);
+        self.reader.seek(end);
+        Ok(Corruption {
+            position: position(at),
+            end: position(end),
+            problem,
+            from: self.end_offset,
+            next: next.map(|(_, header)| header.base_offset),
+        })
+    }
+
+    fn find_next(&mut self, bad: u64) -> io::Result<Option<(u64, BatchHeader)>> {
+        if let Some(header) = self.reader.header_at(bad)? {
+            let behind = bad + header.size_in_bytes() as u64;
+            if let Some(found) = self.valid_batch_at(behind)? {
+                return Ok(Some(found));
+            }
+        }
+        let (floor, limit) = (self.end_offset, self.limit);
+        let may_begin = |bytes: &[u8; PEEK]| {
+            let first = bytes.first_chunk().map(|bytes| Offset(i64::from_be_bytes(*bytes)));
+            bytes.last().is_some_and(|magic| magic.cast_signed() == BatchHeader::MAGIC)
+                && first.is_some_and(|first| first >= floor && first < limit)
+        };
+        let mut from = bad + 1;
+        while let Some(at) = self.reader.find(from, may_begin)? {
+            if let Some(found) = self.valid_batch_at(at)? {
+                return Ok(Some(found));
+            }
+            from = at + 1;
+        }
+        Ok(None)
+    }
+
+    /// The batch at position `at`, if it is valid and can follow the last good one.
+    fn valid_batch_at(&mut self, at: u64) -> io::Result<Option<(u64, BatchHeader)>> {
+        if at >= self.reader.end() {
+            return Ok(None);
+        }
+        self.reader.seek(at);
+        Ok(match self.reader.next()? {
+            Checked::Good(header) if self.fits(&header, self.end_offset).is_ok() => {
+                Some((at, header))
+            }
+            _ => None,
+        })
+    }
+}
+
+/// Converts a position to 32 bits, which a segment's size fits in.
+fn position(at: u64) -> u32 {
+    u32::try_from(at).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+#[path = "scanner_tests.rs"]
+mod tests;

@@ -1,0 +1,200 @@
+//! Truncating and deleting segments, and loading a segment's end state.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use ottla_wire::base::{Offset, Tick};
+
+use super::{Segment, TimestampOffset, relative};
+use crate::storage::index::LogLocation;
+use crate::storage::{ErrorClass, Problem, StorageError, names};
+
+impl Segment {
+    /// Truncates the batch that contains `offset` and all later ones. Returns the segment's new end
+    /// offset, or `None` if it has nothing at or after `offset`.
+    pub(crate) fn truncate_to(
+        &mut self,
+        location: LogLocation<'_>,
+        offset: Offset,
+    ) -> Result<Option<Offset>, StorageError> {
+        let Some(found) = self.find(location, offset)? else { return Ok(None) };
+        let base = self.base_offset;
+        let bound = relative(base, found.base_offset);
+        // Truncate the indexes first: an index that points past the end is invalid, but a short one
+        // is fine.
+        self.offset_index.truncate(location, base, |entry| entry.relative_offset < bound)?;
+        self.time_index.truncate(location, base, |entry| entry.relative_offset < bound)?;
+        self.truncate_file(location, found.position)?;
+        self.bytes_since_index = 0;
+        self.recent = None;
+        self.corruptions.retain(|corruption| corruption.position < found.position);
+        self.reload_largest(location)?;
+        if self.size == 0 {
+            self.first_timestamp = None;
+        }
+        Ok(Some(found.base_offset))
+    }
+
+    /// Truncates the `.log` file to `size` bytes.
+    pub(super) fn truncate_file(
+        &mut self,
+        location: LogLocation<'_>,
+        size: u32,
+    ) -> Result<(), StorageError> {
+        let file = self.file(location)?;
+        file.set_len(u64::from(size)).map_err(|error| {
+            StorageError::io("truncate", &location.path(self.base_offset, names::LOG), error)
+        })?;
+        self.size = size;
+        self.dirty = true;
+        Ok(())
+    }
+
+    /// Loads the end offset and the first and largest timestamps, which appends need. Only walks
+    /// the batches after the last index entry.
+    ///
+    /// Fails with `Corrupt` if an index or a batch header is invalid.
+    pub(crate) fn load_end(&mut self, location: LogLocation<'_>) -> Result<Offset, StorageError> {
+        if self.size == 0 {
+            return Ok(self.base_offset);
+        }
+        self.offset_index.load(location, self.base_offset)?;
+        self.time_index.load(location, self.base_offset)?;
+        let end = self.reload_largest(location)?;
+        let file = self.file(location)?;
+        let mut walk = self.walk(&*file, None, self.size);
+        let first = self.next_step(location, &mut walk)?;
+        self.first_timestamp = first.map(|step| step.max_timestamp);
+        Ok(end)
+    }
+
+    /// Recomputes the largest timestamp from the time index and the batches after the last index
+    /// entry. Returns the segment's end offset.
+    fn reload_largest(&mut self, location: LogLocation<'_>) -> Result<Offset, StorageError> {
+        self.largest = None;
+        let mut largest = self.largest(location)?;
+        let mut end = self.base_offset;
+        if self.size > 0 {
+            let start = self.offset_index.last();
+            let file = self.file(location)?;
+            let mut walk = self.walk(&*file, start, self.size);
+            while let Some(step) = self.next_step(location, &mut walk)? {
+                if step.max_timestamp > largest.timestamp {
+                    largest =
+                        TimestampOffset { timestamp: step.max_timestamp, offset: step.last_offset };
+                }
+                end = step.last_offset.plus(1);
+            }
+        }
+        self.largest = Some(largest);
+        Ok(end)
+    }
+
+    /// Renames the segment's files, and the producer snapshot at its base offset, for deletion.
+    /// Returns the new paths. Outstanding slices remain readable.
+    pub(crate) fn retire(
+        &mut self,
+        location: LogLocation<'_>,
+    ) -> Result<Vec<PathBuf>, StorageError> {
+        self.close();
+        let mut renamed = Vec::new();
+        // Rename the log file first, because an index without it is cleaned up as an orphan.
+        let suffixes =
+            [names::LOG, names::INDEX, names::TIME_INDEX, names::TXN_INDEX, names::SNAPSHOT];
+        for suffix in suffixes {
+            let from = location.path(self.base_offset, suffix);
+            let mut to = from.clone().into_os_string();
+            to.push(names::DELETED);
+            let to = PathBuf::from(to);
+            match location.disk.rename(&from, &to) {
+                Ok(()) => renamed.push(to),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                // The disk is too full even for a rename, so delete the file at once to free space.
+                Err(error) if ErrorClass::of(&error) == ErrorClass::Full => {
+                    let removed = location.disk.remove_file(&from);
+                    removed.map_err(|error| StorageError::io("delete", &from, error))?;
+                }
+                Err(error) => return Err(StorageError::io("rename", &from, error)),
+            }
+        }
+        Ok(renamed)
+    }
+
+    /// Deletes the files of an empty segment.
+    pub(crate) fn remove_empty(&mut self, location: LogLocation<'_>) -> Result<(), StorageError> {
+        assert!(self.size == 0, "a non-empty segment must be quarantined, not deleted");
+        for path in self.retire(location)? {
+            let removed = location.disk.remove_file(&path);
+            removed.map_err(|error| StorageError::io("delete", &path, error))?;
+        }
+        Ok(())
+    }
+
+    /// Quarantines the `.log` file under a name that is not loaded as part of the log, and deletes
+    /// the segment's other files. Returns the new path.
+    pub(crate) fn quarantine(
+        &mut self,
+        location: LogLocation<'_>,
+    ) -> Result<PathBuf, StorageError> {
+        self.release();
+        let from = location.path(self.base_offset, names::LOG);
+        let mut number = 0_u32;
+        let to = loop {
+            let mut to = from.clone().into_os_string();
+            to.push(names::ASIDE);
+            if number > 0 {
+                to.push(format!(".{number}"));
+            }
+            let to = PathBuf::from(to);
+            let there = location.disk.exists(&to);
+            if !there.map_err(|error| StorageError::io("stat", &to, error))? {
+                break to;
+            }
+            number += 1;
+        };
+        let renamed = location.disk.rename(&from, &to);
+        renamed.map_err(|error| StorageError::io("rename", &from, error))?;
+        for suffix in [names::INDEX, names::TIME_INDEX, names::TXN_INDEX, names::SNAPSHOT] {
+            let path = location.path(self.base_offset, suffix);
+            match location.disk.remove_file(&path) {
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    return Err(StorageError::io("delete", &path, error));
+                }
+                _ => {}
+            }
+        }
+        Ok(to)
+    }
+
+    /// Whether the newest record is older than `retention_ms`, by the time index or, without
+    /// timestamps, by the file's modification time (`LogSegment.largestTimestamp`).
+    ///
+    /// Fails with `Corrupt` if the index says so but the batch it points to does not: index
+    /// corruption must not expire records early.
+    pub(crate) fn is_too_old(
+        &mut self,
+        location: LogLocation<'_>,
+        now: Tick,
+        retention_ms: i64,
+    ) -> Result<bool, StorageError> {
+        let too_old = |timestamp| now.wall_ms.saturating_sub(timestamp) > retention_ms;
+        let largest = self.largest(location)?;
+        if largest.timestamp >= 0 && !too_old(largest.timestamp) {
+            return Ok(false);
+        }
+        let path = location.path(self.base_offset, names::LOG);
+        let stat = location.disk.stat(&path).map_err(|e| StorageError::io("stat", &path, e))?;
+        let written = stat.map_or(self.created_ms, |stat| stat.modified_ms);
+        if too_old(written) || largest.timestamp < 0 {
+            return Ok(too_old(written));
+        }
+        // A recently written file has old timestamps. That is possible, but verify it against the
+        // batch.
+        let step = self.find_step(location, largest.offset)?;
+        if step.is_some_and(|step| step.max_timestamp == largest.timestamp) {
+            return Ok(true);
+        }
+        let path = location.path(self.base_offset, names::TIME_INDEX);
+        Err(StorageError::Corrupt { path, position: 0, problem: Problem::Index })
+    }
+}

@@ -1,0 +1,232 @@
+//! The read-only inspection on which the startup decision is based.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use ottla_metadata::MetadataImage;
+use ottla_wire::base::{LeaderEpoch, TopicPartition};
+
+use super::{
+    DirInventory, FoundLog, ImportHints, Inventory, StartupConflict, StartupSettings,
+    choose_metadata_dir, read_dir_locations,
+};
+use crate::partition::decode_snapshot;
+use crate::storage::dir::{CLEAN_SHUTDOWN, LOCK, read_checkpoint, read_move_target};
+use crate::storage::metadata::read_metadata;
+use crate::storage::names::{self, DirKind, FileKind, METADATA_LOG_DIR};
+use crate::storage::{
+    Checkpoint, Disk, LogDir, MetadataScan, StorageError, read_leader_epochs,
+    read_partition_metadata,
+};
+
+/// The file that identifies a log directory.
+const META: &str = "meta.properties";
+/// The largest producer state snapshot that is read.
+const MAX_SNAPSHOT: usize = 256 << 20;
+
+/// Inspects the log directories and the metadata log.
+///
+/// # Errors
+/// Fails if another process has a directory open, the metadata cannot be found or read, or a
+/// directory is listed twice.
+pub fn inspect(disk: &dyn Disk, settings: &StartupSettings) -> Result<Inventory, StorageError> {
+    let mut dirs = Vec::new();
+    for path in &settings.log_dirs {
+        dirs.push(dir(disk, path, settings)?);
+    }
+    let metadata_dir = choose_metadata_dir(settings, &dirs, &|dir| has_metadata(disk, dir));
+    let metadata_dir = metadata_dir.map_err(|refusal| describe(disk, &dirs, refusal))?;
+    let was_closed = dirs.iter().any(|dir| dir.path == metadata_dir && dir.was_closed);
+    let metadata = inspect_metadata(disk, &metadata_dir, was_closed)?;
+    let mut seen = Inventory { dirs, metadata_dir, metadata, dir_locations: Vec::new() };
+    for dir in &seen.dirs {
+        for note in read_dir_locations(disk, &dir.path) {
+            if !seen.dir_locations.iter().any(|known| known.id == note.id) {
+                seen.dir_locations.push(note);
+            }
+        }
+    }
+    drop_foreign_dirs(disk, &mut seen);
+    drop_moved_logs(disk, &mut seen);
+    Ok(seen)
+}
+
+/// Reads the metadata log in `dir`, if there is one.
+///
+/// # Errors
+/// Fails if the log cannot be read.
+pub fn inspect_metadata(
+    disk: &dyn Disk,
+    dir: &Path,
+    was_closed: bool,
+) -> Result<Option<MetadataScan>, StorageError> {
+    read_metadata(disk, &dir.join(METADATA_LOG_DIR), was_closed)
+}
+
+fn has_metadata(disk: &dyn Disk, dir: &Path) -> bool {
+    let entries = disk.list(&dir.join(METADATA_LOG_DIR)).unwrap_or_default();
+    entries.iter().any(|entry| {
+        matches!(names::classify(&entry.name), FileKind::Log(_))
+            || entry.name.ends_with(".checkpoint")
+            || entry.name == "quorum-state"
+    })
+}
+
+/// Adds each metadata log's topic count to a conflict between several of them.
+fn describe(disk: &dyn Disk, dirs: &[DirInventory], refusal: StartupConflict) -> StorageError {
+    let StartupConflict::TwoMetadata { found } = refusal else { return refusal.into() };
+    let topics = |path: &PathBuf| {
+        let was_closed = dirs.iter().any(|dir| dir.path == *path && dir.was_closed);
+        let seen = inspect_metadata(disk, path, was_closed).ok().flatten();
+        seen.map_or(0, |seen| seen.image.topic_count())
+    };
+    let found = found.into_iter().map(|(path, _)| (path.clone(), topics(&path))).collect();
+    StartupConflict::TwoMetadata { found }.into()
+}
+
+fn dir(
+    disk: &dyn Disk,
+    path: &Path,
+    settings: &StartupSettings,
+) -> Result<DirInventory, StorageError> {
+    let mut seen = DirInventory {
+        path: path.to_owned(),
+        real: disk.real_path(path).unwrap_or_else(|_| path.to_owned()),
+        mounted_at: disk.mounted_at(path),
+        ..DirInventory::default()
+    };
+    let unusable = |error: &dyn std::fmt::Display| Some(error.to_string());
+    match disk.stat(path) {
+        Ok(None) => {
+            seen.nearby_log_dir = find_nearby_log_dir(disk, path, &[], settings);
+            seen.awaits_mount = disk.awaits_mount(path);
+            return Ok(seen);
+        }
+        Ok(Some(_)) => seen.exists = true,
+        Err(error) => {
+            seen.unusable = unusable(&error);
+            return Ok(seen);
+        }
+    }
+    let entries = match disk.list(path) {
+        Ok(entries) => entries,
+        Err(error) => {
+            seen.unusable = unusable(&error);
+            return Ok(seen);
+        }
+    };
+    if entries.iter().any(|entry| entry.name == LOCK) {
+        match disk.lock(&path.join(LOCK)) {
+            Ok(Some(_)) => {}
+            Ok(None) => return Err(StorageError::Locked { dir: path.to_owned() }),
+            Err(error) => seen.unusable = unusable(&error),
+        }
+    }
+    match LogDir::peek(disk, path) {
+        Ok(meta) => seen.meta = meta,
+        Err(error @ StorageError::Io { .. }) => seen.unusable = unusable(&error),
+        Err(error) => return Err(error),
+    }
+    seen.was_closed = entries.iter().any(|entry| entry.name == CLEAN_SHUTDOWN);
+    seen.has_metadata = has_metadata(disk, path);
+    for entry in entries.iter().filter(|entry| entry.is_dir) {
+        if let DirKind::Partition(partition) = names::classify_dir(&entry.name) {
+            let id = read_partition_metadata(disk, &path.join(&entry.name)).unwrap_or_default();
+            seen.partitions.insert(partition, id);
+        }
+    }
+    // A malformed checkpoint is ignored, as it is when the directory is opened.
+    seen.checkpointed = read_checkpoint(disk, path, Checkpoint::RecoveryPoint).unwrap_or_default();
+    if seen.meta.is_none() && !seen.has_metadata {
+        let inside: Vec<&str> =
+            entries.iter().filter(|e| e.is_dir).map(|entry| entry.name.as_str()).collect();
+        seen.nearby_log_dir = find_nearby_log_dir(disk, path, &inside, settings);
+        seen.awaits_mount = disk.awaits_mount(path);
+    }
+    Ok(seen)
+}
+
+/// Finds a log directory that is not in `log.dirs`, one level above or below a new one.
+fn find_nearby_log_dir(
+    disk: &dyn Disk,
+    path: &Path,
+    inside: &[&str],
+    settings: &StartupSettings,
+) -> Option<PathBuf> {
+    let below = inside.iter().map(|name| path.join(name));
+    let above = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let mut near = below.chain(above.map(Path::to_owned));
+    near.find(|dir| {
+        !settings.log_dirs.contains(dir) && disk.exists(&dir.join(META)).unwrap_or(false)
+    })
+}
+
+/// Drops directories that are named like a partition, such as `backup-2024`, but hold no log. A
+/// known partition's directory is kept regardless of its contents.
+fn drop_foreign_dirs(disk: &dyn Disk, seen: &mut Inventory) {
+    let image = seen.metadata.as_ref().map(|metadata| &metadata.image);
+    let known = |partition: &TopicPartition| {
+        image.is_some_and(|image: &MetadataImage| {
+            image.partition(&partition.topic, partition.partition).is_some()
+        })
+    };
+    for dir in &mut seen.dirs {
+        let path = &dir.path;
+        dir.partitions.retain(|partition, id| {
+            id.is_some() || known(partition) || holds_log(disk, &path.join(partition.dir_name()))
+        });
+    }
+}
+
+/// Drops the logs that a future replica in another directory has replaced.
+fn drop_moved_logs(disk: &dyn Disk, seen: &mut Inventory) {
+    let mut moved = Vec::new();
+    for dir in &seen.dirs {
+        for partition in dir.partitions.keys() {
+            let is_other = |other: &&DirInventory| {
+                other.path != dir.path && other.partitions.contains_key(partition)
+            };
+            let mut others = seen.dirs.iter().filter(is_other).peekable();
+            // Only read the move marker if the partition exists twice.
+            let target = others
+                .peek()
+                .and_then(|_| read_move_target(disk, &dir.path.join(partition.dir_name())));
+            if target.is_some() && others.any(|other| other.id() == target) {
+                moved.push((dir.path.clone(), partition.clone()));
+            }
+        }
+    }
+    for (path, partition) in moved {
+        let dir = seen.dirs.iter_mut().find(|dir| dir.path == path);
+        dir.and_then(|dir| dir.partitions.remove(&partition));
+    }
+}
+
+fn holds_log(disk: &dyn Disk, dir: &Path) -> bool {
+    let files = disk.list(dir).unwrap_or_default();
+    files.iter().any(|file| matches!(names::classify(&file.name), FileKind::Log(_)))
+}
+
+impl FoundLog {
+    /// Reads the leader epoch and producer id below which the imported topic must not start.
+    #[must_use]
+    pub fn traces(&self, disk: &dyn Disk) -> ImportHints {
+        let dir = self.dir.join(self.partition.dir_name());
+        let epochs = read_leader_epochs(disk, &dir).unwrap_or_default();
+        let snapshots: BTreeMap<_, _> = disk
+            .list(&dir)
+            .unwrap_or_default()
+            .into_iter()
+            .filter_map(|file| match names::classify(&file.name) {
+                FileKind::Snapshot(offset) => Some((offset, file.name)),
+                _ => None,
+            })
+            .collect();
+        let newest = snapshots.last_key_value().and_then(|(_, name)| {
+            let content = disk.read_small(&dir.join(name), MAX_SNAPSHOT).ok()??;
+            decode_snapshot(&content).ok()?.into_iter().map(|(id, _)| id).max()
+        });
+        let epoch = epochs.last().map_or(LeaderEpoch(0), |last| last.epoch);
+        ImportHints { epoch, producer_id: newest }
+    }
+}

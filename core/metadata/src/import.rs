@@ -1,0 +1,174 @@
+//! Imports topics from their partition logs into a metadata log that has lost them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
+use uuid::Uuid;
+
+use super::image::{MetadataImage, ResourceType, TopicImage};
+use super::placement::RandomSource;
+use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+
+/// A topic whose partition logs were found on disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImportedTopic {
+    /// The topic name.
+    pub name: TopicName,
+    /// The topic id, if a log records it; otherwise a new id is generated.
+    pub id: Option<TopicId>,
+    /// The last leader epoch of each partition found. Missing partitions in between are recreated.
+    pub partitions: BTreeMap<i32, LeaderEpoch>,
+    /// The topic's settings, if they are known.
+    pub configs: Option<BTreeMap<String, String>>,
+}
+
+/// The metadata to import.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct MetadataImport {
+    /// The topics to import.
+    pub topics: Vec<ImportedTopic>,
+    /// Non-topic records from the lost metadata log: quotas and the settings of other resources.
+    pub others: Vec<MetadataRecord>,
+    /// The first producer id that is certain to be unused.
+    pub producer_id: ProducerId,
+}
+
+impl MetadataImport {
+    /// Collects what `broker` can reuse from an abandoned metadata log: the topics it has replicas
+    /// of, and the records that depend neither on other brokers nor on features.
+    #[must_use]
+    pub fn from_image(image: &MetadataImage, broker: BrokerId) -> Self {
+        let hosted = |topic: &&Arc<TopicImage>| {
+            topic.partitions.iter().any(|partition| partition.replicas.contains(&broker))
+        };
+        let topics = image.topics().filter(hosted).map(|topic| ImportedTopic {
+            name: topic.name.clone(),
+            id: Some(topic.id),
+            partitions: (0..).zip(topic.partitions.iter().map(|p| p.leader_epoch)).collect(),
+            configs: Some((*image.topic_config(&topic.name)).clone()),
+        });
+        let others = image.to_records().into_iter().filter(|record| match record {
+            MetadataRecord::Config(config) => config.resource_type != ResourceType::Topic.code(),
+            MetadataRecord::ClientQuota(_) => true,
+            _ => false,
+        });
+        let producer_id = image.next_producer_id();
+        Self { topics: topics.collect(), others: others.collect(), producer_id }
+    }
+
+    /// Adds a partition whose log was found.
+    pub fn add(&mut self, name: &TopicName, id: Option<TopicId>, index: i32, epoch: LeaderEpoch) {
+        let at = self.topics.iter().position(|topic| topic.name == *name);
+        let at = at.unwrap_or_else(|| {
+            let (name, partitions) = (name.clone(), BTreeMap::new());
+            self.topics.push(ImportedTopic { name, id: None, partitions, configs: None });
+            self.topics.len() - 1
+        });
+        if let Some(topic) = self.topics.get_mut(at) {
+            topic.id = topic.id.or(id);
+            let known = topic.partitions.entry(index).or_insert(epoch);
+            *known = epoch.max(*known);
+        }
+    }
+}
+
+/// Returns the records that create the imported topics, with all partitions on `broker`.
+/// `configs_of` supplies the settings of a topic whose own settings are lost.
+#[must_use]
+pub fn import_metadata(
+    image: &MetadataImage,
+    broker: BrokerId,
+    imported: &MetadataImport,
+    configs_of: &dyn Fn(&TopicName) -> Vec<(String, String)>,
+    rng: &mut dyn RandomSource,
+) -> Vec<MetadataRecord> {
+    let mut records = imported.others.clone();
+    for topic in &imported.topics {
+        let existing = image.topic(&topic.name);
+        let topic_id = match existing {
+            Some(existing) => existing.id,
+            None => {
+                let topic_id = topic.id.unwrap_or_else(|| rng.topic_id());
+                let name = topic.name.clone();
+                records.push(MetadataRecord::Topic(TopicRecord { name, topic_id }));
+                let known = topic.configs.clone().map(|configs| configs.into_iter().collect());
+                let configs: Vec<_> = known.unwrap_or_else(|| configs_of(&topic.name));
+                records.extend(configs.into_iter().map(|(name, value)| {
+                    MetadataRecord::Config(ConfigRecord {
+                        resource_type: ResourceType::Topic.code(),
+                        resource_name: topic.name.to_string(),
+                        name,
+                        value: Some(value),
+                    })
+                }));
+                topic_id
+            }
+        };
+        let known = existing.map_or(0, |topic| topic.partitions.len());
+        let known = i32::try_from(known).unwrap_or(i32::MAX);
+        let last = topic.partitions.last_key_value().map_or(-1, |(index, _)| *index);
+        for partition_id in known..=last {
+            let before = topic.partitions.get(&partition_id).copied().unwrap_or(LeaderEpoch::NONE);
+            records.push(MetadataRecord::Partition(PartitionRecord {
+                partition_id,
+                topic_id,
+                replicas: vec![broker],
+                isr: vec![broker],
+                removing_replicas: Vec::new(),
+                adding_replicas: Vec::new(),
+                leader: broker,
+                leader_recovery_state: 0,
+                // Bump the epoch so that new records are not mistaken for an earlier leader's.
+                leader_epoch: LeaderEpoch(before.0.saturating_add(1)),
+                partition_epoch: 0,
+                directories: vec![Uuid::nil()],
+            }));
+        }
+    }
+    if imported.producer_id > image.next_producer_id() {
+        records.push(MetadataRecord::ProducerIds {
+            broker_id: broker,
+            broker_epoch: image.broker(broker).map_or(-1, |broker| broker.epoch),
+            next_producer_id: imported.producer_id,
+        });
+    }
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{FixedRng, broker};
+    use super::*;
+
+    #[test]
+    fn a_topic_comes_back_with_its_id_and_goes_on_in_a_later_epoch() {
+        let image = MetadataImage::default().apply(&[broker(1, None)]).unwrap().0;
+        let id = Uuid::from_u128(77);
+        let mut imported =
+            MetadataImport { producer_id: ProducerId(5_000), ..MetadataImport::default() };
+        imported.add(&"t".into(), None, 2, LeaderEpoch(4));
+        imported.add(&"t".into(), Some(id), 0, LeaderEpoch(0));
+        let configs = |_: &TopicName| vec![("retention.ms".to_owned(), "-1".to_owned())];
+        let rng = &mut FixedRng::default();
+        let records = import_metadata(&image, BrokerId(1), &imported, &configs, rng);
+        let after = image.apply(&records).unwrap().0;
+        let topic = after.topic("t").unwrap();
+        assert_eq!(topic.id, id);
+        let epochs: Vec<i32> = topic.partitions.iter().map(|p| p.leader_epoch.0).collect();
+        assert_eq!(epochs, [1, 0, 5]);
+        assert_eq!(after.topic_config("t").get("retention.ms").unwrap(), "-1");
+        assert_eq!(after.next_producer_id(), ProducerId(5_000));
+
+        // Importing again is a no-op.
+        assert!(import_metadata(&after, BrokerId(1), &imported, &configs, rng).is_empty());
+
+        // Importing from a full image restores the same state.
+        let again = MetadataImport::from_image(&after, BrokerId(1));
+        let records = import_metadata(&image, BrokerId(1), &again, &|_| Vec::new(), rng);
+        let restored = image.apply(&records).unwrap().0;
+        assert_eq!(restored.topic("t").unwrap().id, id);
+        assert_eq!(restored.topic_config("t"), after.topic_config("t"));
+        assert_eq!(restored.next_producer_id(), after.next_producer_id());
+    }
+}

@@ -1,0 +1,107 @@
+//! Tests of partition reassignment and manual leader election.
+
+use super::super::testing::{broker, placed};
+use super::super::{IsrChange, PartitionRecord, TopicRecord, alter_isr, fence_brokers};
+use super::*;
+
+const TOPIC: Uuid = Uuid::from_u128(1);
+
+fn ids(ids: &[i32]) -> Vec<BrokerId> {
+    ids.iter().copied().map(BrokerId).collect()
+}
+
+/// Four brokers; the partition is on 1 and 2.
+fn image() -> MetadataImage {
+    let partition = PartitionRecord {
+        directories: vec![Uuid::from_u128(11), Uuid::from_u128(12)],
+        ..placed(TOPIC, 0, &[1, 2])
+    };
+    let mut records: Vec<_> = (1..=4).map(|id| broker(id, None)).collect();
+    records.push(MetadataRecord::Topic(TopicRecord { name: "t".into(), topic_id: TOPIC }));
+    records.push(MetadataRecord::Partition(partition));
+    MetadataImage::default().apply(&records).expect("fits").0
+}
+
+fn after(image: &MetadataImage, record: &MetadataRecord) -> MetadataImage {
+    image.apply([record]).expect("fits").0
+}
+
+fn partition(image: &MetadataImage) -> PartitionImage {
+    image.topic("t").expect("there").partitions[0].clone()
+}
+
+fn with_isr(image: &MetadataImage, to: &[i32]) -> MetadataImage {
+    let partition = partition(image);
+    let change = IsrChange {
+        joining_epoch: to.last().and_then(|id| image.broker(BrokerId(*id))).map(|it| it.epoch),
+        topic_id: TOPIC,
+        partition: 0,
+        leader_epoch: partition.leader_epoch,
+        from: partition.isr,
+        to: ids(to),
+    };
+    image.apply(&alter_isr(image, partition.leader, &[change])).expect("fits").0
+}
+
+#[test]
+fn a_partition_moves_when_its_new_brokers_have_everything() {
+    let image = image();
+    let begun =
+        after(&image, &reassign(&image, "t", 0, Some(&ids(&[3, 4])), false).expect("allowed"));
+    let moving = partition(&begun);
+    assert_eq!(moving.replicas, ids(&[3, 4, 1, 2]));
+    assert_eq!((moving.adding_replicas, moving.removing_replicas), (ids(&[3, 4]), ids(&[1, 2])));
+    assert_eq!(moving.directories[2..], [Uuid::from_u128(11), Uuid::from_u128(12)]);
+    let half = with_isr(&begun, &[1, 2, 3]);
+    assert_eq!(partition(&half).replicas.len(), 4);
+    let moved = partition(&with_isr(&half, &[1, 2, 3, 4]));
+    assert_eq!(
+        (moved.replicas, moved.isr, moved.leader),
+        (ids(&[3, 4]), ids(&[3, 4]), BrokerId(3))
+    );
+    assert!(moved.adding_replicas.is_empty() && moved.removing_replicas.is_empty());
+
+    // Cancel the reassignment halfway.
+    let back =
+        partition(&after(&half, &reassign(&half, "t", 0, None, false).expect("in progress")));
+    assert_eq!((back.replicas, back.isr, back.leader), (ids(&[1, 2]), ids(&[1, 2]), BrokerId(1)));
+    // Removing or reordering replicas needs no data copy and completes at once.
+    let fewer =
+        partition(&after(&image, &reassign(&image, "t", 0, Some(&ids(&[2])), false).expect("ok")));
+    assert_eq!((fewer.replicas, fewer.isr, fewer.leader), (ids(&[2]), ids(&[2]), BrokerId(2)));
+}
+
+#[test]
+fn what_cannot_be_moved_is_refused() {
+    let code =
+        |target: Option<&[BrokerId]>| reassign(&image(), "t", 0, target, false).unwrap_err().code;
+    assert_eq!(code(None), ResponseError::NoReassignmentInProgress);
+    for target in [&[][..], &[3, 3], &[9]] {
+        assert_eq!(code(Some(&ids(target))), ResponseError::InvalidReplicaAssignment, "{target:?}");
+    }
+    let more = reassign(&image(), "t", 0, Some(&ids(&[1, 2, 3])), true).unwrap_err().code;
+    assert_eq!(more, ResponseError::InvalidReplicationFactor);
+    let unknown = reassign(&image(), "t", 1, Some(&ids(&[1])), false).unwrap_err().code;
+    assert_eq!(unknown, ResponseError::UnknownTopicOrPartition);
+}
+
+#[test]
+fn leaders_are_chosen_by_hand() {
+    let image = image();
+    let code =
+        |image: &MetadataImage, unclean| elect_leader(image, "t", 0, unclean).unwrap_err().code;
+    assert_eq!(code(&image, false), ResponseError::ElectionNotNeeded);
+    let gone = image.apply(&fence_brokers(&image, &ids(&[1]))).expect("fits").0;
+    assert_eq!(partition(&gone).leader, BrokerId(2));
+    assert_eq!(code(&gone, false), ResponseError::PreferredLeaderNotAvailable);
+    assert_eq!(code(&gone, true), ResponseError::ElectionNotNeeded);
+    let all = gone.apply(&fence_brokers(&gone, &ids(&[2]))).expect("fits").0;
+    assert_eq!(code(&all, true), ResponseError::EligibleLeadersNotAvailable);
+    // Broker 1 is back but lacks what 2 wrote alone: only an explicit unclean election makes it
+    // lead.
+    let back = after(&all, &broker(1, None));
+    assert_eq!(partition(&back).leader, BrokerId(-1));
+    let led =
+        partition(&after(&back, &elect_leader(&back, "t", 0, true).expect("broker 1 is alive")));
+    assert_eq!((led.leader, led.isr), (BrokerId(1), ids(&[1])));
+}

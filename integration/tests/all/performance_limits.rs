@@ -1,0 +1,35 @@
+//! The performance limits that are cheap to measure on the build under test; `integration/scripts/`
+//! covers all of them.
+
+use ottla_integration::prove::{self, Finding};
+use ottla_integration::tools::or_skip;
+
+#[track_caller]
+fn all_pass(findings: &[Finding]) {
+    findings.iter().for_each(|finding| println!("{finding}"));
+    assert!(findings.iter().all(Finding::passes), "{findings:#?}");
+}
+
+#[test]
+fn memory_at_rest() {
+    // Skip the startup time, which the script checks on an otherwise idle machine.
+    let findings = prove::idle();
+    all_pass(&findings[1..]);
+}
+
+#[test]
+fn memory_with_two_thousand_partitions_and_connections() {
+    all_pass(&[prove::memory_at_scale(2000, 2000)]);
+}
+
+#[test]
+fn restarts_with_logs() {
+    all_pass(&prove::recovery(300_000_000));
+}
+
+#[test]
+fn consumers_are_served_by_sendfile() {
+    if let Some(finding) = or_skip(prove::sendfile(50_000_000)) {
+        all_pass(&[finding]);
+    }
+}
