@@ -2,8 +2,8 @@
 //! and of a request with 1 to 20,000 partitions and with 1 to 5,000 connections.
 //!
 //! ```text
-//! cargo run --release -p ottla-benches --example growth -- log DIR
-//! cargo run --release -p ottla-benches --example growth -- broker target/release/ottla DIR
+//! cargo run --release -p ottla-benches -F measurements --example growth -- log DIR
+//! cargo run --release -p ottla-benches -F measurements --example growth -- broker target/release/ottla DIR
 //! ```
 //!
 //! The 1 TB log is sparse: every segment has its full size and a complete index, but holds batches

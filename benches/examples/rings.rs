@@ -3,7 +3,7 @@
 //! thread shows the kernel's cost alone.
 //!
 //! ```text
-//! cargo run --release -p ottla-benches --example rings -- DIR
+//! cargo run --release -p ottla-benches -F measurements --example rings -- DIR
 //! ```
 //!
 //! There are three modes: `epoll` makes four system calls per iteration; `ring` does socket I/O

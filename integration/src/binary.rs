@@ -34,8 +34,6 @@ fn build() -> PathBuf {
     let profile = profile_dir();
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(workspace_dir()).args(["build", "--quiet", "--workspace", "--bin", "ottla"]);
-    // With a test target included, libraries get the same features as under `cargo test`.
-    cargo.args(["--test", "released_program"]);
     cargo.arg("--target-dir").arg(target_dir());
     if profile.ends_with("release") {
         cargo.arg("--release");

@@ -91,7 +91,11 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
 /// Like [`run`], but calls `first` on the simulation thread beforehand, so that a bug that a test
 /// injects there affects only this run.
 #[must_use]
-pub fn run_after(first: impl FnOnce() + Send + 'static, seed: u64, options: &Options) -> Outcome {
+pub(crate) fn run_after(
+    first: impl FnOnce() + Send + 'static,
+    seed: u64,
+    options: &Options,
+) -> Outcome {
     run_plan(first, seed, options, plan::draw(seed, options))
 }
 

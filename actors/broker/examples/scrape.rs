@@ -2,7 +2,7 @@
 //! that a group has not consumed: the page size, and the time from the request to the last byte.
 //!
 //! ```text
-//! cargo run --release -p ottla-actors --example scrape -- TOPICS PARTITIONS
+//! cargo run --release -p ottla-broker -F measurements --example scrape -- TOPICS PARTITIONS
 //! ```
 
 use std::error::Error;

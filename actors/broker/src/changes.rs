@@ -186,7 +186,7 @@ impl Requester {
     }
 
     /// Logs the deletion of a group's committed offsets.
-    pub fn deleted_offsets(&self, group: &str, response: &OffsetDeleteResponse) {
+    pub(crate) fn deleted_offsets(&self, group: &str, response: &OffsetDeleteResponse) {
         let Self { client, address } = self;
         let parts = response.topics.iter().flat_map(|topic| {
             let parts = topic.partitions.iter().filter(|it| it.error_code == 0);
@@ -204,7 +204,11 @@ impl Requester {
     }
 
     /// Logs the message `what` with the affected partitions, if there are any.
-    pub fn partitions_changed(&self, what: &'static str, partitions: impl Iterator<Item = String>) {
+    pub(crate) fn partitions_changed(
+        &self,
+        what: &'static str,
+        partitions: impl Iterator<Item = String>,
+    ) {
         let Self { client, address } = self;
         if let Some(partitions) = summarize(partitions) {
             tracing::info!(partitions, client, %address, "{what}");

@@ -66,7 +66,7 @@ impl Quorum {
 
     /// A node that agrees with itself.
     #[must_use]
-    pub fn alone(node: BrokerId) -> Self {
+    pub(crate) fn alone(node: BrokerId) -> Self {
         Self::of(vec![node], Arc::new(Nobody))
     }
 }

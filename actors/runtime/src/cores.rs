@@ -6,16 +6,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Addr, Context};
 use ottla_wire::base::TopicPartition;
 use tokio::sync::oneshot;
 
 use super::guest::Guest;
 use super::threads::Threads;
-use super::{Clock, blocking, named};
-
-/// The mailbox capacity of an unsupervised actor.
-const SMALL_MAILBOX: usize = 64;
+use super::{Clock, blocking};
 
 thread_local! {
     static HERE: Cell<Option<usize>> = const { Cell::new(None) };
@@ -123,17 +119,6 @@ impl Cores {
         // Consecutive partitions of a topic go to different cores.
         let spread = hash.wrapping_add(u64::from(partition.partition.unsigned_abs()));
         usize::try_from(spread % self.count() as u64).unwrap_or(0)
-    }
-
-    /// Starts an actor on a core; `factory` runs there.
-    pub fn spawn<A, F>(&self, core: usize, factory: F) -> Addr<A>
-    where
-        A: Actor<Context = Context<A>>,
-        F: FnOnce(&mut Context<A>) -> A + Send + 'static,
-    {
-        let (addr, receiver) = named::mailbox(SMALL_MAILBOX);
-        self.run_on(core, move || named::run(named::type_label::<A>(), None, receiver, factory));
-        addr
     }
 
     /// Schedules `f` on a core. Returns false if the core has stopped.

@@ -22,7 +22,7 @@ pub enum ExitReason {
 
 /// What a supervisor does when an actor exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Reaction {
+pub(crate) enum Reaction {
     /// Nothing: the code that stopped the actor has removed its route.
     Ignore,
     /// Restart the actor from its on-disk state after a backoff. Too many restarts fail it
@@ -35,7 +35,7 @@ pub enum Reaction {
 impl ExitReason {
     /// Returns the supervisor's reaction to this reason.
     #[must_use]
-    pub fn reaction(self) -> Reaction {
+    pub(crate) fn reaction(self) -> Reaction {
         match self {
             Self::Requested | Self::LeadershipLost => Reaction::Ignore,
             Self::Panicked | Self::UpstreamGone | Self::Unexplained => Reaction::Restart,
@@ -69,7 +69,7 @@ pub struct ExitNotice {
 
 impl ExitNotice {
     /// Creates a notice that passes the exit reason to `report`.
-    pub fn new(report: impl FnOnce(ExitReason) + Send + 'static) -> Self {
+    pub(crate) fn new(report: impl FnOnce(ExitReason) + Send + 'static) -> Self {
         Self { reason: ExitReason::Unexplained, report: Some(Box::new(report)) }
     }
 

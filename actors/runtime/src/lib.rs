@@ -32,18 +32,20 @@ pub use blocking::{BlockingError, blocking};
 pub use clock::{Clock, monotonic_ms, now};
 pub use cores::Cores;
 pub use deadline::{DeadlineDriver, timeout_with_grace};
-pub use exit_notice::{ExitNotice, ExitReason, Reaction};
+pub(crate) use exit_notice::Reaction;
+pub use exit_notice::{ExitNotice, ExitReason};
 pub use fatal_error::FatalError;
 pub use join::Join;
 pub use log_levels::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels, share_log_levels};
 pub use memory_budget::{
     BASE_ALLOWANCE, MemoryBudget, MemoryGrant, MemoryPermit, Purpose, RequestTicket,
 };
-pub use named::{ActorName, current_actor, start_here};
+pub use named::{ActorName, start_here};
 pub use panics::log_panics;
 pub use registry::{Generation, Registry, Route};
 pub use reply::{Reply, ReplyFuture, ReplyPort};
-pub use restarts::{RestartDecision, RestartPolicy, Restarts};
+pub use restarts::RestartPolicy;
+pub(crate) use restarts::{RestartDecision, Restarts};
 pub use send::{OfferError, ask, offer, offer_to, tell, tell_to};
 pub use side::SideThread;
 pub use supervisor::{Child, LastResort, Supervisor};

@@ -286,7 +286,7 @@ impl Drop for MemoryPermit {
 /// Dropped after the last byte of the response is sent.
 #[derive(Debug)]
 pub struct RequestTicket {
-    memory: Option<MemoryPermit>,
+    _memory: Option<MemoryPermit>,
     response: Option<Box<MemoryPermit>>,
     arrived: Instant,
 }
@@ -295,25 +295,19 @@ impl RequestTicket {
     /// Creates a ticket for a request whose frame is covered by `memory`.
     #[must_use]
     pub fn new(memory: MemoryPermit) -> Self {
-        Self { memory: Some(memory), response: None, arrived: Instant::now() }
+        Self { _memory: Some(memory), response: None, arrived: Instant::now() }
     }
 
     /// Creates a ticket for an in-process request, which has no frame.
     #[must_use]
     pub fn free() -> Self {
-        Self { memory: None, response: None, arrived: Instant::now() }
+        Self { _memory: None, response: None, arrived: Instant::now() }
     }
 
     /// When the last byte of the request arrived.
     #[must_use]
     pub fn arrived(&self) -> std::time::Instant {
         self.arrived.into_std()
-    }
-
-    /// Bytes of request memory the ticket holds.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.memory.as_ref().map_or(0, MemoryPermit::bytes)
     }
 
     /// Attaches the permit that covers the response.

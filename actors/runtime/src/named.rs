@@ -1,7 +1,6 @@
 //! Starts an actor on the current core and tracks which actor is being polled, so that a panic can
 //! name it.
 
-use std::any::type_name;
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
@@ -27,7 +26,7 @@ thread_local! {
 
 /// Returns the actor that is currently running on this thread.
 #[must_use]
-pub fn current_actor() -> Option<ActorName> {
+pub(crate) fn current_actor() -> Option<ActorName> {
     CURRENT.try_with(|current| current.try_borrow().ok()?.clone()).ok().flatten()
 }
 
@@ -58,11 +57,6 @@ pub fn start_here<A: Actor<Context = Context<A>>>(name: impl Into<ActorName>, ac
     let (addr, receiver) = mailbox(HERE_MAILBOX);
     run(name.into(), None, receiver, |_| actor);
     addr
-}
-
-/// The short name of an actor's type.
-pub(super) fn type_label<A>() -> ActorName {
-    type_name::<A>().rsplit("::").next().unwrap_or("actor").into()
 }
 
 /// An actor's future, which sets the current actor while it is polled.

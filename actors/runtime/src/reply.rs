@@ -73,7 +73,7 @@ impl<T: Reply> ReplyPort<T> {
 
     /// A port that fills slot `index` of `join`.
     #[must_use]
-    pub fn slot(join: Arc<Join<T>>, index: usize) -> Self {
+    pub(crate) fn slot(join: Arc<Join<T>>, index: usize) -> Self {
         Self(Some(Port::Slot(join, index)))
     }
 

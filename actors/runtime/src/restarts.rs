@@ -23,7 +23,7 @@ impl Default for RestartPolicy {
 
 /// What to do after an unexpected exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RestartDecision {
+pub(crate) enum RestartDecision {
     /// Restart the actor after this backoff in milliseconds.
     RestartAfter(u64),
     /// The actor has exceeded the restart limit.
@@ -32,13 +32,13 @@ pub enum RestartDecision {
 
 /// The times of one actor's failures within the window.
 #[derive(Clone, Debug, Default)]
-pub struct Restarts {
+pub(crate) struct Restarts {
     recent: VecDeque<u64>,
 }
 
 impl Restarts {
     /// Records a failure at `now_ms` and decides whether to restart.
-    pub fn on_failure(&mut self, now_ms: u64, policy: &RestartPolicy) -> RestartDecision {
+    pub(crate) fn on_failure(&mut self, now_ms: u64, policy: &RestartPolicy) -> RestartDecision {
         while self.recent.front().is_some_and(|at| now_ms.saturating_sub(*at) >= policy.window_ms) {
             self.recent.pop_front();
         }

@@ -22,14 +22,7 @@ pub enum OfferError<M> {
     Closed(M),
 }
 
-impl<M> OfferError<M> {
-    /// Returns the rejected message.
-    pub fn into_message(self) -> M {
-        match self {
-            Self::Full(message) | Self::Closed(message) => message,
-        }
-    }
-}
+impl<M> OfferError<M> {}
 
 impl<M> From<SendError<M>> for OfferError<M> {
     fn from(error: SendError<M>) -> Self {

@@ -8,7 +8,7 @@ use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch, TopicId, TopicName, Topic
 
 /// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     /// Host name or address.
     pub host: String,
     /// TCP port.
@@ -17,7 +17,7 @@ pub struct Endpoint {
 
 /// The cached metadata of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PartitionMetadata {
+pub(crate) struct PartitionMetadata {
     /// The leader, if there is one.
     pub leader: Option<BrokerId>,
     /// The leader epoch; -1 if the broker does not report it.
@@ -26,7 +26,7 @@ pub struct PartitionMetadata {
 
 /// The cached metadata of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TopicMetadata {
+pub(crate) struct TopicMetadata {
     /// The topic id; nil if the broker does not report it.
     pub id: TopicId,
     /// Whether this is an internal topic.
@@ -37,7 +37,7 @@ pub struct TopicMetadata {
 
 /// A new leader reported in a response other than Metadata (KIP-951).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeaderHint {
+pub(crate) struct LeaderHint {
     /// The affected partition.
     pub partition: TopicPartition,
     /// The new leader.
@@ -50,7 +50,7 @@ pub struct LeaderHint {
 
 /// The client's cache of cluster metadata.
 #[derive(Clone, Debug, Default)]
-pub struct Metadata {
+pub(crate) struct Metadata {
     cluster_id: Option<String>,
     controller: Option<BrokerId>,
     brokers: BTreeMap<BrokerId, Endpoint>,
@@ -62,7 +62,11 @@ impl Metadata {
     /// Applies a Metadata response and returns the error code of each topic that it could not
     /// describe. With `all`, the response covers every topic, so topics missing from it are
     /// removed.
-    pub fn update(&mut self, response: &MetadataResponse, all: bool) -> Vec<(TopicName, i16)> {
+    pub(crate) fn update(
+        &mut self,
+        response: &MetadataResponse,
+        all: bool,
+    ) -> Vec<(TopicName, i16)> {
         self.cluster_id = response.cluster_id.as_ref().map(|id| id.as_str().to_owned());
         self.controller =
             (response.controller_id.0 >= 0).then_some(BrokerId(response.controller_id.0));
@@ -122,7 +126,7 @@ impl Metadata {
     }
 
     /// Applies a leader hint if its epoch is newer than the cached one. Returns whether it did.
-    pub fn apply_hint(&mut self, hint: &LeaderHint) -> bool {
+    pub(crate) fn apply_hint(&mut self, hint: &LeaderHint) -> bool {
         if hint.leader.0 < 0 {
             return false;
         }
@@ -145,67 +149,62 @@ impl Metadata {
     }
 
     /// Evicts a topic, so that its metadata is requested again.
-    pub fn forget(&mut self, topic: &TopicName) {
+    pub(crate) fn forget(&mut self, topic: &TopicName) {
         self.topics.remove(topic);
     }
 
     /// The cached metadata of a topic.
     #[must_use]
-    pub fn topic(&self, name: &str) -> Option<&TopicMetadata> {
+    pub(crate) fn topic(&self, name: &str) -> Option<&TopicMetadata> {
         self.topics.get(name)
     }
 
     /// The cached metadata of a topic, with the shared copy of its name.
     #[must_use]
-    pub fn named_topic(&self, name: &str) -> Option<(&TopicName, &TopicMetadata)> {
+    pub(crate) fn named_topic(&self, name: &str) -> Option<(&TopicName, &TopicMetadata)> {
         self.topics.get_key_value(name)
     }
 
     /// All cached topics, sorted by name.
-    pub fn topics(&self) -> impl Iterator<Item = (&TopicName, &TopicMetadata)> {
+    pub(crate) fn topics(&self) -> impl Iterator<Item = (&TopicName, &TopicMetadata)> {
         self.topics.iter()
     }
 
     /// The name of the topic with this id.
     #[must_use]
-    pub fn name_of(&self, id: TopicId) -> Option<&TopicName> {
+    #[cfg(test)]
+    pub(crate) fn name_of(&self, id: TopicId) -> Option<&TopicName> {
         self.names.get(&id)
     }
 
     /// The cached metadata of a partition.
     #[must_use]
-    pub fn partition(&self, partition: &TopicPartition) -> Option<PartitionMetadata> {
+    pub(crate) fn partition(&self, partition: &TopicPartition) -> Option<PartitionMetadata> {
         let index = usize::try_from(partition.partition).ok()?;
         self.topics.get(&partition.topic)?.partitions.get(index).copied()
     }
 
     /// The leader of a partition, if known.
     #[must_use]
-    pub fn leader(&self, partition: &TopicPartition) -> Option<BrokerId> {
+    pub(crate) fn leader(&self, partition: &TopicPartition) -> Option<BrokerId> {
         self.partition(partition)?.leader
     }
 
     /// The address of a broker.
     #[must_use]
-    pub fn endpoint(&self, broker: BrokerId) -> Option<&Endpoint> {
+    pub(crate) fn endpoint(&self, broker: BrokerId) -> Option<&Endpoint> {
         self.brokers.get(&broker)
     }
 
     /// All known brokers.
-    pub fn brokers(&self) -> impl Iterator<Item = (BrokerId, &Endpoint)> {
+    pub(crate) fn brokers(&self) -> impl Iterator<Item = (BrokerId, &Endpoint)> {
         self.brokers.iter().map(|(id, endpoint)| (*id, endpoint))
     }
 
     /// The broker that accepts requests for the controller, if known.
     #[must_use]
-    pub fn controller(&self) -> Option<BrokerId> {
+    pub(crate) fn controller(&self) -> Option<BrokerId> {
         self.controller
-    }
-
-    /// The cluster's id.
-    #[must_use]
-    pub fn cluster_id(&self) -> Option<&str> {
-        self.cluster_id.as_deref()
     }
 }
 

@@ -15,13 +15,13 @@ mod murmur2;
 mod partitioner;
 mod random;
 
-pub use accumulator::Accumulator;
-pub use fetcher::Fetcher;
-pub use membership::Membership;
-pub use metadata::{Endpoint, LeaderHint, Metadata, PartitionMetadata, TopicMetadata};
-pub use murmur2::murmur2;
-pub use partitioner::{Partitioner, Strategy, partition_for_key};
-pub use random::Random;
+pub(crate) use accumulator::Accumulator;
+pub(crate) use fetcher::Fetcher;
+pub(crate) use metadata::{Endpoint, LeaderHint, Metadata};
+pub(crate) use murmur2::murmur2;
+pub(crate) use partitioner::Partitioner;
+pub use partitioner::{Strategy, partition_for_key};
+pub(crate) use random::Random;
 
 #[cfg(test)]
 mod testing;

@@ -2,7 +2,7 @@
 
 /// MurmurHash2 with the seed and the byte order of Kafka's Java client.
 #[must_use]
-pub fn murmur2(data: &[u8]) -> u32 {
+pub(crate) fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
     // Java mixes in the length as 32 bits, which every key fits.

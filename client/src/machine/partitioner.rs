@@ -36,7 +36,7 @@ struct TopicState {
 
 /// Picks partitions, topic by topic.
 #[derive(Clone, Debug)]
-pub struct Partitioner {
+pub(crate) struct Partitioner {
     strategy: Strategy,
     sticky_bytes: usize,
     ignore_keys: bool,
@@ -48,7 +48,12 @@ impl Partitioner {
     /// Creates a partitioner that switches partitions after `sticky_bytes` (`batch.size`). With
     /// `ignore_keys`, keys are not hashed (`partitioner.ignore.keys`).
     #[must_use]
-    pub fn new(strategy: Strategy, sticky_bytes: usize, ignore_keys: bool, seed: u64) -> Self {
+    pub(crate) fn new(
+        strategy: Strategy,
+        sticky_bytes: usize,
+        ignore_keys: bool,
+        seed: u64,
+    ) -> Self {
         let sticky_bytes = sticky_bytes.max(1);
         let random = Random::new(seed);
         Self { strategy, sticky_bytes, ignore_keys, topics: HashMap::default(), random }
@@ -59,7 +64,7 @@ impl Partitioner {
     ///
     /// `waiting` returns the number of batches queued for a partition, or `None` if it has no
     /// leader.
-    pub fn pick(
+    pub(crate) fn pick(
         &mut self,
         topic: &TopicName,
         key: Option<&[u8]>,
@@ -89,7 +94,7 @@ impl Partitioner {
 
     /// Counts the bytes sent to the sticky partition. `batch_is_full` means that switching now
     /// would not leave a small batch behind.
-    pub fn produced(
+    pub(crate) fn produced(
         &mut self,
         topic: &TopicName,
         partition: i32,

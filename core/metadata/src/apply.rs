@@ -36,13 +36,7 @@ pub struct ImageDelta {
     pub quotas_changed: bool,
 }
 
-impl ImageDelta {
-    /// Whether nothing changed.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-}
+impl ImageDelta {}
 
 /// A record is inconsistent with the preceding state, so the metadata log is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]

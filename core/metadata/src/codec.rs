@@ -6,7 +6,7 @@ pub use fields::Writer;
 use ottla_wire::base::fields::{self, FieldError};
 
 /// Reads the fields of metadata records from the front of a byte slice.
-pub type Reader<'a> = fields::Reader<'a, CodecError>;
+pub(crate) type Reader<'a> = fields::Reader<'a, CodecError>;
 
 /// Why a metadata record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -30,7 +30,7 @@ pub struct MetadataImage {
 }
 
 /// The entity of a client quota: pairs of type and name, sorted by type. No name means the default.
-pub type QuotaEntity = Vec<(String, Option<String>)>;
+pub(crate) type QuotaEntity = Vec<(String, Option<String>)>;
 
 /// The metadata of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -180,12 +180,6 @@ impl ConfigResource {
     pub fn all_brokers() -> Self {
         Self { kind: ResourceType::Broker, name: String::new() }
     }
-
-    /// The resource for group `name`.
-    #[must_use]
-    pub fn group(name: &str) -> Self {
-        Self { kind: ResourceType::Group, name: name.to_owned() }
-    }
 }
 
 impl MetadataImage {
@@ -223,7 +217,7 @@ impl MetadataImage {
 
     /// The name of the topic with id `id`.
     #[must_use]
-    pub fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
+    pub(crate) fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
         self.topic_names.get(&id)
     }
 
@@ -253,7 +247,7 @@ impl MetadataImage {
     /// Returns a topic whose metric name would collide with `name`: metrics treat `.` and `_`
     /// alike.
     #[must_use]
-    pub fn colliding_topic(&self, name: &str) -> Option<&TopicName> {
+    pub(crate) fn colliding_topic(&self, name: &str) -> Option<&TopicName> {
         let key = collision_key(name)?;
         self.collisions.get(key.as_str())?.iter().min()
     }
@@ -307,13 +301,13 @@ impl MetadataImage {
 
     /// The client quotas, by entity.
     #[must_use]
-    pub fn quotas(&self) -> &BTreeMap<QuotaEntity, BTreeMap<String, f64>> {
+    pub(crate) fn quotas(&self) -> &BTreeMap<QuotaEntity, BTreeMap<String, f64>> {
         &self.quotas
     }
 
     /// The next unallocated producer id.
     #[must_use]
-    pub fn next_producer_id(&self) -> ProducerId {
+    pub(crate) fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
     }
 }

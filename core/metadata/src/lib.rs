@@ -40,7 +40,7 @@ pub use brokers::{
     PRODUCER_ID_BLOCK, allocate_producer_ids, assign_directories, log_dirs_failed, register_broker,
     resign_in_dirs, resign_user_topics_in_dirs, unregister_broker,
 };
-pub use codec::{CodecError, Reader, Writer};
+pub use codec::{CodecError, Writer};
 pub use create_partitions::create_partitions;
 pub use create_topics::{create_topics, too_many_partitions};
 pub use decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
@@ -50,8 +50,7 @@ pub use entry::{
     encode_snapshot,
 };
 pub use image::{
-    BrokerImage, ConfigResource, MetadataImage, PartitionImage, QuotaEntity, ResourceType,
-    TopicImage,
+    BrokerImage, ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage,
 };
 pub use import::{ImportedTopic, MetadataImport, import_metadata};
 pub use leaders::{
@@ -59,8 +58,7 @@ pub use leaders::{
     sole_replicas_lost, transfer_leadership,
 };
 pub use names::{
-    CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, MAX_TOPIC_NAME, SHARE_GROUP_STATE,
-    TRANSACTION_STATE, is_internal_topic, validate_topic_name,
+    CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, is_internal_topic, validate_topic_name,
 };
 pub use pipeline::{Pipeline, PipelineOutput};
 pub use placement::RandomSource;
@@ -69,7 +67,9 @@ pub use record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
-pub use record_codec::{decode_records, encode_records};
+pub use record_codec::decode_records;
+#[cfg(test)]
+pub(crate) use record_codec::encode_records;
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
 pub use view::{ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, OPERATIONS_OMITTED, PartitionView};
 

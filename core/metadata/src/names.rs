@@ -7,14 +7,14 @@ use kafka_protocol::error::ResponseError;
 use super::ApiError;
 
 /// The maximum length of a topic name: `-` and a partition number must still fit in a file name.
-pub const MAX_TOPIC_NAME: usize = 249;
+pub(crate) const MAX_TOPIC_NAME: usize = 249;
 
 /// The topic that holds committed offsets.
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// The topic that holds the state of transactions.
-pub const TRANSACTION_STATE: &str = "__transaction_state";
+pub(crate) const TRANSACTION_STATE: &str = "__transaction_state";
 /// The topic that holds the state of share groups.
-pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+pub(crate) const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// The name of the metadata log; never a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 

@@ -75,13 +75,13 @@ impl RegisterBrokerRecord {
     /// Creates the record that unregisters a broker: an empty, fenced registration. On disk it is a
     /// separate record type, as in Kafka.
     #[must_use]
-    pub fn unregistration(broker_id: BrokerId, broker_epoch: i64) -> Self {
+    pub(crate) fn unregistration(broker_id: BrokerId, broker_epoch: i64) -> Self {
         Self { broker_id, broker_epoch, fenced: true, ..Self::default() }
     }
 
     /// Whether this record unregisters the broker.
     #[must_use]
-    pub fn is_unregistration(&self) -> bool {
+    pub(crate) fn is_unregistration(&self) -> bool {
         *self == Self::unregistration(self.broker_id, self.broker_epoch)
     }
 }
@@ -161,7 +161,7 @@ pub struct PartitionChangeRecord {
 impl PartitionChangeRecord {
     /// Creates an empty change for the partition.
     #[must_use]
-    pub fn new(topic_id: TopicId, partition_id: i32) -> Self {
+    pub(crate) fn new(topic_id: TopicId, partition_id: i32) -> Self {
         Self {
             partition_id,
             topic_id,

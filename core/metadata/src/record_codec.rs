@@ -21,7 +21,7 @@ const FRAME_VERSION: u32 = 1;
 
 /// Encodes `records` as consecutive frames.
 #[must_use]
-pub fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
+pub(crate) fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
     let mut w = Writer::default();
     for record in records {
         w.varint(FRAME_VERSION);

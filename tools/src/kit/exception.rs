@@ -12,17 +12,17 @@ use ottla_wire::codec::reason;
 static SHOW_CLASS_NAMES: AtomicBool = AtomicBool::new(true);
 
 /// Omits the class names from now on, for invocations that no Kafka-era script makes.
-pub fn hide_class_names() {
+pub(crate) fn hide_class_names() {
     SHOW_CLASS_NAMES.store(false, Ordering::Relaxed);
 }
 
 /// Whether class names are printed, because a script written for Kafka may be reading.
-pub fn shows_class_names() -> bool {
+pub(crate) fn shows_class_names() -> bool {
     SHOW_CLASS_NAMES.load(Ordering::Relaxed)
 }
 
 /// Formats a client error with its exception name.
-pub fn thrown(error: &ClientError) -> String {
+pub(crate) fn thrown(error: &ClientError) -> String {
     let name = match error {
         ClientError::Refused(error) => *error,
         ClientError::TimedOut => ResponseError::RequestTimedOut,
@@ -33,22 +33,22 @@ pub fn thrown(error: &ClientError) -> String {
 }
 
 /// Formats a broker's rejection with its exception name.
-pub fn refused(refusal: &Refusal) -> String {
+pub(crate) fn refused(refusal: &Refusal) -> String {
     named(refusal.error, &refusal.to_string())
 }
 
 /// Formats an error code's description with its exception name.
-pub fn explained(error: ResponseError) -> String {
+pub(crate) fn explained(error: ResponseError) -> String {
     named(error, &reason(error))
 }
 
 /// Appends an error's exception name to a message.
-pub fn named(error: ResponseError, message: &str) -> String {
+pub(crate) fn named(error: ResponseError, message: &str) -> String {
     with_class(message, &class_name(error))
 }
 
 /// Appends a class name to a message, unless class names are hidden.
-pub fn with_class(message: &str, class: &str) -> String {
+pub(crate) fn with_class(message: &str, class: &str) -> String {
     match shows_class_names() {
         true => format!("{message} ({class})"),
         false => message.to_owned(),
@@ -56,7 +56,7 @@ pub fn with_class(message: &str, class: &str) -> String {
 }
 
 /// Returns the fully qualified exception class name for an error.
-pub fn class_name(error: ResponseError) -> String {
+pub(crate) fn class_name(error: ResponseError) -> String {
     format!("org.apache.kafka.common.errors.{}", class(error))
 }
 

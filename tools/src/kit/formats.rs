@@ -8,7 +8,7 @@ use super::{Out, ParsedArgs, Stop};
 
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Output {
+pub(crate) enum Output {
     /// The text that Kafka's tool prints.
     #[default]
     Table,
@@ -20,7 +20,7 @@ pub enum Output {
 
 impl Output {
     /// Prints `value` as JSON or YAML. Returns false, without printing, for the table format.
-    pub fn print(self, value: &Value, out: &mut Out) -> Result<bool, Stop> {
+    pub(crate) fn print(self, value: &Value, out: &mut Out) -> Result<bool, Stop> {
         match self {
             Self::Table => return Ok(false),
             Self::Json => writeln!(out, "{value:#}")?,
@@ -36,7 +36,7 @@ impl Output {
 
 impl ParsedArgs {
     /// Prints `value` if `--output` selects JSON or YAML, and `sentence` otherwise.
-    pub fn report(&self, value: &Value, sentence: &str, out: &mut Out) -> Result<(), Stop> {
+    pub(crate) fn report(&self, value: &Value, sentence: &str, out: &mut Out) -> Result<(), Stop> {
         if self.output()?.print(value, out)? { Ok(()) } else { out.line(sentence) }
     }
 
@@ -44,7 +44,7 @@ impl ParsedArgs {
     ///
     /// # Errors
     /// Fails if the command does not support the format.
-    pub fn output(&self) -> Result<Output, Stop> {
+    pub(crate) fn output(&self) -> Result<Output, Stop> {
         if let Some((_, inner)) = self.command() {
             return inner.output();
         }

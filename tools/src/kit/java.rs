@@ -4,13 +4,13 @@
 use ottla_wire::base::TopicPartition;
 
 /// `String.hashCode`.
-pub fn string_hash(text: &str) -> i32 {
+pub(crate) fn string_hash(text: &str) -> i32 {
     text.encode_utf16()
         .fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
 /// `TopicPartition.hashCode`.
-pub fn partition_hash(partition: &TopicPartition) -> i32 {
+pub(crate) fn partition_hash(partition: &TopicPartition) -> i32 {
     let index = partition.partition.wrapping_add(31);
     index.wrapping_mul(31).wrapping_add(string_hash(&partition.topic))
 }
@@ -18,7 +18,11 @@ pub fn partition_hash(partition: &TopicPartition) -> i32 {
 /// Sorts `items` into the iteration order of a `java.util.HashMap` created for `capacity` entries
 /// and filled in the given order. Buckets with so many collisions that Java turns them into trees
 /// are not modelled.
-pub fn hash_order<T>(capacity: usize, mut items: Vec<T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
+pub(crate) fn hash_order<T>(
+    capacity: usize,
+    mut items: Vec<T>,
+    hash: impl Fn(&T) -> i32,
+) -> Vec<T> {
     let mut buckets = capacity.max(1).next_power_of_two();
     while items.len() * 4 > buckets * 3 {
         buckets *= 2;
@@ -33,7 +37,7 @@ pub fn hash_order<T>(capacity: usize, mut items: Vec<T>, hash: impl Fn(&T) -> i3
 
 /// `Double.toString`: always has a decimal point, and an exponent for very large or very small
 /// values.
-pub fn double(value: f64) -> String {
+pub(crate) fn double(value: f64) -> String {
     let size = value.abs();
     if value == 0.0 || (1e-3..1e7).contains(&size) || !value.is_finite() {
         let text = value.to_string();

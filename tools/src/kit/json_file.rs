@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use super::Stop;
 
 /// A file that holds a JSON object.
-pub struct JsonFile {
+pub(crate) struct JsonFile {
     path: String,
     text: String,
     object: Value,
@@ -20,14 +20,14 @@ pub struct JsonFile {
 impl JsonFile {
     /// # Errors
     /// Fails if the file cannot be read or does not hold a JSON object.
-    pub fn read(path: &str) -> Result<Self, Stop> {
+    pub(crate) fn read(path: &str) -> Result<Self, Stop> {
         let text = ottla_config::read_text(Path::new(path))
             .map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
         Self::parse(path, text)
     }
 
     /// Like [`read`](Self::read), given the file's contents.
-    pub fn parse(path: &str, text: String) -> Result<Self, Stop> {
+    pub(crate) fn parse(path: &str, text: String) -> Result<Self, Stop> {
         let why = match text.parse() {
             Ok(object @ Value::Object(_)) => return Ok(Self { path: path.into(), text, object }),
             Ok(other) => format!("expected a JSON object {{..}}, not {other}"),
@@ -37,12 +37,12 @@ impl JsonFile {
     }
 
     /// Returns a field of the object.
-    pub fn get(&self, key: &str) -> Option<&Value> {
+    pub(crate) fn get(&self, key: &str) -> Option<&Value> {
         self.object.get(key)
     }
 
     /// Builds an error about the file as a whole.
-    pub fn error(&self, why: impl Display) -> Stop {
+    pub(crate) fn error(&self, why: impl Display) -> Stop {
         Stop::error(format!("{}: {why}", self.path))
     }
 
@@ -51,7 +51,7 @@ impl JsonFile {
     /// # Errors
     /// Fails if the list is missing or `read` fails. The error names the line on which the entry
     /// starts.
-    pub fn entries<T>(
+    pub(crate) fn entries<T>(
         &self,
         key: &str,
         mut read: impl FnMut(&Value) -> Result<T, String>,

@@ -30,7 +30,7 @@ async fn topic(admin: &Admin, name: &str) -> Result<MetadataResponseTopic, Stop>
 
 /// Whether the brokers report that the topic does not exist. The check does not auto-create it. If
 /// no broker responds, returns false and leaves the error to the producer.
-pub async fn is_missing(config: ClientConfig, name: &str) -> bool {
+pub(crate) async fn is_missing(config: ClientConfig, name: &str) -> bool {
     let Ok(admin) = Admin::start(ClientConfig { api_timeout: PROBE_TIMEOUT, ..config }) else {
         return false;
     };
@@ -43,7 +43,7 @@ pub async fn is_missing(config: ClientConfig, name: &str) -> bool {
 }
 
 /// Returns the topic's partitions, or only the requested one.
-pub async fn partitions(
+pub(crate) async fn partitions(
     admin: &Admin,
     topic: &str,
     only: Option<i32>,
@@ -61,7 +61,7 @@ pub async fn partitions(
 }
 
 /// Looks up the offset `which` in each partition, omitting those that have none.
-pub async fn offsets(
+pub(crate) async fn offsets(
     admin: &Admin,
     partitions: &[TopicPartition],
     which: OffsetSpec,

@@ -37,12 +37,12 @@ pub(super) enum Origin {
 
 impl ParsedArgs {
     /// Whether the command was invoked as `ottla NAME` rather than by a Kafka script name.
-    pub fn is_native(&self) -> bool {
+    pub(crate) fn is_native(&self) -> bool {
         is_native(&self.program)
     }
 
     /// Names the cluster for messages about changes: `prod (a:9092)`.
-    pub fn cluster_label(&self) -> String {
+    pub(crate) fn cluster_label(&self) -> String {
         let address = self.values("bootstrap-server").first().copied().unwrap_or_default();
         match &self.origin {
             Origin::Context(name) => format!("{name} ({address})"),
@@ -51,7 +51,7 @@ impl ParsedArgs {
     }
 
     /// Returns the suffix that names the cluster in a message, if a context selected it.
-    pub fn context_suffix(&self) -> String {
+    pub(crate) fn context_suffix(&self) -> String {
         match &self.origin {
             Origin::Context(_) if self.is_native() => format!(" on {}", self.cluster_label()),
             _ => String::new(),

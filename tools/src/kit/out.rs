@@ -37,17 +37,17 @@ impl Out {
 
     /// Records a failure that was printed with the results. Kafka's tools still exit with 0 in that
     /// case; `ottla NAME` exits with 1.
-    pub fn fail(&mut self) {
+    pub(crate) fn fail(&mut self) {
         self.failed = true;
     }
 
     /// Sends errors to stderr from now on, for commands that no Kafka-era script calls.
-    pub fn send_errors_to_stderr(&mut self) {
+    pub(crate) fn send_errors_to_stderr(&mut self) {
         self.errors_on_stdout = false;
     }
 
     /// Prints an error and records the [failure](Self::fail).
-    pub fn error(&mut self, text: &str) -> Result<(), Stop> {
+    pub(crate) fn error(&mut self, text: &str) -> Result<(), Stop> {
         self.fail();
         if self.errors_on_stdout {
             return self.line(text);
@@ -96,11 +96,11 @@ pub fn write_stdout(text: &str) -> io::Result<()> {
 }
 
 /// Pads `text` to `width` characters, like `%-15s`. Longer text is not truncated.
-pub fn left(text: &str, width: usize) -> String {
+pub(crate) fn left(text: &str, width: usize) -> String {
     format!("{text:<width$}")
 }
 
 /// Returns the width of the widest of `cells`, but at least `min`.
-pub fn widest<'a>(cells: impl IntoIterator<Item = &'a str>, min: usize) -> usize {
+pub(crate) fn widest<'a>(cells: impl IntoIterator<Item = &'a str>, min: usize) -> usize {
     cells.into_iter().map(|cell| cell.chars().count()).max().unwrap_or(0).max(min)
 }

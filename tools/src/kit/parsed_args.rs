@@ -38,7 +38,7 @@ impl ParsedArgs {
     }
 
     /// Returns the arguments after the command name, as they were typed.
-    pub fn args(&self) -> &[String] {
+    pub(crate) fn args(&self) -> &[String] {
         &self.args
     }
 
@@ -80,7 +80,7 @@ impl ParsedArgs {
     ///
     /// # Errors
     /// Fails if the option was given more than once or is not such a number.
-    pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Stop> {
+    pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Stop> {
         let Some(text) = self.value(name)? else { return Ok(None) };
         text.parse().map(Some).map_err(|_| match self.spec.option(name) {
             Some(option) => self.wrong_value(option, text),
@@ -89,7 +89,7 @@ impl ParsedArgs {
     }
 
     /// Returns the options in command-line order, each with its value (empty for a flag).
-    pub fn in_order(&self) -> impl Iterator<Item = (&'static str, &str)> {
+    pub(crate) fn in_order(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let name = |at: usize| self.spec.options.get(at).map_or("", Opt::name);
         self.found.iter().map(move |(at, value)| (name(*at), value.as_str()))
     }
@@ -100,7 +100,7 @@ impl ParsedArgs {
     }
 
     /// Returns the subcommand and its arguments.
-    pub fn command(&self) -> Option<(&'static str, &Self)> {
+    pub(crate) fn command(&self) -> Option<(&'static str, &Self)> {
         self.command.as_ref().map(|(name, given)| (*name, &**given))
     }
 
@@ -110,7 +110,7 @@ impl ParsedArgs {
     }
 
     /// Fails unless all of these options are given.
-    pub fn require(&self, names: &[&str]) -> Result<(), Stop> {
+    pub(crate) fn require(&self, names: &[&str]) -> Result<(), Stop> {
         match names.iter().find(|name| !self.has(name)) {
             None => Ok(()),
             Some(name) => Err(self.usage(&format!("--{name} is missing"))),
@@ -118,7 +118,7 @@ impl ParsedArgs {
     }
 
     /// Fails unless exactly one of these options is given.
-    pub fn require_one(&self, names: &[&str]) -> Result<(), Stop> {
+    pub(crate) fn require_one(&self, names: &[&str]) -> Result<(), Stop> {
         let given: Vec<&str> = names.iter().copied().filter(|name| self.has(name)).collect();
         match given[..] {
             [_] => Ok(()),
@@ -128,7 +128,7 @@ impl ParsedArgs {
     }
 
     /// Fails if `used` is given together with any of `others`.
-    pub fn exclude(&self, used: &str, others: &[&str]) -> Result<(), Stop> {
+    pub(crate) fn exclude(&self, used: &str, others: &[&str]) -> Result<(), Stop> {
         match others.iter().find(|other| self.has(used) && self.has(other)) {
             None => Ok(()),
             Some(other) => Err(self.conflict(used, other)),
@@ -136,7 +136,7 @@ impl ParsedArgs {
     }
 
     /// Rejects `--bootstrap-controller`: Ottla's controller listeners do not serve clients.
-    pub fn reject_bootstrap_controller(&self) -> Result<(), Stop> {
+    pub(crate) fn reject_bootstrap_controller(&self) -> Result<(), Stop> {
         if !self.has("bootstrap-controller") {
             return Ok(());
         }
@@ -147,7 +147,7 @@ impl ParsedArgs {
 
     /// Warns about deprecated option names, given as (old, new) pairs. Rejects the use of both
     /// names of a pair.
-    pub fn renamed(&self, pairs: &[(&str, &str)], out: &mut super::Out) -> Result<(), Stop> {
+    pub(crate) fn renamed(&self, pairs: &[(&str, &str)], out: &mut super::Out) -> Result<(), Stop> {
         for (old, new) in pairs {
             self.exclude(old, &[new])?;
         }
@@ -216,6 +216,6 @@ impl ParsedArgs {
 }
 
 /// Formats option names with their dashes.
-pub fn dashed(names: &[&str]) -> String {
+pub(crate) fn dashed(names: &[&str]) -> String {
     names.iter().map(|name| format!("--{name}")).collect::<Vec<_>>().join(", ")
 }

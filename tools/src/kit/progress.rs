@@ -25,7 +25,7 @@ impl Progress {
     }
 
     /// Likewise, over `total` records.
-    pub fn of_records(total: Option<u64>) -> Option<Self> {
+    pub(crate) fn of_records(total: Option<u64>) -> Option<Self> {
         Self::of(total, "{bar:40} {human_pos}/{human_len} records, {per_sec} {eta}")
     }
 
@@ -54,7 +54,7 @@ impl Drop for Progress {
 }
 
 /// Returns the length of stdin if it is a regular file.
-pub fn length_of_input() -> Option<u64> {
+pub(crate) fn length_of_input() -> Option<u64> {
     length_of(io::stdin().as_fd())
 }
 

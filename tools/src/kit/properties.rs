@@ -36,7 +36,7 @@ impl Properties {
 
     /// Adds `key=value` arguments. One without `=` sets its key to the empty string, as
     /// `CommandLineUtils.parseKeyValueArgs` does.
-    pub fn pairs<'a>(&mut self, words: impl IntoIterator<Item = &'a str>) {
+    pub(crate) fn pairs<'a>(&mut self, words: impl IntoIterator<Item = &'a str>) {
         for word in words {
             let (key, value) = word.split_once('=').unwrap_or((word, ""));
             self.set(key, value);
@@ -44,13 +44,13 @@ impl Properties {
     }
 
     /// Sets a property.
-    pub fn set(&mut self, key: &str, value: &str) {
+    pub(crate) fn set(&mut self, key: &str, value: &str) {
         self.files.remove(key);
         self.values.insert(key.to_owned(), value.to_owned());
     }
 
     /// Merges in `other`, whose values take precedence.
-    pub fn extend(&mut self, other: Self) {
+    pub(crate) fn extend(&mut self, other: Self) {
         self.files.retain(|key, _| !other.values.contains_key(key));
         self.files.extend(other.files);
         self.values.extend(other.values);
@@ -58,7 +58,7 @@ impl Properties {
 
     /// Returns the suffix for an error about `key`: its file and line, or nothing if it is not from
     /// a file.
-    pub fn origin(&self, key: &str) -> String {
+    pub(crate) fn origin(&self, key: &str) -> String {
         let Some(file) = self.files.get(key) else { return String::new() };
         match ottla_config::line_of(Path::new(file), key) {
             Some(line) => format!(" (set in {file}, line {line})"),
@@ -67,20 +67,20 @@ impl Properties {
     }
 
     /// Builds the error for an invalid value, saying what is expected.
-    pub fn invalid(&self, key: &str, text: &str, wanted: &str) -> Stop {
+    pub(crate) fn invalid(&self, key: &str, text: &str, wanted: &str) -> Stop {
         let origin = self.origin(key);
         Stop::error(format!("{key}={text} is invalid: it must be {wanted}{origin}"))
     }
 
     /// Returns a property's value and marks it as used.
-    pub fn get(&self, key: &str) -> Option<&str> {
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
         let value = self.values.get(key)?;
         self.used.borrow_mut().insert(key.to_owned());
         Some(value.trim())
     }
 
     /// Iterates over all properties, sorted by name.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
@@ -88,7 +88,7 @@ impl Properties {
     ///
     /// # Errors
     /// Fails if the value is not a number.
-    pub fn number<T: FromStr>(&self, key: &str) -> Result<Option<T>, Stop> {
+    pub(crate) fn number<T: FromStr>(&self, key: &str) -> Result<Option<T>, Stop> {
         let Some(text) = self.get(key) else { return Ok(None) };
         text.parse().map(Some).map_err(|_| self.invalid(key, text, "a number in the valid range"))
     }
@@ -97,7 +97,7 @@ impl Properties {
     ///
     /// # Errors
     /// Fails if the value is neither `true` nor `false`.
-    pub fn flag(&self, key: &str) -> Result<Option<bool>, Stop> {
+    pub(crate) fn flag(&self, key: &str) -> Result<Option<bool>, Stop> {
         match self.get(key) {
             None => Ok(None),
             Some(text) if text.eq_ignore_ascii_case("true") => Ok(Some(true)),
@@ -110,7 +110,7 @@ impl Properties {
     ///
     /// # Errors
     /// Fails if the value is not a number.
-    pub fn millis(&self, key: &str, field: &mut Duration) -> Result<(), Stop> {
+    pub(crate) fn millis(&self, key: &str, field: &mut Duration) -> Result<(), Stop> {
         if let Some(millis) = self.number::<u64>(key)? {
             *field = Duration::from_millis(millis);
         }
@@ -121,7 +121,7 @@ impl Properties {
     ///
     /// # Errors
     /// Fails if the value is not a number.
-    pub fn into<T: FromStr>(&self, key: &str, field: &mut T) -> Result<(), Stop> {
+    pub(crate) fn into<T: FromStr>(&self, key: &str, field: &mut T) -> Result<(), Stop> {
         if let Some(value) = self.number(key)? {
             *field = value;
         }
@@ -163,7 +163,7 @@ impl Properties {
     ///
     /// # Errors
     /// Fails if a value is invalid.
-    pub fn producer(&self, config: &mut ProducerConfig) -> Result<(), Stop> {
+    pub(crate) fn producer(&self, config: &mut ProducerConfig) -> Result<(), Stop> {
         self.client(&mut config.client)?;
         config.acks = match self.get("acks") {
             None => config.acks,

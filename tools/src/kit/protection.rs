@@ -19,7 +19,7 @@ impl ParsedArgs {
     /// # Errors
     /// Fails if the user declines, or if confirmation is required but the session is not
     /// interactive.
-    pub async fn confirm(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
+    pub(crate) async fn confirm(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
         self.prompt(admin, what, matches!(self.origin, Origin::Context(_)), "deleted").await
     }
 
@@ -28,7 +28,7 @@ impl ParsedArgs {
     ///
     /// # Errors
     /// Fails as `confirm` does.
-    pub async fn confirm_change(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
+    pub(crate) async fn confirm_change(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
         self.prompt(admin, what, false, "changed").await
     }
 

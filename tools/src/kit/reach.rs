@@ -60,7 +60,7 @@ const NO_BROKER: &str =
     "does not respond like a broker: it hangs, or the port is not a PLAINTEXT client listener";
 
 /// The message for a cluster whose metadata quorum has no majority.
-pub const NO_QUORUM: &str =
+pub(crate) const NO_QUORUM: &str =
     "controller quorum lost: a majority of the voters is unreachable; start those that are down";
 
 /// Whether this DescribeQuorum error means that the quorum has no majority.

@@ -29,7 +29,7 @@ pub async fn interrupted() {
 }
 
 /// Like [`interrupted`], but returns the exit code that a shell reports for the signal.
-pub async fn signalled() -> u8 {
+pub(crate) async fn signalled() -> u8 {
     use tokio::signal::unix::{SignalKind, signal};
     let terminated = async {
         match signal(SignalKind::terminate()) {
@@ -47,7 +47,7 @@ pub async fn signalled() -> u8 {
 
 /// Warns on stderr about each unreachable bootstrap address, up to the first reachable one. The
 /// client itself keeps retrying.
-pub fn warn_of_unreachable(addresses: Vec<String>) {
+pub(crate) fn warn_of_unreachable(addresses: Vec<String>) {
     actix_rt::spawn(async move {
         loop {
             for address in &addresses {

@@ -97,12 +97,12 @@ impl Opt {
     }
 
     /// Returns the canonical name.
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         self.names.first().copied().unwrap_or_default()
     }
 
     /// Returns the names with their dashes: one dash for a single letter, otherwise two.
-    pub fn dashed(&self) -> Vec<String> {
+    pub(crate) fn dashed(&self) -> Vec<String> {
         let dashes = |name: &&str| if name.len() == 1 { "-" } else { "--" };
         self.names.iter().map(|name| format!("{}{name}", dashes(name))).collect()
     }
@@ -168,7 +168,7 @@ impl Spec {
     }
 
     /// Creates an argparse4j spec with `--help` and `-h`.
-    pub fn argparse4j() -> Self {
+    pub(crate) fn argparse4j() -> Self {
         Self::empty(Style::Argparse4j).flag("help", "Print this help.").short("h")
     }
 
@@ -179,25 +179,25 @@ impl Spec {
     }
 
     /// Sets further examples, without an address.
-    pub fn examples(mut self, calls: &'static [&'static str]) -> Self {
+    pub(crate) fn examples(mut self, calls: &'static [&'static str]) -> Self {
         self.examples = calls;
         self
     }
 
     /// Sets the options shown in the short help, most used first.
-    pub fn short_help(mut self, names: &'static [&'static str]) -> Self {
+    pub(crate) fn short_help(mut self, names: &'static [&'static str]) -> Self {
         self.short_help = names;
         self
     }
 
     /// Makes the first positional argument the value of `option`.
-    pub fn positional(mut self, option: &'static str, value_name: &'static str) -> Self {
+    pub(crate) fn positional(mut self, option: &'static str, value_name: &'static str) -> Self {
         self.positional = Some((option, value_name));
         self
     }
 
     /// Sets the function that supplies default options.
-    pub fn implicit(mut self, usual: ImplicitOptions) -> Self {
+    pub(crate) fn implicit(mut self, usual: ImplicitOptions) -> Self {
         self.implicit = Some(usual);
         self
     }
@@ -215,7 +215,7 @@ impl Spec {
     }
 
     /// Declares that the current context can supply everything the tool needs.
-    pub fn address_is_enough(mut self) -> Self {
+    pub(crate) fn address_is_enough(mut self) -> Self {
         self.address_is_enough = true;
         self
     }
@@ -253,27 +253,27 @@ impl Spec {
     }
 
     /// Adds `--bootstrap-server`. Modifiers for it may follow.
-    pub fn bootstrap(self) -> Self {
+    pub(crate) fn bootstrap(self) -> Self {
         let about = "Bootstrap servers, such as localhost:9092; one reachable broker is enough.";
         self.value("bootstrap-server", Kind::Text, "host:port,...", about)
     }
 
     /// Adds `--bootstrap-controller`, which the command must pass to
     /// [`reject_bootstrap_controller`](super::ParsedArgs::reject_bootstrap_controller).
-    pub fn bootstrap_controller(self) -> Self {
+    pub(crate) fn bootstrap_controller(self) -> Self {
         let about = "Not supported: Ottla's controllers are reached through brokers. Use \
              --bootstrap-server.";
         self.value("bootstrap-controller", Kind::Text, "host:port,...", about)
     }
 
     /// Adds `--command-config`.
-    pub fn command_config(self) -> Self {
+    pub(crate) fn command_config(self) -> Self {
         let about = "A properties file with client settings, such as request.timeout.ms=5000.";
         self.value("command-config", Kind::File, "file", about)
     }
 
     /// Adds the deprecated name of the option `new`.
-    pub fn old_name(self, old: &'static str, kind: Kind, new: &'static str) -> Self {
+    pub(crate) fn old_name(self, old: &'static str, kind: Kind, new: &'static str) -> Self {
         let value_name = self.option(new).map_or("", |option| option.value_name);
         self.value(old, kind, value_name, format!("Deprecated name of --{new}."))
     }
@@ -286,32 +286,32 @@ impl Spec {
     }
 
     /// Adds an alias to the last option. A single letter is a short name.
-    pub fn short(self, name: &'static str) -> Self {
+    pub(crate) fn short(self, name: &'static str) -> Self {
         self.last(|option| option.names.push(name))
     }
 
     /// Adds text about the last option to the full help.
-    pub fn more(self, text: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn more(self, text: impl Into<Cow<'static, str>>) -> Self {
         self.last(|option| option.more = text.into())
     }
 
     /// Adds a hidden alias from older releases to the last option.
-    pub fn hidden_alias(self, name: &'static str) -> Self {
+    pub(crate) fn hidden_alias(self, name: &'static str) -> Self {
         self.last(|option| option.hidden.push(name))
     }
 
     /// Makes the last option required.
-    pub fn required(self) -> Self {
+    pub(crate) fn required(self) -> Self {
         self.last(|option| option.required = true)
     }
 
     /// Sets the default of the last option.
-    pub fn default(self, value: &'static str) -> Self {
+    pub(crate) fn default(self, value: &'static str) -> Self {
         self.last(|option| option.default = Some(value))
     }
 
     /// Sets the default of an option that was inherited from another command.
-    pub fn default_of(mut self, name: &str, value: &'static str) -> Self {
+    pub(crate) fn default_of(mut self, name: &str, value: &'static str) -> Self {
         if let Some(option) = self.options.iter_mut().find(|option| option.is(name)) {
             option.default = Some(value);
         }
@@ -319,27 +319,27 @@ impl Spec {
     }
 
     /// Makes the last option's value optional (joptsimple).
-    pub fn optional(self) -> Self {
+    pub(crate) fn optional(self) -> Self {
         self.last(|option| option.optional = true)
     }
 
     /// Makes the last option take every argument up to the next option (argparse4j).
-    pub fn many(self) -> Self {
+    pub(crate) fn many(self) -> Self {
         self.last(|option| option.many = true)
     }
 
     /// Splits the last option's values at this character.
-    pub fn separated_by(self, separator: char) -> Self {
+    pub(crate) fn separated_by(self, separator: char) -> Self {
         self.last(|option| option.separator = Some(separator))
     }
 
     /// Restricts the last option to these values (argparse4j).
-    pub fn choices(self, choices: &[&'static str]) -> Self {
+    pub(crate) fn choices(self, choices: &[&'static str]) -> Self {
         self.last(|option| option.choices = choices.to_vec())
     }
 
     /// Puts the last option in a group of which exactly one must be given (argparse4j).
-    pub fn group(self, group: u8) -> Self {
+    pub(crate) fn group(self, group: u8) -> Self {
         self.last(|option| option.group = Some(group))
     }
 
@@ -349,18 +349,18 @@ impl Spec {
     }
 
     /// Adds Ottla's `--output table|json|yaml`.
-    pub fn output(self) -> Self {
+    pub(crate) fn output(self) -> Self {
         let about = "Print the result as a table (the default), as JSON or as YAML.";
         self.value("output", Kind::Text, "table|json|yaml", about).ottla_only()
     }
 
     /// Adds Ottla's `--yes`, for commands that ask before deleting or overwriting.
-    pub fn yes(self) -> Self {
+    pub(crate) fn yes(self) -> Self {
         self.flag("yes", "Do not ask for confirmation.").ottla_only()
     }
 
     /// Adds a subcommand (argparse4j).
-    pub fn command(mut self, name: &'static str, about: &'static str, spec: Self) -> Self {
+    pub(crate) fn command(mut self, name: &'static str, about: &'static str, spec: Self) -> Self {
         self.commands.push((name, about, Self { about, ..spec }));
         self
     }

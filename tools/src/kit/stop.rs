@@ -31,7 +31,7 @@ impl Stop {
     }
 
     /// Prints `text` to stdout and returns a stop with this exit code.
-    pub fn printed(text: &str, code: u8) -> Self {
+    pub(crate) fn printed(text: &str, code: u8) -> Self {
         write_stdout(text).map_or_else(Self::from, |()| Self::Exit(code))
     }
 
@@ -44,12 +44,12 @@ impl Stop {
     }
 
     /// Returns the first line of the message, without the pointer to the help.
-    pub fn reason(&self) -> Option<&str> {
+    pub(crate) fn reason(&self) -> Option<&str> {
         self.message().map(|message| message.lines().next().unwrap_or_default())
     }
 
     /// Prints the message, if any, and returns the process exit code.
-    pub fn end(&self) -> ExitCode {
+    pub(crate) fn end(&self) -> ExitCode {
         match self {
             Self::Message(message, code) => {
                 // The reader of stderr may be gone too.

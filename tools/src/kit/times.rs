@@ -5,7 +5,7 @@
 ///
 /// # Errors
 /// Fails if the text is not such a date.
-pub fn date_time(text: &str) -> Result<i64, String> {
+pub(crate) fn date_time(text: &str) -> Result<i64, String> {
     let read = || {
         let (date, time) = text.split_once('T')?;
         let zoned = time.contains(['+', '-', 'Z']);
@@ -19,7 +19,7 @@ pub fn date_time(text: &str) -> Result<i64, String> {
 ///
 /// # Errors
 /// Fails if the text is not such a time.
-pub fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
+pub(crate) fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
     let units = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
     let ago = units.iter().find_map(|(letter, unit)| {
         let amount = text.strip_suffix(*letter).filter(|amount| !amount.is_empty())?;
@@ -98,7 +98,7 @@ fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
 ///
 /// # Errors
 /// Fails if the text is not such a duration.
-pub fn duration(text: &str) -> Result<i64, String> {
+pub(crate) fn duration(text: &str) -> Result<i64, String> {
     read_duration(text).ok_or_else(|| {
         format!("'{text}' is not a duration: write PT2H for two hours, P1D for a day")
     })
@@ -161,7 +161,7 @@ fn scaled(amount: &str, unit: i64) -> Option<i64> {
 }
 
 /// Formats a time in UTC, using the date and time letters of Java's `SimpleDateFormat`.
-pub fn date(format: &str, ms: i64) -> String {
+pub(crate) fn date(format: &str, ms: i64) -> String {
     let (days, in_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
     let (year, month, day) = civil(days);
     let mut out = String::new();

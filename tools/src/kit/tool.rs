@@ -172,7 +172,7 @@ impl ParsedArgs {
     ///
     /// # Errors
     /// Fails if the file cannot be read.
-    pub fn properties(&self, option: &str) -> Result<Properties, Stop> {
+    pub(crate) fn properties(&self, option: &str) -> Result<Properties, Stop> {
         let mut properties = self.context.clone();
         if let Some(path) = self.value(option)? {
             properties.extend(Properties::file(path)?);
@@ -185,7 +185,7 @@ impl ParsedArgs {
     ///
     /// # Errors
     /// Fails if the file or one of its values is invalid, or there is no address.
-    pub fn client(&self, option: &str) -> Result<ClientConfig, Stop> {
+    pub(crate) fn client(&self, option: &str) -> Result<ClientConfig, Stop> {
         let properties = self.properties(option)?;
         let config = self.client_with(&properties)?;
         properties.warn_of_unused();
@@ -197,7 +197,7 @@ impl ParsedArgs {
     ///
     /// # Errors
     /// Fails as `client` does.
-    pub fn client_with(&self, properties: &Properties) -> Result<ClientConfig, Stop> {
+    pub(crate) fn client_with(&self, properties: &Properties) -> Result<ClientConfig, Stop> {
         let from_file = properties.get("bootstrap.servers");
         let bootstrap = self.value("bootstrap-server")?.or(from_file).unwrap_or_default();
         let mut config = ClientConfig::new(bootstrap);
@@ -215,7 +215,7 @@ impl ParsedArgs {
     ///
     /// # Errors
     /// Fails as `client` does.
-    pub fn admin(&self, option: &str) -> Result<Admin, Stop> {
+    pub(crate) fn admin(&self, option: &str) -> Result<Admin, Stop> {
         Ok(Admin::start(self.client(option)?)?)
     }
 }

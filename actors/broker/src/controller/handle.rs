@@ -94,7 +94,7 @@ pub struct ControllerHandle {
 impl ControllerHandle {
     /// A handle for a broker that says by `lost` whether it can go on.
     #[must_use]
-    pub fn new(lost: FatalError) -> Self {
+    pub(crate) fn new(lost: FatalError) -> Self {
         Self { lost, ..Self::default() }
     }
 
@@ -156,7 +156,7 @@ impl ControllerHandle {
     }
 
     /// From here on commands go to `inbox`; `None` while there is no controller.
-    pub fn direct_to(&self, inbox: Option<Recipient<Command>>) {
+    pub(crate) fn direct_to(&self, inbox: Option<Recipient<Command>>) {
         self.inbox.store(inbox.map(Arc::new));
     }
 
@@ -241,7 +241,7 @@ impl ControllerHandle {
 
     /// Makes a broker that has started known to the cluster. After an unclean stop the partitions
     /// it leads get a new leader epoch.
-    pub async fn register_broker(
+    pub(crate) async fn register_broker(
         &self,
         record: RegisterBrokerRecord,
         unclean: bool,
@@ -251,12 +251,12 @@ impl ControllerHandle {
     }
 
     /// Writes down again what the metadata had lost.
-    pub async fn take_in(&self, found: MetadataImport) -> Result<(), ControllerError> {
+    pub(crate) async fn take_in(&self, found: MetadataImport) -> Result<(), ControllerError> {
         self.ask(|reply| Command::TakeIn(Box::new(found), reply)).await
     }
 
     /// Makes known that log directories failed; `usable` are the ids of those that are left.
-    pub async fn log_dirs_failed(
+    pub(crate) async fn log_dirs_failed(
         &self,
         broker: BrokerId,
         usable: Vec<Uuid>,
@@ -265,12 +265,12 @@ impl ControllerHandle {
     }
 
     /// Gets a block of producer ids that nobody else is given.
-    pub async fn allocate_producer_ids(&self) -> Result<ProducerIdBlock, ControllerError> {
+    pub(crate) async fn allocate_producer_ids(&self) -> Result<ProducerIdBlock, ControllerError> {
         self.ask(Command::AllocateProducerIds).await
     }
 
     /// Closes the metadata log; the controller has ended when this answers.
-    pub async fn shutdown(&self) -> Result<(), ControllerError> {
+    pub(crate) async fn shutdown(&self) -> Result<(), ControllerError> {
         // also of a broker that cannot go on
         let closed = self.offer(Command::Shutdown).await;
         self.direct_to(None);

@@ -18,11 +18,11 @@ use uuid::Uuid;
 use super::ControllerError;
 
 /// The port of one answer.
-pub type Reply<T> = oneshot::Sender<Result<T, ControllerError>>;
+pub(crate) type Reply<T> = oneshot::Sender<Result<T, ControllerError>>;
 
 /// A block of producer ids that only the asker may hand out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerIdBlock {
+pub(crate) struct ProducerIdBlock {
     /// The first id of the block.
     pub first: ProducerId,
     /// How many ids it has.
@@ -35,7 +35,7 @@ pub type AutoCreated = (TopicName, Result<(), ApiError>);
 /// Request handlers → controller; offered; answered when committed and applied on this broker.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub enum Command {
+pub(crate) enum Command {
     /// Create topics; with validate-only, say what would happen.
     CreateTopics(CreateTopicsRequest, Reply<CreateTopicsResponse>),
     /// Create topics with the broker's defaults; one that exists is no error.
@@ -60,7 +60,7 @@ pub enum Command {
 
 /// Changes of settings that were asked for together.
 #[derive(Debug)]
-pub struct ConfigChange {
+pub(crate) struct ConfigChange {
     /// The resources, in the order of the request.
     pub resources: Vec<ResourceAlteration>,
     /// Whether nothing shall be written.
@@ -69,7 +69,7 @@ pub struct ConfigChange {
 
 /// A broker that has started.
 #[derive(Debug)]
-pub struct Registration {
+pub(crate) struct Registration {
     /// What is known of it.
     pub record: RegisterBrokerRecord,
     /// Whether it was not stopped in an orderly way before.
@@ -79,7 +79,7 @@ pub struct Registration {
 /// Controller → replica manager; told, in the order of the log; answered when carried out.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct ApplyImage {
+pub(crate) struct ApplyImage {
     /// The state to carry out.
     pub image: Arc<MetadataImage>,
     /// What changed since the last; `None` when everything may have.
@@ -90,7 +90,7 @@ pub struct ApplyImage {
 
 /// What carrying out an image led to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Carried {
+pub(crate) struct Carried {
     /// Log directories chosen for new replicas.
     pub directories: Vec<(TopicId, i32, Uuid)>,
 }

@@ -30,9 +30,8 @@ pub(crate) use cluster::is_heard;
 pub use config_entries::topic_settings;
 pub(crate) use founding::{Drafts, Introduction, find_cluster};
 pub use handle::{ControllerError, ControllerHandle};
-pub use messages::{
-    ApplyImage, AutoCreated, Carried, Command, ConfigChange, ProducerIdBlock, Registration, Reply,
-};
+pub use messages::AutoCreated;
+pub(crate) use messages::{ApplyImage, Carried};
 pub(crate) use moves::{Move, MoveKind};
 use ottla_metadata::{
     ConfigRules, MetadataImage, MetadataRecord, Pipeline, RandomSource, TopicDefaults,
@@ -41,7 +40,7 @@ use ottla_quorum::{Consensus, ConsensusError, RaftConsensus, RaftSettings};
 use ottla_runtime::{ExitNotice, ExitReason, new_id, now, random};
 use ottla_wire::base::{BrokerId, TopicName};
 pub use producer_ids::ProducerIds;
-pub use rules::{SettingsRules, settings_under};
+pub(crate) use rules::{SettingsRules, settings_under};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 pub(crate) use wishes::Wish;
@@ -57,7 +56,7 @@ const COMMITTED_QUEUE: usize = 64;
 
 /// How a topic is created when nobody says how: partitions, replication factor, settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AutoTopic {
+pub(crate) struct AutoTopic {
     /// Its number of partitions.
     pub partitions: i32,
     /// Its replication factor.
@@ -67,7 +66,7 @@ pub struct AutoTopic {
 }
 
 /// What the controller looks up outside the metadata: settings and their definitions.
-pub trait ControllerRules: ConfigRules + Send + Sync {
+pub(crate) trait ControllerRules: ConfigRules + Send + Sync {
     /// What topics get when a request does not say.
     fn topic_defaults(&self, image: &MetadataImage) -> TopicDefaults;
     /// How `name` is created automatically.
@@ -82,7 +81,7 @@ pub trait ControllerRules: ConfigRules + Send + Sync {
 
 /// What the controller is started with.
 #[derive(Clone)]
-pub struct ControllerContext {
+pub(crate) struct ControllerContext {
     /// This broker.
     pub broker: BrokerId,
     /// Where and how it takes part in the metadata quorum.
@@ -101,7 +100,7 @@ pub struct ControllerContext {
 /// it panics or its consensus ends, and ends the broker where that does not help. Mailbox:
 /// commands, bounded. It blocks on nothing: syncs run on other threads. While it is rebuilt,
 /// commands are refused as retriable.
-pub struct ControllerActor {
+pub(crate) struct ControllerActor {
     context: ControllerContext,
     exit_notice: ExitNotice,
     consensus: Option<Arc<dyn Consensus>>,
@@ -129,7 +128,7 @@ pub struct ControllerActor {
 impl ControllerActor {
     /// A controller that opens its log when it starts.
     #[must_use]
-    pub fn new(context: ControllerContext, exit_notice: ExitNotice) -> Self {
+    pub(crate) fn new(context: ControllerContext, exit_notice: ExitNotice) -> Self {
         let given = Arc::new(MetadataImage::default());
         let pipeline = Pipeline::new(Arc::clone(&given));
         let (consensus, giving_again, dice) = (None, false, RandomDice);

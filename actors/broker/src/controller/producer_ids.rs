@@ -21,7 +21,10 @@ impl ProducerIds {
     ///
     /// # Errors
     /// The controller did not allocate a block.
-    pub async fn next(&self, controller: &ControllerHandle) -> Result<ProducerId, ControllerError> {
+    pub(crate) async fn next(
+        &self,
+        controller: &ControllerHandle,
+    ) -> Result<ProducerId, ControllerError> {
         let mut block = self.0.lock().await;
         if block.next >= block.end {
             let fresh = controller.allocate_producer_ids().await?;

@@ -17,7 +17,7 @@ use super::{AutoTopic, ControllerRules};
 
 /// The rules of a broker that was started with these settings.
 #[derive(Clone, Debug)]
-pub struct SettingsRules {
+pub(crate) struct SettingsRules {
     /// The settings it was started with.
     pub settings: Arc<Settings>,
     /// The settings in force, which follow the image.
@@ -27,7 +27,11 @@ pub struct SettingsRules {
 /// The settings of `broker` in force under `image`. A dynamic setting that does not fit those the
 /// broker was started with is logged, and none of them is in force.
 #[must_use]
-pub fn settings_under(settings: &Settings, image: &MetadataImage, broker: BrokerId) -> Settings {
+pub(crate) fn settings_under(
+    settings: &Settings,
+    image: &MetadataImage,
+    broker: BrokerId,
+) -> Settings {
     let of = |resource| image.config(&resource).cloned().unwrap_or_default();
     let cluster = of(ConfigResource::all_brokers());
     let own = of(ConfigResource::broker(broker));

@@ -26,7 +26,7 @@ pub type ListResult = Result<Vec<ListedGroup>, ResponseError>;
 
 /// The parts of a broker that are needed to start coordinators on it.
 #[derive(Clone)]
-pub struct CoordinatorHost {
+pub(crate) struct CoordinatorHost {
     /// The id of the broker.
     pub broker_id: BrokerId,
     /// The static settings of the broker.
@@ -48,7 +48,7 @@ pub struct GroupsHandle {
 impl GroupsHandle {
     /// Starts the coordinator for a partition of `__consumer_offsets` that this broker leads and
     /// whose log is being opened. Does nothing if it is already running.
-    pub fn lead(
+    pub(crate) fn lead(
         &self,
         supervisor: &Supervisor,
         partitions: &Arc<Partitions>,
@@ -96,7 +96,7 @@ impl GroupsHandle {
     /// Applies a new metadata image, after this broker's partitions have been updated: starts and
     /// stops coordinators to match leadership of the offsets topic, and notifies them of deleted
     /// topics. Without a delta, everything may have changed.
-    pub fn on_image(
+    pub(crate) fn on_image(
         &self,
         host: &CoordinatorHost,
         image: &MetadataImage,
@@ -125,29 +125,24 @@ impl GroupsHandle {
     }
 
     /// Stops the coordinator of a partition that has a new leader or was deleted.
-    pub fn resign(&self, index: i32) {
+    pub(crate) fn resign(&self, index: i32) {
         if let Some(route) = self.routes.remove(&index) {
             tell(&route.addr, Resign);
         }
     }
 
     /// Tells every coordinator to delete the committed offsets of these deleted topics.
-    pub fn topics_deleted(&self, topics: Vec<TopicName>) {
+    pub(crate) fn topics_deleted(&self, topics: Vec<TopicName>) {
         let message = TopicsDeleted(topics.into());
         for (_, route) in self.routes.all() {
             tell(&route.addr, message.clone());
         }
     }
 
-    /// Returns the number of coordinators.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.routes.len()
-    }
-
     /// Whether this broker has no coordinators.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.routes.is_empty()
     }
 
@@ -158,7 +153,7 @@ impl GroupsHandle {
 
     /// Sends a call to the coordinator of `group`; `done` receives the response, which may be an
     /// error.
-    pub fn call(
+    pub(crate) fn call(
         &self,
         image: &MetadataImage,
         group: &str,

@@ -7,14 +7,14 @@ use ottla_wire::base::Offset;
 
 /// The result of a successful append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchStored {
+pub(crate) struct BatchStored {
     /// The first record's offset.
     pub base: Offset,
 }
 
 /// A chunk read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogBatch {
+pub(crate) struct LogBatch {
     /// Record batches, of which the last may be incomplete; empty at the end of the log.
     pub bytes: Bytes,
     /// The log start offset.
@@ -24,7 +24,7 @@ pub struct LogBatch {
 }
 
 /// The operations that a coordinator needs from its partition.
-pub trait OffsetsLog: Send + Sync + 'static {
+pub(crate) trait OffsetsLog: Send + Sync + 'static {
     /// Appends one batch; replies once the whole ISR has it.
     fn append(
         &self,

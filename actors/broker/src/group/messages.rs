@@ -11,13 +11,13 @@ use ottla_wire::base::{Offset, TopicName};
 use super::log::{BatchStored, LogBatch};
 
 /// The reply port of a call; receives `None` if the coordinator died before responding.
-pub type ResponsePort = ReplyPort<Option<Response>>;
+pub(crate) type ResponsePort = ReplyPort<Option<Response>>;
 
 /// Request handler → coordinator, offer: a group request. The state machine responds immediately,
 /// when a rebalance phase completes, or once the records are in the log.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct GroupCall {
+pub(crate) struct GroupCall {
     /// The calling client.
     pub caller: Caller,
     /// The group request.
@@ -29,7 +29,7 @@ pub struct GroupCall {
 /// Coordinator → itself, tell: a read of the log has completed or failed.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Loaded {
+pub(crate) struct Loaded {
     /// The offset that the read started at.
     pub from: Offset,
     /// The chunk that was read, or the error.
@@ -39,7 +39,7 @@ pub struct Loaded {
 /// Coordinator → itself, tell: the in-flight append has completed.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Appended {
+pub(crate) struct Appended {
     /// The number of records in the append.
     pub records: i64,
     /// The base offset of the records, or the error.
@@ -49,12 +49,12 @@ pub struct Appended {
 /// Groups → coordinator, tell: delete the committed offsets of these deleted topics.
 #[derive(Clone, Message)]
 #[rtype(result = "()")]
-pub struct TopicsDeleted(pub Arc<[TopicName]>);
+pub(crate) struct TopicsDeleted(pub Arc<[TopicName]>);
 
 /// Groups → coordinator, tell: stop, because the partition has a new leader or was deleted.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Resign;
+pub(crate) struct Resign;
 
 /// Metrics → coordinator, offer: replies immediately with the next page of groups after `after`,
 /// ordered by name. An empty page marks the end.

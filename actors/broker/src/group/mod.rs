@@ -20,9 +20,10 @@ mod tests;
 use std::sync::Arc;
 
 use actix::{Actor, Addr, AsyncContext, Context};
-pub use handle::{CoordinatorHost, GroupsHandle, ListResult};
+pub(crate) use handle::CoordinatorHost;
+pub use handle::{GroupsHandle, ListResult};
 use load::Loading;
-pub use log::{BatchStored, LogBatch, OffsetsLog};
+pub(crate) use log::{LogBatch, OffsetsLog};
 use messages::ResponsePort;
 use ottla_config::{Layer, Settings};
 use ottla_coordinator::group::{GroupCoordinator, GroupSettings, MemberMemory, Waiter};
@@ -30,17 +31,13 @@ use ottla_runtime::{DeadlineDriver, ExitNotice};
 use ottla_wire::base::HashMap;
 use ottla_wire::record::Compression;
 
-/// A deprecated alias of [`BatchStored`].
-#[deprecated(note = "use BatchStored; partitions have a message of this name")]
-pub type LogAppended = BatchStored;
-
 /// The coordinator of one partition of `__consumer_offsets`.
 ///
 /// Runs on the core of that partition, owned by [`GroupsHandle`] through the supervisor. The
 /// mailbox holds 1,024 messages; further calls are rejected. Blocks only for reads of at most 4 MiB
 /// while loading. After a panic it restarts and reloads its log; waiting clients are told to
 /// rediscover their coordinator.
-pub struct GroupCoordinatorActor {
+pub(crate) struct GroupCoordinatorActor {
     partition: i32,
     machine: GroupCoordinator,
     log: Arc<dyn OffsetsLog>,
@@ -58,7 +55,7 @@ pub struct GroupCoordinatorActor {
 impl GroupCoordinatorActor {
     /// Creates a coordinator over `log` that accounts its members' memory in `held`. It starts
     /// loading as soon as it is started.
-    pub fn new(
+    pub(crate) fn new(
         partition: i32,
         log: Arc<dyn OffsetsLog>,
         settings: &Settings,

@@ -96,7 +96,7 @@ pub struct DeleteRecords {
 /// internal topics, which reject [`DeleteRecords`].
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct TrimLog {
+pub(crate) struct TrimLog {
     /// Delete the records before this offset.
     pub before: Offset,
     /// The reply port; receives the new log start offset.
@@ -106,7 +106,7 @@ pub struct TrimLog {
 /// Request handler → partition, offer: OffsetForLeaderEpoch. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct EpochEnd {
+pub(crate) struct EpochEnd {
     /// The requested leader epoch.
     pub epoch: LeaderEpoch,
     /// The client's current leader epoch.
@@ -118,7 +118,7 @@ pub struct EpochEnd {
 /// Request handler → partition, offer: DescribeProducers. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct DescribeProducers {
+pub(crate) struct DescribeProducers {
     /// The reply port.
     pub reply: ReplyPort<DescribeProducersReply>,
 }
@@ -126,21 +126,21 @@ pub struct DescribeProducers {
 /// Partitions → partition, tell: the partition's spec (leader, settings) has changed.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct SpecChanged;
+pub(crate) struct SpecChanged;
 
 /// Partitions → partition, tell: reply when the log is open or has failed to open.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct WhenOpen(pub ReplyPort<OpenReply>);
+pub(crate) struct WhenOpen(pub ReplyPort<OpenReply>);
 
 /// The reply to [`WhenOpen`].
-pub type OpenReply = Result<LogBounds, PartitionError>;
+pub(crate) type OpenReply = Result<LogBounds, PartitionError>;
 
 /// Partitions → partition, tell: release the log and stop. Replies when the log is closed or, with
 /// `delete`, renamed for deletion.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Stop {
+pub(crate) struct Stop {
     /// Whether to delete the log too.
     pub delete: bool,
     /// The reply port; receives `None` if the partition's actor died first.

@@ -41,7 +41,8 @@ pub(crate) use relocating::{ReadForFutureReplica, Relocate, Relocated};
 pub(crate) use relocations::{FutureReplicaView, Relocation, Relocations};
 pub use sessions::FetchSessionCache;
 use spec::PartitionCell;
-pub use spec::{PartitionSpec, TopicSpec};
+pub use spec::PartitionSpec;
+pub(crate) use spec::TopicSpec;
 pub(crate) use traffic::{PartitionView, Totals};
 use wait::Watcher;
 pub use wait::{FetchWait, FetchWatcher, WaitOutcome};
@@ -52,7 +53,7 @@ use crate::storage::replies::AppendReply;
 use crate::storage::{Attach, HighWatermark, LogId, Release, StorageActor};
 
 /// An acks=all reply that waits for the high watermark.
-pub struct ParkedAck {
+pub(crate) struct ParkedAck {
     reply: ReplyPort<AppendReply>,
     info: AppendInfo,
 }

@@ -9,8 +9,7 @@ use dashmap::DashMap;
 use kafka_protocol::error::ResponseError;
 use ottla_log::partition::PartitionError;
 use ottla_runtime::{
-    Child, Generation, LastResort, OfferError, Registry, ReplyFuture, ReplyPort, Route, Supervisor,
-    offer, tell,
+    Child, LastResort, OfferError, Registry, ReplyFuture, ReplyPort, Route, Supervisor, offer, tell,
 };
 use ottla_wire::base::{BrokerId, Offset, SeededState, TopicName, TopicPartition};
 
@@ -134,7 +133,7 @@ pub struct Partitions {
 impl Partitions {
     /// Creates an empty set for broker `local`, whose actors are started by `supervisor`.
     #[must_use]
-    pub fn new(local: BrokerId, supervisor: Supervisor) -> Arc<Self> {
+    pub(crate) fn new(local: BrokerId, supervisor: Supervisor) -> Arc<Self> {
         let routes = Arc::new(Registry::new());
         let (cells, offline) = (DashMap::default(), Arc::default());
         let (proposals, removed_totals) = (IsrProposals::default(), RemovedTotals::default());
@@ -163,12 +162,12 @@ impl Partitions {
 
     /// Returns the route to a partition's actor.
     #[must_use]
-    pub fn route(&self, partition: &TopicPartition) -> Option<Arc<Route<PartitionActor>>> {
+    pub(crate) fn route(&self, partition: &TopicPartition) -> Option<Arc<Route<PartitionActor>>> {
         self.routes.get(partition)
     }
 
     /// Sends a message to a partition, and rejects it if it cannot be delivered.
-    pub fn send<M>(&self, partition: &TopicPartition, message: M)
+    pub(crate) fn send<M>(&self, partition: &TopicPartition, message: M)
     where
         M: Refusable + Message + Send + 'static,
         M::Result: Send,
@@ -198,7 +197,11 @@ impl Partitions {
 
     /// Starts a partition's actor on its core, with its log in `dir`. Resolves when the log is
     /// open; immediately, with the current state, if the partition is already running.
-    pub fn start(&self, spec: PartitionSpec, dir: &Arc<StorageDir>) -> ReplyFuture<OpenReply> {
+    pub(crate) fn start(
+        &self,
+        spec: PartitionSpec,
+        dir: &Arc<StorageDir>,
+    ) -> ReplyFuture<OpenReply> {
         let partition = spec.partition.clone();
         let (reply, response) = ReplyPort::oneshot();
         if self.routes.get(&partition).is_some() {
@@ -234,7 +237,7 @@ impl Partitions {
     }
 
     /// Applies changed leadership or settings.
-    pub fn update(&self, spec: PartitionSpec) {
+    pub(crate) fn update(&self, spec: PartitionSpec) {
         let partition = spec.partition.clone();
         let Some(cell) = self.cells.get(&partition).map(|cell| Arc::clone(&cell)) else { return };
         cell.spec.store(Arc::new(spec));
@@ -251,19 +254,19 @@ impl Partitions {
 
     /// Returns a partition's high watermark, if known.
     #[must_use]
-    pub fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
+    pub(crate) fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
         self.cells.get(partition)?.high_watermark.get()
     }
 
     /// Returns the directory that holds a partition's log.
     #[must_use]
-    pub fn dir(&self, partition: &TopicPartition) -> Option<Arc<StorageDir>> {
+    pub(crate) fn dir(&self, partition: &TopicPartition) -> Option<Arc<StorageDir>> {
         self.cells.get(partition).map(|cell| cell.dir.load_full())
     }
 
     /// Stops a partition and, with `delete`, deletes its log (the files are removed later).
     /// Resolves when the log is closed or renamed for deletion.
-    pub fn stop(&self, partition: &TopicPartition, delete: bool) -> ReplyFuture<()> {
+    pub(crate) fn stop(&self, partition: &TopicPartition, delete: bool) -> ReplyFuture<()> {
         let (reply, response) = ReplyPort::oneshot();
         let traffic = self.cells.get(partition).map(|cell| Arc::clone(&cell.traffic));
         let cell = self.removed_totals.note(partition, traffic, || self.cells.remove(partition));
@@ -297,25 +300,31 @@ impl Partitions {
 
     /// Returns the number of hosted partitions.
     #[must_use]
-    pub fn len(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
         self.cells.len()
     }
 
     /// Whether this broker hosts no partitions.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.cells.is_empty()
     }
 
     /// Returns the generation of a partition's running actor.
     #[must_use]
-    pub fn generation(&self, partition: &TopicPartition) -> Option<Generation> {
+    #[cfg(test)]
+    pub(crate) fn generation(
+        &self,
+        partition: &TopicPartition,
+    ) -> Option<ottla_runtime::Generation> {
         self.route(partition).map(|route| route.generation)
     }
 
     /// Whether a partition has failed permanently.
     #[must_use]
-    pub fn is_offline(&self, topic: &TopicName, index: i32) -> bool {
+    pub(crate) fn is_offline(&self, topic: &TopicName, index: i32) -> bool {
         self.offline.load(Ordering::Acquire) > 0
             && self
                 .cells

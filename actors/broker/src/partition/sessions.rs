@@ -26,7 +26,7 @@ pub struct FetchSessionCache {
 impl FetchSessionCache {
     /// Creates a cache for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
     #[must_use]
-    pub fn new(slots: usize) -> Self {
+    pub(crate) fn new(slots: usize) -> Self {
         let shard = |index: usize| {
             let slots = slots / SHARDS + usize::from(index < slots % SHARDS);
             let number = |value: usize| i32::try_from(value).unwrap_or(0);
@@ -44,7 +44,7 @@ impl FetchSessionCache {
     ///
     /// # Errors
     /// The request names an unusable session.
-    pub fn begin(&self, request: SessionRequest) -> Result<FetchContext, SessionError> {
+    pub(crate) fn begin(&self, request: SessionRequest) -> Result<FetchContext, SessionError> {
         self.shard(request.id).lock().begin(monotonic_ms(), request)
     }
 
@@ -52,7 +52,7 @@ impl FetchSessionCache {
     ///
     /// # Errors
     /// Another request has advanced the session in the meantime.
-    pub fn conclude(
+    pub(crate) fn conclude(
         &self,
         context: &FetchContext,
         found: &[FetchedState],
@@ -64,18 +64,6 @@ impl FetchSessionCache {
             SessionKind::Sessionless => 0,
         };
         self.shard(id).lock().conclude(monotonic_ms(), context, found, || self.next_random())
-    }
-
-    /// Returns the number of client sessions.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.shards.iter().map(|shard| shard.lock().len()).sum()
-    }
-
-    /// Whether there are no client sessions.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
     }
 
     fn shard(&self, id: i32) -> &Mutex<FetchSessions> {

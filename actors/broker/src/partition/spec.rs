@@ -33,7 +33,7 @@ pub struct PartitionSpec {
 
 /// The settings common to all partitions of a topic: built once and shared.
 #[derive(Clone, Debug)]
-pub struct TopicSpec {
+pub(crate) struct TopicSpec {
     topic_id: TopicId,
     rules: PartitionRules,
     log: Arc<LogConfig>,
@@ -43,7 +43,12 @@ pub struct TopicSpec {
 impl TopicSpec {
     /// Builds the spec from the topic's and the broker's settings.
     #[must_use]
-    pub fn new(name: &str, topic_id: TopicId, topic: &TopicConfig, settings: &Settings) -> Self {
+    pub(crate) fn new(
+        name: &str,
+        topic_id: TopicId,
+        topic: &TopicConfig,
+        settings: &Settings,
+    ) -> Self {
         let rules = PartitionRules {
             min_insync_replicas: usize::try_from(topic.min_insync_replicas).unwrap_or(1),
             deletes: topic.cleanup_policy.delete,
@@ -58,7 +63,11 @@ impl TopicSpec {
 
     /// Builds the spec of one of the topic's partitions.
     #[must_use]
-    pub fn partition(&self, partition: TopicPartition, leadership: Leadership) -> PartitionSpec {
+    pub(crate) fn partition(
+        &self,
+        partition: TopicPartition,
+        leadership: Leadership,
+    ) -> PartitionSpec {
         PartitionSpec {
             partition,
             topic_id: self.topic_id,

@@ -57,7 +57,7 @@ impl Rig {
     }
 
     pub(crate) async fn open(&self, spec: PartitionSpec) -> LogBounds {
-        let dir = self.storage.next_log_dir().expect("a directory");
+        let dir = self.storage.dirs().iter().find(|dir| dir.is_online()).expect("a directory");
         self.partitions.start(spec, dir).await.expect("the log opens")
     }
 

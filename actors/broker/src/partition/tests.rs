@@ -367,7 +367,7 @@ fn a_failing_disk_takes_its_directory_offline_and_loses_nothing() {
         let refused = rig.append(&b0, 1, batch(1)).await.expect_err("the directory is offline");
         assert_eq!(refused.code, ResponseError::KafkaStorageError);
         assert_eq!(told.load(Ordering::SeqCst), 1);
-        assert!(rig.storage.next_log_dir().is_err());
+        assert!(rig.storage.dirs().iter().all(|dir| !dir.is_online()));
         assert!(!rig.close().await);
 
         let rig = Rig::on(Arc::new(disk.restart(Survival::Written)), path);

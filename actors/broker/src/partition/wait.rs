@@ -97,12 +97,12 @@ pub struct FetchWatcher {
 impl FetchWatcher {
     /// Reports newly readable bytes. Returns true if the request keeps waiting.
     #[must_use]
-    pub fn add_bytes(&self, bytes: u64) -> bool {
+    pub(crate) fn add_bytes(&self, bytes: u64) -> bool {
         self.wait.note(self.index, Some(bytes))
     }
 
     /// Reports that the partition's state has changed, which wakes the request immediately.
-    pub fn wake_now(&self) {
+    pub(crate) fn wake_now(&self) {
         self.wait.note(self.index, None);
     }
 }

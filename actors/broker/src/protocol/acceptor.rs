@@ -35,7 +35,7 @@ const LOCAL_ACCEPT_BURST: usize = 8;
 
 /// Options for listening sockets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SocketOptions {
+pub(crate) struct SocketOptions {
     /// `socket.send.buffer.bytes`; `None` uses the OS default.
     pub send_buffer: Option<usize>,
     /// `socket.receive.buffer.bytes`; `None` uses the OS default.
@@ -53,7 +53,10 @@ const MIN_BACKLOG: i32 = 4096;
 ///
 /// # Errors
 /// Fails if the address is in use or is not a local address.
-pub fn bind(address: SocketAddr, options: &SocketOptions) -> io::Result<std::net::TcpListener> {
+pub(crate) fn bind(
+    address: SocketAddr,
+    options: &SocketOptions,
+) -> io::Result<std::net::TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
@@ -76,7 +79,7 @@ pub fn bind(address: SocketAddr, options: &SocketOptions) -> io::Result<std::net
 }
 
 /// The resources of an acceptor, which survive its restarts.
-pub struct AcceptorParts {
+pub(crate) struct AcceptorParts {
     /// The bound socket.
     pub socket: std::net::TcpListener,
     /// The listener's description.
@@ -91,7 +94,7 @@ pub struct AcceptorParts {
 ///
 /// Runs on core 0 under the broker's supervisor and never blocks. After a panic it restarts with
 /// the same socket; clients wait in the backlog meanwhile.
-pub struct Acceptor {
+pub(crate) struct Acceptor {
     parts: Arc<AcceptorParts>,
     exit_notice: ExitNotice,
 }
@@ -99,7 +102,7 @@ pub struct Acceptor {
 impl Acceptor {
     /// Creates an acceptor, which begins accepting when the actor starts.
     #[must_use]
-    pub fn new(parts: Arc<AcceptorParts>, exit_notice: ExitNotice) -> Self {
+    pub(crate) fn new(parts: Arc<AcceptorParts>, exit_notice: ExitNotice) -> Self {
         Self { parts, exit_notice }
     }
 }

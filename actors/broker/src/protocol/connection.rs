@@ -33,7 +33,7 @@ const ASSIGN_CORE_AFTER: u32 = 8;
 
 /// Why a connection closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CloseReason {
+pub(crate) enum CloseReason {
     /// The peer closed it.
     PeerClosed,
     /// A network error occurred.

@@ -37,7 +37,7 @@ struct ApiCounters {
 impl RequestCounts {
     /// Creates zeroed counters for a broker with `cores` cores.
     #[must_use]
-    pub fn new(cores: usize) -> Self {
+    pub(crate) fn new(cores: usize) -> Self {
         let of_core = |_| CoreCounters(std::array::from_fn(|_| ApiCounters::default()));
         Self {
             cores: (0..=cores).map(of_core).collect(),

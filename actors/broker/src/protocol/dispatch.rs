@@ -10,10 +10,10 @@ use ottla_wire::codec::{RequestHeader, WireError};
 use super::{ConnectionInfo, Listener, ReplySlot};
 
 /// Makes the dispatcher for a new connection. The APIs that are served depend on the listener.
-pub type Dispatchers = Arc<dyn Fn(&Listener) -> Box<dyn Dispatcher> + Send + Sync>;
+pub(crate) type Dispatchers = Arc<dyn Fn(&Listener) -> Box<dyn Dispatcher> + Send + Sync>;
 
 /// Routes the requests of one connection to their handlers.
-pub trait Dispatcher {
+pub(crate) trait Dispatcher {
     /// Parses the header of `frame` and finds the handler.
     ///
     /// # Errors
@@ -25,7 +25,7 @@ pub trait Dispatcher {
 }
 
 /// A request whose handler is known.
-pub struct Routed {
+pub(crate) struct Routed {
     /// The parsed header.
     pub header: RequestHeader,
     /// The bytes after the header.
@@ -38,7 +38,7 @@ pub struct Routed {
 
 /// When the next request of the same connection may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// Once this request has its response. Kafka does this for every request.
     AfterResponse,
     /// As soon as the handler returns: the request is then in every queue that it needs, and only
@@ -48,7 +48,7 @@ pub enum Stage {
 
 /// Why a request closes the connection instead of getting a response, as in Kafka.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RequestError {
+pub(crate) enum RequestError {
     /// The header cannot be parsed or has an unknown API key.
     Header(WireError),
     /// The API exists in Kafka but is not supported here.

@@ -28,7 +28,7 @@ const LENGTH: usize = 4;
 
 /// Why the next frame cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FrameError {
+pub(crate) enum FrameError {
     /// The length is negative.
     NegativeLength(i32),
     /// The length exceeds `socket.request.max.bytes`.

@@ -26,7 +26,7 @@ const IDLE_GRACE: Duration = Duration::from_millis(10);
 
 /// The limits that apply to each connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ConnectionRules {
+pub(crate) struct ConnectionRules {
     /// `socket.request.max.bytes`.
     pub max_frame: usize,
     /// The maximum in-flight requests per connection.
@@ -39,7 +39,7 @@ pub struct ConnectionRules {
 }
 
 /// The parts of a broker that its connections use.
-pub struct ConnectionHandles {
+pub(crate) struct ConnectionHandles {
     /// The arbiters, between which a connection can move.
     pub cores: Arc<Cores>,
     /// The memory budget of requests and responses.
@@ -60,7 +60,7 @@ struct OpenConnection {
 ///
 /// Runs on that core under the broker's supervisor and never blocks. If it panics, its connections
 /// continue but are no longer swept, and new ones go to the restarted host.
-pub struct ConnectionHost {
+pub(crate) struct ConnectionHost {
     handles: Arc<ConnectionHandles>,
     core: usize,
     hosts: Arc<Hosts>,
@@ -77,7 +77,7 @@ pub struct ConnectionHost {
 impl ConnectionHost {
     /// Creates a host without connections on core `core`. `hosts` holds the hosts of all cores.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         handles: Arc<ConnectionHandles>,
         core: usize,
         hosts: Arc<Hosts>,

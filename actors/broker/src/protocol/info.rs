@@ -12,7 +12,7 @@ use crate::changes::ManualCommitLimiter;
 
 /// A connection id, never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ConnectionId(pub u64);
+pub(crate) struct ConnectionId(pub u64);
 
 impl fmt::Display for ConnectionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -22,7 +22,7 @@ impl fmt::Display for ConnectionId {
 
 /// The client library behind a connection (KIP-511).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientSoftware {
+pub(crate) struct ClientSoftware {
     /// The library name, for example `apache-kafka-java`.
     pub name: String,
     /// The library version.
@@ -31,7 +31,7 @@ pub struct ClientSoftware {
 
 /// The shared state of one connection.
 #[derive(Debug)]
-pub struct ConnectionInfo {
+pub(crate) struct ConnectionInfo {
     /// The connection id.
     pub id: ConnectionId,
     /// The remote address.
@@ -57,7 +57,7 @@ impl ConnectionInfo {
 
     /// Creates the state of a newly accepted connection.
     #[must_use]
-    pub fn new(peer: SocketAddr, listener: Arc<Listener>) -> Self {
+    pub(crate) fn new(peer: SocketAddr, listener: Arc<Listener>) -> Self {
         let id = ConnectionId(serial());
         Self {
             id,

@@ -28,21 +28,20 @@ mod stream;
 mod transport;
 mod writer;
 
-pub use acceptor::{Acceptor, AcceptorParts, SocketOptions, bind};
-pub use connection::CloseReason;
+pub(crate) use acceptor::{SocketOptions, bind};
+pub(crate) use connection::CloseReason;
 pub use counts::RequestCounts;
-pub use dispatch::{Dispatcher, Dispatchers, RequestError, Routed, Stage};
-pub use frames::FrameError;
-pub use host::{ConnectionHandles, ConnectionHost, ConnectionRules};
-pub use hosts::Hosts;
-pub use info::{ClientSoftware, ConnectionId, ConnectionInfo};
+pub(crate) use dispatch::{Dispatcher, Dispatchers, RequestError, Routed, Stage};
+pub(crate) use host::{ConnectionHandles, ConnectionHost, ConnectionRules};
+pub(crate) use hosts::Hosts;
+pub(crate) use info::{ClientSoftware, ConnectionId, ConnectionInfo};
 pub use listener::{Listener, SecurityProtocol};
-pub use outbox::{ReplySlot, Segment};
-pub use quotas::{ConnectionPermit, ConnectionQuotas};
+pub(crate) use outbox::{ReplySlot, Segment};
+pub(crate) use quotas::ConnectionQuotas;
 pub use server::Server;
 
 /// Releases this thread's cached pipes and buffers. Call it once no broker task runs on the thread.
-pub fn leave_thread() {
+pub(crate) fn leave_thread() {
     pipe::close_idle();
     buffers::free_idle();
 }

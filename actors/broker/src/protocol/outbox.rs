@@ -22,7 +22,7 @@ use super::{RequestCounts, RequestError};
 
 /// A part of a response.
 #[derive(Clone, Debug)]
-pub enum Segment {
+pub(crate) enum Segment {
     /// Bytes in memory.
     Bytes(Bytes),
     /// A range of a log file. Sent zero-copy unless the response is short.
@@ -32,7 +32,7 @@ pub enum Segment {
 impl Segment {
     /// Bytes this segment puts on the wire.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
             Self::File(slice) => usize::try_from(slice.length).unwrap_or(usize::MAX),
@@ -41,7 +41,7 @@ impl Segment {
 
     /// Whether the segment is empty.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
@@ -363,7 +363,7 @@ impl fmt::Debug for Outbox {
 
 /// The slot for one request's response. Dropping it without responding closes the connection.
 #[derive(Debug)]
-pub struct ReplySlot {
+pub(crate) struct ReplySlot {
     number: u64,
     api_key: ApiKey,
     /// The core that processes the request, if the response is sent from another.
@@ -374,7 +374,7 @@ pub struct ReplySlot {
 impl ReplySlot {
     /// Sends a complete response, including its 4-byte length prefix. Callable from any thread and
     /// in any order: the connection writes in request order.
-    pub fn send(mut self, mut segments: Vec<Segment>) {
+    pub(crate) fn send(mut self, mut segments: Vec<Segment>) {
         if let Some((outbox, mut ticket)) = self.open.take() {
             if let Some(counts) = &outbox.counts {
                 counts.record_response(self.api_key, ticket.arrived().elapsed());
@@ -413,26 +413,20 @@ impl ReplySlot {
     }
 
     /// Ends a request that has no response: a produce with `acks=0`.
-    pub fn none(self) {
+    pub(crate) fn none(self) {
         self.send(Vec::new());
     }
 
     /// Records that `core` processes the request, although the response is sent from elsewhere.
-    pub fn served_by(&mut self, core: usize) {
+    pub(crate) fn served_by(&mut self, core: usize) {
         self.core = Some(core);
     }
 
     /// Closes the connection because the request is invalid.
-    pub fn reject(&mut self, error: RequestError) {
+    pub(crate) fn reject(&mut self, error: RequestError) {
         if let Some((outbox, _)) = self.open.take() {
             outbox.fail(RequestFailure::Rejected(error));
         }
-    }
-
-    /// When the last byte of the request arrived.
-    #[must_use]
-    pub fn arrived(&self) -> Option<std::time::Instant> {
-        self.open.as_ref().map(|(_, ticket)| ticket.arrived())
     }
 }
 

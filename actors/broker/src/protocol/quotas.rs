@@ -29,7 +29,7 @@ struct Counts {
 
 /// Counts open connections against the effective limits. At `max.connections`, of the broker or of
 /// a listener, acceptors wait. Connections beyond `max.connections.per.ip` are closed at once.
-pub struct ConnectionQuotas {
+pub(crate) struct ConnectionQuotas {
     settings: Arc<ArcSwap<Settings>>,
     counts: Mutex<Counts>,
     capacity_available: Notify,
@@ -39,7 +39,7 @@ pub struct ConnectionQuotas {
 impl ConnectionQuotas {
     /// Creates the quotas with no connections counted.
     #[must_use]
-    pub fn new(settings: Arc<ArcSwap<Settings>>) -> Arc<Self> {
+    pub(crate) fn new(settings: Arc<ArcSwap<Settings>>) -> Arc<Self> {
         Arc::new(Self {
             settings,
             counts: Mutex::default(),
@@ -50,7 +50,7 @@ impl ConnectionQuotas {
 
     /// Whether `listener` may accept one more connection.
     #[must_use]
-    pub fn has_capacity(&self, listener: &Listener) -> bool {
+    pub(crate) fn has_capacity(&self, listener: &Listener) -> bool {
         let total = usize::try_from(self.settings.load().max_connections).unwrap_or(0);
         let counts = self.counts.lock();
         let of_listener = counts.per_listener.get(&listener.name).copied().unwrap_or(0);
@@ -58,7 +58,7 @@ impl ConnectionQuotas {
     }
 
     /// Waits until `listener` may accept one more connection.
-    pub async fn capacity_available(&self, listener: &Listener) {
+    pub(crate) async fn capacity_available(&self, listener: &Listener) {
         loop {
             let room = self.capacity_available.notified();
             if self.has_capacity(listener) {
@@ -71,7 +71,7 @@ impl ConnectionQuotas {
 
     /// Counts an accept against `max.connection.creation.rate`. Returns the delay before the next
     /// accept if this second's quota is used up.
-    pub fn throttle(&self, now_ms: u64) -> Option<Duration> {
+    pub(crate) fn throttle(&self, now_ms: u64) -> Option<Duration> {
         let rate = self.settings.load().max_connection_creation_rate.max(1);
         let mut counts = self.counts.lock();
         let (second, accepted) = &mut counts.this_second;
@@ -84,7 +84,7 @@ impl ConnectionQuotas {
 
     /// The number of open connections.
     #[must_use]
-    pub fn open(&self) -> usize {
+    pub(crate) fn open(&self) -> usize {
         self.counts.lock().total
     }
 
@@ -99,14 +99,15 @@ impl ConnectionQuotas {
 
     /// The IP address with the most connections, and their number.
     #[must_use]
-    pub fn busiest_peer(&self) -> Option<(IpAddr, usize)> {
+    pub(crate) fn busiest_peer(&self) -> Option<(IpAddr, usize)> {
         let counts = self.counts.lock();
         counts.per_ip.iter().map(|(ip, count)| (*ip, *count)).max_by_key(|(_, count)| *count)
     }
 
     /// The number of times a connection has moved to the core that produces its responses.
     #[must_use]
-    pub fn moves(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn moves(&self) -> u64 {
         self.moves.load(Ordering::Relaxed)
     }
 
@@ -114,7 +115,7 @@ impl ConnectionQuotas {
     ///
     /// # Errors
     /// Returns the limit for that address if it is reached.
-    pub fn admit(
+    pub(crate) fn admit(
         self: &Arc<Self>,
         ip: IpAddr,
         listener: &Arc<Listener>,
@@ -141,7 +142,7 @@ impl ConnectionQuotas {
 }
 
 /// One connection's share of the quotas, released on drop.
-pub struct ConnectionPermit {
+pub(crate) struct ConnectionPermit {
     quotas: Arc<ConnectionQuotas>,
     ip: IpAddr,
     listener: Arc<Listener>,

@@ -28,7 +28,7 @@ pub struct Server {
 impl Server {
     /// Starts accepting on `sockets`, which must already be bound.
     #[must_use]
-    pub fn start(
+    pub(crate) fn start(
         supervisor: &Supervisor,
         handles: ConnectionHandles,
         quotas: Arc<ConnectionQuotas>,
@@ -83,19 +83,21 @@ impl Server {
 
     /// The number of connections that have lasted long enough to be assigned a core.
     #[must_use]
-    pub fn assigned(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn assigned(&self) -> usize {
         self.hosts.assigned()
     }
 
     /// The number of times a connection has moved to the core that produces its responses.
     #[must_use]
-    pub fn moves(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn moves(&self) -> u64 {
         self.quotas.moves()
     }
 
     /// Stops accepting, gives in-flight requests up to `deadline_ms` to finish, then closes all
     /// connections.
-    pub async fn stop(&self, deadline_ms: u64) {
+    pub(crate) async fn stop(&self, deadline_ms: u64) {
         for acceptor in &self.acceptors {
             if let Some(acceptor) = acceptor.lock().take() {
                 tell(&acceptor, StopAccepting);

@@ -42,7 +42,7 @@ pub(crate) struct ReplicaHandles {
 /// Lives on the control core, owned by the guardian. It carries out one image at a time: its
 /// mailbox rests until logs are open and directories out of the way. Rebuilt after a panic, it
 /// compares the next image with what is running.
-pub struct ReplicaManager {
+pub(crate) struct ReplicaManager {
     handles: ReplicaHandles,
     /// Whether an image was carried out: only then does a delta say all that changed.
     current: bool,

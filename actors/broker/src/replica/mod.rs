@@ -13,5 +13,4 @@ mod round;
 
 pub use dirs::LostDirs;
 pub(crate) use fetcher::{FetcherHandles, Fetchers};
-pub(crate) use manager::ReplicaHandles;
-pub use manager::ReplicaManager;
+pub(crate) use manager::{ReplicaHandles, ReplicaManager};

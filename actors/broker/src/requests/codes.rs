@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 };
 
 /// A response whose error codes can be enumerated.
-pub trait Codes {
+pub(crate) trait Codes {
     /// Calls `note` with every error code in the response; 0 means no error.
     fn each_code(&self, note: &mut dyn FnMut(i16));
 }

@@ -65,11 +65,11 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use ottla_runtime::{Purpose, sleep};
 pub use ottla_wire::codec::RequestHeader;
 use ottla_wire::codec::{self, WireError};
-pub use table::dispatchers;
+pub(crate) use table::dispatchers;
 
 use crate::changes::Requester;
 use crate::node::Node;
-use crate::protocol::{ConnectionId, ConnectionInfo, Listener, ReplySlot, RequestError, Segment};
+use crate::protocol::{ConnectionInfo, Listener, ReplySlot, RequestError, Segment};
 
 /// Responses up to this size are built without reserving memory.
 const SMALL_RESPONSE: usize = 64 * 1024;
@@ -78,7 +78,7 @@ const SMALL_RESPONSE: usize = 64 * 1024;
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// One in-flight request.
-pub struct Request {
+pub(crate) struct Request {
     /// The API key, version, correlation id and client id.
     pub header: RequestHeader,
     /// The bytes after the header.
@@ -89,8 +89,6 @@ pub struct Request {
     pub listener: Arc<Listener>,
     /// The broker's shared state.
     pub node: Arc<Node>,
-    /// The connection id.
-    pub connection: ConnectionId,
     /// The connection's shared state.
     pub session: Arc<ConnectionInfo>,
     /// The slot for the response. Dropping it closes the connection.
@@ -98,7 +96,7 @@ pub struct Request {
 }
 
 /// Handles one request; runs on the connection's core.
-pub type Handler = fn(Request);
+pub(crate) type Handler = fn(Request);
 
 impl Request {
     /// Decodes the body. On error the handler should return: the dropped request closes the
@@ -106,7 +104,9 @@ impl Request {
     ///
     /// # Errors
     /// Fails if the body cannot be parsed.
-    pub fn decode<T: Decodable + HeaderVersion + 'static>(&mut self) -> Result<T, RequestError> {
+    pub(crate) fn decode<T: Decodable + HeaderVersion + 'static>(
+        &mut self,
+    ) -> Result<T, RequestError> {
         codec::decode(&mut self.body, self.header.version).map_err(|error| {
             let error = RequestError::Body(self.header.api_key, error);
             self.reply.reject(error.clone());
@@ -126,7 +126,7 @@ impl Request {
     /// let bytes = 64 + 400 * names.len();
     /// request.with_memory(bytes, move |request| request.respond(&describe(&request, &names)));
     /// ```
-    pub fn with_memory(mut self, bytes: usize, build: impl FnOnce(Self) + 'static) {
+    pub(crate) fn with_memory(mut self, bytes: usize, build: impl FnOnce(Self) + 'static) {
         if bytes <= SMALL_RESPONSE {
             return build(self);
         }
@@ -174,7 +174,7 @@ impl Request {
     }
 
     /// Encodes and sends the response.
-    pub fn respond<T: Encodable + Codes>(self, response: &T) {
+    pub(crate) fn respond<T: Encodable + Codes>(self, response: &T) {
         let RequestHeader { api_key, version, correlation_id, .. } = self.header;
         if let Some(counts) = &self.node.requests {
             response.each_code(&mut |code| counts.record_error(api_key, code));

@@ -117,7 +117,7 @@ fn handled_versions(key: ApiKey) -> Option<&'static Api> {
 
 /// The dispatchers for the connections of `node`.
 #[must_use]
-pub fn dispatchers(node: &Arc<Node>) -> Dispatchers {
+pub(crate) fn dispatchers(node: &Arc<Node>) -> Dispatchers {
     let node = Arc::clone(node);
     Arc::new(move |listener| {
         Box::new(TableDispatcher { served: served_at(&node, listener), node: Arc::clone(&node) })
@@ -152,7 +152,6 @@ impl Dispatcher for TableDispatcher {
             peer: connection.peer,
             listener: Arc::clone(&connection.listener),
             node: Arc::clone(&self.node),
-            connection: connection.id,
             session: Arc::clone(connection),
             reply,
         });

@@ -17,10 +17,10 @@ use super::offload::OffloadedLogs;
 use super::write_back::Dirty;
 
 /// Called once when a directory goes offline, with its `directory.id`.
-pub type OfflineWatch = Arc<dyn Fn(Uuid) + Send + Sync>;
+pub(crate) type OfflineWatch = Arc<dyn Fn(Uuid) + Send + Sync>;
 
 /// An open log directory, its storage actors, and the partitions attached to it.
-pub struct StorageDir {
+pub(crate) struct StorageDir {
     log_dir: Arc<LogDir>,
     actors: Vec<ArcSwapOption<Addr<StorageActor>>>,
     /// For each core, the partitions whose logs its storage actor has, or had before a restart.
@@ -55,31 +55,31 @@ impl StorageDir {
 
     /// The underlying log directory.
     #[must_use]
-    pub fn log_dir(&self) -> &Arc<LogDir> {
+    pub(crate) fn log_dir(&self) -> &Arc<LogDir> {
         &self.log_dir
     }
 
     /// The `directory.id`.
     #[must_use]
-    pub fn id(&self) -> Uuid {
+    pub(crate) fn id(&self) -> Uuid {
         self.log_dir.meta().directory_id
     }
 
     /// Whether the directory is online and may be written to.
     #[must_use]
-    pub fn is_online(&self) -> bool {
+    pub(crate) fn is_online(&self) -> bool {
         !self.log_dir.health().is_offline()
     }
 
     /// The storage actor of a core.
     #[must_use]
-    pub fn storage(&self, core: usize) -> Option<Arc<Addr<StorageActor>>> {
+    pub(crate) fn storage(&self, core: usize) -> Option<Arc<Addr<StorageActor>>> {
         self.actors.get(core).and_then(ArcSwapOption::load_full)
     }
 
     /// The storage actors of all cores.
     #[must_use]
-    pub fn storages(&self) -> Vec<Arc<Addr<StorageActor>>> {
+    pub(crate) fn storages(&self) -> Vec<Arc<Addr<StorageActor>>> {
         self.actors.iter().filter_map(ArcSwapOption::load_full).collect()
     }
 
@@ -113,7 +113,7 @@ impl StorageDir {
 
     /// Returns the number of open logs.
     #[must_use]
-    pub fn log_count(&self) -> usize {
+    pub(crate) fn log_count(&self) -> usize {
         self.attached.iter().map(|attached| attached.lock().len()).sum()
     }
 
@@ -160,7 +160,7 @@ impl StorageDir {
 
     /// Sets the callback for when the directory goes offline; calls it immediately if it already
     /// is.
-    pub fn watch(&self, watch: OfflineWatch) {
+    pub(crate) fn watch(&self, watch: OfflineWatch) {
         if self.is_online() {
             *self.watch.lock() = Some(watch);
         } else {

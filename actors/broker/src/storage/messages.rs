@@ -23,30 +23,30 @@ use super::replies::{
 
 /// Identifies an open log of one storage actor. An id from before a restart matches no log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogId {
+pub(crate) struct LogId {
     pub(super) index: u32,
     pub(super) serial: u64,
 }
 
 /// A partition's high watermark, written by its actor and read by its storage actor.
 #[derive(Debug)]
-pub struct HighWatermark(AtomicI64);
+pub(crate) struct HighWatermark(AtomicI64);
 
 impl HighWatermark {
     /// Creates a high watermark that is not known yet.
     #[must_use]
-    pub fn unknown() -> Arc<Self> {
+    pub(crate) fn unknown() -> Arc<Self> {
         Arc::new(Self(AtomicI64::new(-1)))
     }
 
     /// Sets the high watermark.
-    pub fn set(&self, offset: Offset) {
+    pub(crate) fn set(&self, offset: Offset) {
         self.0.store(offset.0, Ordering::Release);
     }
 
     /// Returns the high watermark; `None` if unknown.
     #[must_use]
-    pub fn get(&self) -> Option<Offset> {
+    pub(crate) fn get(&self) -> Option<Offset> {
         let offset = self.0.load(Ordering::Acquire);
         (offset >= 0).then_some(Offset(offset))
     }
@@ -54,7 +54,7 @@ impl HighWatermark {
 
 /// The identity and settings of a log.
 #[derive(Clone, Debug)]
-pub struct LogSpec {
+pub(crate) struct LogSpec {
     /// The log's partition.
     pub partition: TopicPartition,
     /// The topic id.
@@ -68,7 +68,7 @@ pub struct LogSpec {
 /// Partition → storage, tell: open the log, or attach to it if it is open; the reply is `Attached`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Attach {
+pub(crate) struct Attach {
     /// The log to open.
     pub spec: LogSpec,
     /// The partition's actor, which receives all further notifications about the log.
@@ -79,7 +79,7 @@ pub struct Attach {
 
 /// The pending acknowledgment of an append; travels to storage and back.
 #[derive(Debug)]
-pub struct AckPort {
+pub(crate) struct AckPort {
     /// The required acks: 0, 1 or -1.
     pub acks: i16,
     /// The deadline for acks=all, in monotonic milliseconds.
@@ -91,7 +91,7 @@ pub struct AckPort {
 /// Partition → storage, tell: append records; the reply is `LogAppended`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct AppendLog {
+pub(crate) struct AppendLog {
     /// The target log.
     pub log: LogId,
     /// The records to append.
@@ -110,7 +110,7 @@ pub(super) struct WriteOut(pub(super) LogId);
 /// Partition → storage, tell: read records; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct ReadLog {
+pub(crate) struct ReadLog {
     /// The target log.
     pub log: LogId,
     /// The fetch offset.
@@ -130,7 +130,7 @@ pub struct ReadLog {
 /// Partition → storage, tell: look up an offset below `limit`; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct FindOffset {
+pub(crate) struct FindOffset {
     /// The target log.
     pub log: LogId,
     /// The offset to look up.
@@ -145,7 +145,7 @@ pub struct FindOffset {
 /// `LogStartMoved`.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct MoveLogStart {
+pub(crate) struct MoveLogStart {
     /// The target log.
     pub log: LogId,
     /// The new log start offset.
@@ -159,7 +159,7 @@ pub struct MoveLogStart {
 /// Partition → storage, tell: look up the end offset of a leader epoch; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct FindEpochEnd {
+pub(crate) struct FindEpochEnd {
     /// The target log.
     pub log: LogId,
     /// The leader epoch to look up.
@@ -171,7 +171,7 @@ pub struct FindEpochEnd {
 /// Partition → storage, tell: list the producers; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct ListProducers {
+pub(crate) struct ListProducers {
     /// The target log.
     pub log: LogId,
     /// The reply port.
@@ -181,7 +181,7 @@ pub struct ListProducers {
 /// Partition → storage, tell: apply new settings.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Reconfigure {
+pub(crate) struct Reconfigure {
     /// The target log.
     pub log: LogId,
     /// The segment and retention settings.
@@ -193,7 +193,7 @@ pub struct Reconfigure {
 /// Partition → storage, tell: close or delete the log; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Release {
+pub(crate) struct Release {
     /// The target log.
     pub log: LogId,
     /// Whether to delete the log.
@@ -206,7 +206,7 @@ pub struct Release {
 /// through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Evict {
+pub(crate) struct Evict {
     /// The log's partition.
     pub partition: TopicPartition,
     /// If set, delete the log and remove its files after this many milliseconds.
@@ -218,7 +218,7 @@ pub struct Evict {
 /// Request handler, engine → storage, ask: the sizes of all logs (DescribeLogDirs).
 #[derive(Message)]
 #[rtype(result = "Vec<LogSize>")]
-pub struct ListLogs;
+pub(crate) struct ListLogs;
 
 /// One log's size.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -235,12 +235,12 @@ pub struct LogSize {
 /// fsynced, with false if anything failed.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct CloseAll(pub ReplyPort<Option<bool>>);
+pub(crate) struct CloseAll(pub ReplyPort<Option<bool>>);
 
 /// Another arbiter's storage actor → storage, tell: the directory went offline.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct DirectoryFailed;
+pub(crate) struct DirectoryFailed;
 
 /// Test harness → storage, tell: panic now.
 #[cfg(test)]

@@ -32,19 +32,21 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use actix::{Actor, Addr, Context};
-pub use dir::{OfflineWatch, StorageDir};
+pub(crate) use dir::{OfflineWatch, StorageDir};
 pub(crate) use follow::{BeginEpoch, FollowLog, FollowerAction};
 use jobs::Jobs;
 pub use listing::DirListing;
 use messages::DirectoryFailed;
-pub use messages::{
+pub use messages::LogSize;
+pub(crate) use messages::{
     AckPort, AppendLog, Attach, CloseAll, Evict, FindEpochEnd, FindOffset, HighWatermark, ListLogs,
-    ListProducers, LogId, LogSize, LogSpec, MoveLogStart, ReadLog, Reconfigure, Release,
+    ListProducers, LogId, LogSpec, MoveLogStart, ReadLog, Reconfigure, Release,
 };
 use ottla_log::storage::{AppendActivity, AppendOutcome};
 use ottla_runtime::{ExitNotice, now, run_interval, tell};
 use ottla_wire::base::{HashMap, TopicPartition};
-pub use set::{AllOffline, Storage, StorageOptions, free_space_rules};
+pub(crate) use set::StorageOptions;
+pub use set::{Storage, free_space_rules};
 use slot::{Slot, Slots};
 pub(crate) use swap::{PendingSwap, SwapLog};
 
@@ -55,7 +57,7 @@ use self::events::{LogLost, LogOwner};
 /// Runs on the same core as the partitions it serves. Owned by [`Storage`]. Only those partitions
 /// feed its mailbox, one message per admitted request. Blocks only for writes to the page cache.
 /// After a panic it restarts: its partitions attach again, and their logs are opened with recovery.
-pub struct StorageActor {
+pub(crate) struct StorageActor {
     dir: Arc<StorageDir>,
     core: usize,
     options: StorageOptions,

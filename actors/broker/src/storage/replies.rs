@@ -88,11 +88,11 @@ pub type DeleteRecordsReply = Result<Offset, PartitionError>;
 
 /// The answer to `EpochEnd`: the largest epoch not above the one asked for and where it ends;
 /// none if that is not known.
-pub type EpochEndReply = Result<Option<(LeaderEpoch, Offset)>, PartitionError>;
+pub(crate) type EpochEndReply = Result<Option<(LeaderEpoch, Offset)>, PartitionError>;
 
 /// The state of one producer in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerInfo {
+pub(crate) struct ProducerInfo {
     /// Its id.
     pub producer_id: ProducerId,
     /// Its epoch.
@@ -108,7 +108,7 @@ pub struct ProducerInfo {
 }
 
 /// The answer to `DescribeProducers`.
-pub type DescribeProducersReply = Result<Vec<ProducerInfo>, PartitionError>;
+pub(crate) type DescribeProducersReply = Result<Vec<ProducerInfo>, PartitionError>;
 
 /// The answer to `Replicate`.
 pub(crate) type ReplicateReply = Result<LogPosition, PartitionError>;

@@ -1,6 +1,5 @@
 //! All log directories of the broker and their actors.
 
-use std::fmt;
 use std::sync::Arc;
 
 use actix::Addr;
@@ -18,7 +17,7 @@ const MAILBOX: usize = 65_536;
 
 /// The broker-wide storage settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StorageOptions {
+pub(crate) struct StorageOptions {
     /// `num.recovery.threads.per.data.dir`.
     pub recovery_threads: usize,
     /// `log.retention.check.interval.ms`.
@@ -45,7 +44,7 @@ impl Default for StorageOptions {
 impl StorageOptions {
     /// Builds the options from the broker's settings.
     #[must_use]
-    pub fn from_settings(settings: &Settings) -> Self {
+    pub(crate) fn from_settings(settings: &Settings) -> Self {
         let checkpoint = settings
             .replica_high_watermark_checkpoint_interval_ms
             .min(settings.log_flush_offset_checkpoint_interval_ms.into())
@@ -71,18 +70,6 @@ pub fn free_space_rules(settings: &Settings) -> FreeSpaceConfig {
     }
 }
 
-/// No log directory can take a new partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AllOffline;
-
-impl fmt::Display for AllOffline {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("every log directory is offline")
-    }
-}
-
-impl std::error::Error for AllOffline {}
-
 /// The log directories of this broker.
 pub struct Storage {
     dirs: Vec<Arc<StorageDir>>,
@@ -91,7 +78,11 @@ pub struct Storage {
 impl Storage {
     /// Starts a storage actor for each directory and core.
     #[must_use]
-    pub fn start(supervisor: &Supervisor, dirs: Vec<LogDir>, options: StorageOptions) -> Arc<Self> {
+    pub(crate) fn start(
+        supervisor: &Supervisor,
+        dirs: Vec<LogDir>,
+        options: StorageOptions,
+    ) -> Arc<Self> {
         let cores = supervisor.cores().count();
         let mut options = options;
         options.open_files /= (dirs.len() * cores).max(1);
@@ -111,34 +102,24 @@ impl Storage {
 
     /// The directories.
     #[must_use]
-    pub fn dirs(&self) -> &[Arc<StorageDir>] {
+    pub(crate) fn dirs(&self) -> &[Arc<StorageDir>] {
         &self.dirs
     }
 
     /// The directory with this `directory.id`.
     #[must_use]
-    pub fn dir(&self, id: Uuid) -> Option<&Arc<StorageDir>> {
+    pub(crate) fn dir(&self, id: Uuid) -> Option<&Arc<StorageDir>> {
         self.dirs.iter().find(|dir| dir.id() == id)
     }
 
     /// Returns the directory that held a partition when the broker started.
     #[must_use]
-    pub fn dir_at_startup(&self, partition: &TopicPartition) -> Option<&Arc<StorageDir>> {
+    pub(crate) fn dir_at_startup(&self, partition: &TopicPartition) -> Option<&Arc<StorageDir>> {
         self.dirs.iter().find(|dir| dir.log_dir().partitions().binary_search(partition).is_ok())
     }
 
-    /// Picks the directory for a new partition: the online one with the fewest logs
-    /// (`LogManager.nextLogDirs`).
-    ///
-    /// # Errors
-    /// Every directory is offline.
-    pub fn next_log_dir(&self) -> Result<&Arc<StorageDir>, AllOffline> {
-        let online = self.dirs.iter().filter(|dir| dir.is_online());
-        online.min_by_key(|dir| dir.log_count()).ok_or(AllOffline)
-    }
-
     /// Sets the callback for when a directory goes offline.
-    pub fn watch(&self, watch: &OfflineWatch) {
+    pub(crate) fn watch(&self, watch: &OfflineWatch) {
         for dir in &self.dirs {
             dir.watch(Arc::clone(watch));
         }
@@ -146,7 +127,7 @@ impl Storage {
 
     /// Shuts down cleanly: closes every log and marks each directory that closed without errors as
     /// clean. Returns true if all did. Partitions should no longer be served at this point.
-    pub async fn close(&self, broker_epoch: i64) -> bool {
+    pub(crate) async fn close(&self, broker_epoch: i64) -> bool {
         let mut all_good = true;
         for dir in &self.dirs {
             let mut good = dir.is_online();

@@ -32,7 +32,7 @@ use ottla_wire::base::{
 };
 use ottla_wire::record::Header;
 use queue::Queue;
-pub use responses::PartitionResponse;
+pub(crate) use responses::PartitionResponse;
 
 use super::{Metadata, Partitioner};
 
@@ -94,7 +94,7 @@ pub struct RecordMetadata {
 
 /// One batch of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionBatch {
+pub(crate) struct PartitionBatch {
     /// The destination partition.
     pub partition: TopicPartition,
     /// The encoded batch.
@@ -103,7 +103,7 @@ pub struct PartitionBatch {
 
 /// An action for the actor to perform.
 #[derive(Debug, PartialEq)]
-pub enum Output<W> {
+pub(crate) enum Output<W> {
     /// Send these batches, at most one per partition, and report the response under `id`.
     Send {
         /// The request id.
@@ -129,7 +129,7 @@ pub enum Output<W> {
 }
 
 /// The outputs of one or more calls, in order.
-pub type Outputs<W> = Vec<Output<W>>;
+pub(crate) type Outputs<W> = Vec<Output<W>>;
 
 /// A record that waits for its topic's metadata.
 struct Unresolved<W> {
@@ -157,7 +157,7 @@ enum ProducerIdState {
 }
 
 /// Tracks records from acceptance to completion.
-pub struct Accumulator<W> {
+pub(crate) struct Accumulator<W> {
     config: AccumulatorConfig,
     partitioner: Partitioner,
     unresolved: BTreeMap<TopicName, Waiting<W>>,
@@ -185,7 +185,7 @@ impl<W> Accumulator<W> {
     /// Creates an empty accumulator. `seed` seeds the choice of partition for records without a
     /// key.
     #[must_use]
-    pub fn new(config: AccumulatorConfig, seed: u64) -> Self {
+    pub(crate) fn new(config: AccumulatorConfig, seed: u64) -> Self {
         let identity =
             if config.idempotent { ProducerIdState::Missing } else { ProducerIdState::NotNeeded };
         let (strategy, ignore) = (config.strategy, config.ignore_keys);
@@ -209,12 +209,12 @@ impl<W> Accumulator<W> {
 
     /// Whether every record has completed.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.outstanding.is_empty()
     }
 
     /// Accepts a record.
-    pub fn on_record(
+    pub(crate) fn on_record(
         &mut self,
         now: Tick,
         metadata: &Metadata,
@@ -244,7 +244,7 @@ impl<W> Accumulator<W> {
 
     /// Re-examines the records that wait for metadata. `failed` lists the topics that could not be
     /// described, with their error codes.
-    pub fn on_metadata(
+    pub(crate) fn on_metadata(
         &mut self,
         now: Tick,
         metadata: &Metadata,
@@ -284,18 +284,18 @@ impl<W> Accumulator<W> {
     }
 
     /// The topics whose metadata some records are waiting for.
-    pub fn unresolved_topics(&self) -> impl Iterator<Item = &TopicName> {
+    pub(crate) fn unresolved_topics(&self) -> impl Iterator<Item = &TopicName> {
         self.unresolved.keys()
     }
 
     /// Sets the producer id and epoch that a broker assigned.
-    pub fn on_producer_id(&mut self, id: ProducerId, epoch: ProducerEpoch) {
+    pub(crate) fn on_producer_id(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         self.identity = ProducerIdState::Known(id, epoch);
     }
 
     /// Handles a failed producer id request. A retriable error causes another request; any other
     /// fails all records.
-    pub fn on_producer_id_error(&mut self, error: ProduceError, out: &mut Outputs<W>) {
+    pub(crate) fn on_producer_id_error(&mut self, error: ProduceError, out: &mut Outputs<W>) {
         self.identity = ProducerIdState::Missing;
         if !error.is_retriable() {
             self.abort(error, out);
@@ -303,7 +303,7 @@ impl<W> Accumulator<W> {
     }
 
     /// Makes all lingering batches ready to send.
-    pub fn skip_linger(&mut self) {
+    pub(crate) fn skip_linger(&mut self) {
         self.no_linger_before = self.next_number;
         for partition in &self.busy {
             if let Some(queue) = self.partitions.get_mut(partition) {
@@ -313,14 +313,14 @@ impl<W> Accumulator<W> {
     }
 
     /// Makes all records ready to send. [`Output::Flushed`] is emitted once they have completed.
-    pub fn on_flush(&mut self, token: u64, out: &mut Outputs<W>) {
+    pub(crate) fn on_flush(&mut self, token: u64, out: &mut Outputs<W>) {
         self.skip_linger();
         self.flushes.push((self.next_number, token));
         self.finish_flushes(out);
     }
 
     /// Fails all incomplete records.
-    pub fn abort(&mut self, error: ProduceError, out: &mut Outputs<W>) {
+    pub(crate) fn abort(&mut self, error: ProduceError, out: &mut Outputs<W>) {
         for (_, waiting) in std::mem::take(&mut self.unresolved) {
             self.fail(waiting.records, error, out);
         }

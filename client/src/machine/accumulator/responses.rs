@@ -10,7 +10,7 @@ use super::{Accumulator, Output, Outputs, ProduceError, ProducerIdState};
 
 /// The leader's response for one batch of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionResponse {
+pub(crate) struct PartitionResponse {
     /// The partition the batch was for.
     pub partition: TopicPartition,
     /// Kafka's error code; 0 is success.
@@ -26,7 +26,7 @@ pub struct PartitionResponse {
 impl<W> Accumulator<W> {
     /// Handles a response. A partition that is missing from it is retried, as if there were no
     /// response.
-    pub fn on_response(
+    pub(crate) fn on_response(
         &mut self,
         now: Tick,
         request: u64,
@@ -46,7 +46,7 @@ impl<W> Accumulator<W> {
     }
 
     /// Completes the batches of an acks=0 request once it has been sent.
-    pub fn on_sent(&mut self, request: u64, out: &mut Outputs<W>) {
+    pub(crate) fn on_sent(&mut self, request: u64, out: &mut Outputs<W>) {
         for partition in self.finish_request(request) {
             let queue = self.partitions.get_mut(&partition);
             if let Some(batch) = queue.and_then(|queue| queue.take_sent(request)) {
@@ -57,7 +57,7 @@ impl<W> Accumulator<W> {
     }
 
     /// Handles a request that got no response because of a disconnect or a timeout.
-    pub fn on_no_response(&mut self, now: Tick, request: u64, out: &mut Outputs<W>) {
+    pub(crate) fn on_no_response(&mut self, now: Tick, request: u64, out: &mut Outputs<W>) {
         for partition in self.finish_request(request) {
             out.push(Output::NeedMetadata(partition.topic.clone()));
             self.retry_sent(now, request, &partition, None, out);

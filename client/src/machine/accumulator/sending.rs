@@ -14,7 +14,7 @@ const MAX_IDEMPOTENT_IN_FLIGHT: usize = 5;
 impl<W> Accumulator<W> {
     /// Expires old records and sends ready batches. Call it after every input and at
     /// [`next_deadline`](Self::next_deadline).
-    pub fn poll(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs<W>) {
+    pub(crate) fn poll(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs<W>) {
         self.polled_ms = now.monotonic_ms;
         self.expire(now, out);
         if self.busy.is_empty() {
@@ -42,7 +42,7 @@ impl<W> Accumulator<W> {
 
     /// When [`poll`](Self::poll) is due next if nothing happens, in monotonic milliseconds.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<u64> {
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
         let waiting = self.unresolved.values().flat_map(|waiting| &waiting.records);
         let blocked = waiting.map(|one| one.accepted_ms.saturating_add(self.config.max_block_ms));
         let queues = self.busy.iter().filter_map(|partition| self.partitions.get(partition));

@@ -39,7 +39,7 @@ use super::Metadata;
 
 /// A ListOffsets query for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OffsetQuery {
+pub(crate) struct OffsetQuery {
     /// The partition.
     pub partition: TopicPartition,
     /// The target: -2 for the earliest offset, -1 for the latest, otherwise the first record at or
@@ -51,7 +51,7 @@ pub struct OffsetQuery {
 
 /// An OffsetForLeaderEpoch query that validates a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EpochQuery {
+pub(crate) struct EpochQuery {
     /// The partition.
     pub partition: TopicPartition,
     /// The epoch whose end offset is requested.
@@ -62,7 +62,7 @@ pub struct EpochQuery {
 
 /// An action for the actor to perform.
 #[derive(Debug, PartialEq)]
-pub enum Output {
+pub(crate) enum Output {
     /// Send a Fetch request and pass the response to [`Fetcher::on_fetched`].
     Fetch {
         /// The request id.
@@ -102,7 +102,7 @@ pub enum Output {
 }
 
 /// The actions for the actor, in order.
-pub type Outputs = Vec<Output>;
+pub(crate) type Outputs = Vec<Output>;
 
 /// An in-flight request to a broker or to the coordinator.
 #[derive(Debug)]
@@ -121,7 +121,7 @@ struct Node {
 
 /// The fetch state machine.
 #[derive(Debug)]
-pub struct Fetcher {
+pub(crate) struct Fetcher {
     config: FetcherConfig,
     partitions: BTreeMap<TopicPartition, Partition>,
     nodes: BTreeMap<BrokerId, Node>,
@@ -140,7 +140,7 @@ pub struct Fetcher {
 impl Fetcher {
     /// Creates a fetcher without an assignment.
     #[must_use]
-    pub fn new(config: FetcherConfig) -> Self {
+    pub(crate) fn new(config: FetcherConfig) -> Self {
         Self {
             config,
             partitions: BTreeMap::new(),
@@ -157,13 +157,13 @@ impl Fetcher {
 
     /// The fetcher's settings.
     #[must_use]
-    pub fn config(&self) -> &FetcherConfig {
+    pub(crate) fn config(&self) -> &FetcherConfig {
         &self.config
     }
 
     /// Replaces the assignment. Retained partitions keep their positions. New ones start at the
     /// group's committed offset if `committed` is set, or else follow the reset policy.
-    pub fn assign(&mut self, wanted: &BTreeSet<TopicPartition>, committed: bool) {
+    pub(crate) fn assign(&mut self, wanted: &BTreeSet<TopicPartition>, committed: bool) {
         self.partitions.retain(|partition, _| wanted.contains(partition));
         self.fetched.retain(|fetched| wanted.contains(&fetched.partition));
         self.errors.retain(|error| wanted.contains(error.partition()));
@@ -177,18 +177,18 @@ impl Fetcher {
     }
 
     /// The assigned partitions.
-    pub fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
+    pub(crate) fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
         self.partitions.keys()
     }
 
     /// Whether a partition is assigned.
     #[must_use]
-    pub fn is_assigned(&self, partition: &TopicPartition) -> bool {
+    pub(crate) fn is_assigned(&self, partition: &TopicPartition) -> bool {
         self.partitions.contains_key(partition)
     }
 
     /// Seeks to a position. Returns false if the partition is not assigned.
-    pub fn seek(&mut self, partition: &TopicPartition, to: Position) -> bool {
+    pub(crate) fn seek(&mut self, partition: &TopicPartition, to: Position) -> bool {
         let version = self.new_version();
         let Some(state) = self.partitions.get_mut(partition) else { return false };
         let leader = state.leader_epoch;
@@ -199,7 +199,7 @@ impl Fetcher {
 
     /// Seeks to the beginning, the end or a timestamp. Returns false if the partition is not
     /// assigned.
-    pub fn seek_to(&mut self, partition: &TopicPartition, to: SeekTo) -> bool {
+    pub(crate) fn seek_to(&mut self, partition: &TopicPartition, to: SeekTo) -> bool {
         let version = self.new_version();
         let Some(state) = self.partitions.get_mut(partition) else { return false };
         state.reset(Phase::Seek(to), version);
@@ -214,7 +214,7 @@ impl Fetcher {
     }
 
     /// Pauses or resumes a partition. Returns false if it is not assigned.
-    pub fn pause(&mut self, partition: &TopicPartition, paused: bool) -> bool {
+    pub(crate) fn pause(&mut self, partition: &TopicPartition, paused: bool) -> bool {
         let state = self.partitions.get_mut(partition);
         state.is_some_and(|state| {
             state.paused = paused;
@@ -223,19 +223,19 @@ impl Fetcher {
     }
 
     /// The paused partitions.
-    pub fn paused(&self) -> impl Iterator<Item = &TopicPartition> {
+    pub(crate) fn paused(&self) -> impl Iterator<Item = &TopicPartition> {
         self.partitions.iter().filter(|(_, state)| state.paused).map(|(partition, _)| partition)
     }
 
     /// The position in a partition, once it is known.
     #[must_use]
-    pub fn position(&self, partition: &TopicPartition) -> Option<Position> {
+    pub(crate) fn position(&self, partition: &TopicPartition) -> Option<Position> {
         self.partitions.get(partition)?.valid_position()
     }
 
     /// The positions of all partitions that have one.
     #[must_use]
-    pub fn positions(&self) -> BTreeMap<TopicPartition, Position> {
+    pub(crate) fn positions(&self) -> BTreeMap<TopicPartition, Position> {
         let known = self.partitions.iter();
         known.filter_map(|(name, state)| Some((name.clone(), state.valid_position()?))).collect()
     }
@@ -243,14 +243,14 @@ impl Fetcher {
     /// The positions at the start of the application's last poll. Records before them count as
     /// processed.
     #[must_use]
-    pub fn processed(&self) -> BTreeMap<TopicPartition, Position> {
+    pub(crate) fn processed(&self) -> BTreeMap<TopicPartition, Position> {
         let known = self.partitions.iter();
         known.filter_map(|(name, state)| Some((name.clone(), state.processed?))).collect()
     }
 
     /// The consumer lag in a partition at this isolation level, according to the last response.
     #[must_use]
-    pub fn lag(&self, partition: &TopicPartition) -> Option<i64> {
+    pub(crate) fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         let state = self.partitions.get(partition)?;
         let end = match self.config.isolation {
             IsolationLevel::ReadUncommitted => state.high_watermark,
@@ -261,12 +261,13 @@ impl Fetcher {
 
     /// The log start offset of a partition, according to the last response.
     #[must_use]
-    pub fn log_start(&self, partition: &TopicPartition) -> Option<Offset> {
+    #[cfg(test)]
+    pub(crate) fn log_start(&self, partition: &TopicPartition) -> Option<Offset> {
         Some(self.partitions.get(partition)?.log_start).filter(|start| start.0 >= 0)
     }
 
     /// Notes that the application polls again, so all records returned before count as processed.
-    pub fn on_application_poll(&mut self) {
+    pub(crate) fn on_application_poll(&mut self) {
         for partition in std::mem::take(&mut self.touched) {
             if let Some(state) = self.partitions.get_mut(&partition) {
                 state.processed = state.valid_position();
@@ -276,7 +277,7 @@ impl Fetcher {
 
     /// Whether [`take`](Self::take) has records or an error to return.
     #[must_use]
-    pub fn has_records(&self) -> bool {
+    pub(crate) fn has_records(&self) -> bool {
         let ready = |fetched: &Fetched| {
             let state = self.partitions.get(&fetched.partition);
             state.is_some_and(|state| !state.paused && state.broken.is_none())
@@ -289,7 +290,7 @@ impl Fetcher {
     /// # Errors
     /// A partition cannot be read. Corrupt records are reported on every call until the application
     /// seeks or pauses, but only when there are no other records to return.
-    pub fn take(&mut self, limit: usize) -> Result<Vec<ConsumerRecord>, FetchError> {
+    pub(crate) fn take(&mut self, limit: usize) -> Result<Vec<ConsumerRecord>, FetchError> {
         if let Some(error) = self.errors.pop_front() {
             return Err(error);
         }
@@ -354,12 +355,12 @@ impl Fetcher {
     /// Whether the application has freed buffer space, so that a [`poll`](Self::poll) may fetch
     /// more.
     #[must_use]
-    pub fn has_freed_space(&self) -> bool {
+    pub(crate) fn has_freed_space(&self) -> bool {
         self.drained
     }
 
     /// Emits the requests that are due.
-    pub fn poll(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs) {
+    pub(crate) fn poll(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs) {
         self.drained = false;
         self.apply_policy(now);
         self.check_leader_changes(metadata, out);
@@ -369,7 +370,7 @@ impl Fetcher {
 
     /// The time of the next poll if no event comes first, in monotonic milliseconds.
     #[must_use]
-    pub fn next_deadline(&self, now: Tick) -> Option<u64> {
+    pub(crate) fn next_deadline(&self, now: Tick) -> Option<u64> {
         let partitions = self.partitions.values().filter(|state| !state.lookup_in_flight);
         let partitions = partitions.map(|state| state.not_before);
         let nodes = self.nodes.values().filter(|node| !node.fetching).map(|node| node.not_before);
@@ -440,7 +441,7 @@ impl Fetcher {
 
     /// Returns the requests that close the fetch sessions.
     #[must_use]
-    pub fn close(&mut self) -> Vec<(BrokerId, FetchRequest)> {
+    pub(crate) fn close(&mut self) -> Vec<(BrokerId, FetchRequest)> {
         self.partitions.clear();
         self.fetched.clear();
         let closing = self.nodes.iter_mut();

@@ -145,7 +145,7 @@ impl Fetcher {
     }
 
     /// Applies the group's committed offsets. Partitions without one follow the reset policy.
-    pub fn on_committed(&mut self, id: u64, offsets: &BTreeMap<TopicPartition, Position>) {
+    pub(crate) fn on_committed(&mut self, id: u64, offsets: &BTreeMap<TopicPartition, Position>) {
         for partition in self.finish_lookup(id).into_keys() {
             let version = self.new_version();
             let Some(state) = self.partitions.get_mut(&partition) else { continue };
@@ -160,7 +160,7 @@ impl Fetcher {
     }
 
     /// Handles a ListOffsets response.
-    pub fn on_offsets(
+    pub(crate) fn on_offsets(
         &mut self,
         now: Tick,
         id: u64,
@@ -198,7 +198,7 @@ impl Fetcher {
     }
 
     /// Handles an OffsetForLeaderEpoch response.
-    pub fn on_epoch_ends(
+    pub(crate) fn on_epoch_ends(
         &mut self,
         now: Tick,
         id: u64,
@@ -270,7 +270,7 @@ impl Fetcher {
     }
 
     /// Handles an offset lookup that got no response.
-    pub fn on_lookup_failed(&mut self, now: Tick, id: u64, out: &mut Outputs) {
+    pub(crate) fn on_lookup_failed(&mut self, now: Tick, id: u64, out: &mut Outputs) {
         let of_leader = self.in_flight.get(&id).is_some_and(|request| request.node.is_some());
         let partitions = self.finish_lookup(id);
         self.back_off(now, partitions.keys());

@@ -13,7 +13,7 @@ use super::{FetchError, Fetcher, Output, Outputs};
 
 impl Fetcher {
     /// Handles a Fetch response. Returns whether the application has something to take.
-    pub fn on_fetched(
+    pub(crate) fn on_fetched(
         &mut self,
         now: Tick,
         id: u64,
@@ -127,7 +127,7 @@ impl Fetcher {
     }
 
     /// Handles a fetch that got no response.
-    pub fn on_fetch_failed(&mut self, now: Tick, id: u64, out: &mut Outputs) {
+    pub(crate) fn on_fetch_failed(&mut self, now: Tick, id: u64, out: &mut Outputs) {
         let node = self.in_flight.get(&id).and_then(|request| request.node);
         let topics: BTreeSet<TopicName> =
             self.finish_request(id).into_keys().map(|partition| partition.topic).collect();

@@ -8,7 +8,7 @@ use crate::machine::fetcher::Position;
 
 /// Commits the changed offsets every `auto.commit.interval.ms`.
 #[derive(Clone, Debug)]
-pub struct AutoCommit {
+pub(crate) struct AutoCommit {
     interval_ms: u64,
     next_at: u64,
     committed: BTreeMap<TopicPartition, Position>,
@@ -17,19 +17,19 @@ pub struct AutoCommit {
 impl AutoCommit {
     /// Schedules the first commit one interval from now.
     #[must_use]
-    pub fn new(interval_ms: u64, now: Tick) -> Self {
+    pub(crate) fn new(interval_ms: u64, now: Tick) -> Self {
         let next_at = now.monotonic_ms.saturating_add(interval_ms);
         Self { interval_ms, next_at, committed: BTreeMap::new() }
     }
 
     /// The time of the next commit, in monotonic milliseconds.
     #[must_use]
-    pub fn next_deadline(&self) -> u64 {
+    pub(crate) fn next_deadline(&self) -> u64 {
         self.next_at
     }
 
     /// The offsets in `done` to commit now. `None` if no commit is due or nothing has changed.
-    pub fn due(
+    pub(crate) fn due(
         &mut self,
         now: Tick,
         done: BTreeMap<TopicPartition, Position>,
@@ -45,14 +45,14 @@ impl AutoCommit {
     }
 
     /// Skips a due commit, for when the member cannot commit.
-    pub fn skip(&mut self, now: Tick) {
+    pub(crate) fn skip(&mut self, now: Tick) {
         if now.monotonic_ms >= self.next_at {
             self.next_at = now.monotonic_ms.saturating_add(self.interval_ms);
         }
     }
 
     /// Notes a failed commit, so that the next one includes all offsets again.
-    pub fn on_failed(&mut self) {
+    pub(crate) fn on_failed(&mut self) {
         self.committed.clear();
     }
 }

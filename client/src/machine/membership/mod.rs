@@ -18,7 +18,7 @@ mod responses;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-pub use commit::AutoCommit;
+pub(crate) use commit::AutoCommit;
 pub use config::MembershipConfig;
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{Tick, TopicName, TopicPartition};
@@ -42,7 +42,7 @@ pub struct Identity {
 
 /// An action for the actor to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
+pub(crate) enum Output {
     /// Stop fetching these partitions, notify the listener, then call [`Membership::on_revoked`].
     Revoke {
         /// The partitions to revoke.
@@ -86,7 +86,7 @@ pub enum Output {
 }
 
 /// The actions for the actor, in order.
-pub type Outputs = Vec<Output>;
+pub(crate) type Outputs = Vec<Output>;
 
 /// The step that follows a revocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +110,7 @@ enum Stage {
 
 /// The group membership state machine.
 #[derive(Debug)]
-pub struct Membership {
+pub(crate) struct Membership {
     config: MembershipConfig,
     stage: Stage,
     member_id: String,
@@ -145,7 +145,7 @@ pub struct Membership {
 impl Membership {
     /// Creates a member that has not joined and has no subscription.
     #[must_use]
-    pub fn new(config: MembershipConfig) -> Self {
+    pub(crate) fn new(config: MembershipConfig) -> Self {
         Self {
             config,
             stage: Stage::Idle,
@@ -172,13 +172,13 @@ impl Membership {
 
     /// The membership settings.
     #[must_use]
-    pub fn config(&self) -> &MembershipConfig {
+    pub(crate) fn config(&self) -> &MembershipConfig {
         &self.config
     }
 
     /// The member's identity in its group.
     #[must_use]
-    pub fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> Identity {
         Identity {
             generation: self.generation,
             member_id: self.member_id.clone(),
@@ -188,41 +188,41 @@ impl Membership {
 
     /// The partitions that the member owns.
     #[must_use]
-    pub fn owned(&self) -> &Partitions {
+    pub(crate) fn owned(&self) -> &Partitions {
         &self.owned
     }
 
     /// The subscribed topics.
     #[must_use]
-    pub fn topics(&self) -> &BTreeSet<TopicName> {
+    pub(crate) fn topics(&self) -> &BTreeSet<TopicName> {
         &self.topics
     }
 
     /// The topics of the whole group, if this member is the group leader.
-    pub fn led_topics(&self) -> impl Iterator<Item = &TopicName> {
+    pub(crate) fn led_topics(&self) -> impl Iterator<Item = &TopicName> {
         self.led.iter().filter(|_| self.is_leader)
     }
 
     /// Whether partitions are being revoked or assigned. The application gets no records meanwhile.
     #[must_use]
-    pub fn is_changing_assignment(&self) -> bool {
+    pub(crate) fn is_changing_assignment(&self) -> bool {
         matches!(self.stage, Stage::Revoking(..) | Stage::Assigning(_))
     }
 
     /// Replaces the subscription. With no topics, the member leaves its group.
-    pub fn subscribe(&mut self, topics: BTreeSet<TopicName>) {
+    pub(crate) fn subscribe(&mut self, topics: BTreeSet<TopicName>) {
         self.failed &= topics == self.topics;
         self.topics = topics;
         self.rejoin |= self.topics != self.joined_topics;
     }
 
     /// Requests a rebalance.
-    pub fn rejoin(&mut self) {
+    pub(crate) fn rejoin(&mut self) {
         self.rejoin = true;
     }
 
     /// Makes the group leader rejoin if a topic has appeared or a partition count has changed.
-    pub fn on_metadata(&mut self, metadata: &Metadata) {
+    pub(crate) fn on_metadata(&mut self, metadata: &Metadata) {
         let stable = matches!(self.stage, Stage::Idle | Stage::Synced(_) | Stage::Assigning(_));
         if self.is_leader && stable && self.generation >= 0 {
             let known = |(topic, count): (&TopicName, &i32)| {
@@ -236,7 +236,7 @@ impl Membership {
 
     /// Emits the actions that are due. `in_poll` is whether the application is waiting for records,
     /// and `last_poll_at` is when it last did, in monotonic milliseconds.
-    pub fn poll(&mut self, now: Tick, in_poll: bool, last_poll_at: u64, out: &mut Outputs) {
+    pub(crate) fn poll(&mut self, now: Tick, in_poll: bool, last_poll_at: u64, out: &mut Outputs) {
         if self.failed {
             return;
         }
@@ -260,7 +260,7 @@ impl Membership {
 
     /// The time of the next poll if no event comes first, in monotonic milliseconds.
     #[must_use]
-    pub fn next_deadline(&self, in_poll: bool, last_poll_at: u64) -> Option<u64> {
+    pub(crate) fn next_deadline(&self, in_poll: bool, last_poll_at: u64) -> Option<u64> {
         if self.failed || self.topics.is_empty() {
             return None;
         }
@@ -275,7 +275,7 @@ impl Membership {
 
     /// Whether the application must poll before the member can proceed.
     #[must_use]
-    pub fn awaits_application(&self) -> bool {
+    pub(crate) fn awaits_application(&self) -> bool {
         let idle = matches!(self.stage, Stage::Idle) && self.rejoin && !self.topics.is_empty();
         !self.failed && (self.poll_expired || idle || matches!(self.stage, Stage::Synced(_)))
     }
@@ -330,7 +330,7 @@ impl Membership {
     }
 
     /// Leaves the group. Only a dynamic member that has joined sends LeaveGroup.
-    pub fn leave(&mut self, out: &mut Outputs) {
+    pub(crate) fn leave(&mut self, out: &mut Outputs) {
         if self.is_member() && self.config.instance_id.is_none() {
             out.push(Output::Leave(self.identity()));
         }
@@ -438,7 +438,7 @@ impl Membership {
     }
 
     /// Continues after the listener has handled a revocation.
-    pub fn on_revoked(&mut self, out: &mut Outputs) {
+    pub(crate) fn on_revoked(&mut self, out: &mut Outputs) {
         match std::mem::replace(&mut self.stage, Stage::Idle) {
             Stage::Revoking(_, Next::Join) if self.lost || self.topics.is_empty() => {
                 self.rejoin = true;
@@ -454,7 +454,7 @@ impl Membership {
     }
 
     /// Continues after the listener has handled an assignment.
-    pub fn on_assigned(&mut self) {
+    pub(crate) fn on_assigned(&mut self) {
         if matches!(self.stage, Stage::Assigning(_)) {
             self.stage = Stage::Idle;
         }

@@ -10,7 +10,7 @@ use crate::machine::assignor::{Assignor, Member, Subscription, protocol};
 
 impl Membership {
     /// Handles a JoinGroup response; `None` if there was no response.
-    pub fn on_joined(
+    pub(crate) fn on_joined(
         &mut self,
         now: Tick,
         id: u64,
@@ -58,7 +58,7 @@ impl Membership {
 
     /// Computes the assignment as group leader, once the metadata of the group's topics has
     /// arrived.
-    pub fn on_topics(&mut self, metadata: &Metadata, out: &mut Outputs) {
+    pub(crate) fn on_topics(&mut self, metadata: &Metadata, out: &mut Outputs) {
         let (Stage::Choosing(members), Some(assignor)) = (&self.stage, self.assignor) else {
             return;
         };
@@ -82,7 +82,7 @@ impl Membership {
     }
 
     /// Handles a SyncGroup response; `None` if there was no response.
-    pub fn on_synced(
+    pub(crate) fn on_synced(
         &mut self,
         now: Tick,
         id: u64,
@@ -105,7 +105,7 @@ impl Membership {
     }
 
     /// Handles the response to a Heartbeat sent in `generation`; `None` if there was no response.
-    pub fn on_heartbeat(
+    pub(crate) fn on_heartbeat(
         &mut self,
         now: Tick,
         generation: i32,
@@ -136,7 +136,7 @@ impl Membership {
     }
 
     /// Handles a membership error from any coordinator request.
-    pub fn on_member_error(&mut self, error: ResponseError, out: &mut Outputs) {
+    pub(crate) fn on_member_error(&mut self, error: ResponseError, out: &mut Outputs) {
         use ResponseError as E;
         match error {
             E::UnknownMemberId => self.reset_member(),
@@ -149,7 +149,7 @@ impl Membership {
     }
 
     /// Fails the membership permanently: the group cannot be joined.
-    pub fn on_fatal_error(&mut self, error: ResponseError, out: &mut Outputs) {
+    pub(crate) fn on_fatal_error(&mut self, error: ResponseError, out: &mut Outputs) {
         self.fail(error, out);
     }
 

@@ -23,7 +23,7 @@ pub struct Waiter(pub u64);
 
 impl Waiter {
     /// No waiter: the response is discarded.
-    pub const NONE: Self = Self(0);
+    pub(crate) const NONE: Self = Self(0);
 }
 
 /// The client that sent a request.

@@ -127,13 +127,8 @@ impl GroupCoordinator {
         self
     }
 
-    /// Replaces the settings.
-    pub fn set_settings(&mut self, settings: GroupSettings) {
-        self.settings = settings;
-    }
-
     /// Applies a log record. This is the only place where persistent state changes.
-    pub fn apply(&mut self, record: GroupRecord) {
+    pub(crate) fn apply(&mut self, record: GroupRecord) {
         self.foreign.replaced_by(&record);
         match record {
             GroupRecord::Offset(key, Some(offset)) => {
@@ -197,7 +192,7 @@ impl GroupCoordinator {
 
     /// Whether the log has been loaded.
     #[must_use]
-    pub fn is_loaded(&self) -> bool {
+    pub(crate) fn is_loaded(&self) -> bool {
         self.loaded
     }
 

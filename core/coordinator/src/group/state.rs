@@ -33,7 +33,7 @@ pub enum GroupState {
 impl GroupState {
     /// The state's name as Kafka prints it.
     #[must_use]
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
             Self::PreparingRebalance => "PreparingRebalance",

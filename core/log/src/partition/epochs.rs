@@ -4,7 +4,7 @@ use ottla_wire::base::{LeaderEpoch, Offset};
 
 /// One leader epoch and the first offset written in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EpochEntry {
+pub(crate) struct EpochEntry {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
     /// The offset of the first record written in this epoch.
@@ -20,19 +20,19 @@ pub struct LeaderEpochCache {
 impl LeaderEpochCache {
     /// The epochs, oldest first.
     #[must_use]
-    pub fn entries(&self) -> &[EpochEntry] {
+    pub(crate) fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
     /// The newest epoch that has records.
     #[must_use]
-    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
+    pub(crate) fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.epoch)
     }
 
     /// Records that `epoch` starts at `start_offset`. Returns true if the cache changed and must be
     /// persisted.
-    pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
+    pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         if epoch.0 < 0 || start_offset.0 < 0 {
             return false;
         }
@@ -53,7 +53,7 @@ impl LeaderEpochCache {
 
     /// Returns the epoch that contains `offset`.
     #[must_use]
-    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
+    pub(crate) fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
         after.checked_sub(1).and_then(|i| self.entries.get(i)).map(|entry| entry.epoch)
     }
@@ -79,14 +79,14 @@ impl LeaderEpochCache {
     }
 
     /// Removes the epochs that start at or after `end_offset`; returns true if anything changed.
-    pub fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
+    pub(crate) fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start_offset < end_offset);
         before != self.entries.len()
     }
 
     /// Removes the epochs before `start_offset`; the epoch that contains it then starts there.
-    pub fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
+    pub(crate) fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
         let keep = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(first) = keep.checked_sub(1) else { return false };
         let changed = self.entries.get(first).is_some_and(|e| e.start_offset < start_offset);

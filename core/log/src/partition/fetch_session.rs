@@ -68,7 +68,7 @@ pub struct FetchedState {
 
 /// A partition cached in a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SessionPartition {
+pub(crate) struct SessionPartition {
     /// The client's latest fetch parameters for this partition.
     pub request: FetchRequestPartition,
     sent_high_watermark: Offset,
@@ -105,7 +105,7 @@ type Key = (TopicRef, i32);
 /// The state of one session. Partitions keep the client's order, but one that returned records
 /// moves to the end, so that every partition gets its share of `max.bytes`.
 #[derive(Debug)]
-pub struct FetchSession {
+pub(crate) struct FetchSession {
     /// Whether the session identifies topics by id instead of by name.
     pub uses_topic_ids: bool,
     /// Whether the session belongs to a follower instead of a client.
@@ -124,7 +124,7 @@ pub struct FetchSession {
 impl FetchSession {
     /// Creates an empty session at `now_ms`.
     #[must_use]
-    pub fn new(now_ms: u64, uses_topic_ids: bool, privileged: bool) -> Self {
+    pub(crate) fn new(now_ms: u64, uses_topic_ids: bool, privileged: bool) -> Self {
         Self {
             uses_topic_ids,
             privileged,
@@ -139,23 +139,23 @@ impl FetchSession {
 
     /// The number of partitions in the session.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.order.len()
     }
 
     /// Whether the session has no partitions.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
 
     /// The session's partitions, in the order they are served.
-    pub fn partitions(&self) -> impl Iterator<Item = &FetchRequestPartition> {
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = &FetchRequestPartition> {
         self.order.values().map(|partition| &partition.request)
     }
 
     /// Adds a partition or updates its fetch parameters.
-    pub fn set(&mut self, request: FetchRequestPartition) {
+    pub(crate) fn set(&mut self, request: FetchRequestPartition) {
         let key = (request.topic.clone(), request.partition);
         let known = self.ranks.get(&key).and_then(|rank| self.order.get_mut(rank));
         match known {
@@ -169,7 +169,7 @@ impl FetchSession {
     }
 
     /// Removes a partition.
-    pub fn forget(&mut self, topic: TopicRef, partition: i32) {
+    pub(crate) fn forget(&mut self, topic: TopicRef, partition: i32) {
         if let Some(rank) = self.ranks.remove(&(topic, partition)) {
             self.order.remove(&rank);
         }
@@ -177,7 +177,7 @@ impl FetchSession {
 
     /// Returns whether the response must include this partition, and records the offsets sent. A
     /// partition with records moves to the end.
-    pub fn update_for_response(
+    pub(crate) fn update_for_response(
         &mut self,
         topic: &TopicRef,
         partition: i32,

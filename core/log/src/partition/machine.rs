@@ -539,7 +539,7 @@ impl<A, W> PartitionMachine<A, W> {
     }
 
     /// Updates a follower's log end offset, which may advance the high watermark.
-    pub fn update_follower_offset(
+    pub(crate) fn update_follower_offset(
         &mut self,
         id: BrokerId,
         log_end: Offset,

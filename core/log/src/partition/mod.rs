@@ -20,23 +20,21 @@ mod replicas;
 mod role;
 mod session_cache;
 
-pub use epochs::{EpochEntry, LeaderEpochCache};
+#[cfg(test)]
+pub(crate) use epochs::EpochEntry;
+pub use epochs::LeaderEpochCache;
 pub use error::PartitionError;
-pub use fetch_session::{
-    FetchRequestPartition, FetchSession, FetchedState, SessionPartition, TopicRef, dedup_partitions,
-};
+pub use fetch_session::{FetchRequestPartition, FetchedState, TopicRef, dedup_partitions};
 pub use follower_session::{FollowerSession, ReadAction};
 pub use machine::{
     AppendEffect, Isolation, Leadership, LogBounds, Output, PartitionMachine, PartitionRules,
     ReadPlan, ReadRequest, WakeReason,
 };
-pub use producer_snapshot::{SnapshotError, decode_snapshot, encode_snapshot};
-pub(crate) use producers::ProducerUndo;
-pub use producers::{
-    BATCHES_TO_RETAIN, BatchMetadata, DEFAULT_MAX_PRODUCERS, ProducerBatch, ProducerState,
-    ProducerStates, SequenceError, SequenceVerdict,
-};
-pub use purgatory::{DEFAULT_MAX_WAITERS, Purgatory, RequestId};
+pub(crate) use producer_snapshot::encode_snapshot;
+pub use producer_snapshot::{SnapshotError, decode_snapshot};
+pub use producers::{BatchMetadata, ProducerState, ProducerStates, SequenceError};
+pub(crate) use producers::{ProducerBatch, ProducerUndo, SequenceVerdict};
+pub use purgatory::{DEFAULT_MAX_WAITERS, RequestId};
 pub use replicas::IsrProposal;
 pub use session_cache::{
     FetchConclusion, FetchContext, FetchSessions, SessionError, SessionKind, SessionRequest,

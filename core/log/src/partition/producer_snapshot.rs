@@ -70,7 +70,7 @@ impl std::error::Error for SnapshotError {}
 
 /// Encodes `states` as a snapshot file.
 #[must_use]
-pub fn encode_snapshot(states: &ProducerStates) -> Vec<u8> {
+pub(crate) fn encode_snapshot(states: &ProducerStates) -> Vec<u8> {
     let mut entries: Vec<_> = states.iter().collect();
     entries.sort_unstable_by_key(|(id, _)| *id);
     let newest = entries.iter().map(|(_, state)| state.last_timestamp).max().unwrap_or(0);

@@ -11,14 +11,14 @@ use std::fmt;
 use ottla_wire::base::{Bug, HashMap, Offset, ProducerEpoch, ProducerId};
 
 /// The number of batches retained per producer (`ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).
-pub const BATCHES_TO_RETAIN: usize = 5;
+pub(crate) const BATCHES_TO_RETAIN: usize = 5;
 
 /// The number of producers per partition above which the longest idle ones are evicted.
-pub const DEFAULT_MAX_PRODUCERS: usize = 200_000;
+pub(crate) const DEFAULT_MAX_PRODUCERS: usize = 200_000;
 
 /// The fields of a batch that the sequence check needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerBatch {
+pub(crate) struct ProducerBatch {
     /// The producer id.
     pub producer_id: ProducerId,
     /// The producer epoch.
@@ -40,13 +40,13 @@ pub struct ProducerBatch {
 impl ProducerBatch {
     /// Sequence of the last record; sequences wrap from `i32::MAX` to 0.
     #[must_use]
-    pub fn last_sequence(&self) -> i32 {
+    pub(crate) fn last_sequence(&self) -> i32 {
         increment_sequence(self.base_sequence, self.offset_delta)
     }
 
     /// Offset of the last record.
     #[must_use]
-    pub fn last_offset(&self) -> Offset {
+    pub(crate) fn last_offset(&self) -> Offset {
         self.base_offset.plus(i64::from(self.offset_delta))
     }
 }
@@ -73,7 +73,7 @@ impl BatchMetadata {
 
     /// Offset of the batch's first record.
     #[must_use]
-    pub fn first_offset(&self) -> Offset {
+    pub(crate) fn first_offset(&self) -> Offset {
         self.last_offset.plus(-i64::from(self.offset_delta))
     }
 }
@@ -95,7 +95,7 @@ pub struct ProducerState {
 impl ProducerState {
     /// Creates the state of an unknown producer.
     #[must_use]
-    pub fn empty() -> Self {
+    pub(crate) fn empty() -> Self {
         Self {
             epoch: ProducerEpoch::NONE,
             coordinator_epoch: -1,
@@ -108,7 +108,7 @@ impl ProducerState {
 
     /// Creates a producer's state from a snapshot entry.
     #[must_use]
-    pub fn restored(
+    pub(crate) fn restored(
         epoch: ProducerEpoch,
         last: Option<BatchMetadata>,
         last_timestamp: i64,
@@ -140,7 +140,7 @@ impl ProducerState {
 
     /// The retained batches, oldest first.
     #[must_use]
-    pub fn batches(&self) -> &[BatchMetadata] {
+    pub(crate) fn batches(&self) -> &[BatchMetadata] {
         self.batches.get(..usize::from(self.batch_count)).unwrap_or_default()
     }
 
@@ -248,7 +248,7 @@ impl ProducerState {
 
 /// The result of the sequence check for an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SequenceVerdict {
+pub(crate) enum SequenceVerdict {
     /// The batch is new and must be written.
     Fresh,
     /// The batch was already written: respond with its original offset.
@@ -312,31 +312,34 @@ impl ProducerStates {
     /// Creates an empty state; producers expire after `expiration_ms` without a write
     /// (`producer.id.expiration.ms`).
     #[must_use]
-    pub fn new(expiration_ms: i64) -> Self {
+    pub(crate) fn new(expiration_ms: i64) -> Self {
         Self::bounded(expiration_ms, DEFAULT_MAX_PRODUCERS)
     }
 
     /// Like [`Self::new`], but keeps at most `max_producers`.
     #[must_use]
-    pub fn bounded(expiration_ms: i64, max_producers: usize) -> Self {
+    pub(crate) fn bounded(expiration_ms: i64, max_producers: usize) -> Self {
         Self { producers: HashMap::default(), expiration_ms, max_producers: max_producers.max(1) }
     }
 
     /// The number of known producers.
     #[must_use]
-    pub fn len(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
         self.producers.len()
     }
 
     /// Whether no producer is known.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.producers.is_empty()
     }
 
     /// The state of one producer.
     #[must_use]
-    pub fn get(&self, producer: ProducerId) -> Option<&ProducerState> {
+    #[cfg(test)]
+    pub(crate) fn get(&self, producer: ProducerId) -> Option<&ProducerState> {
         self.producers.get(&producer)
     }
 
@@ -349,7 +352,10 @@ impl ProducerStates {
     ///
     /// # Errors
     /// When a batch is out of sequence or fenced.
-    pub fn check(&self, batches: &[ProducerBatch]) -> Result<SequenceVerdict, SequenceError> {
+    pub(crate) fn check(
+        &self,
+        batches: &[ProducerBatch],
+    ) -> Result<SequenceVerdict, SequenceError> {
         let mut scratch: Option<(ProducerId, ProducerState)> = None;
         for batch in batches {
             if batch.producer_id.0 < 0 {
@@ -374,7 +380,7 @@ impl ProducerStates {
 
     /// Records a batch that is in the log. Called after each append, and for each batch in
     /// recovery.
-    pub fn apply(&mut self, batch: &ProducerBatch) {
+    pub(crate) fn apply(&mut self, batch: &ProducerBatch) {
         self.apply_with_undo(batch, None);
     }
 
@@ -449,7 +455,7 @@ impl ProducerStates {
 
     /// Restores one snapshot entry, unless its producer has expired by `now_ms`. A producer may
     /// have several entries, newest last.
-    pub fn restore(&mut self, id: ProducerId, state: ProducerState, now_ms: i64) {
+    pub(crate) fn restore(&mut self, id: ProducerId, state: ProducerState, now_ms: i64) {
         if id.0 >= 0 && !self.expired(&state, now_ms) && !Bug::ProducerStateLost.is_planted() {
             let known = self.producers.entry(id).or_insert_with(ProducerState::empty);
             known.merge_newer(state);
@@ -458,7 +464,7 @@ impl ProducerStates {
     }
 
     /// Removes expired producers and returns their number.
-    pub fn remove_expired(&mut self, now_ms: i64) -> usize {
+    pub(crate) fn remove_expired(&mut self, now_ms: i64) -> usize {
         let before = self.producers.len();
         let expiration_ms = self.expiration_ms;
         self.producers.retain(|_, state| !is_expired(state, now_ms, expiration_ms));
@@ -466,12 +472,12 @@ impl ProducerStates {
     }
 
     /// Changes `producer.id.expiration.ms`.
-    pub fn set_expiration_ms(&mut self, expiration_ms: i64) {
+    pub(crate) fn set_expiration_ms(&mut self, expiration_ms: i64) {
         self.expiration_ms = expiration_ms;
     }
 
     /// Clears the state, so that it can be rebuilt from a snapshot and the log.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.producers.clear();
     }
 

@@ -36,7 +36,7 @@ struct Watching<W> {
 }
 
 /// Parked acks of type `A` and long-poll watchers of type `W`.
-pub struct Purgatory<A, W> {
+pub(crate) struct Purgatory<A, W> {
     acks: BTreeMap<Key, Parked<A>>,
     watchers: BTreeMap<Key, Parked<Watching<W>>>,
     /// The key of each request's watcher.
@@ -49,7 +49,7 @@ pub struct Purgatory<A, W> {
 impl<A, W> Purgatory<A, W> {
     /// Creates an empty purgatory for at most `max_waiters` of each kind.
     #[must_use]
-    pub fn new(max_waiters: usize) -> Self {
+    pub(crate) fn new(max_waiters: usize) -> Self {
         Self {
             acks: BTreeMap::new(),
             watchers: BTreeMap::new(),
@@ -69,7 +69,12 @@ impl<A, W> Purgatory<A, W> {
     ///
     /// # Errors
     /// Returns the reply if the limit is reached.
-    pub fn park_ack(&mut self, required: Offset, deadline_ms: u64, item: A) -> Result<(), A> {
+    pub(crate) fn park_ack(
+        &mut self,
+        required: Offset,
+        deadline_ms: u64,
+        item: A,
+    ) -> Result<(), A> {
         if self.acks.len() >= self.max_waiters {
             return Err(item);
         }
@@ -83,7 +88,7 @@ impl<A, W> Purgatory<A, W> {
     ///
     /// # Errors
     /// Returns the watcher if the limit is reached.
-    pub fn park_watcher(
+    pub(crate) fn park_watcher(
         &mut self,
         offset: Offset,
         deadline_ms: u64,
@@ -102,7 +107,7 @@ impl<A, W> Purgatory<A, W> {
     }
 
     /// Removes the watcher of a finished request, if it is still parked.
-    pub fn take_watcher(&mut self, request: RequestId) -> Option<W> {
+    pub(crate) fn take_watcher(&mut self, request: RequestId) -> Option<W> {
         let key = self.requests.remove(&request)?;
         let parked = self.watchers.remove(&key);
         debug_assert!(parked.is_some(), "every known request has a parked watcher");
@@ -112,7 +117,7 @@ impl<A, W> Purgatory<A, W> {
     }
 
     /// Pops the next reply whose offset the high watermark has reached.
-    pub fn pop_acked(&mut self, high_watermark: Offset) -> Option<A> {
+    pub(crate) fn pop_acked(&mut self, high_watermark: Offset) -> Option<A> {
         let first = self.acks.first_entry()?;
         if first.key().0 > high_watermark {
             return None;
@@ -123,7 +128,7 @@ impl<A, W> Purgatory<A, W> {
     }
 
     /// Pops the next watcher whose offset is below `limit`, and returns it with that offset.
-    pub fn pop_watcher(&mut self, limit: Offset) -> Option<(Offset, W)> {
+    pub(crate) fn pop_watcher(&mut self, limit: Offset) -> Option<(Offset, W)> {
         let first = self.watchers.first_entry()?;
         if first.key().0 >= limit {
             return None;
@@ -136,7 +141,7 @@ impl<A, W> Purgatory<A, W> {
     }
 
     /// Moves expired replies into `acks` and expired watchers into `watchers`.
-    pub fn expire(&mut self, now_ms: u64, acks: &mut Vec<A>, watchers: &mut Vec<W>) {
+    pub(crate) fn expire(&mut self, now_ms: u64, acks: &mut Vec<A>, watchers: &mut Vec<W>) {
         while let Some(key) = self.timers.next_due(now_ms) {
             // Removing an item cancels its timer, so a fired timer always has an item.
             match key {
@@ -156,19 +161,13 @@ impl<A, W> Purgatory<A, W> {
 
     /// When [`Self::expire`] next has something to do.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<u64> {
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
         self.timers.next_deadline()
     }
 
     /// The numbers of parked replies and watchers.
     #[must_use]
-    pub fn len(&self) -> (usize, usize) {
+    pub(crate) fn len(&self) -> (usize, usize) {
         (self.acks.len(), self.watchers.len())
-    }
-
-    /// Whether nothing is parked.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.acks.is_empty() && self.watchers.is_empty()
     }
 }

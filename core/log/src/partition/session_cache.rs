@@ -138,7 +138,8 @@ impl FetchSessions {
 
     /// Whether there are no sessions.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 

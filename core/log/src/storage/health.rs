@@ -68,12 +68,6 @@ impl DirHealth {
         Arc::new(ReserveBackedDisk { disk: Arc::clone(disk), health: Arc::clone(self) })
     }
 
-    /// The path of the log directory.
-    #[must_use]
-    pub fn dir(&self) -> &Path {
-        &self.dir
-    }
-
     /// Whether the directory is offline.
     #[must_use]
     pub fn is_offline(&self) -> bool {
@@ -81,7 +75,7 @@ impl DirHealth {
     }
 
     /// Returns `Err(Offline)` once the disk has failed.
-    pub fn check(&self) -> Result<(), StorageError> {
+    pub(crate) fn check(&self) -> Result<(), StorageError> {
         if !self.is_offline() {
             return Ok(());
         }
@@ -91,7 +85,7 @@ impl DirHealth {
 
     /// Like [`Self::check`], but also fails when free space is low. For client records, which are
     /// rejected first.
-    pub fn check_free_space(&self) -> Result<(), StorageError> {
+    pub(crate) fn check_free_space(&self) -> Result<(), StorageError> {
         self.check()?;
         match self.space_guard.get().filter(|guard| guard.is_low()) {
             Some(guard) => Err(guard.disk_full_error()),

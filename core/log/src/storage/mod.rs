@@ -27,8 +27,8 @@
 //! ```
 //!
 //! A [`Log`] is owned by one actor and does bounded work per call. Slow work is offloaded:
-//! [`FlushJob`]s (fsync) and [`DeleteJob`]s run on another thread, and recovery runs in
-//! [`LogDir::open_each`].
+//! [`FlushJob`]s (fsync) and [`DeleteJob`]s run on another thread, and so does recovery in
+//! [`Log::open`].
 #![deny(clippy::indexing_slicing)]
 
 mod block_cache;
@@ -61,10 +61,10 @@ mod unsynced;
 
 pub use config::LogConfig;
 pub use dir::{
-    Checkpoint, EpochStart, LogDir, MetaProperties, Owner, base64_uuid, complete_interrupted_moves,
-    parse_base64_uuid, read_leader_epochs, read_partition_metadata, write_leader_epochs,
-    write_partition_metadata,
+    Checkpoint, LogDir, MetaProperties, Owner, base64_uuid, complete_interrupted_moves,
+    parse_base64_uuid, read_partition_metadata, write_partition_metadata,
 };
+pub(crate) use dir::{EpochStart, read_leader_epochs};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};
 pub use error::{Problem, StorageError};
 pub use error_class::ErrorClass;
@@ -74,16 +74,16 @@ pub use layer::{DiskCall, DiskLayer, FileCall};
 pub use log::{
     AppendActivity, Appended, ColdRange, ColdRead, DeleteJob, FlushJob, Log, LogEnv, LogState,
     OpenLog, Recovery, RecoveryProgress, ReserveJob, Retired, ScanDecision, ScanJob, ScanResult,
-    TimestampHit, WriteBackJob,
+    WriteBackJob,
 };
-pub use metadata::{JoiningMark, MetadataFault, MetadataScan, drop_corrupt_prefix, read_metadata};
+pub use metadata::{JoiningMark, MetadataFault, MetadataScan, drop_corrupt_prefix};
 pub use partition_log::{
     AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LogRead,
     OffsetQuery, PartitionLog, PartitionLogRules, Replicated,
 };
 pub use real_disk::RealDisk;
 pub use scratch_disk::ScratchDisk;
-pub use segment::{BatchMeta, BatchVisitor, TimestampOffset};
+pub use segment::{BatchMeta, BatchVisitor};
 pub use shortage::shortages;
 pub use slice::LogSlice;
 pub use start::StartupConflict;

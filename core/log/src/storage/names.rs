@@ -3,37 +3,37 @@
 use ottla_wire::base::{Offset, TopicPartition};
 
 /// Suffix of a file that holds batches.
-pub const LOG: &str = "log";
+pub(crate) const LOG: &str = "log";
 /// Suffix of an offset index.
-pub const INDEX: &str = "index";
+pub(crate) const INDEX: &str = "index";
 /// Suffix of a time index.
-pub const TIME_INDEX: &str = "timeindex";
+pub(crate) const TIME_INDEX: &str = "timeindex";
 /// Suffix of an index of aborted transactions.
-pub const TXN_INDEX: &str = "txnindex";
+pub(crate) const TXN_INDEX: &str = "txnindex";
 /// Suffix of a snapshot of producer state.
-pub const SNAPSHOT: &str = "snapshot";
+pub(crate) const SNAPSHOT: &str = "snapshot";
 /// Added to a file that is to be deleted after `file.delete.delay.ms`.
-pub const DELETED: &str = ".deleted";
+pub(crate) const DELETED: &str = ".deleted";
 /// Added to a segment that the cleaner is writing.
-pub const CLEANED: &str = ".cleaned";
+pub(crate) const CLEANED: &str = ".cleaned";
 /// Added to a cleaned segment that is about to replace the original.
-pub const SWAP: &str = ".swap";
+pub(crate) const SWAP: &str = ".swap";
 /// Added to a quarantined segment file, which is kept but is no longer part of its log.
-pub const ASIDE: &str = ".aside";
+pub(crate) const ASIDE: &str = ".aside";
 /// Suffix of a partition directory that is scheduled for deletion.
-pub const DELETE_DIR: &str = "-delete";
+pub(crate) const DELETE_DIR: &str = "-delete";
 /// Suffix of a future replica's directory, which a move between log directories is filling.
-pub const FUTURE_DIR: &str = "-future";
+pub(crate) const FUTURE_DIR: &str = "-future";
 /// Suffix of the directory of a partition that is no longer assigned to this broker.
-pub const STRAY_DIR: &str = "-stray";
+pub(crate) const STRAY_DIR: &str = "-stray";
 /// The file with a topic's id.
-pub const PARTITION_METADATA: &str = "partition.metadata";
+pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 /// The file with the leader epochs' start offsets.
-pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
+pub(crate) const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// The directory of the metadata log; not a topic's.
 pub const METADATA_LOG_DIR: &str = "__cluster_metadata-0";
 /// The marker file that names the log directory to which a partition's log was moved.
-pub const MOVED: &str = "ottla.moved";
+pub(crate) const MOVED: &str = "ottla.moved";
 /// The number of hex digits that make a directory name unique.
 const UNIQUE: usize = 32;
 /// The maximum length of a file name.
@@ -41,13 +41,13 @@ const MAX_NAME: usize = 255;
 
 /// `%020d.suffix`.
 #[must_use]
-pub fn segment_file(base_offset: Offset, suffix: &str) -> String {
+pub(crate) fn segment_file(base_offset: Offset, suffix: &str) -> String {
     format!("{:020}.{suffix}", base_offset.0)
 }
 
 /// The kind of a file in a partition directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FileKind {
+pub(crate) enum FileKind {
     /// A segment's record batches.
     Log(Offset),
     /// Offset index.
@@ -72,7 +72,7 @@ pub enum FileKind {
 
 /// Classifies a file by its name.
 #[must_use]
-pub fn classify(name: &str) -> FileKind {
+pub(crate) fn classify(name: &str) -> FileKind {
     if name.ends_with(DELETED) {
         return FileKind::Deleted;
     }
@@ -102,7 +102,7 @@ pub fn classify(name: &str) -> FileKind {
 
 /// The kind of a subdirectory of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DirKind {
+pub(crate) enum DirKind {
     /// A partition's log.
     Partition(TopicPartition),
     /// A deleted partition's log that awaits removal.
@@ -117,7 +117,7 @@ pub enum DirKind {
 
 /// Classifies a directory by its name.
 #[must_use]
-pub fn classify_dir(name: &str) -> DirKind {
+pub(crate) fn classify_dir(name: &str) -> DirKind {
     // The metadata log belongs to the controller, which opens it by name.
     if name == METADATA_LOG_DIR {
         return DirKind::Other;
@@ -153,26 +153,26 @@ pub fn classify_dir(name: &str) -> DirKind {
 /// The name for a deleted partition's directory: `topic-N.<uuid>-delete`, with the topic shortened
 /// to keep the name within 255 bytes (`UnifiedLog.logDeleteDirName`).
 #[must_use]
-pub fn delete_dir(partition: &TopicPartition, unique: uuid::Uuid) -> String {
+pub(crate) fn delete_dir(partition: &TopicPartition, unique: uuid::Uuid) -> String {
     unique_dir(partition, unique, DELETE_DIR)
 }
 
 /// The name for a directory that belongs to no partition of this broker: `topic-N.<uuid>-stray`.
 #[must_use]
-pub fn stray_dir(partition: &TopicPartition, unique: uuid::Uuid) -> String {
+pub(crate) fn stray_dir(partition: &TopicPartition, unique: uuid::Uuid) -> String {
     unique_dir(partition, unique, STRAY_DIR)
 }
 
 /// The name for a future replica's directory: `topic-N.<uuid>-future`
 /// (`UnifiedLog.logFutureDirName`).
 #[must_use]
-pub fn future_dir(partition: &TopicPartition, unique: uuid::Uuid) -> String {
+pub(crate) fn future_dir(partition: &TopicPartition, unique: uuid::Uuid) -> String {
     unique_dir(partition, unique, FUTURE_DIR)
 }
 
 /// Whether the full partition name fits in a [`future_dir`] name, so that it can be parsed back.
 #[must_use]
-pub fn has_future_dir(partition: &TopicPartition) -> bool {
+pub(crate) fn has_future_dir(partition: &TopicPartition) -> bool {
     let partition = partition.dir_name();
     partition.len() + 1 + UNIQUE + FUTURE_DIR.len() <= MAX_NAME
 }

@@ -112,7 +112,8 @@ impl FairQueue {
 
     /// Whether there are no grants and no waiting requests.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_idle(&self) -> bool {
         self.held.is_empty() && self.large.is_none() && self.waiting() == 0
     }
 

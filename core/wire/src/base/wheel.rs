@@ -97,7 +97,8 @@ impl<K> TimerWheel<K> {
 
     /// Whether no timers are pending.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 

@@ -85,14 +85,16 @@ impl Api {
 
     /// The request header version for this API version.
     #[must_use]
-    pub fn request_header_version(&self, version: i16) -> i16 {
+    #[cfg(test)]
+    pub(crate) fn request_header_version(&self, version: i16) -> i16 {
         self.key.request_header_version(version)
     }
 
     /// The response header version for this API version. ApiVersions always uses header version 0,
     /// so that a client can parse the response before it knows the broker's versions (KIP-511).
     #[must_use]
-    pub fn response_header_version(&self, version: i16) -> i16 {
+    #[cfg(test)]
+    pub(crate) fn response_header_version(&self, version: i16) -> i16 {
         self.key.response_header_version(version)
     }
 }

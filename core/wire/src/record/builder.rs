@@ -86,7 +86,7 @@ impl BatchBuilder {
 
     /// Sets the timestamp type.
     #[must_use]
-    pub fn timestamp_type(mut self, kind: TimestampType) -> Self {
+    pub(crate) fn timestamp_type(mut self, kind: TimestampType) -> Self {
         match kind {
             TimestampType::CreateTime => self.attributes &= !LOG_APPEND_TIME,
             TimestampType::LogAppendTime => self.attributes |= LOG_APPEND_TIME,

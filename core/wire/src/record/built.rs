@@ -27,7 +27,7 @@ pub struct BuiltBatch {
 impl BuiltBatch {
     /// The size of the batch in bytes, including the header.
     #[must_use]
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         BatchHeader::SIZE + self.payload.len()
     }
 

@@ -113,14 +113,8 @@ impl FaultyRecords {
 
     /// The total number of rejected records.
     #[must_use]
-    pub fn total(&self) -> usize {
+    pub(crate) fn total(&self) -> usize {
         self.total
-    }
-
-    /// The rejected records that are reported: the first ones in the batch.
-    #[must_use]
-    pub fn reported(&self) -> &[InvalidRecord] {
-        &self.reported
     }
 }
 

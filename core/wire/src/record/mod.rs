@@ -37,8 +37,9 @@ pub(crate) mod varint;
 
 pub use builder::BatchBuilder;
 pub use built::{BuiltBatch, Records};
-pub use compression::{Compression, compress, decompress};
-pub use crc::{batch_crc, crc32c, verify_crc};
+pub(crate) use compression::compress;
+pub use compression::{Compression, decompress};
+pub use crc::{crc32c, verify_crc};
 pub use error::RecordError;
 pub use header::{BatchHeader, TimestampType};
 pub use invalid::{FaultyRecords, InvalidRecord, InvalidRecords};

@@ -83,7 +83,8 @@ impl Validated {
 
     /// Copies the whole batch into one contiguous buffer.
     #[must_use]
-    pub fn to_bytes(&self) -> Bytes {
+    #[cfg(test)]
+    pub(crate) fn to_bytes(&self) -> Bytes {
         self.header.with_payload(&self.payload)
     }
 
@@ -96,7 +97,8 @@ impl Validated {
     /// The offset delta that the time index stores for the largest timestamp. It is the last
     /// record's, because the index only resolves batches (`shallowOffsetOfMaxTimestamp`).
     #[must_use]
-    pub fn offset_delta_of_max_timestamp(&self) -> i32 {
+    #[cfg(test)]
+    pub(crate) fn offset_delta_of_max_timestamp(&self) -> i32 {
         self.header.last_offset_delta
     }
 }

@@ -20,7 +20,7 @@ impl GroupRecord {
     ///
     /// # Errors
     /// A string is too long for the format.
-    pub fn encode(&self) -> Result<EncodedRecord, RecordError> {
+    pub(crate) fn encode(&self) -> Result<EncodedRecord, RecordError> {
         match self {
             Self::Offset(key, value) => Ok(EncodedRecord {
                 key: offset_key(key)?,

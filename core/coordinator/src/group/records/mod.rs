@@ -150,7 +150,7 @@ pub struct EncodedRecord {
 impl EncodedRecord {
     /// An upper bound of the record's size in a batch, including framing.
     #[must_use]
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len) + RECORD_FRAMING
     }
 

@@ -13,7 +13,7 @@ use crate::storage::{Disk, OpenMode, Problem, StorageError};
 
 /// A range of offsets that cannot be read, and the cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogCorruption {
+pub(crate) struct LogCorruption {
     /// The segment file.
     pub path: PathBuf,
     /// The byte position of the first bytes that are not a valid batch.
@@ -50,7 +50,10 @@ impl fmt::Display for LogCorruption {
 ///
 /// # Errors
 /// Fails if a file cannot be read.
-pub fn find_corruption(disk: &dyn Disk, dir: &Path) -> Result<Vec<LogCorruption>, StorageError> {
+pub(crate) fn find_corruption(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<Vec<LogCorruption>, StorageError> {
     let there = disk.exists(dir).map_err(|error| StorageError::io("stat", dir, error))?;
     let files = if there { disk.list(dir) } else { Ok(Vec::new()) };
     let files = files.map_err(|error| StorageError::io("list", dir, error))?;

@@ -3,6 +3,7 @@
 //! The check reads the same files with the same code as [`LogDir::open`](super::LogDir::open) and
 //! log recovery, but changes nothing: a batch that recovery would truncate becomes a [`Finding`].
 
+#[cfg(test)]
 mod corruption;
 mod finding;
 mod partition;
@@ -13,7 +14,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub use corruption::{LogCorruption, find_corruption};
+#[cfg(test)]
+pub(crate) use corruption::{LogCorruption, find_corruption};
 pub use finding::{Finding, FindingKind, Severity};
 use ottla_wire::base::{Offset, TopicPartition};
 
@@ -83,7 +85,8 @@ fn is_log(name: &str) -> bool {
 
 /// Checks everything in a log directory.
 #[must_use]
-pub fn check_dir(disk: &dyn Disk, path: &Path) -> CheckReport {
+#[cfg(test)]
+pub(crate) fn check_dir(disk: &dyn Disk, path: &Path) -> CheckReport {
     check_dir_with(disk, path, &|_| {})
 }
 

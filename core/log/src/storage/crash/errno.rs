@@ -58,12 +58,6 @@ impl ErrnoDisk {
         script.which = Which::All;
     }
 
-    /// Like [`Self::fail`], but only calls that need a new file descriptor fail.
-    pub fn fail_opens(&self, from: u64, count: u64, errno: i32) {
-        self.fail(from, count, errno);
-        self.script.lock().which = Which::Opens;
-    }
-
     /// Like [`Self::fail`], but only writes fail, as on a full disk.
     pub fn fail_writes(&self, from: u64, count: u64, errno: i32) {
         self.fail(from, count, errno);

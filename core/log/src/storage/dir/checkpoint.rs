@@ -32,7 +32,7 @@ pub enum Checkpoint {
 
 impl Checkpoint {
     /// All checkpoint files.
-    pub const ALL: [Self; 3] = [Self::RecoveryPoint, Self::LogStart, Self::HighWatermark];
+    pub(crate) const ALL: [Self; 3] = [Self::RecoveryPoint, Self::LogStart, Self::HighWatermark];
     pub(super) const COUNT: usize = Self::ALL.len();
 
     pub(super) fn index(self) -> usize {
@@ -45,7 +45,7 @@ impl Checkpoint {
 
     /// The file's name.
     #[must_use]
-    pub fn file_name(self) -> &'static str {
+    pub(crate) fn file_name(self) -> &'static str {
         match self {
             Self::RecoveryPoint => "recovery-point-offset-checkpoint",
             Self::LogStart => "log-start-offset-checkpoint",

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::storage::crash::{CrashDisk, ErrnoDisk, Fault, Survival};
-use crate::storage::{LogConfig, RealDisk};
+use crate::storage::{LogConfig, OpenLog, RealDisk};
 
 fn owner() -> Owner {
     Owner { node_id: 1, cluster_id: "_kEcQe8aRgTnBkpKyQG8VQ".to_owned() }
@@ -165,12 +165,17 @@ fn a_directory_is_not_clean_while_logs_await_recovery() {
     drop(killed);
     let again = open(dir.path()).unwrap();
     assert!(!again.was_clean());
-    let opened =
-        again.open_each(again.partitions(), 4, Tick::at(1), &|_| Arc::clone(&config), &|open| {
-            Log::open(open, &mut ())
-        });
+    let open_log = OpenLog {
+        env: again.env().clone(),
+        dir: &path,
+        state: again.state_of(&partition),
+        partition,
+        config,
+        now: Tick::at(1),
+        progress: again.progress(),
+    };
+    let (log, _) = Log::open(&open_log, &mut ()).unwrap();
     assert_eq!(again.progress().logs(), (1, 1));
-    let (log, _) = opened.into_iter().next().unwrap().1.unwrap();
     again.update_log_checkpoints(&log);
     again.mark_clean(1).unwrap();
     drop((log, again));

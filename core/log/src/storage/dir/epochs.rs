@@ -20,7 +20,7 @@ const MAX_FILE: usize = 16 << 20;
 
 /// A leader epoch and the offset of its first record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EpochStart {
+pub(crate) struct EpochStart {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
     /// The offset of the epoch's first record.
@@ -28,7 +28,7 @@ pub struct EpochStart {
 }
 
 /// Reads a partition's leader epochs; empty if there is no file.
-pub fn read_leader_epochs(
+pub(crate) fn read_leader_epochs(
     disk: &dyn Disk,
     partition_dir: &Path,
 ) -> Result<Vec<EpochStart>, StorageError> {
@@ -55,7 +55,7 @@ pub fn read_leader_epochs(
 }
 
 /// Replaces a partition's leader epochs.
-pub fn write_leader_epochs(
+pub(crate) fn write_leader_epochs(
     disk: &dyn Disk,
     partition_dir: &Path,
     epochs: &[EpochStart],

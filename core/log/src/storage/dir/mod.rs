@@ -6,7 +6,6 @@ mod epochs;
 mod layout;
 mod meta;
 mod moved;
-mod parallel;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -15,7 +14,7 @@ use std::sync::Arc;
 
 pub use checkpoint::Checkpoint;
 pub(super) use checkpoint::read as read_checkpoint;
-pub use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
+pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
 pub use layout::{read_partition_metadata, write_partition_metadata};
 pub(super) use layout::{read_text, write_unsynced};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
@@ -148,7 +147,10 @@ impl LogDir {
 
     /// Reads a directory's `meta.properties` without opening it; `None` if there is none yet. The
     /// first directory that has one determines the cluster id.
-    pub fn peek(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>, StorageError> {
+    pub(crate) fn peek(
+        disk: &dyn Disk,
+        path: &Path,
+    ) -> Result<Option<MetaProperties>, StorageError> {
         meta::load(disk, path)
     }
 
@@ -337,7 +339,12 @@ impl LogDir {
 
     /// Truncates a log after lowering its recovery point on disk. Otherwise recovery after a crash
     /// would skip the records later written at those offsets. Blocks on fsync.
-    pub fn truncate(&self, log: &mut Log, now: Tick, offset: Offset) -> Result<bool, StorageError> {
+    pub(crate) fn truncate(
+        &self,
+        log: &mut Log,
+        now: Tick,
+        offset: Offset,
+    ) -> Result<bool, StorageError> {
         if offset >= log.log_end_offset() {
             return Ok(false);
         }
@@ -349,7 +356,7 @@ impl LogDir {
 
     /// Empties a log and restarts it at `offset`, with the same precautions as
     /// [`LogDir::truncate`].
-    pub fn truncate_fully(
+    pub(crate) fn truncate_fully(
         &self,
         log: &mut Log,
         now: Tick,
@@ -464,7 +471,8 @@ impl LogDir {
 
     /// The monotonic time at which the next deleted partition's directory may be removed.
     #[must_use]
-    pub fn next_deletion_ms(&self) -> Option<u64> {
+    #[cfg(test)]
+    pub(crate) fn next_deletion_ms(&self) -> Option<u64> {
         self.deletions.lock().iter().map(|(due, _)| *due).min()
     }
 

@@ -37,7 +37,7 @@ impl Log {
     }
 
     /// Like [`Log::append`], for batches spread over several buffers.
-    pub fn append_parts(
+    pub(crate) fn append_parts(
         &mut self,
         now: Tick,
         parts: &[IoSlice<'_>],

@@ -26,7 +26,7 @@ impl Log {
     /// Passes `visitor` the header of every batch from the one that contains `from`, skipping
     /// corrupt batches. This is how producer state is replayed from a snapshot to the log end
     /// offset. Blocks on a segment scan when it first meets corruption.
-    pub fn visit(
+    pub(crate) fn visit(
         &mut self,
         from: Offset,
         visitor: &mut dyn BatchVisitor,

@@ -61,7 +61,7 @@ impl AppendActivity {
 
     /// Whether something was appended within the last second.
     #[must_use]
-    pub fn is_recent(&self, now: Tick) -> bool {
+    pub(crate) fn is_recent(&self, now: Tick) -> bool {
         self.at_ms.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < IDLE_MS)
     }
 }
@@ -172,7 +172,7 @@ impl Log {
     ///
     /// # Errors
     /// Fails if a segment or index file cannot be read.
-    pub fn cold_read(
+    pub(crate) fn cold_read(
         &mut self,
         now: Tick,
         start: Offset,
@@ -267,7 +267,7 @@ impl Log {
 
     /// Records that a range has been loaded. Returns true if it was an index, in which case the
     /// read must be planned again.
-    pub fn warmed(&mut self, range: &ColdRange) -> bool {
+    pub(crate) fn warmed(&mut self, range: &ColdRange) -> bool {
         if range.is_index
             && let Some(segment) = self.segment_of(range)
         {

@@ -66,7 +66,7 @@ impl Log {
     ///
     /// # Errors
     /// Fails if a new segment cannot be created.
-    pub fn request_scan(
+    pub(crate) fn request_scan(
         &mut self,
         now: Tick,
         error: &StorageError,
@@ -95,7 +95,11 @@ impl Log {
     ///
     /// # Errors
     /// Fails if the scan could not read the segment.
-    pub fn complete_scan(&mut self, now: Tick, found: ScanResult) -> Result<(), StorageError> {
+    pub(crate) fn complete_scan(
+        &mut self,
+        now: Tick,
+        found: ScanResult,
+    ) -> Result<(), StorageError> {
         let ScanResult { base, segment: found, generation } = found;
         let Some(at) = self.position_of(base) else { return Ok(()) };
         let segment = self.closed.get_mut(at).unwrap_or(&mut self.active);
@@ -119,7 +123,7 @@ impl Log {
     ///
     /// # Errors
     /// Fails if the segment cannot be read.
-    pub fn scan_now(&mut self, error: &StorageError) -> Result<bool, StorageError> {
+    pub(crate) fn scan_now(&mut self, error: &StorageError) -> Result<bool, StorageError> {
         let Some(at) = corrupt_segment(error).and_then(|base| self.position_of(base)) else {
             return Ok(false);
         };

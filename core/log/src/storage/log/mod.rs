@@ -34,7 +34,6 @@ pub use progress::RecoveryProgress;
 pub use recovery::{OpenLog, Recovery};
 pub use reserve::ReserveJob;
 pub use retention::{DeleteJob, Retired};
-pub use times::TimestampHit;
 pub use write_back::WriteBackJob;
 
 use super::index::LogLocation;
@@ -105,7 +104,7 @@ pub struct Log {
 
 impl Log {
     /// Creates the log of a new partition in `dir`, which is created too and must not hold a log.
-    pub fn create(
+    pub(crate) fn create(
         env: LogEnv,
         dir: &Path,
         partition: TopicPartition,
@@ -182,12 +181,6 @@ impl Log {
         &self.partition
     }
 
-    /// The partition's directory.
-    #[must_use]
-    pub fn dir(&self) -> &Path {
-        &self.dir
-    }
-
     /// The effective settings.
     #[must_use]
     pub fn config(&self) -> &LogConfig {
@@ -195,7 +188,7 @@ impl Log {
     }
 
     /// Replaces the effective settings.
-    pub fn set_config(&mut self, config: Arc<LogConfig>) {
+    pub(crate) fn set_config(&mut self, config: Arc<LogConfig>) {
         self.config = config;
     }
 
@@ -226,18 +219,18 @@ impl Log {
 
     /// Base offset of the first segment.
     #[must_use]
-    pub fn first_base_offset(&self) -> Offset {
+    pub(crate) fn first_base_offset(&self) -> Offset {
         self.closed.front().unwrap_or(&self.active).base_offset()
     }
 
     /// The base offsets of all segments, in ascending order.
-    pub fn base_offsets(&self) -> impl Iterator<Item = Offset> {
+    pub(crate) fn base_offsets(&self) -> impl Iterator<Item = Offset> {
         self.closed.iter().chain(std::iter::once(&self.active)).map(Segment::base_offset)
     }
 
     /// The number of segments.
     #[must_use]
-    pub fn segment_count(&self) -> usize {
+    pub(crate) fn segment_count(&self) -> usize {
         self.closed.len() + 1
     }
 
@@ -250,7 +243,7 @@ impl Log {
 
     /// The log directory's health, shared by its logs.
     #[must_use]
-    pub fn health(&self) -> &Arc<DirHealth> {
+    pub(crate) fn health(&self) -> &Arc<DirHealth> {
         &self.env.health
     }
 

@@ -29,19 +29,14 @@ pub struct RecoveryProgress {
 impl RecoveryProgress {
     /// Creates the counters for a directory with `count` logs.
     #[must_use]
-    pub fn of_logs(count: usize) -> Self {
+    pub(crate) fn of_logs(count: usize) -> Self {
         Self { logs_total: AtomicU64::new(count as u64), ..Self::default() }
-    }
-
-    /// Bytes scanned so far, and bytes to scan as far as known.
-    #[must_use]
-    pub fn bytes(&self) -> (u64, u64) {
-        (get(&self.bytes_done), get(&self.bytes_total))
     }
 
     /// Logs opened so far, and logs to open.
     #[must_use]
-    pub fn logs(&self) -> (u64, u64) {
+    #[cfg(test)]
+    pub(crate) fn logs(&self) -> (u64, u64) {
         (get(&self.logs_done), get(&self.logs_total))
     }
 

@@ -101,14 +101,14 @@ impl Log {
 
     /// Closes the log's files, except those with unsynced writes; they are reopened on demand.
     /// Outstanding slices and jobs keep their handles.
-    pub fn release_synced_handles(&mut self) {
+    pub(crate) fn release_synced_handles(&mut self) {
         self.release_closed_handles();
         self.active.release_files();
     }
 
     /// Like [`Self::release_synced_handles`], but closes all files, syncing them first where
     /// needed, so it blocks. A failure takes the log directory offline.
-    pub fn release_handles(&mut self) {
+    pub(crate) fn release_handles(&mut self) {
         let open = std::mem::take(&mut self.open_files);
         open.into_iter().for_each(|base| self.close_closed(base));
         let (location, _, active) = self.parts();
@@ -129,7 +129,7 @@ impl Log {
     }
 
     /// Frees the index caches of segments that have had no lookups since the previous call.
-    pub fn evict_idle_indexes(&mut self) {
+    pub(crate) fn evict_idle_indexes(&mut self) {
         for at in 0..self.open_files.len() {
             let base = self.open_files.get(at).copied();
             if let Some(segment) = base.and_then(|base| self.closed_at(base)) {

@@ -121,7 +121,7 @@ impl Reserved {
 
 impl Log {
     /// Returns a preallocation job if the active segment will soon need more space.
-    pub fn take_reserve_job(&mut self) -> Option<ReserveJob> {
+    pub(crate) fn take_reserve_job(&mut self) -> Option<ReserveJob> {
         let limit = self.config.segment_bytes;
         let size = self.active.size();
         let (from, len) = self.active.reserved().next(size, limit)?;

@@ -88,7 +88,7 @@ impl Log {
     /// deletion of earlier segments may not survive a power loss, and deleted records would then
     /// reappear.
     #[must_use]
-    pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
+    pub(crate) fn log_start_to_checkpoint(&self) -> Option<Offset> {
         (self.log_start > Offset::ZERO).then_some(self.log_start)
     }
 
@@ -234,7 +234,7 @@ impl Log {
 
     /// The monotonic time at which the next renamed files may be deleted.
     #[must_use]
-    pub fn next_deletion_ms(&self) -> Option<u64> {
+    pub(crate) fn next_deletion_ms(&self) -> Option<u64> {
         self.deletions.waiting.front().map(|(due, _)| *due)
     }
 

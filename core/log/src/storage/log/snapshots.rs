@@ -4,7 +4,7 @@
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 
-use ottla_wire::base::{Offset, TopicId};
+use ottla_wire::base::Offset;
 
 use super::Log;
 use crate::storage::dir::{self, EpochStart};
@@ -19,7 +19,11 @@ impl Log {
     ///
     /// The file is not synced: the checksum detects a torn snapshot, and an older snapshot plus a
     /// longer replay gives the same state.
-    pub fn write_snapshot(&self, offset: Offset, content: &[u8]) -> Result<(), StorageError> {
+    pub(crate) fn write_snapshot(
+        &self,
+        offset: Offset,
+        content: &[u8],
+    ) -> Result<(), StorageError> {
         self.env.health.check()?;
         let path = self.snapshot_path(offset);
         let written = self
@@ -31,14 +35,14 @@ impl Log {
     }
 
     /// Reads the snapshot at `offset`; `None` if there is none.
-    pub fn read_snapshot(&self, offset: Offset) -> Result<Option<Vec<u8>>, StorageError> {
+    pub(crate) fn read_snapshot(&self, offset: Offset) -> Result<Option<Vec<u8>>, StorageError> {
         let path = self.snapshot_path(offset);
         let content = self.env.disk.read_small(&path, MAX_SNAPSHOT);
         content.map_err(|error| StorageError::io("read", &path, error))
     }
 
     /// Deletes the snapshot at `offset`, if there is one.
-    pub fn delete_snapshot(&self, offset: Offset) -> Result<(), StorageError> {
+    pub(crate) fn delete_snapshot(&self, offset: Offset) -> Result<(), StorageError> {
         let path = self.snapshot_path(offset);
         match self.env.disk.remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -61,7 +65,10 @@ impl Log {
     /// it is lost before that, recovery rebuilds it from the scanned batches.
     ///
     /// [`FlushJob`]: crate::storage::FlushJob
-    pub fn write_leader_epochs(&mut self, epochs: &[EpochStart]) -> Result<(), StorageError> {
+    pub(crate) fn write_leader_epochs(
+        &mut self,
+        epochs: &[EpochStart],
+    ) -> Result<(), StorageError> {
         self.env.health.check()?;
         let written = dir::write_leader_epochs(&*self.env.disk, &self.dir, epochs);
         self.flush.replaced(names::LEADER_EPOCH_CHECKPOINT);
@@ -74,22 +81,6 @@ impl Log {
     /// [`FlushJob`]: crate::storage::FlushJob
     pub(crate) fn leader_epochs_unsynced(&mut self) {
         self.flush.replaced(names::LEADER_EPOCH_CHECKPOINT);
-    }
-
-    /// Writes the id of the topic that the directory belongs to. The next [`FlushJob`] makes it
-    /// durable.
-    ///
-    /// [`FlushJob`]: crate::storage::FlushJob
-    pub fn write_topic_id(&mut self, topic: TopicId) -> Result<(), StorageError> {
-        self.env.health.check()?;
-        let written = dir::write_partition_metadata(&*self.env.disk, &self.dir, topic);
-        self.flush.replaced(names::PARTITION_METADATA);
-        self.poison(written)
-    }
-
-    /// Reads the id of the topic that the directory belongs to; `None` if it is not recorded.
-    pub fn read_topic_id(&self) -> Result<Option<TopicId>, StorageError> {
-        dir::read_partition_metadata(&*self.env.disk, &self.dir)
     }
 
     fn snapshot_path(&self, offset: Offset) -> PathBuf {

@@ -15,7 +15,7 @@ const MAX_DECOMPRESSED: usize = 256 << 20;
 
 /// The record found by a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimestampHit {
+pub(crate) struct TimestampHit {
     /// The record's timestamp.
     pub timestamp: i64,
     /// The record's offset.
@@ -27,7 +27,7 @@ pub struct TimestampHit {
 impl Log {
     /// The first record at or after the log start offset whose timestamp is at least `timestamp`
     /// (`UnifiedLog.fetchOffsetByTimestamp`).
-    pub fn offset_for_timestamp(
+    pub(crate) fn offset_for_timestamp(
         &mut self,
         timestamp: i64,
     ) -> Result<Option<TimestampHit>, StorageError> {
@@ -47,7 +47,7 @@ impl Log {
     }
 
     /// The first record that has the largest timestamp of the log (KIP-734).
-    pub fn offset_of_max_timestamp(&mut self) -> Result<Option<TimestampHit>, StorageError> {
+    pub(crate) fn offset_of_max_timestamp(&mut self) -> Result<Option<TimestampHit>, StorageError> {
         let mut best: Option<(i64, Offset, usize)> = None;
         for at in 0..self.segment_count() {
             let largest = self.with_segment(at, |location, segment| segment.largest(location))?;

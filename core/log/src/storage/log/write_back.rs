@@ -72,7 +72,7 @@ impl Log {
     }
 
     /// Returns a job that writes back about `max_bytes` of the oldest dirty data.
-    pub fn take_write_back_job(&mut self, max_bytes: u32) -> WriteBackJob {
+    pub(crate) fn take_write_back_job(&mut self, max_bytes: u32) -> WriteBackJob {
         let (base, mut from) = self.write_back.next;
         let first = self.segment_for(base);
         let (location, closed, active) = self.parts();
@@ -108,7 +108,7 @@ impl Log {
     }
 
     /// Completes a write-back job.
-    pub fn written_back(&mut self, upto: u64) {
+    pub(crate) fn written_back(&mut self, upto: u64) {
         self.write_back.done = self.write_back.done.max(upto);
     }
 }

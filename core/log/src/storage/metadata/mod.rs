@@ -17,7 +17,7 @@ use std::path::PathBuf;
 pub use joining::JoiningMark;
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::TopicId;
-pub use read::read_metadata;
+pub(crate) use read::read_metadata;
 pub use repair::drop_corrupt_prefix;
 
 use super::{Problem, StorageError};

@@ -77,7 +77,7 @@ pub(super) fn read_file(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, Storage
 ///
 /// # Errors
 /// Fails if a file cannot be read. Invalid contents are reported as a [`MetadataFault`] instead.
-pub fn read_metadata(
+pub(crate) fn read_metadata(
     disk: &dyn Disk,
     dir: &Path,
     was_closed: bool,

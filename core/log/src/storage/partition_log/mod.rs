@@ -264,7 +264,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Fails on a log directory error.
-    pub fn truncate_to(&mut self, now: Tick, offset: Offset) -> Result<bool, StorageError> {
+    pub(crate) fn truncate_to(&mut self, now: Tick, offset: Offset) -> Result<bool, StorageError> {
         if !self.log.truncate_to(now, offset)? {
             return Ok(false);
         }

@@ -48,7 +48,7 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Fails if `start` is out of range or the file cannot be read.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         start: Offset,
         max_bytes: u32,

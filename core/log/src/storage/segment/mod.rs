@@ -55,7 +55,7 @@ pub struct BatchMeta {
 
 /// A timestamp, and the last offset of the first batch that reached it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimestampOffset {
+pub(crate) struct TimestampOffset {
     /// Milliseconds since the Unix epoch; -1 if unknown.
     pub timestamp: i64,
     /// The last offset of that batch.

@@ -17,7 +17,7 @@ use crate::storage::MetadataScan;
 /// # Errors
 /// Fails if there are several metadata logs, if the configured directory has none while another has
 /// one, or if the directories do not belong together.
-pub fn choose_metadata_dir(
+pub(crate) fn choose_metadata_dir(
     settings: &StartupSettings,
     dirs: &[DirInventory],
     has_metadata: &dyn Fn(&Path) -> bool,

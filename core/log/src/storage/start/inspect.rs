@@ -55,7 +55,7 @@ pub fn inspect(disk: &dyn Disk, settings: &StartupSettings) -> Result<Inventory,
 ///
 /// # Errors
 /// Fails if the log cannot be read.
-pub fn inspect_metadata(
+pub(crate) fn inspect_metadata(
     disk: &dyn Disk,
     dir: &Path,
     was_closed: bool,

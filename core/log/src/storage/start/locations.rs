@@ -29,7 +29,7 @@ pub struct DirLocation {
 
 /// Reads the recorded locations from a log directory. Malformed lines are skipped, because a power
 /// loss may leave a partial file.
-pub fn read_dir_locations(disk: &dyn Disk, dir: &Path) -> Vec<DirLocation> {
+pub(crate) fn read_dir_locations(disk: &dyn Disk, dir: &Path) -> Vec<DirLocation> {
     let text = read_text(disk, &dir.join(FILE), MAX_FILE).unwrap_or_default();
     let note = |line: &str| {
         let mut fields = line.splitn(3, '\t');

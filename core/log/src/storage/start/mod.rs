@@ -17,9 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 pub use conflict::{ExpectedLocation, StartupConflict, summarize_partitions};
-pub use decide::{choose_metadata_dir, decide};
-pub use inspect::{inspect, inspect_metadata};
-pub use locations::{DirLocation, read_dir_locations, write_dir_locations};
+pub(crate) use decide::choose_metadata_dir;
+pub use decide::decide;
+pub use inspect::inspect;
+pub(crate) use locations::read_dir_locations;
+pub use locations::{DirLocation, write_dir_locations};
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
 use uuid::Uuid;
 
@@ -95,7 +97,7 @@ pub struct DirInventory {
 impl DirInventory {
     /// Whether the directory has never been used.
     #[must_use]
-    pub fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         self.unusable.is_none()
             && self.meta.is_none()
             && self.partitions.is_empty()

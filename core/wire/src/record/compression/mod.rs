@@ -87,7 +87,7 @@ pub fn decompress(codec: Compression, input: &[u8], limit: usize) -> Result<Byte
 
 /// Compresses a record section. `level` uses the codec's own scale (`compression.gzip.level` and so
 /// on); `None` means Kafka's default. Snappy has no levels, and LZ4 always uses its fast level.
-pub fn compress(
+pub(crate) fn compress(
     codec: Compression,
     level: Option<i32>,
     input: &[u8],

@@ -1,0 +1,18 @@
+//! Programs that use the public API, in one test executable: the examples, which assert what they
+//! show, and a program written against the releases.
+
+mod released_program;
+
+#[path = "../../examples/deduplicate.rs"]
+mod deduplicate;
+#[path = "../../examples/log_collection.rs"]
+mod log_collection;
+#[path = "../../examples/orders_service.rs"]
+mod orders_service;
+#[path = "../../examples/peak_shaving.rs"]
+mod peak_shaving;
+#[path = "../../examples/unit_test.rs"]
+mod unit_test;
+#[path = "../../examples/web_service.rs"]
+#[expect(dead_code, reason = "its main serves for ever, so its test starts the service itself")]
+mod web_service;
