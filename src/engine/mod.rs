@@ -11,6 +11,11 @@
 //! | `clock` | the engine's clock, which tests can advance |
 //!
 //! This module holds no broker state: every call is one message to the actor that owns the state.
+//!
+//! Appends take the same memory permits as requests, and a `Topic` has the same in-flight limit as
+//! a connection. A batch built in this process (`BuiltBatch`) is not validated or checksummed
+//! again. A subscription runs one task per partition, which reads on once the actor has handled the
+//! previous `Delivery`.
 
 mod admin;
 mod append;

@@ -1,8 +1,8 @@
 //! The broker's actors. Each is a thin shell that applies the decisions of a state machine in core.
 //!
-//! [`runtime`] is the only module that touches arbiters and supervision; [`protocol`] does network
-//! I/O; [`requests`] has one file per API key. Every other module holds one kind of actor: `mod.rs`
-//! (the actor), `messages.rs`, `handlers.rs`, `outputs.rs`.
+//! Arbiters and supervision are in `ottla-runtime`. [`protocol`] does network I/O, and [`requests`]
+//! has one file per API key. A module with one kind of actor usually has `mod.rs` (the actor),
+//! `messages.rs`, `handlers.rs` and `outputs.rs`. ARCHITECTURE.md gives the import order.
 
 pub mod broker;
 mod capped_list;

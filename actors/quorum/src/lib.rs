@@ -3,6 +3,9 @@
 //! The controller sees only [`Consensus`] and the stream of [`Committed`] entries. The
 //! implementation here is Raft by `openraft`, with one voter by default; its log lies in
 //! `__cluster_metadata-0/` in Kafka's segment layout.
+//!
+//! A leader that restarts must be elected again, because its log may be an older copy, and only
+//! voters that can reach a candidate vote for it (`votes.rs`).
 
 mod again;
 mod agreement;

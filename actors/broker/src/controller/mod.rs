@@ -3,6 +3,9 @@
 //! A command is decided by core on the newest state, written to the metadata log as one entry with
 //! whatever else was decided meanwhile, and answered when the entry is committed, visible in the
 //! node's image and carried out by this broker's replica manager.
+//!
+//! An entry that contradicts earlier ones changes nothing on any node, and its proposer gets an
+//! error.
 
 pub(crate) mod cluster;
 mod commands;

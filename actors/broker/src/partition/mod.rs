@@ -3,6 +3,9 @@
 //! A produce arrives as [`messages::Append`], goes to the storage actor on the same arbiter and
 //! comes back; the state machine decides when to reply. A fetch arrives as [`messages::Read`] and
 //! is answered by the storage actor, or directly if there is nothing to read.
+//!
+//! A long poll is woken only by an append that brings enough bytes, by its deadline, or by its
+//! client disconnecting. It then removes its watchers.
 
 mod follower_sessions;
 mod following;

@@ -3,6 +3,17 @@
 //! An [`Acceptor`] hands each socket to the [`ConnectionHost`] of its own core. There a connection
 //! actor splits the stream into frames, starts their handlers and writes the responses in request
 //! order. A connection that lasts more than a few requests is assigned a core round-robin.
+//!
+//! That happens at its eighth request, or at once if many sockets are waiting to be accepted. It
+//! may later move to the core of the partitions that it uses (`affinity.rs`).
+//!
+//! If a response is the only one in flight, the thread that completes it also sends it, without
+//! waking the writer. A long response yields to the core's other sockets every 512 KB, or every 1
+//! MB through a pipe.
+//!
+//! A connection works over any byte stream (`Server::connect`). If the stream is not a plain TCP
+//! socket, the connection's own task writes every response, file ranges are copied through memory,
+//! and the connection never changes core.
 
 mod acceptor;
 mod affinity;

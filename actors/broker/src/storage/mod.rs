@@ -5,6 +5,15 @@
 //! syncs, deleting files) runs as a job on a thread that may block. A write that fails takes the
 //! whole directory offline: every partition in it answers KAFKA_STORAGE_ERROR from then on, and the
 //! rest of the broker serves on.
+//!
+//! At most one fsync per log is in flight. A log is offloaded to a worker once a core has waited 8
+//! ms for the disk, until no operation has been slow for a second (`offload.rs`). After a panic, an
+//! offloaded log is not reopened before its worker has returned it.
+//!
+//! Only a real I/O failure takes a directory offline (see `ErrorClass`). On a full disk, appends
+//! fail with a retriable error and leave nothing behind, while the broker's own writes use the
+//! reserve file. A shortage of file descriptors, memory or threads is transient: workers wait it
+//! out, and cores reject what they cannot do now.
 
 mod append;
 mod corruption;

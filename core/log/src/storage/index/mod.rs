@@ -4,6 +4,9 @@
 //! in-memory tail and are appended with plain writes; lookups read only the parts of the file they
 //! need. Kafka preallocates and maps a 10 MB sparse file per index. Ottla does not, but it reads
 //! such files and ignores their trailing zeros.
+//!
+//! Lookups read into an anonymous mapping. No file is mapped, because a read error on a mapped page
+//! would kill the process.
 
 mod file;
 mod lookup;

@@ -3,6 +3,16 @@
 //! A `Log` is owned by one actor and is not shared. It makes decisions and writes, reads only small
 //! headers, and returns slow work as jobs. Each concern has its own file: [`append`](self), read,
 //! roll, flush, retention, truncate, recovery.
+//!
+//! Data that is not in the page cache is loaded by a worker, normally with direct I/O into reused
+//! buffers. It goes through the page cache instead if another reader has just read it, the segment
+//! was appended to in the last second, the range is long, or the file system lacks direct I/O.
+//! While the core is also serving appends, a cold read is limited to 256 KB or one batch, so that
+//! producers never wait long behind it.
+//!
+//! A read that meets corruption changes no segment. A worker scans the whole segment and builds new
+//! indexes next to the old ones; later reads skip the corrupt range, and a fetch inside it gets
+//! CORRUPT_MESSAGE.
 
 mod append;
 mod close;
