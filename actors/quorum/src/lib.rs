@@ -30,7 +30,7 @@ use std::{fmt, io};
 pub use members::{NotChanged, Part};
 pub use network::{Peers, Quorum};
 use ottla_log::storage::StorageError;
-use ottla_metadata::{ApplyError, EntryError, ImageDelta, MetadataImage, MetadataRecord};
+use ottla_metadata::{EntryError, ImageDelta, MetadataImage, MetadataRecord};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 pub use raft::{LogLease, RaftConsensus, RaftSettings};
 pub use wire::Standing;
@@ -57,14 +57,12 @@ pub struct Proposed {
 /// Why the consensus could not do what was asked.
 #[derive(Debug)]
 pub enum ConsensusError {
-    /// Another node leads; its id if it is known.
-    NotLeader(Option<BrokerId>),
     /// The log or a snapshot could not be read or written.
     Storage(StorageError),
     /// The log or a snapshot is damaged.
     Entry(EntryError),
     /// It was written, but contradicts the entries before it: every node passes it over.
-    Refused(ApplyError),
+    Rejected,
     /// The consensus has stopped; everything must be started again from the log.
     Stopped,
 }
@@ -72,17 +70,9 @@ pub enum ConsensusError {
 impl fmt::Display for ConsensusError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotLeader(Some(id)) => {
-                write!(f, "node {id} is the active controller (leader of the metadata quorum)")
-            }
-            Self::NotLeader(None) => {
-                f.write_str("no active controller: the metadata quorum has no leader")
-            }
             Self::Storage(error) => error.fmt(f),
             Self::Entry(error) => error.fmt(f),
-            Self::Refused(error) => {
-                write!(f, "the change conflicts with earlier metadata: {error}")
-            }
+            Self::Rejected => f.write_str("the change conflicts with earlier metadata"),
             Self::Stopped => f.write_str("the metadata quorum has stopped"),
         }
     }
@@ -112,21 +102,14 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// What agrees on the order of metadata changes.
 pub trait Consensus: Send + Sync {
-    /// Writes `records` as one entry; answers when it is committed. It is then, or soon after, in
-    /// the stream of committed entries.
-    fn propose(&self, records: Vec<MetadataRecord>) -> BoxFuture<Result<Proposed, ConsensusError>>;
-
-    /// Writes `records` as one entry if the last one is that at `base`, on which they were decided.
-    /// Without records it only says whether that is so.
-    fn propose_after(
+    /// Appends `records` as one entry, provided that the entry at `base`, on which they were
+    /// decided, is still the last. Resolves when the entry is committed; it is then, or soon after,
+    /// in the stream of committed entries. Without records it only checks `base`.
+    fn propose(
         &self,
-        _base: Offset,
+        base: Offset,
         records: Vec<MetadataRecord>,
-    ) -> BoxFuture<Result<Proposed, NotWritten>> {
-        // one node that decides alone knows all
-        let proposed = self.propose(records);
-        Box::pin(async { proposed.await.map_err(NotWritten::Failed) })
-    }
+    ) -> BoxFuture<Result<Proposed, NotWritten>>;
 
     /// The state after every entry that is committed so far.
     fn newest(&self) -> Arc<MetadataImage>;

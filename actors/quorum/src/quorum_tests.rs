@@ -144,7 +144,7 @@ impl Cluster {
 
 async fn propose(node: &RaftConsensus, name: &str) -> bool {
     let topic = TopicRecord { name: name.into(), topic_id: new_id() };
-    let proposed = node.propose(vec![MetadataRecord::Topic(topic)]);
+    let proposed = node.propose(node.newest().offset(), vec![MetadataRecord::Topic(topic)]);
     matches!(timeout(Duration::from_secs(5), proposed).await, Ok(Ok(_)))
 }
 
@@ -225,7 +225,7 @@ async fn take_blocks(wires: Arc<Wires>, id: BrokerId) -> Vec<i64> {
         let Some(node) = node else { return taken };
         let image = node.newest();
         let (first, record) = allocate_producer_ids(&image, id);
-        match node.propose_after(image.offset(), vec![record]).await {
+        match node.propose(image.offset(), vec![record]).await {
             Ok(_) => taken.push(first),
             Err(NotWritten::Late) => {}
             // it was killed

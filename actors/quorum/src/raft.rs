@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::error::{ClientWriteError, InitializeError, InstallSnapshotError, RaftError};
+use openraft::error::{InitializeError, InstallSnapshotError, RaftError};
 use openraft::metrics::WaitError;
-use openraft::raft::{AppendEntriesResponse, ClientWriteResponse};
+use openraft::raft::AppendEntriesResponse;
 use openraft::{Config, EmptyNode, LogId, Raft, RaftMetrics, SnapshotPolicy, StorageHelper};
 use ottla_log::storage::{Disk, JoiningMark, LogEnv};
 use ottla_metadata::{MetadataImage, MetadataRecord};
@@ -24,7 +24,7 @@ use super::members::{Members, NotChanged, Part};
 use super::network::{Network, Quorum};
 use super::snapshots::Snapshots;
 use super::state_machine::{Newest, StateMachine};
-use super::types::{NodeId, Proposal, TypeConfig, broker_id, epoch_of, node_id, offset_of};
+use super::types::{NodeId, TypeConfig, broker_id, epoch_of, node_id, offset_of};
 use super::votes::Votes;
 use super::wire::{Answer, Malformed, PieceTaken, Request, Standing};
 use super::write::{NotWritten, Writer};
@@ -217,8 +217,8 @@ impl RaftConsensus {
         let raft = Raft::new(node, config, network, log.clone(), machine.clone()).await;
         let raft = raft.map_err(|_| ConsensusError::Stopped)?;
         let newest = machine.newest();
-        let Quorum { voters, peers, is_older } = quorum;
-        let votes = Votes::new(raft.clone(), (Arc::clone(&peers), voters), (forgot, is_older));
+        let peers = Arc::clone(&quorum.peers);
+        let votes = Votes::new(raft.clone(), quorum, forgot);
         let writer =
             Writer { raft: raft.clone(), newest: newest.clone(), peers, pen: Arc::default() };
         let members = Members::of(raft.clone());
@@ -453,26 +453,7 @@ impl RaftConsensus {
 }
 
 impl Consensus for RaftConsensus {
-    fn propose(&self, records: Vec<MetadataRecord>) -> BoxFuture<Result<Proposed, ConsensusError>> {
-        let raft = self.raft.clone();
-        Box::pin(async move {
-            match raft.client_write(Proposal(records)).await {
-                Ok(ClientWriteResponse { log_id, data, .. }) => match data {
-                    Ok(()) => Ok(Proposed { offset: offset_of(&log_id), epoch: epoch_of(&log_id) }),
-                    Err(contradiction) => Err(ConsensusError::Refused(contradiction)),
-                },
-                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
-                    Err(ConsensusError::NotLeader(to.leader_id.map(broker_id)))
-                }
-                Err(error) => {
-                    tracing::error!(%error, "a metadata change could not be written");
-                    Err(ConsensusError::Stopped)
-                }
-            }
-        })
-    }
-
-    fn propose_after(
+    fn propose(
         &self,
         base: Offset,
         records: Vec<MetadataRecord>,

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::again::{Life, LifeWatch, done};
-use super::snapshots::{Snapshots, Stored};
+use super::snapshots::{SnapshotId, Snapshots, Stored};
 use super::types::{
     Applied, Entry, NodeId, Proposal, RaftStorageError, TypeConfig, epoch_of, offset_of,
     to_membership,
@@ -207,7 +207,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let image = image_of(&content, &last)
             .map_err(|e| StorageIOError::new(ErrorSubject::StateMachine, ErrorVerb::Write, e))?;
         self.snapshots
-            .put((offset_of(&last), epoch_of(&last)), &bytes)
+            .put(SnapshotId::ending_at(&last), &bytes)
             .map_err(|e| failed(ErrorVerb::Write, &e))?;
         Self::tidy(&self.snapshots, self.life.watch());
         let image = Arc::new(image);
@@ -259,7 +259,7 @@ impl SnapshotBuilder {
                 membership: to_membership(membership.membership()),
                 records: image.to_records(),
             };
-            snapshots.write((offset_of(&last), epoch_of(&last)), content, now().wall_ms)
+            snapshots.write(SnapshotId::ending_at(&last), content, now().wall_ms)
         });
         done(written).await
     }

@@ -12,7 +12,7 @@ use ottla_runtime::now;
 use ottla_wire::base::BrokerId;
 
 use super::ConsensusError;
-use super::network::Peers;
+use super::network::{Peers, Quorum};
 use super::types::{NodeId, TypeConfig, broker_id, node_id};
 use super::wire::{Answer, Request, Standing};
 
@@ -37,12 +37,9 @@ pub(super) struct Votes {
 }
 
 impl Votes {
-    /// Of a node among the `listed` ones; `forgot` if it may have lost its metadata.
-    pub(super) fn new(
-        raft: Raft<TypeConfig>,
-        (peers, listed): (Arc<dyn Peers>, Vec<BrokerId>),
-        (forgot, is_older): (bool, bool),
-    ) -> Self {
+    /// Creates the voter of a node in `quorum`; `forgot` if it may have lost its metadata.
+    pub(super) fn new(raft: Raft<TypeConfig>, quorum: Quorum, forgot: bool) -> Self {
+        let Quorum { voters: listed, peers, is_older } = quorum;
         // With a part of the log it could win by its own vote, which it must not trust.
         raft.runtime_config().elect(!forgot || listed.len() < 2);
         let (checked, refused) = (Arc::default(), Arc::default());

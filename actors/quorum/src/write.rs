@@ -9,6 +9,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::error::{Fatal, RaftError};
+use openraft::raft::ClientWriteResponse;
 use openraft::{EmptyNode, Raft, RaftMetrics};
 use ottla_metadata::MetadataRecord;
 use ottla_runtime::now;
@@ -108,11 +110,17 @@ impl Writer {
             written
         });
         match writing.await {
-            Ok(Ok(written)) if written.data.is_ok() => {
-                let id = written.log_id;
+            Ok(Ok(ClientWriteResponse { log_id: id, data: Ok(()), .. })) => {
                 Outcome::Written(Proposed { offset: offset_of(&id), epoch: epoch_of(&id) })
             }
-            Ok(Ok(_)) => Outcome::Refused,
+            Ok(Ok(ClientWriteResponse { data: Err(error), .. })) => {
+                tracing::error!(%error, "a metadata change conflicts with earlier entries");
+                Outcome::Refused
+            }
+            Ok(Err(RaftError::Fatal(error))) if !matches!(error, Fatal::Stopped) => {
+                tracing::error!(%error, "a metadata change could not be written");
+                Outcome::NotLeader
+            }
             _ => Outcome::NotLeader,
         }
     }
@@ -125,10 +133,7 @@ impl Writer {
     ) -> Result<Proposed, NotWritten> {
         match self.clone().ask(base, records).await {
             Outcome::Written(proposed) => Ok(proposed),
-            Outcome::Refused => {
-                tracing::error!("a metadata change conflicts with earlier entries");
-                Err(NotWritten::Failed(ConsensusError::NotLeader(None)))
-            }
+            Outcome::Refused => Err(NotWritten::Failed(ConsensusError::Rejected)),
             Outcome::Late(last) => {
                 let last = u64::try_from(last.0).ok();
                 let waiting = self.raft.wait(Some(SETTLE));

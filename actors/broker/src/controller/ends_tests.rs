@@ -8,7 +8,7 @@ use std::time::Duration;
 use ottla_log::storage::crash::{CrashDisk, ErrnoDisk, Fault};
 use ottla_log::storage::{Disk, DiskCall, DiskLayer, RealDisk, ScratchDisk};
 use ottla_metadata::{MetadataRecord, TopicRecord};
-use ottla_quorum::{Committed, ConsensusError};
+use ottla_quorum::{Committed, ConsensusError, NotWritten};
 use ottla_runtime::tell;
 use ottla_wire::base::TopicId;
 use parking_lot::Mutex;
@@ -256,10 +256,10 @@ async fn an_entry_that_contradicts_those_before_it_changes_nothing_at_any_start(
         vec![MetadataRecord::Topic(record)]
     };
     let (first, _, _listening) = node(dir.path()).await;
-    first.propose(topic("a", 1)).await.unwrap();
-    let refused = first.propose(topic("a", 2)).await;
-    assert!(matches!(refused, Err(ConsensusError::Refused(_))), "{refused:?}");
-    first.propose(topic("b", 3)).await.unwrap();
+    first.propose(first.newest().offset(), topic("a", 1)).await.unwrap();
+    let refused = first.propose(first.newest().offset(), topic("a", 2)).await;
+    assert!(matches!(refused, Err(NotWritten::Failed(ConsensusError::Rejected))), "{refused:?}");
+    first.propose(first.newest().offset(), topic("b", 3)).await.unwrap();
     assert_eq!(first.newest().topic_count(), 2);
     first.shutdown().await;
     drop(first);
@@ -267,6 +267,6 @@ async fn an_entry_that_contradicts_those_before_it_changes_nothing_at_any_start(
     let (second, image, _listening) = node(dir.path()).await;
     assert_eq!(image.topic("a").unwrap().id, TopicId::from_u128(1));
     assert!(image.topic("b").is_some());
-    second.propose(topic("c", 4)).await.unwrap();
+    second.propose(second.newest().offset(), topic("c", 4)).await.unwrap();
     second.shutdown().await;
 }

@@ -95,13 +95,7 @@ impl ControllerActor {
 
     fn propose(&mut self, records: Vec<MetadataRecord>, ctx: &mut Context<Self>) {
         let Some(consensus) = &self.consensus else { return };
-        let proposed = if self.cluster.is_some() {
-            consensus.propose_after(self.pipeline.base(), records)
-        } else {
-            let proposed = consensus.propose(records);
-            Box::pin(async { proposed.await.map_err(NotWritten::Failed) })
-        };
-        let proposed = proposed.into_actor(self);
+        let proposed = consensus.propose(self.pipeline.base(), records).into_actor(self);
         ctx.spawn(proposed.map(|outcome, controller, ctx| controller.on_proposed(outcome, ctx)));
     }
 
