@@ -24,7 +24,7 @@ use super::members::{Members, NotChanged, Part};
 use super::network::{Network, Quorum};
 use super::snapshots::Snapshots;
 use super::state_machine::{Newest, StateMachine};
-use super::types::{NodeId, TypeConfig, broker_id, epoch_of, node_id, offset_of};
+use super::types::{NodeId, TypeConfig, broker_id, node_id};
 use super::votes::Votes;
 use super::wire::{Answer, Malformed, PieceTaken, Request, Standing};
 use super::write::{NotWritten, Writer};

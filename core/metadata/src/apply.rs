@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use ottla_wire::base::{BrokerId, TopicId, TopicName};
 
-use super::elr;
 use super::image::{
-    BrokerImage, ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage,
-    collision_key,
+    BrokerImage, ConfigResource, MetadataImage, PartitionImage, PartitionKey, ResourceType,
+    TopicImage, collision_key,
 };
 use super::record::{
     BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, MetadataRecord,
@@ -35,8 +34,6 @@ pub struct ImageDelta {
     /// Whether a client quota changed.
     pub quotas_changed: bool,
 }
-
-impl ImageDelta {}
 
 /// A record is inconsistent with the preceding state, so the metadata log is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,7 +97,7 @@ impl MetadataImage {
         Ok((next, delta))
     }
 
-    fn apply_one(
+    pub(super) fn apply_one(
         &mut self,
         record: &MetadataRecord,
         delta: &mut ImageDelta,
@@ -109,6 +106,10 @@ impl MetadataImage {
             MetadataRecord::RegisterBroker(r) => {
                 self.register_broker(r);
                 delta.changed_brokers.insert(r.broker_id);
+            }
+            MetadataRecord::UnregisterBroker { broker_id, .. } => {
+                Arc::make_mut(&mut self.brokers).remove(broker_id);
+                delta.changed_brokers.insert(*broker_id);
             }
             MetadataRecord::Topic(r) => self.add_topic(r, delta)?,
             MetadataRecord::Partition(r) => self.set_partition(r, delta)?,
@@ -140,10 +141,6 @@ impl MetadataImage {
     }
 
     fn register_broker(&mut self, r: &RegisterBrokerRecord) {
-        if r.is_unregistration() {
-            Arc::make_mut(&mut self.brokers).remove(&r.broker_id);
-            return;
-        }
         let broker = BrokerImage {
             id: r.broker_id,
             epoch: r.broker_epoch,
@@ -201,13 +198,12 @@ impl MetadataImage {
         r: &PartitionRecord,
         delta: &mut ImageDelta,
     ) -> Result<(), ApplyError> {
-        let (isr, elr) = elr::split(&r.isr);
         let partition = PartitionImage {
             leader: r.leader,
             leader_epoch: r.leader_epoch,
             partition_epoch: r.partition_epoch,
             replicas: r.replicas.clone(),
-            isr: isr.to_vec(),
+            isr: r.isr.clone(),
             removing_replicas: r.removing_replicas.clone(),
             adding_replicas: r.adding_replicas.clone(),
             leader_recovery_state: r.leader_recovery_state,
@@ -226,7 +222,7 @@ impl MetadataImage {
             return Err(ApplyError::UnknownPartition { name, partition: r.partition_id });
         }
         self.partition_count += added;
-        self.set_elr((r.topic_id, r.partition_id), elr);
+        self.set_elr(PartitionKey { topic_id: r.topic_id, partition: r.partition_id }, &r.elr);
         delta.changed_partitions.entry(name).or_default().insert(r.partition_id);
         Ok(())
     }
@@ -246,14 +242,14 @@ impl MetadataImage {
                 partition: r.partition_id,
             })?;
         merge(partition, r);
-        if let Some(listed) = &r.isr {
-            self.set_elr((r.topic_id, r.partition_id), elr::split(listed).1);
+        if r.isr.is_some() {
+            self.set_elr(PartitionKey { topic_id: r.topic_id, partition: r.partition_id }, &r.elr);
         }
         delta.changed_partitions.entry(name).or_default().insert(r.partition_id);
         Ok(())
     }
 
-    fn set_elr(&mut self, at: (TopicId, i32), elr: &[BrokerId]) {
+    fn set_elr(&mut self, at: PartitionKey, elr: &[BrokerId]) {
         if elr.is_empty() {
             if self.elr.contains_key(&at) {
                 Arc::make_mut(&mut self.elr).remove(&at);
@@ -272,8 +268,8 @@ impl MetadataImage {
         let name = self.topic_names.remove(&topic_id).ok_or(unknown.clone())?;
         let topic = self.topics_by_name.remove(&name).ok_or(unknown)?;
         self.partition_count -= topic.partitions.len();
-        for index in (0..).take(topic.partitions.len()) {
-            self.set_elr((topic_id, index), &[]);
+        for partition in (0..).take(topic.partitions.len()) {
+            self.set_elr(PartitionKey { topic_id, partition }, &[]);
         }
         if let Some(key) = collision_key(&name) {
             let mut names = self.collisions.remove(key.as_str()).unwrap_or_default();
@@ -327,14 +323,14 @@ impl MetadataImage {
 }
 
 /// Like Kafka's `PartitionRegistration.merge`: setting the leader bumps the leader epoch, and any
-/// change bumps the partition epoch.
+/// change bumps the partition epoch. Epochs come from disk, so they saturate instead of wrapping.
 fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord) {
     if let Some(isr) = &r.isr {
-        partition.isr = elr::split(isr).0.to_vec();
+        partition.isr.clone_from(isr);
     }
     if let Some(leader) = r.leader {
         partition.leader = leader;
-        partition.leader_epoch.0 += 1;
+        partition.leader_epoch.0 = partition.leader_epoch.0.saturating_add(1);
     }
     if let Some(replicas) = &r.replicas {
         partition.replicas.clone_from(replicas);
@@ -351,5 +347,5 @@ fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord) {
     if let Some(directories) = &r.directories {
         partition.directories.clone_from(directories);
     }
-    partition.partition_epoch += 1;
+    partition.partition_epoch = partition.partition_epoch.saturating_add(1);
 }

@@ -66,6 +66,7 @@ pub(super) fn new_partition(
         topic_id,
         replicas,
         isr,
+        elr: Vec::new(),
         removing_replicas: Vec::new(),
         adding_replicas: Vec::new(),
         leader,

@@ -5,12 +5,13 @@ use ottla_wire::base::{BrokerId, TopicId};
 use uuid::Uuid;
 
 use super::api_error::ApiError;
-use super::image::{MetadataImage, PartitionImage, ResourceType};
-use super::leaders::{for_each_partition, remove_from_isr};
+use super::decision::Decision;
+use super::image::{MetadataImage, ResourceType};
+use super::leaders::remove_from_isr;
 use super::names::is_internal_topic;
+use super::partition_ref::PartitionRef;
 use super::record::{
-    BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord,
-    RegisterBrokerRecord,
+    BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord, RegisterBrokerRecord,
 };
 
 /// The `metadata.version` level whose record formats are written: 4.3-IV0.
@@ -28,7 +29,9 @@ pub fn register_broker(
     min_insync_replicas: i32,
 ) -> Vec<MetadataRecord> {
     let broker = registration.broker_id;
-    registration.broker_epoch = image.offset().0.saturating_add(1);
+    // The image may include pending records that its offset does not count yet.
+    let previous = image.broker(broker).map_or(0, |known| known.epoch);
+    registration.broker_epoch = image.offset().0.max(previous).saturating_add(1);
     let mut records = Vec::new();
     if image.features().is_empty() {
         records.push(MetadataRecord::FeatureLevel {
@@ -45,19 +48,19 @@ pub fn register_broker(
     }
     let log_dirs = registration.log_dirs.clone();
     records.push(MetadataRecord::RegisterBroker(registration));
-    for_each_replica(image, broker, |topic, index, partition, directory| {
+    for partition in replicas_on(image, broker) {
+        let directory = partition.directory_of(broker);
         let usable = directory.is_nil() || log_dirs.contains(&directory);
         let leads = partition.leader == broker;
-        let in_isr_or_elr =
-            partition.isr.contains(&broker) || image.elr(topic, index).contains(&broker);
+        let in_isr_or_elr = partition.complete_replicas().any(|id| id == broker);
         let may_lead =
-            !partition.has_leader() && (in_isr_or_elr || image.unclean_election_enabled(topic));
+            !partition.has_leader() && (in_isr_or_elr || partition.unclean_election_enabled());
         if !usable {
             // The replica's directory is gone and its data lost, so it must not have followers.
             let lost = [broker];
-            records.extend(remove_from_isr(image, (topic, index), partition, &lost, &lost));
+            records.extend(remove_from_isr(partition, &lost, &lost));
         } else if may_lead || (leads && unclean) {
-            let mut record = PartitionChangeRecord::new(topic, index);
+            let mut record = partition.change();
             record.leader = Some(broker);
             if may_lead {
                 // Drop fenced brokers from the ISR: they may come back with less data.
@@ -66,34 +69,36 @@ pub fn register_broker(
                 if !isr.contains(&broker) {
                     isr = vec![broker];
                 }
-                record.isr = image.isr_and_elr_change((topic, index), partition, &isr, &[]);
+                partition.set_isr(&mut record, &isr, &[]);
             }
             records.push(MetadataRecord::PartitionChange(record));
         }
-    });
+    }
     records
 }
 
 /// Permanently removes a broker from the cluster. Its replicas stay assigned until they are
-/// reassigned.
-///
-/// # Errors
-/// Fails if the broker is not registered or is still running (not fenced).
+/// reassigned. Fails if the broker is not registered or is still running (not fenced).
+#[must_use]
 pub fn unregister_broker(
     image: &MetadataImage,
     broker: BrokerId,
-) -> Result<Vec<MetadataRecord>, ApiError> {
+) -> Decision<Result<(), ApiError>> {
+    let rejected = |code, text: String| Decision {
+        records: Vec::new(),
+        response: Err(ApiError::new(code, text)),
+    };
     let Some(known) = image.broker(broker) else {
         let text = format!("broker {broker} is not registered");
-        return Err(ApiError::new(ResponseError::BrokerIdNotRegistered, text));
+        return rejected(ResponseError::BrokerIdNotRegistered, text);
     };
     if !known.fenced {
         let text =
             format!("broker {broker} is still running: stop it first, or it will register again");
-        return Err(ApiError::new(ResponseError::InvalidRequest, text));
+        return rejected(ResponseError::InvalidRequest, text);
     }
-    let unregistration = RegisterBrokerRecord::unregistration(broker, known.epoch);
-    Ok(vec![MetadataRecord::RegisterBroker(unregistration)])
+    let record = MetadataRecord::UnregisterBroker { broker_id: broker, broker_epoch: known.epoch };
+    Decision { records: vec![record], response: Ok(()) }
 }
 
 /// Handles log directory failures on `broker`; `usable` lists the remaining directories. Partitions
@@ -115,12 +120,13 @@ pub fn log_dirs_failed(
             // anyway.
             log_dirs: (!usable.is_empty()).then(|| usable.clone()),
         })];
-    for_each_replica(image, broker, |topic, index, partition, directory| {
+    for partition in replicas_on(image, broker) {
+        let directory = partition.directory_of(broker);
         if !directory.is_nil() && !usable.contains(&directory) {
             let lost = [broker];
-            records.extend(remove_from_isr(image, (topic, index), partition, &lost, &lost));
+            records.extend(remove_from_isr(partition, &lost, &lost));
         }
-    });
+    }
     records
 }
 
@@ -155,17 +161,29 @@ fn resign_matching(
     applies_to: impl Fn(TopicId) -> bool,
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
-    for_each_replica(image, broker, |topic, index, partition, directory| {
+    for partition in replicas_on(image, broker) {
+        let directory = partition.directory_of(broker);
         let mut isr = partition.isr.iter().filter(|id| **id != broker);
         if dirs.contains(&directory)
-            && applies_to(topic)
+            && applies_to(partition.topic.id)
             && partition.isr.contains(&broker)
             && isr.any(|id| image.is_alive(*id))
         {
-            records.extend(remove_from_isr(image, (topic, index), partition, &[broker], &[]));
+            records.extend(remove_from_isr(partition, &[broker], &[]));
         }
-    });
+    }
     records
+}
+
+/// The log directory that a broker chose for one of its replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DirectoryAssignment {
+    /// The topic id.
+    pub topic_id: TopicId,
+    /// The partition's index.
+    pub partition: i32,
+    /// The id of the log directory.
+    pub directory: Uuid,
 }
 
 /// Records the log directories that a broker chose for its replicas (KIP-858). A partition that was
@@ -174,27 +192,20 @@ fn resign_matching(
 pub fn assign_directories(
     image: &MetadataImage,
     broker: BrokerId,
-    chosen: &[(TopicId, i32, Uuid)],
+    chosen: &[DirectoryAssignment],
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
-    for (topic_id, index, directory) in chosen {
-        let partition = image
-            .topic_by_id(*topic_id)
-            .and_then(|topic| topic.partitions.get(usize::try_from(*index).ok()?));
-        let Some(partition) = partition else { continue };
-        let mut directories: Vec<Uuid> = partition
-            .replicas
-            .iter()
-            .enumerate()
-            .map(|(at, _)| partition.directories.get(at).copied().unwrap_or_default())
-            .collect();
+    for DirectoryAssignment { topic_id, partition, directory } in chosen {
+        let Some(partition) = image.partition_ref(*topic_id, *partition) else { continue };
+        let mut directories: Vec<_> =
+            partition.replicas.iter().map(|id| partition.directory_of(*id)).collect();
         let at = partition.replicas.iter().position(|id| *id == broker);
         let Some(slot) = at.and_then(|at| directories.get_mut(at)) else { continue };
         if slot == directory {
             continue;
         }
         *slot = *directory;
-        let mut record = PartitionChangeRecord::new(*topic_id, *index);
+        let mut record = partition.change();
         record.directories = Some(directories);
         let usable = image.broker(broker).is_some_and(|broker| broker.log_dirs.contains(directory));
         if usable && !partition.has_leader() && partition.isr.contains(&broker) {
@@ -205,18 +216,9 @@ pub fn assign_directories(
     records
 }
 
-/// Calls `f` for each partition with a replica on `broker`, passing the replica's log directory.
-fn for_each_replica(
-    image: &MetadataImage,
-    broker: BrokerId,
-    mut f: impl FnMut(TopicId, i32, &PartitionImage, Uuid),
-) {
-    for_each_partition(image, |topic, index, partition| {
-        if let Some(at) = partition.replicas.iter().position(|id| *id == broker) {
-            let directory = partition.directories.get(at).copied().unwrap_or_default();
-            f(topic, index, partition, directory);
-        }
-    });
+/// The partitions that have a replica on `broker`.
+fn replicas_on(image: &MetadataImage, broker: BrokerId) -> impl Iterator<Item = PartitionRef<'_>> {
+    image.partition_refs().filter(move |partition| partition.replicas.contains(&broker))
 }
 
 /// The number of producer ids in a block (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).

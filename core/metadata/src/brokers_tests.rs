@@ -81,15 +81,15 @@ fn others_lead_what_lies_on_a_full_disk_if_they_can() {
 #[test]
 fn a_broker_that_has_gone_can_be_forgotten() {
     let image = image();
-    let rejected = unregister_broker(&image, BrokerId(2)).unwrap_err();
+    let rejected = unregister_broker(&image, BrokerId(2)).response.unwrap_err();
     assert_eq!(rejected.code, ResponseError::InvalidRequest);
     let gone = after(&image, &super::super::fence_brokers(&image, &[BrokerId(2)]));
-    let records = unregister_broker(&gone, BrokerId(2)).unwrap();
+    let records = unregister_broker(&gone, BrokerId(2)).records;
     let kept = super::super::decode_records(&super::super::encode_records(&records)).unwrap();
     assert_eq!(kept, records);
     let forgotten = after(&gone, &kept);
     assert!(forgotten.broker(BrokerId(2)).is_none());
-    let rejected = unregister_broker(&forgotten, BrokerId(2)).unwrap_err();
+    let rejected = unregister_broker(&forgotten, BrokerId(2)).response.unwrap_err();
     assert_eq!(rejected.code, ResponseError::BrokerIdNotRegistered);
 }
 
@@ -112,8 +112,9 @@ fn who_lacks_records_leads_only_where_settings_allow_it() {
 #[test]
 fn chosen_directories_are_written_once() {
     let image = image();
-    assert!(assign_directories(&image, BrokerId(1), &[(TOPIC, 0, DIR_A)]).is_empty());
-    let records = assign_directories(&image, BrokerId(1), &[(TOPIC, 1, DIR_A)]);
+    let chosen = |partition| [DirectoryAssignment { topic_id: TOPIC, partition, directory: DIR_A }];
+    assert!(assign_directories(&image, BrokerId(1), &chosen(0)).is_empty());
+    let records = assign_directories(&image, BrokerId(1), &chosen(1));
     let image = after(&image, &records);
     assert_eq!(image.partition("t", 1).unwrap().directories, [DIR_A, Uuid::nil()]);
 }

@@ -2,6 +2,7 @@
 
 use ottla_wire::base::BrokerId;
 
+use super::apply::ImageDelta;
 use super::image::MetadataImage;
 use super::placement::RandomSource;
 use super::record::MetadataRecord;
@@ -31,4 +32,24 @@ pub struct Decision<T> {
     pub records: Vec<MetadataRecord>,
     /// The response to send after the records are written.
     pub response: T,
+}
+
+/// The records of a decision with several items, and the image after them. A request may name a
+/// partition twice, and the second item must then be decided on the result of the first.
+pub(super) struct Draft {
+    pub(super) image: MetadataImage,
+    pub(super) records: Vec<MetadataRecord>,
+}
+
+impl Draft {
+    pub(super) fn new(image: &MetadataImage) -> Self {
+        Self { image: image.clone(), records: Vec::new() }
+    }
+
+    /// Adds a record that was decided on `self.image`.
+    pub(super) fn push(&mut self, record: MetadataRecord) {
+        let applied = self.image.apply_one(&record, &mut ImageDelta::default());
+        assert!(applied.is_ok(), "{record:?} does not fit the image it was decided on");
+        self.records.push(record);
+    }
 }

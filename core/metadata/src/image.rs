@@ -26,7 +26,14 @@ pub struct MetadataImage {
     pub(super) features: Arc<BTreeMap<String, i16>>,
     pub(super) quotas: Arc<BTreeMap<QuotaEntity, BTreeMap<String, f64>>>,
     pub(super) next_producer_id: ProducerId,
-    pub(super) elr: Arc<BTreeMap<(TopicId, i32), Vec<BrokerId>>>,
+    pub(super) elr: Arc<BTreeMap<PartitionKey, Vec<BrokerId>>>,
+}
+
+/// Identifies a partition in the maps that hold state of only a few partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct PartitionKey {
+    pub(super) topic_id: TopicId,
+    pub(super) partition: i32,
 }
 
 /// The entity of a client quota: pairs of type and name, sorted by type. No name means the default.

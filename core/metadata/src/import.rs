@@ -115,6 +115,7 @@ pub fn import_metadata(
                 topic_id,
                 replicas: vec![broker],
                 isr: vec![broker],
+                elr: Vec::new(),
                 removing_replicas: Vec::new(),
                 adding_replicas: Vec::new(),
                 leader: broker,

@@ -1,13 +1,15 @@
 //! Leader election and ISR changes when brokers are fenced, lag or return.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
 use uuid::Uuid;
 
-use super::image::{MetadataImage, PartitionImage};
+use super::decision::Draft;
+use super::image::MetadataImage;
+use super::partition_ref::PartitionRef;
 use super::reassignment::maybe_complete_reassignment;
-use super::record::{BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord};
+use super::record::{BrokerRegistrationChangeRecord, MetadataRecord};
 
 /// Fences brokers that are down or shutting down: moves their leaderships to other ISR members and
 /// removes them from the ISRs. The last ISR member stays, so that no data is lost when it returns.
@@ -28,9 +30,7 @@ pub fn fence_brokers(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRe
     if records.is_empty() {
         return records;
     }
-    for_each_partition(image, |topic, index, partition| {
-        records.extend(remove_from_isr(image, (topic, index), partition, gone, &[]));
-    });
+    records.extend(image.partition_refs().filter_map(|it| remove_from_isr(it, gone, &[])));
     records
 }
 
@@ -38,18 +38,14 @@ pub fn fence_brokers(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRe
 /// ISR and ELR wherever another replica has all committed records. It keeps the other partitions.
 #[must_use]
 pub fn power_lost(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord> {
-    let mut records = Vec::new();
     if Bug::PowerLossIgnored.is_planted() {
-        return records;
+        return Vec::new();
     }
-    for_each_partition(image, |topic, index, partition| {
-        let mut holders = partition.isr.iter().chain(image.elr(topic, index));
-        if holders.any(|id| *id != broker) {
-            let lost = [broker];
-            records.extend(remove_from_isr(image, (topic, index), partition, &lost, &lost));
-        }
-    });
-    records
+    image
+        .partition_refs()
+        .filter(|partition| partition.complete_replicas().any(|id| id != broker))
+        .filter_map(|partition| remove_from_isr(partition, &[broker], &[broker]))
+        .collect()
 }
 
 /// Handles the permanent loss of the log directories `gone` of a broker (`None`: all of them). The
@@ -62,36 +58,32 @@ pub fn logs_lost(
     gone: Option<&BTreeSet<Uuid>>,
 ) -> Vec<MetadataRecord> {
     let mut records = power_lost(image, broker);
-    for_each_partition(image, |topic, index, partition| {
-        let holders = || partition.isr.iter().chain(image.elr(topic, index));
+    for partition in image.partition_refs() {
         let others: Vec<_> =
             partition.replicas.iter().copied().filter(|id| *id != broker).collect();
         if !was_in_dirs(partition, broker, gone)
             || others.is_empty()
-            || holders().any(|id| *id != broker)
-            || holders().count() == 0
+            || !partition.complete_replicas().eq([broker])
         {
-            return;
+            continue;
         }
         let next = others.iter().copied().find(|id| image.is_alive(*id));
         let isr = next.map_or(others, |next| vec![next]);
-        let mut record = PartitionChangeRecord::new(topic, index);
+        let mut record = partition.change();
         record.leader = Some(next.unwrap_or(BrokerId(-1)));
-        record.isr = image.isr_and_elr_change((topic, index), partition, &isr, &[broker]);
+        partition.set_isr(&mut record, &isr, &[broker]);
         records.push(MetadataRecord::PartitionChange(record));
-    });
+    }
     records
 }
 
 /// Whether the broker's replica was in one of the directories `gone`; `None` matches all.
 fn was_in_dirs(
-    partition: &PartitionImage,
+    partition: PartitionRef<'_>,
     broker: BrokerId,
     gone: Option<&BTreeSet<Uuid>>,
 ) -> bool {
-    let at = partition.replicas.iter().position(|id| *id == broker);
-    let directory = at.and_then(|at| partition.directories.get(at)).copied();
-    gone.is_none_or(|gone| gone.contains(&directory.unwrap_or_default()))
+    gone.is_none_or(|gone| gone.contains(&partition.directory_of(broker)))
 }
 
 /// Returns the partitions whose only replica is [lost](logs_lost).
@@ -101,14 +93,11 @@ pub fn sole_replicas_lost(
     broker: BrokerId,
     gone: Option<&BTreeSet<Uuid>>,
 ) -> Vec<TopicPartition> {
-    let mut found = Vec::new();
-    for_each_partition(image, |topic, index, partition| {
-        if partition.replicas == [broker] && was_in_dirs(partition, broker, gone) {
-            let topic = image.topic_by_id(topic);
-            found.extend(topic.map(|topic| TopicPartition::new(&*topic.name, index)));
-        }
-    });
-    found
+    image
+        .partition_refs()
+        .filter(|it| it.replicas == [broker] && was_in_dirs(*it, broker, gone))
+        .map(|it| TopicPartition::new(&*it.topic.name, it.index))
+        .collect()
 }
 
 /// Moves leadership and ISR membership away from `broker` for partitions that have one of the
@@ -119,28 +108,24 @@ pub fn transfer_leadership(
     broker: BrokerId,
     running: &[BrokerId],
 ) -> Vec<MetadataRecord> {
-    let mut records = Vec::new();
     let takes_over = |id: &BrokerId| *id != broker && running.contains(id) && image.is_alive(*id);
-    for_each_partition(image, |topic, index, partition| {
-        if partition.isr.iter().any(takes_over) {
-            records.extend(remove_from_isr(image, (topic, index), partition, &[broker], &[]));
-        }
-    });
-    records
+    image
+        .partition_refs()
+        .filter(|partition| partition.isr.iter().any(takes_over))
+        .filter_map(|partition| remove_from_isr(partition, &[broker], &[]))
+        .collect()
 }
 
 /// Returns the partition change that removes the brokers `gone` from leadership and the ISR, and
 /// the brokers `lost`, which have lost data, from the ELR. The new leader comes from the ISR, or
 /// else the ELR. If there is none, the partition waits for the last complete replicas to return.
 pub(super) fn remove_from_isr(
-    image: &MetadataImage,
-    (topic, index): (TopicId, i32),
-    partition: &PartitionImage,
+    partition: PartitionRef<'_>,
     gone: &[BrokerId],
     lost: &[BrokerId],
 ) -> Option<MetadataRecord> {
-    let mut record = PartitionChangeRecord::new(topic, index);
-    let elr = image.elr(topic, index);
+    let image = partition.image;
+    let mut record = partition.change();
     let mut isr: Vec<_> = partition.isr.iter().copied().filter(|id| !gone.contains(id)).collect();
     if partition.has_leader() && gone.contains(&partition.leader) {
         let may_lead = |from: &[BrokerId]| {
@@ -149,19 +134,18 @@ pub(super) fn remove_from_isr(
             candidates.find(|id| !gone.contains(id) && image.is_alive(**id)).copied()
         };
         let next = may_lead(&isr).or_else(|| {
-            let others = image.unclean_election_enabled(topic).then_some(&*partition.replicas);
-            let next = may_lead(elr).or_else(|| may_lead(others?))?;
+            let others = partition.unclean_election_enabled().then_some(&*partition.replicas);
+            let next = may_lead(partition.elr()).or_else(|| may_lead(others?))?;
             isr = vec![next];
             Some(next)
         });
         record.leader = Some(next.unwrap_or(BrokerId(-1)));
     }
     if isr.is_empty() {
-        let holders = partition.isr.iter().chain(elr).filter(|id| !lost.contains(id));
-        isr = holders.copied().collect();
+        isr = partition.complete_replicas().filter(|id| !lost.contains(id)).collect();
     }
     if !isr.is_empty() {
-        record.isr = image.isr_and_elr_change((topic, index), partition, &isr, lost);
+        partition.set_isr(&mut record, &isr, lost);
     }
     let changes = record.leader.is_some() || record.isr.is_some();
     changes.then_some(MetadataRecord::PartitionChange(record))
@@ -172,25 +156,25 @@ pub(super) fn remove_from_isr(
 #[must_use]
 pub fn elect_preferred_leaders(image: &MetadataImage) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
-    for_each_partition(image, |topic, index, partition| {
-        if !partition.has_leader() && image.unclean_election_enabled(topic) {
+    for partition in image.partition_refs() {
+        if !partition.has_leader() && partition.unclean_election_enabled() {
             let mut alive = partition.replicas.iter().filter(|id| image.is_alive(**id));
             if let Some(next) = alive.next().copied() {
-                let mut record = PartitionChangeRecord::new(topic, index);
+                let mut record = partition.change();
                 record.leader = Some(next);
-                record.isr = image.isr_and_elr_change((topic, index), partition, &[next], &[]);
+                partition.set_isr(&mut record, &[next], &[]);
                 records.push(MetadataRecord::PartitionChange(record));
             }
-            return;
+            continue;
         }
-        let Some(preferred) = partition.replicas.first().copied() else { return };
+        let Some(preferred) = partition.replicas.first().copied() else { continue };
         let may_lead = image.is_alive(preferred) && partition.isr.contains(&preferred);
         if partition.has_leader() && partition.leader != preferred && may_lead {
-            let mut record = PartitionChangeRecord::new(topic, index);
+            let mut record = partition.change();
             record.leader = Some(preferred);
             records.push(MetadataRecord::PartitionChange(record));
         }
-    });
+    }
     records
 }
 
@@ -220,11 +204,9 @@ pub fn alter_isr(
     leader: BrokerId,
     changes: &[IsrChange],
 ) -> Vec<MetadataRecord> {
-    let mut records = Vec::new();
+    let mut draft = Draft::new(image);
     for change in changes {
-        let found = image
-            .topic_by_id(change.topic_id)
-            .and_then(|topic| topic.partitions.get(usize::try_from(change.partition).ok()?));
+        let found = draft.image.partition_ref(change.topic_id, change.partition);
         let Some(partition) = found else { continue };
         let may_join = |id: &BrokerId| {
             let same_epoch = image.broker(*id).map(|it| it.epoch) == change.joining_epoch;
@@ -239,29 +221,16 @@ pub fn alter_isr(
         if !is_valid {
             continue;
         }
-        let at = (change.topic_id, change.partition);
-        records.extend(maybe_complete_reassignment(image, at, partition, &change.to).or_else(
-            || {
-                let mut record = PartitionChangeRecord::new(at.0, at.1);
-                record.isr = Some(image.isr_and_elr_change(at, partition, &change.to, &[])?);
-                Some(MetadataRecord::PartitionChange(record))
-            },
-        ));
-    }
-    records
-}
-
-/// Calls `f` for each partition, ordered by topic name.
-pub(super) fn for_each_partition(
-    image: &MetadataImage,
-    mut f: impl FnMut(TopicId, i32, &PartitionImage),
-) {
-    let topics: BTreeMap<_, _> = image.topics().map(|topic| (&topic.name, topic)).collect();
-    for topic in topics.into_values() {
-        for (partition, index) in topic.partitions.iter().zip(0..) {
-            f(topic.id, index, partition);
+        let record = maybe_complete_reassignment(partition, &change.to).or_else(|| {
+            let mut record = partition.change();
+            partition.set_isr(&mut record, &change.to, &[]);
+            record.isr.is_some().then_some(MetadataRecord::PartitionChange(record))
+        });
+        if let Some(record) = record {
+            draft.push(record);
         }
     }
+    draft.records
 }
 
 #[cfg(test)]

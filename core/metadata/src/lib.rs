@@ -18,8 +18,10 @@ mod elr;
 mod entry;
 mod image;
 mod import;
+mod invariants;
 mod leaders;
 mod names;
+mod partition_ref;
 mod pipeline;
 mod placement;
 mod reassignment;
@@ -37,8 +39,9 @@ pub use alter_configs::{
 pub use api_error::ApiError;
 pub use apply::{ApplyError, ImageDelta};
 pub use brokers::{
-    PRODUCER_ID_BLOCK, allocate_producer_ids, assign_directories, log_dirs_failed, register_broker,
-    resign_in_dirs, resign_user_topics_in_dirs, unregister_broker,
+    DirectoryAssignment, PRODUCER_ID_BLOCK, allocate_producer_ids, assign_directories,
+    log_dirs_failed, register_broker, resign_in_dirs, resign_user_topics_in_dirs,
+    unregister_broker,
 };
 pub use codec::{CodecError, Writer};
 pub use create_partitions::create_partitions;
@@ -62,7 +65,7 @@ pub use names::{
 };
 pub use pipeline::{Pipeline, PipelineOutput};
 pub use placement::RandomSource;
-pub use reassignment::{elect_leader, reassign};
+pub use reassignment::{PartitionAlteration, PartitionOperation, alter_partitions};
 pub use record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
@@ -73,6 +76,8 @@ pub(crate) use record_codec::encode_records;
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
 pub use view::{ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, OPERATIONS_OMITTED, PartitionView};
 
+#[cfg(test)]
+mod golden_tests;
 #[cfg(test)]
 #[path = "replay_tests.rs"]
 mod replay_tests;

@@ -14,6 +14,7 @@ use ottla_wire::base::Offset;
 
 use super::apply::ApplyError;
 use super::image::MetadataImage;
+use super::invariants::assert_preserved;
 use super::record::MetadataRecord;
 
 /// An action for the pipeline's owner to perform. `W` is a waiter for a response.
@@ -82,6 +83,9 @@ impl<W> Pipeline<W> {
 
     /// Submits the `records` of a decision; `waiter` is released once they are applied. A decision
     /// without records waits for the entries it was based on.
+    ///
+    /// # Panics
+    /// If the records violate an invariant of the metadata. They are then not written.
     pub fn decided(
         &mut self,
         mut records: Vec<MetadataRecord>,
@@ -93,7 +97,10 @@ impl<W> Pipeline<W> {
             return Ok(());
         }
         match self.tip.apply(&records) {
-            Ok((image, _)) => self.tip = Arc::new(image),
+            Ok((image, delta)) => {
+                assert_preserved(&self.tip, &image, &delta);
+                self.tip = Arc::new(image);
+            }
             Err(error) => return Err((error, waiter)),
         }
         self.pending_records.append(&mut records);

@@ -1,24 +1,70 @@
 //! Admin operations on single partitions: leader election and reassignment.
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{BrokerId, TopicId};
-use uuid::Uuid;
+use ottla_wire::base::{BrokerId, TopicName};
 
 use super::api_error::ApiError;
-use super::image::{MetadataImage, PartitionImage};
+use super::decision::{Decision, Draft};
+use super::image::MetadataImage;
+use super::partition_ref::PartitionRef;
 use super::record::{MetadataRecord, PartitionChangeRecord};
+
+/// One item of an ElectLeaders or AlterPartitionReassignments request.
+#[derive(Clone, Debug)]
+pub struct PartitionAlteration {
+    /// The topic name.
+    pub topic: TopicName,
+    /// The partition's index.
+    pub partition: i32,
+    /// The requested operation.
+    pub operation: PartitionOperation,
+}
+
+/// An admin operation on a partition.
+#[derive(Clone, Debug)]
+pub enum PartitionOperation {
+    /// Elects the preferred leader.
+    ElectLeader {
+        /// Instead elects a live replica of a leaderless partition, even one outside the ISR.
+        unclean: bool,
+    },
+    /// Starts or cancels a reassignment.
+    Reassign {
+        /// The new replicas, preferred leader first; `None` cancels an ongoing reassignment.
+        target: Option<Vec<BrokerId>>,
+        /// Whether the replication factor must stay the same.
+        keeps_count: bool,
+    },
+}
+
+/// Handles a whole request; the results are in the order of `alterations`.
+#[must_use]
+pub fn alter_partitions(
+    image: &MetadataImage,
+    alterations: &[PartitionAlteration],
+) -> Decision<Vec<Result<(), ApiError>>> {
+    let mut draft = Draft::new(image);
+    let mut response = Vec::with_capacity(alterations.len());
+    for PartitionAlteration { topic, partition, operation } in alterations {
+        let record = match operation {
+            PartitionOperation::ElectLeader { unclean } => {
+                elect_leader(&draft.image, topic, *partition, *unclean)
+            }
+            PartitionOperation::Reassign { target, keeps_count } => {
+                reassign(&draft.image, topic, *partition, target.as_deref(), *keeps_count)
+            }
+        };
+        response.push(record.map(|record| draft.push(record)));
+    }
+    Decision { records: draft.records, response }
+}
 
 fn find<'a>(
     image: &'a MetadataImage,
     topic: &str,
     index: i32,
-) -> Result<((TopicId, i32), &'a PartitionImage), ApiError> {
-    let topic = image.topic(topic);
-    let partition = topic.and_then(|topic| {
-        let partition = topic.partitions.get(usize::try_from(index).ok()?)?;
-        Some(((topic.id, index), partition))
-    });
-    partition.ok_or_else(|| {
+) -> Result<PartitionRef<'a>, ApiError> {
+    image.topic(topic).and_then(|topic| image.partition_ref(topic.id, index)).ok_or_else(|| {
         ApiError::new(ResponseError::UnknownTopicOrPartition, "the partition does not exist")
     })
 }
@@ -27,14 +73,14 @@ fn find<'a>(
 ///
 /// # Errors
 /// Fails if the partition does not exist, needs no election, or has no available candidate.
-pub fn elect_leader(
+fn elect_leader(
     image: &MetadataImage,
     topic: &str,
     index: i32,
     unclean: bool,
 ) -> Result<MetadataRecord, ApiError> {
-    let (at, partition) = find(image, topic, index)?;
-    let mut record = PartitionChangeRecord::new(at.0, at.1);
+    let partition = find(image, topic, index)?;
+    let mut record = partition.change();
     let preferred = partition.replicas.first().copied().unwrap_or(BrokerId(-1));
     let done = if unclean { partition.has_leader() } else { partition.leader == preferred };
     if done {
@@ -61,7 +107,7 @@ pub fn elect_leader(
     };
     record.leader = Some(*next);
     // The other replicas may have diverged, so none of them enters the ELR.
-    record.isr = image.isr_and_elr_change(at, partition, &[*next], &partition.replicas);
+    partition.set_isr(&mut record, &[*next], &partition.replicas);
     Ok(MetadataRecord::PartitionChange(record))
 }
 
@@ -70,15 +116,15 @@ pub fn elect_leader(
 ///
 /// # Errors
 /// Fails if the partition does not exist, `target` is invalid, or cancelling is not possible.
-pub fn reassign(
+fn reassign(
     image: &MetadataImage,
     topic: &str,
     index: i32,
     target: Option<&[BrokerId]>,
     keeps_count: bool,
 ) -> Result<MetadataRecord, ApiError> {
-    let (at, partition) = find(image, topic, index)?;
-    let PartitionImage { adding_replicas: adding, removing_replicas: removing, .. } = partition;
+    let partition = find(image, topic, index)?;
+    let (adding, removing) = (&partition.adding_replicas, &partition.removing_replicas);
     let without = |from: &[BrokerId], others: &[BrokerId]| -> Vec<BrokerId> {
         from.iter().copied().filter(|id| !others.contains(id)).collect()
     };
@@ -88,7 +134,7 @@ pub fn reassign(
             let text = "no reassignment is in progress";
             return Err(ApiError::new(ResponseError::NoReassignmentInProgress, text));
         }
-        return try_set_replicas(image, at, partition, &before, &partition.isr).ok_or_else(|| {
+        return try_set_replicas(partition, &before, &partition.isr).ok_or_else(|| {
             let text = "cannot cancel the reassignment: no original replica is in the ISR";
             ApiError::new(ResponseError::InvalidReplicaAssignment, text)
         });
@@ -109,14 +155,15 @@ pub fn reassign(
         let text = "the reassignment would change the replication factor";
         return Err(ApiError::new(ResponseError::InvalidReplicationFactor, text));
     }
-    if let Some(record) = try_set_replicas(image, at, partition, target, &partition.isr) {
+    if let Some(record) = try_set_replicas(partition, target, &partition.isr) {
         return Ok(record);
     }
-    let (adding, removing) = (without(target, &before), without(&before, target));
+    // Every present replica stays until the reassignment completes, also one that an earlier target
+    // was adding: it may be the leader, or the only replica with all records.
+    let (adding, removing) = (without(target, &before), without(&partition.replicas, target));
     let replicas: Vec<_> = target.iter().chain(&removing).copied().collect();
-    let mut record = PartitionChangeRecord::new(at.0, at.1);
-    record.directories = Some(directories(partition, &replicas));
-    record.replicas = Some(replicas);
+    let mut record = partition.change();
+    set_replicas(partition, &mut record, &replicas);
     record.adding_replicas = Some(adding);
     record.removing_replicas = Some(removing);
     Ok(MetadataRecord::PartitionChange(record))
@@ -124,9 +171,7 @@ pub fn reassign(
 
 /// Completes an ongoing reassignment if all adding replicas are in `isr`; otherwise returns `None`.
 pub(super) fn maybe_complete_reassignment(
-    image: &MetadataImage,
-    at: (TopicId, i32),
-    partition: &PartitionImage,
+    partition: PartitionRef<'_>,
     isr: &[BrokerId],
 ) -> Option<MetadataRecord> {
     if partition.adding_replicas.is_empty() && partition.removing_replicas.is_empty() {
@@ -134,14 +179,12 @@ pub(super) fn maybe_complete_reassignment(
     }
     let stays = |id: &&BrokerId| !partition.removing_replicas.contains(id);
     let target: Vec<_> = partition.replicas.iter().filter(stays).copied().collect();
-    try_set_replicas(image, at, partition, &target, isr)
+    try_set_replicas(partition, &target, isr)
 }
 
 /// Sets the partition's replicas to `target`, provided that all new replicas are in `isr`.
 fn try_set_replicas(
-    image: &MetadataImage,
-    at: (TopicId, i32),
-    partition: &PartitionImage,
+    partition: PartitionRef<'_>,
     target: &[BrokerId],
     isr: &[BrokerId],
 ) -> Option<MetadataRecord> {
@@ -151,27 +194,26 @@ fn try_set_replicas(
     if isr.is_empty() || target.iter().any(|id| is_new(id) && !isr.contains(id)) {
         return None;
     }
-    let mut record = PartitionChangeRecord::new(at.0, at.1);
+    let mut record = partition.change();
     if !target.contains(&partition.leader) {
-        let next = target.iter().find(|id| isr.contains(id) && image.is_alive(**id));
+        let next = target.iter().find(|id| isr.contains(id) && partition.image.is_alive(**id));
         record.leader = Some(next.copied().unwrap_or(BrokerId(-1)));
     }
-    let moved = PartitionImage { replicas: target.to_vec(), ..partition.clone() };
-    record.isr = image.isr_and_elr_change(at, &moved, &isr, &[]);
-    record.directories = Some(directories(partition, target));
-    record.replicas = Some(target.to_vec());
+    set_replicas(partition, &mut record, target);
+    partition.set_isr(&mut record, &isr, &[]);
     record.adding_replicas = Some(Vec::new());
     record.removing_replicas = Some(Vec::new());
     Some(MetadataRecord::PartitionChange(record))
 }
 
-/// The log directory of each of `replicas`; nil where it is unknown.
-fn directories(partition: &PartitionImage, replicas: &[BrokerId]) -> Vec<Uuid> {
-    let known = |id: &BrokerId| {
-        let at = partition.replicas.iter().position(|other| other == id)?;
-        partition.directories.get(at).copied()
-    };
-    replicas.iter().map(|id| known(id).unwrap_or_default()).collect()
+/// Puts `replicas` into `record`. Those that already exist keep their log directories.
+fn set_replicas(
+    partition: PartitionRef<'_>,
+    record: &mut PartitionChangeRecord,
+    replicas: &[BrokerId],
+) {
+    record.directories = Some(replicas.iter().map(|id| partition.directory_of(*id)).collect());
+    record.replicas = Some(replicas.to_vec());
 }
 
 #[cfg(test)]

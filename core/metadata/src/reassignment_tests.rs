@@ -1,14 +1,14 @@
 //! Tests of partition reassignment and manual leader election.
 
-use super::super::testing::{broker, placed};
-use super::super::{IsrChange, PartitionRecord, TopicRecord, alter_isr, fence_brokers};
+use uuid::Uuid;
+
+use super::super::testing::{broker, ids, placed};
+use super::super::{
+    IsrChange, PartitionImage, PartitionRecord, TopicRecord, alter_isr, fence_brokers,
+};
 use super::*;
 
 const TOPIC: Uuid = Uuid::from_u128(1);
-
-fn ids(ids: &[i32]) -> Vec<BrokerId> {
-    ids.iter().copied().map(BrokerId).collect()
-}
 
 /// Four brokers; the partition is on 1 and 2.
 fn image() -> MetadataImage {
@@ -104,4 +104,35 @@ fn leaders_are_chosen_by_hand() {
     let led =
         partition(&after(&back, &elect_leader(&back, "t", 0, true).expect("broker 1 is alive")));
     assert_eq!((led.leader, led.isr), (BrokerId(1), ids(&[1])));
+}
+
+#[test]
+fn a_new_target_keeps_all_present_replicas_until_it_is_reached() {
+    let retarget = |image: &MetadataImage, target: &[i32]| {
+        after(image, &reassign(image, "t", 0, Some(&ids(target)), true).expect("allowed"))
+    };
+    // Broker 3 has caught up and is the only one left in the ISR; broker 4 has not caught up.
+    let half = with_isr(&retarget(&image(), &[3, 4]), &[1, 2, 3]);
+    let alone = half.apply(&fence_brokers(&half, &ids(&[1, 2]))).expect("fits").0;
+    let second = retarget(&alone, &[4, 1]);
+    let moving = partition(&second);
+    assert_eq!((moving.leader, moving.replicas), (BrokerId(3), ids(&[4, 1, 3, 2])));
+    assert_eq!((moving.adding_replicas, moving.removing_replicas), (ids(&[4]), ids(&[3, 2])));
+    let moved = partition(&with_isr(&second, &[3, 4]));
+    assert_eq!((moved.leader, moved.replicas, moved.isr), (BrokerId(4), ids(&[4, 1]), ids(&[4])));
+}
+
+#[test]
+fn a_partition_named_twice_is_decided_on_the_result_of_the_first_item() {
+    let to = |target: Option<&[i32]>| PartitionAlteration {
+        topic: "t".into(),
+        partition: 0,
+        operation: PartitionOperation::Reassign { target: target.map(ids), keeps_count: false },
+    };
+    let image = image();
+    let decision = alter_partitions(&image, &[to(Some(&[2])), to(None), to(Some(&[1]))]);
+    let codes: Vec<_> = decision.response.into_iter().map(|it| it.err().map(|e| e.code)).collect();
+    assert_eq!(codes, [None, Some(ResponseError::NoReassignmentInProgress), None]);
+    let state = partition(&image.apply(&decision.records).expect("fits").0);
+    assert_eq!((state.leader, state.replicas), (BrokerId(2), ids(&[1, 2])));
 }

@@ -11,6 +11,13 @@ use uuid::Uuid;
 pub enum MetadataRecord {
     /// A broker has joined the cluster (0).
     RegisterBroker(RegisterBrokerRecord),
+    /// A broker was removed from the cluster (1).
+    UnregisterBroker {
+        /// The broker's id.
+        broker_id: BrokerId,
+        /// The epoch of the registration that is removed.
+        broker_epoch: i64,
+    },
     /// A topic was created (2).
     Topic(TopicRecord),
     /// A partition was created (3).
@@ -71,21 +78,6 @@ pub struct RegisterBrokerRecord {
     pub log_dirs: Vec<Uuid>,
 }
 
-impl RegisterBrokerRecord {
-    /// Creates the record that unregisters a broker: an empty, fenced registration. On disk it is a
-    /// separate record type, as in Kafka.
-    #[must_use]
-    pub(crate) fn unregistration(broker_id: BrokerId, broker_epoch: i64) -> Self {
-        Self { broker_id, broker_epoch, fenced: true, ..Self::default() }
-    }
-
-    /// Whether this record unregisters the broker.
-    #[must_use]
-    pub(crate) fn is_unregistration(&self) -> bool {
-        *self == Self::unregistration(self.broker_id, self.broker_epoch)
-    }
-}
-
 /// One listener of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerEndpoint {
@@ -117,8 +109,10 @@ pub struct PartitionRecord {
     pub topic_id: TopicId,
     /// The assigned replicas, preferred leader first.
     pub replicas: Vec<BrokerId>,
-    /// The ISR, followed by a separator and the ELR if that is not empty.
+    /// The in-sync replicas (ISR).
     pub isr: Vec<BrokerId>,
+    /// The eligible leader replicas (ELR).
+    pub elr: Vec<BrokerId>,
     /// The replicas that an ongoing reassignment removes.
     pub removing_replicas: Vec<BrokerId>,
     /// The replicas that an ongoing reassignment adds.
@@ -142,8 +136,10 @@ pub struct PartitionChangeRecord {
     pub partition_id: i32,
     /// The topic id.
     pub topic_id: TopicId,
-    /// The new ISR, followed by a separator and the ELR if that is not empty.
+    /// The new ISR.
     pub isr: Option<Vec<BrokerId>>,
+    /// The ELR that goes with the new ISR. A record replaces both or, without `isr`, neither.
+    pub elr: Vec<BrokerId>,
     /// The new leader, -1 for none. Setting it, even to the same broker, starts a new leader epoch.
     pub leader: Option<BrokerId>,
     /// The new replicas.
@@ -166,6 +162,7 @@ impl PartitionChangeRecord {
             partition_id,
             topic_id,
             isr: None,
+            elr: Vec::new(),
             leader: None,
             replicas: None,
             removing_replicas: None,

@@ -11,7 +11,6 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId};
 use uuid::Uuid;
 
 use super::codec::{CodecError, Reader, Writer};
-use super::elr;
 use super::record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
@@ -53,10 +52,10 @@ fn head(w: &mut Writer, api_key: u32, version: u32) {
 
 fn encode(record: &MetadataRecord, w: &mut Writer) {
     match record {
-        MetadataRecord::RegisterBroker(r) if r.is_unregistration() => {
+        MetadataRecord::UnregisterBroker { broker_id, broker_epoch } => {
             head(w, 1, 0);
-            w.i32(r.broker_id.0);
-            w.i64(r.broker_epoch);
+            w.i32(broker_id.0);
+            w.i64(*broker_epoch);
             w.no_tagged();
         }
         MetadataRecord::RegisterBroker(r) => encode_register_broker(r, w),
@@ -131,10 +130,10 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
 
 fn decode_flat(api_key: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, CodecError> {
     Ok(match api_key {
-        1 => {
-            let (broker, epoch) = (BrokerId(r.i32()?), r.i64()?);
-            MetadataRecord::RegisterBroker(RegisterBrokerRecord::unregistration(broker, epoch))
-        }
+        1 => MetadataRecord::UnregisterBroker {
+            broker_id: BrokerId(r.i32()?),
+            broker_epoch: r.i64()?,
+        },
         2 => {
             let name = r.string()?.into();
             MetadataRecord::Topic(TopicRecord { name, topic_id: r.uuid()? })
@@ -254,12 +253,11 @@ fn version_with(elr: &[BrokerId]) -> u32 {
 }
 
 fn encode_partition(r: &PartitionRecord, w: &mut Writer) {
-    let (isr, elr) = elr::split(&r.isr);
-    head(w, 3, version_with(elr));
+    head(w, 3, version_with(&r.elr));
     w.i32(r.partition_id);
     w.uuid(r.topic_id);
     brokers(w, &r.replicas);
-    brokers(w, isr);
+    brokers(w, &r.isr);
     brokers(w, &r.removing_replicas);
     brokers(w, &r.adding_replicas);
     w.i32(r.leader.0);
@@ -270,8 +268,8 @@ fn encode_partition(r: &PartitionRecord, w: &mut Writer) {
     if r.leader_recovery_state != 0 {
         tags.push((0, field(|w| w.i8(r.leader_recovery_state))));
     }
-    if !elr.is_empty() {
-        tags.push((1, field(|w| brokers(w, elr))));
+    if !r.elr.is_empty() {
+        tags.push((1, field(|w| brokers(w, &r.elr))));
     }
     w.tagged(tags);
 }
@@ -282,6 +280,7 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
         topic_id: r.uuid()?,
         replicas: read_brokers(r)?,
         isr: read_brokers(r)?,
+        elr: Vec::new(),
         removing_replicas: read_brokers(r)?,
         adding_replicas: read_brokers(r)?,
         leader: BrokerId(r.i32()?),
@@ -293,10 +292,7 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
     r.tagged(|tag, r| {
         match tag {
             0 => record.leader_recovery_state = r.i8()?,
-            1 => {
-                let elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default();
-                record.isr = elr::join(&record.isr, &elr);
-            }
+            1 => record.elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default(),
             _ => {}
         }
         Ok(())
@@ -305,7 +301,7 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
 }
 
 fn encode_partition_change(r: &PartitionChangeRecord, w: &mut Writer) {
-    let (isr, elr) = r.isr.as_deref().map(elr::split).unwrap_or_default();
+    let elr = if r.isr.is_some() { r.elr.as_slice() } else { &[] };
     head(w, 5, version_with(elr));
     w.i32(r.partition_id);
     w.uuid(r.topic_id);
@@ -315,7 +311,7 @@ fn encode_partition_change(r: &PartitionChangeRecord, w: &mut Writer) {
             tags.push((tag, field(|w| brokers(w, ids))));
         }
     };
-    put(0, r.isr.as_ref().map(|_| isr));
+    put(0, r.isr.as_deref());
     put(2, r.replicas.as_deref());
     put(3, r.removing_replicas.as_deref());
     put(4, r.adding_replicas.as_deref());
@@ -344,10 +340,7 @@ fn decode_partition_change(r: &mut Reader<'_>) -> Result<MetadataRecord, CodecEr
             3 => record.removing_replicas = r.nullable_array(|r| r.i32().map(BrokerId))?,
             4 => record.adding_replicas = r.nullable_array(|r| r.i32().map(BrokerId))?,
             5 => record.leader_recovery_state = Some(r.i8()?).filter(|state| *state != -1),
-            6 => {
-                let elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default();
-                record.isr = record.isr.take().map(|isr| elr::join(&isr, &elr));
-            }
+            6 => record.elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default(),
             8 => record.directories = r.nullable_array(Reader::uuid)?,
             _ => {}
         }

@@ -4,7 +4,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId};
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::testing::{broker, cluster};
+use super::testing::{broker, bytes, cluster};
 use super::*;
 
 /// One random change; numbers are taken modulo the count of existing items.
@@ -50,6 +50,7 @@ fn partition(topic_id: Uuid, partition_id: i32) -> MetadataRecord {
         topic_id,
         replicas: vec![BrokerId(1), BrokerId(2)],
         isr: vec![BrokerId(1)],
+        elr: if partition_id == 2 { vec![BrokerId(2)] } else { Vec::new() },
         removing_replicas: Vec::new(),
         adding_replicas: vec![BrokerId(3)],
         leader: BrokerId(1),
@@ -87,6 +88,7 @@ fn records(image: &MetadataImage, step: &Step, at: u128) -> Vec<MetadataRecord> 
                 let mut change = PartitionChangeRecord::new(topic.id, index);
                 change.leader = Some(BrokerId(*leader));
                 change.isr = (p % 2 == 0).then(|| vec![BrokerId(2)]);
+                change.elr = if p % 4 == 0 { vec![BrokerId(1)] } else { Vec::new() };
                 change.directories = (p % 3 == 0).then(|| vec![Uuid::from_u128(9), Uuid::nil()]);
                 MetadataRecord::PartitionChange(change)
             })
@@ -212,11 +214,6 @@ fn entries_come_back_as_they_were_written() {
         assert_eq!((offset.0, epoch.0), (42, 7));
         assert_eq!(read, entry);
     }
-}
-
-fn bytes(hex: &str) -> Vec<u8> {
-    let digit = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-    (0..hex.len()).step_by(2).map(digit).collect()
 }
 
 /// Values of records that a Kafka 4.3.0 controller wrote to its own metadata log.

@@ -2,7 +2,6 @@
 
 use ottla_wire::base::{BrokerId, ProducerId};
 
-use super::elr;
 use super::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use super::record::{
     ClientQuotaRecord, ConfigRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord,
@@ -86,7 +85,8 @@ impl MetadataImage {
                 partition_id: index,
                 topic_id: topic.id,
                 replicas: partition.replicas.clone(),
-                isr: elr::join(&partition.isr, self.elr(topic.id, index)),
+                isr: partition.isr.clone(),
+                elr: self.elr(topic.id, index).to_vec(),
                 removing_replicas: partition.removing_replicas.clone(),
                 adding_replicas: partition.adding_replicas.clone(),
                 leader: partition.leader,

@@ -23,13 +23,23 @@ impl RandomSource for FixedRng {
     }
 }
 
+pub(super) fn ids(ids: &[i32]) -> Vec<BrokerId> {
+    ids.iter().copied().map(BrokerId).collect()
+}
+
+pub(super) fn bytes(hex: &str) -> Vec<u8> {
+    let digit = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+    (0..hex.len()).step_by(2).map(digit).collect()
+}
+
 /// A partition with all of `brokers` in the ISR and the first as leader.
 pub(super) fn placed(topic_id: TopicId, partition_id: i32, brokers: &[i32]) -> PartitionRecord {
-    let replicas: Vec<_> = brokers.iter().copied().map(BrokerId).collect();
+    let replicas = ids(brokers);
     PartitionRecord {
         partition_id,
         topic_id,
         isr: replicas.clone(),
+        elr: Vec::new(),
         leader: replicas.first().copied().unwrap_or(BrokerId(-1)),
         replicas,
         removing_replicas: Vec::new(),

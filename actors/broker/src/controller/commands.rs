@@ -10,8 +10,8 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::{
     ApiError, ConfigRecord, DecisionContext, MAX_PARTITIONS_PER_REQUEST, MetadataImage,
     MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
-    create_partitions, create_topics, delete_topics, import_metadata, is_internal_topic,
-    log_dirs_failed, register_broker, too_many_partitions,
+    alter_partitions, create_partitions, create_topics, delete_topics, import_metadata,
+    is_internal_topic, log_dirs_failed, register_broker, too_many_partitions, unregister_broker,
 };
 use ottla_runtime::now;
 use ottla_wire::base::{ProducerId, TopicName};
@@ -39,10 +39,29 @@ fn waiter<T: Send + 'static>(
     })
 }
 
+/// A waiter that reports a lost race instead of deciding again, so that periodic requests do not
+/// block their sender while the quorum has no leader.
+fn single_attempt(reply: Reply<()>) -> Waiter {
+    Waiter::new(move |outcome| {
+        _ = reply.send(match outcome {
+            Outcome::Done => Ok(()),
+            Outcome::Failed(error) => Err(error),
+            Outcome::Again => Err(ControllerError::Lost),
+        });
+        None
+    })
+}
+
 impl Command {
     /// Whether a client asked for it, and can ask again.
     pub(super) fn is_a_clients(&self) -> bool {
-        !matches!(self, Self::RegisterBroker(..) | Self::TakeIn(..) | Self::LogDirsFailed(..))
+        !matches!(
+            self,
+            Self::Broker(..)
+                | Self::RegisterBroker(..)
+                | Self::TakeIn(..)
+                | Self::LogDirsFailed(..)
+        )
     }
 }
 
@@ -51,9 +70,9 @@ impl ControllerActor {
         if let Command::Shutdown(reply) = command {
             return self.shut_down(reply, ctx);
         }
-        if self.consensus.is_none() {
+        let Some(consensus) = &self.consensus else {
             return refuse(command, ControllerError::Unavailable);
-        }
+        };
         let image = std::sync::Arc::clone(self.pipeline.tip());
         let rules = std::sync::Arc::clone(&self.context.rules);
         let mut world = DecisionContext {
@@ -88,6 +107,20 @@ impl ControllerActor {
                 let decision = alter_configs(&world, &change.resources, change.validate_only);
                 let again = move |reply| Command::AlterConfigs(change, reply);
                 (decision.records, waiter(reply, decision.response, again))
+            }
+            Command::AlterPartitions(alterations, reply) => {
+                let decision = alter_partitions(&image, &alterations);
+                let again = move |reply| Command::AlterPartitions(alterations, reply);
+                (decision.records, waiter(reply, decision.response, again))
+            }
+            Command::UnregisterBroker(broker, reply) => {
+                let decision = unregister_broker(&image, broker);
+                let again = move |reply| Command::UnregisterBroker(broker, reply);
+                (decision.records, waiter(reply, decision.response, again))
+            }
+            Command::Broker(request, reply) => {
+                let records = request.decide(&image, self.context.broker, consensus.leader());
+                (records, single_attempt(reply))
             }
             Command::AllocateProducerIds(reply) => {
                 let (first, record) = allocate_producer_ids(&image, self.context.broker);
@@ -151,9 +184,11 @@ pub(super) fn refuse(command: Command, error: ControllerError) {
         Command::AutoCreate(_, reply) => no(reply, error),
         Command::DeleteTopics(_, reply) => no(reply, error),
         Command::CreatePartitions(_, reply) => no(reply, error),
-        Command::AlterConfigs(_, reply) => no(reply, error),
+        Command::AlterConfigs(_, reply) | Command::AlterPartitions(_, reply) => no(reply, error),
+        Command::UnregisterBroker(_, reply) => no(reply, error),
         Command::AllocateProducerIds(reply) => no(reply, error),
-        Command::RegisterBroker(_, reply)
+        Command::Broker(_, reply)
+        | Command::RegisterBroker(_, reply)
         | Command::TakeIn(_, reply)
         | Command::LogDirsFailed(_, _, reply)
         | Command::Shutdown(reply) => no(reply, error),

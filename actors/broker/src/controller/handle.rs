@@ -11,15 +11,17 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use ottla_metadata::{ApiError, MetadataImport, RegisterBrokerRecord, ResourceAlteration};
-use ottla_runtime::{FatalError, OfferError, ReplyPort, offer_to, sleep, tell_to, timeout};
+use ottla_metadata::{
+    ApiError, MetadataImport, PartitionAlteration, RegisterBrokerRecord, ResourceAlteration,
+};
+use ottla_runtime::{FatalError, OfferError, offer_to, sleep, tell_to, timeout};
 use ottla_wire::base::{BrokerId, TopicName};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
+use super::BrokerRequest;
 use super::cluster::Cluster;
 use super::messages::{AutoCreated, Command, ConfigChange, ProducerIdBlock, Registration, Reply};
-use super::wishes::{Wish, Wished};
 
 /// How long a broker that stops waits until others lead what it led.
 const LEAVE: Duration = Duration::from_secs(2);
@@ -85,7 +87,6 @@ impl Failure {
 #[derive(Clone, Debug, Default)]
 pub struct ControllerHandle {
     inbox: Arc<ArcSwapOption<Recipient<Command>>>,
-    wishes: Arc<ArcSwapOption<Recipient<Wished>>>,
     cluster: Arc<OnceLock<Arc<Cluster>>>,
     lost: FatalError,
     pub(crate) failure: Failure,
@@ -114,24 +115,22 @@ impl ControllerHandle {
         self.failure.0.get().cloned().or_else(|| self.lost.reason())
     }
 
-    /// From here on wishes go to `wishes`.
-    pub(crate) fn direct_wishes_to(&self, wishes: Recipient<Wished>) {
-        self.wishes.store(Some(Arc::new(wishes)));
-    }
-
-    /// Has a wish of this broker's own carried out; false if it must be asked for again. That does
-    /// not mean that nothing was written: the answer may have been lost.
-    pub(crate) async fn wish(&self, wish: Wish) -> bool {
-        let (done, answer) = ReplyPort::oneshot();
-        if let Some(wishes) = &*self.wishes.load() {
-            tell_to(wishes, Wished { wish, done });
+    /// Makes one attempt at a request of this broker; returns whether it is known to be applied.
+    /// After `false` it may still have been written.
+    pub(crate) async fn try_request(&self, request: BrokerRequest) -> bool {
+        let (reply, response) = oneshot::channel();
+        if let Some(inbox) = &*self.inbox.load() {
+            // Bypasses the mailbox limit: load from clients must not hold up ISR changes.
+            tell_to(inbox, Command::Broker(request, reply));
+        } else {
+            return false;
         }
-        answer.await == Some(true)
+        matches!(response.await, Ok(Ok(())))
     }
 
-    /// Asks for a wish until it is carried out; false if this broker cannot go on.
-    pub(crate) async fn insist(&self, wish: Wish) -> bool {
-        while !self.wish(wish.clone()).await {
+    /// Repeats a request of this broker until it is applied; `false` after a fatal error.
+    pub(crate) async fn request(&self, request: BrokerRequest) -> bool {
+        while !self.try_request(request.clone()).await {
             if self.lost.reason().is_some() {
                 return false;
             }
@@ -147,7 +146,7 @@ impl ControllerHandle {
         if cluster.has_given_way() {
             return;
         }
-        if timeout(LEAVE, self.insist(Wish::Leave)).await != Some(true) {
+        if timeout(LEAVE, self.request(BrokerRequest::ControlledShutdown)).await != Some(true) {
             tracing::warn!(
                 "controlled shutdown failed: no response from the active controller; \
                  stopping without transferring partition leadership"
@@ -178,6 +177,27 @@ impl ControllerHandle {
             }
             passing => passing,
         })
+    }
+
+    /// Repeats a command while it fails with a retriable error, for at most `limit`.
+    async fn ask_within<T>(
+        &self,
+        limit: Duration,
+        command: impl Fn(Reply<T>) -> Command,
+    ) -> Result<T, ApiError> {
+        let attempts = async {
+            loop {
+                match self.ask(&command).await {
+                    Ok(response) => return Ok(response),
+                    Err(error @ ControllerError::StorageFailed) => {
+                        return Err(ApiError::new(error.code(), error.to_string()));
+                    }
+                    Err(_) => sleep(ASK_AGAIN).await,
+                }
+            }
+        };
+        let response = timeout(limit, attempts).await;
+        response.unwrap_or_else(|| Err(ApiError::bare(ResponseError::RequestTimedOut)))
     }
 
     async fn offer<T>(
@@ -237,6 +257,25 @@ impl ControllerHandle {
     ) -> Result<Vec<Result<(), ApiError>>, ControllerError> {
         let change = ConfigChange { resources, validate_only };
         self.ask(|reply| Command::AlterConfigs(change, reply)).await
+    }
+
+    /// Elects leaders or reassigns partitions; the results are in the order of `alterations`.
+    pub(crate) async fn alter_partitions(
+        &self,
+        alterations: &Arc<[PartitionAlteration]>,
+        limit: Duration,
+    ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
+        self.ask_within(limit, |reply| Command::AlterPartitions(Arc::clone(alterations), reply))
+            .await
+    }
+
+    /// Removes the registration of a decommissioned broker.
+    pub(crate) async fn unregister_broker(
+        &self,
+        broker: BrokerId,
+        limit: Duration,
+    ) -> Result<(), ApiError> {
+        self.ask_within(limit, |reply| Command::UnregisterBroker(broker, reply)).await?
     }
 
     /// Makes a broker that has started known to the cluster. After an unclean stop the partitions

@@ -8,14 +8,15 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use ottla_metadata::{
-    ApiError, ImageDelta, MetadataImage, MetadataImport, RegisterBrokerRecord, ResourceAlteration,
+    ApiError, DirectoryAssignment, ImageDelta, MetadataImage, MetadataImport, PartitionAlteration,
+    RegisterBrokerRecord, ResourceAlteration,
 };
 use ottla_runtime::ReplyPort;
-use ottla_wire::base::{BrokerId, ProducerId, TopicId, TopicName};
+use ottla_wire::base::{BrokerId, ProducerId, TopicName};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::ControllerError;
+use super::{BrokerRequest, ControllerError};
 
 /// The port of one answer.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, ControllerError>>;
@@ -32,7 +33,7 @@ pub(crate) struct ProducerIdBlock {
 /// How the automatic creation of one topic ended: `Ok` also when it exists already.
 pub type AutoCreated = (TopicName, Result<(), ApiError>);
 
-/// Request handlers → controller; offered; answered when committed and applied on this broker.
+/// A request to the controller, answered when it is committed and applied on this broker.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) enum Command {
@@ -46,6 +47,12 @@ pub(crate) enum Command {
     CreatePartitions(CreatePartitionsRequest, Reply<CreatePartitionsResponse>),
     /// Change dynamic settings of resources.
     AlterConfigs(ConfigChange, Reply<Vec<Result<(), ApiError>>>),
+    /// Elect leaders of partitions, or start or cancel their reassignment.
+    AlterPartitions(Arc<[PartitionAlteration]>, Reply<Vec<Result<(), ApiError>>>),
+    /// Remove the registration of a decommissioned broker.
+    UnregisterBroker(BrokerId, Reply<Result<(), ApiError>>),
+    /// Carry out a request of this broker. It is decided once: the sender retries.
+    Broker(BrokerRequest, Reply<()>),
     /// Hand out a block of producer ids.
     AllocateProducerIds(Reply<ProducerIdBlock>),
     /// A broker has started.
@@ -92,7 +99,7 @@ pub(crate) struct ApplyImage {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Carried {
     /// Log directories chosen for new replicas.
-    pub directories: Vec<(TopicId, i32, Uuid)>,
+    pub directories: Vec<DirectoryAssignment>,
 }
 
 /// Consensus → controller; told; an entry is committed.

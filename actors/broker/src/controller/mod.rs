@@ -7,6 +7,7 @@
 //! An entry that contradicts earlier ones changes nothing on any node, and its proposer gets an
 //! error.
 
+mod broker_request;
 pub(crate) mod cluster;
 mod commands;
 pub(crate) mod config_entries;
@@ -15,8 +16,8 @@ mod elections;
 pub(crate) mod founding;
 mod handle;
 mod handlers;
+mod liveness;
 mod messages;
-mod moves;
 mod outputs;
 mod producer_ids;
 mod refusals;
@@ -24,18 +25,19 @@ mod rules;
 mod twins;
 mod visits;
 mod way;
-pub(crate) mod wishes;
 
 use std::sync::Arc;
 
 use actix::prelude::*;
+pub(crate) use broker_request::BrokerRequest;
 pub(crate) use cluster::is_heard;
 pub use config_entries::topic_settings;
 pub(crate) use founding::{Drafts, Introduction, find_cluster};
 pub use handle::{ControllerError, ControllerHandle};
 pub use messages::AutoCreated;
+#[cfg(test)]
+pub(crate) use messages::Command;
 pub(crate) use messages::{ApplyImage, Carried};
-pub(crate) use moves::{Move, MoveKind};
 use ottla_metadata::{
     ConfigRules, MetadataImage, MetadataRecord, Pipeline, RandomSource, TopicDefaults,
 };
@@ -46,7 +48,6 @@ pub use producer_ids::ProducerIds;
 pub(crate) use rules::{SettingsRules, settings_under};
 use tokio::sync::mpsc;
 use uuid::Uuid;
-pub(crate) use wishes::Wish;
 
 use self::cluster::Cluster;
 use self::messages::Next;

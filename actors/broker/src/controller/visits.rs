@@ -103,9 +103,16 @@ impl Visit {
     }
 }
 
+/// The address of a controller listener.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Address {
+    host: String,
+    port: u16,
+}
+
 /// Where a visitor that came to the wrong one goes next.
-fn encode_address(address: Option<(String, u16)>) -> Option<Bytes> {
-    let (host, port) = address?;
+fn encode_address(address: Option<Address>) -> Option<Bytes> {
+    let Address { host, port } = address?;
     let mut out = Writer::default();
     out.string(&host);
     out.u16(port);
@@ -113,9 +120,9 @@ fn encode_address(address: Option<(String, u16)>) -> Option<Bytes> {
     Some(out.into())
 }
 
-fn decode_address(bytes: &[u8]) -> Result<(String, u16), FieldError> {
+fn decode_address(bytes: &[u8]) -> Result<Address, FieldError> {
     let mut fields = Reader::new(bytes);
-    Ok((fields.string()?, fields.u16()?))
+    Ok(Address { host: fields.string()?, port: fields.u16()? })
 }
 
 /// Who comes here, by id.
@@ -218,7 +225,8 @@ impl Cluster {
         let leader = voter.leader();
         let Some(id) = id.filter(|_| leader == Some(self.speaker.me)) else {
             let leader = leader.and_then(|leader| self.address_of(leader));
-            let hint = encode_address(leader.map(|voter| (voter.host, voter.port)));
+            let hint =
+                encode_address(leader.map(|voter| Address { host: voter.host, port: voter.port }));
             let code = ResponseError::NotController.code();
             return Box::pin(
                 async move { response.with_error_code(code).with_response_data(hint) },
@@ -331,20 +339,27 @@ impl Cluster {
         is_taken
     }
 
-    async fn reach(&self, (host, port): &(String, u16)) -> Option<Connection> {
+    async fn reach(&self, address: &Address) -> Option<Connection> {
+        let Address { host, port } = address;
         let made = Connection::connect(self.transport(), (host, *port), "ottla-broker", CONNECT);
         timeout(CONNECT, made).await?.ok()
     }
 
     /// Where controllers are said to listen.
-    fn controllers(&self) -> Vec<(String, u16)> {
+    fn controllers(&self) -> Vec<Address> {
         let me = self.speaker.me.0;
         let listed = self.settings.voters.iter().filter(|voter| voter.id != me);
-        let listed = listed.map(|voter| (voter.host.clone(), voter.port));
-        let mut all: Vec<_> = listed.chain(self.settings.bootstrap.iter().cloned()).collect();
+        let listed = listed.map(|voter| Address { host: voter.host.clone(), port: voter.port });
+        let bootstrap = self.settings.bootstrap.iter().cloned();
+        let mut all: Vec<_> =
+            listed.chain(bootstrap.map(|(host, port)| Address { host, port })).collect();
         if let Some(voter) = &*self.voter.load() {
             let known = voter.members().voters().into_iter().filter_map(|id| self.address_of(id));
-            all.extend(known.filter(|voter| voter.id != me).map(|voter| (voter.host, voter.port)));
+            all.extend(
+                known
+                    .filter(|voter| voter.id != me)
+                    .map(|voter| Address { host: voter.host, port: voter.port }),
+            );
         }
         all.sort_unstable();
         all.dedup();
@@ -356,10 +371,10 @@ impl Cluster {
     async fn visit(
         &self,
         voter: &Arc<RaftConsensus>,
-        place: &(String, u16),
+        place: &Address,
         mut wants: Wants,
         refusals: &mut usize,
-    ) -> Option<(String, u16)> {
+    ) -> Option<Address> {
         let connection = self.reach(place).await?;
         let mut answer = None;
         loop {
@@ -375,7 +390,7 @@ impl Cluster {
             }
             if response.error_code != 0 {
                 if let Some(trouble) = mistake(response.error_code) {
-                    let (host, port) = place;
+                    let Address { host, port } = place;
                     tracing::warn!(host, port, trouble, "a controller rejected this node");
                     sleep(LOOK).await;
                 }
@@ -407,7 +422,8 @@ mod tests {
             }
         }
         assert_eq!(Visit::decode(&[1, 2, 3]), None);
-        let hint = encode_address(Some(("host".to_owned(), 9093))).expect("an address");
-        assert_eq!(decode_address(&hint), Ok(("host".to_owned(), 9093)));
+        let hint = encode_address(Some(Address { host: "host".to_owned(), port: 9093 }))
+            .expect("an address");
+        assert_eq!(decode_address(&hint), Ok(Address { host: "host".to_owned(), port: 9093 }));
     }
 }

@@ -12,7 +12,7 @@ use ottla_runtime::{blocking, monotonic_ms, sleep, tell, timeout};
 use super::start::twin;
 use crate::controller::cluster::Hindrance;
 use crate::controller::founding::look_for_other_cluster;
-use crate::controller::{CONTROL_CORE, Wish};
+use crate::controller::{BrokerRequest, CONTROL_CORE};
 use crate::node::Node;
 use crate::partition::{
     FollowerAbsent, IsrProposalCompleted, LeaseExpired, PartitionActor, PendingIsrChange, ShrinkIsr,
@@ -86,7 +86,7 @@ fn take_proposals(node: &Arc<Node>) {
             let changes = all.iter().map(|proposal| proposal.change.clone()).collect();
             // A proposal without an answer may have been written. Until that is known, its leader
             // commits nothing without those who join: they may be elected.
-            if !node.controller.insist(Wish::InSync(changes)).await {
+            if !node.controller.request(BrokerRequest::AlterIsr(changes)).await {
                 return;
             }
             for PendingIsrChange { partition, change } in all {
@@ -178,7 +178,7 @@ fn step_back_from_full_disks(node: &Arc<Node>) {
         }
         if !(full.is_empty() && low.is_empty()) && writes_metadata {
             // if it was too late, the next time does it
-            node.controller.wish(Wish::StepBack(full, low)).await;
+            node.controller.try_request(BrokerRequest::ResignInDirs { full, low }).await;
         }
     });
 }
@@ -222,7 +222,7 @@ fn balance_leaders(node: &Arc<Node>) {
     if node.settings.auto_leader_rebalance_enable {
         every(node, Duration::from_secs(seconds), async |node| {
             // if it was too late, the next time does it
-            node.controller.wish(Wish::Balance).await;
+            node.controller.try_request(BrokerRequest::ElectPreferredLeaders).await;
         });
     }
 }
@@ -252,21 +252,21 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::controller::wishes::Wished;
+    use crate::controller::{Command, ControllerError};
     use crate::test_kit::node_with_clock;
 
     /// A controller that leaves the answers to the test.
-    struct Controller(mpsc::Sender<Wished>);
+    struct Controller(mpsc::Sender<Command>);
 
     impl Actor for Controller {
         type Context = Context<Self>;
     }
 
-    impl Handler<Wished> for Controller {
+    impl Handler<Command> for Controller {
         type Result = ();
 
-        fn handle(&mut self, wished: Wished, _: &mut Context<Self>) {
-            assert!(self.0.try_send(wished).is_ok(), "only one command is in flight at a time");
+        fn handle(&mut self, command: Command, _: &mut Context<Self>) {
+            assert!(self.0.try_send(command).is_ok(), "only one command is in flight at a time");
         }
     }
 
@@ -274,8 +274,8 @@ mod tests {
     fn a_proposal_stands_until_its_outcome_is_known() {
         System::new().block_on(async {
             let node = node_with_clock(Clock::system(), 1, Settings::defaults());
-            let (sender, mut wishes) = mpsc::channel(1);
-            node.controller.direct_wishes_to(Controller(sender).start().recipient());
+            let (sender, mut commands) = mpsc::channel(1);
+            node.controller.direct_to(Some(Controller(sender).start().recipient()));
             take_proposals(&node);
             let change = IsrChange {
                 topic_id: TopicId::nil(),
@@ -291,11 +291,15 @@ mod tests {
                     .proposals()
                     .put(PendingIsrChange { partition, change: change.clone() })
             );
-            for answer in [Some(false), None, Some(true)] {
-                let asked = timeout(Duration::from_secs(30), wishes.recv()).await.flatten();
-                let Wished { wish, done } = asked.expect("the proposal is retried");
-                assert!(matches!(wish, Wish::InSync(all) if all == [change.clone()]));
-                done.send(answer);
+            for answer in [Some(Err(ControllerError::Lost)), None, Some(Ok(()))] {
+                let asked = timeout(Duration::from_secs(30), commands.recv()).await.flatten();
+                let Some(Command::Broker(request, reply)) = asked else {
+                    panic!("the proposal is not retried: {asked:?}");
+                };
+                assert!(matches!(request, BrokerRequest::AlterIsr(all) if all == [change.clone()]));
+                if let Some(answer) = answer {
+                    reply.send(answer).expect("the sender waits");
+                }
             }
             node.cores.stop().await;
         });

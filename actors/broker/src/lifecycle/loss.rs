@@ -9,7 +9,7 @@ use ottla_wire::base::{BrokerId, Bug};
 use uuid::Uuid;
 
 use crate::capped_list::CappedList;
-use crate::controller::Wish;
+use crate::controller::BrokerRequest;
 use crate::controller::cluster::{Cluster, is_heard};
 use crate::node::Node;
 
@@ -29,7 +29,7 @@ impl Loss {
     pub(super) async fn of(node: &Node, was_clean: bool, lost_power: bool) -> Option<Self> {
         let cluster = node.controller.cluster()?;
         // A leader that was just elected has yet to say what is committed.
-        node.controller.insist(Wish::CatchUp).await;
+        node.controller.request(BrokerRequest::CatchUp).await;
         let voter = cluster.voter.load_full();
         let image = voter.as_ref().map(|voter| voter.newest()).unwrap_or_default();
         if (node.lost_dirs.all_others || !node.lost_dirs.ids.is_empty())
@@ -60,19 +60,19 @@ impl Loss {
     }
 
     /// What the cluster is told first.
-    pub(super) fn before_registration(&self) -> Wish {
+    pub(super) fn before_registration(&self) -> BrokerRequest {
         match self {
-            Self::Logs(gone) => Wish::LogsLost(gone.clone()),
-            Self::Ends => Wish::PowerLost,
-            Self::Unknown(running) => Wish::HandOver(running.clone()),
+            Self::Logs(gone) => BrokerRequest::LogsLost(gone.clone()),
+            Self::Ends => BrokerRequest::PowerLost,
+            Self::Unknown(running) => BrokerRequest::TransferLeadership(running.clone()),
         }
     }
 
     /// Until the registration, what the process before this one fetched could still get it in sync.
-    pub(super) fn after_registration(self) -> Wish {
+    pub(super) fn after_registration(self) -> BrokerRequest {
         match self {
-            Self::Logs(_) | Self::Ends => Wish::PowerLost,
-            Self::Unknown(running) => Wish::HandOver(running),
+            Self::Logs(_) | Self::Ends => BrokerRequest::PowerLost,
+            Self::Unknown(running) => BrokerRequest::TransferLeadership(running),
         }
     }
 }

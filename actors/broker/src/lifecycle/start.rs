@@ -81,7 +81,6 @@ pub(crate) async fn start(
         });
     let publish = move |route: Route<ControllerActor>| {
         handle.direct_to(Some(route.addr.as_ref().clone().recipient()));
-        handle.direct_wishes_to(route.addr.as_ref().clone().recipient());
     };
     supervisor.start(child.publish(publish));
     let clean = node.storage.dirs().iter().all(|dir| dir.log_dir().was_clean());
@@ -94,13 +93,13 @@ pub(crate) async fn start(
     // before anybody follows this broker, or waits for what it had
     let loss = Loss::of(node, clean, !lost.is_empty()).await;
     if let Some(loss) = &loss {
-        node.controller.insist(loss.before_registration()).await;
+        node.controller.request(loss.before_registration()).await;
     }
     let registration = registration(node);
     let incarnation = registration.incarnation_id;
     node.controller.register_broker(registration, !clean).await?;
     if let Some(loss) = loss
-        && node.controller.insist(loss.after_registration()).await
+        && node.controller.request(loss.after_registration()).await
     {
         lost.iter().for_each(|dir| dir.log_dir().set_loss_unreported(false));
     }

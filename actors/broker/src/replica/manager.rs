@@ -5,11 +5,10 @@ use std::sync::Arc;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use ottla_config::Settings;
-use ottla_metadata::{ImageDelta, MetadataImage, ResourceType};
+use ottla_metadata::{DirectoryAssignment, ImageDelta, MetadataImage, ResourceType};
 use ottla_runtime::{ExitNotice, ReplyPort, log_levels};
-use ottla_wire::base::{BrokerId, Bug, Offset, TopicId};
+use ottla_wire::base::{BrokerId, Bug, Offset};
 use parking_lot::Mutex;
-use uuid::Uuid;
 
 use super::dirs::{LostDirs, Placement};
 use super::fetcher::Fetchers;
@@ -135,7 +134,7 @@ impl ReplicaManager {
 }
 
 /// Deletes, then starts; returns the directories chosen for replicas that had none, or another.
-async fn carry_out(handles: &ReplicaHandles, plan: Plan) -> Vec<(TopicId, i32, Uuid)> {
+async fn carry_out(handles: &ReplicaHandles, plan: Plan) -> Vec<DirectoryAssignment> {
     let stopping: Vec<_> =
         plan.delete.iter().map(|partition| handles.partitions.stop(partition, true)).collect();
     futures_util::future::join_all(stopping).await;
@@ -159,7 +158,11 @@ async fn carry_out(handles: &ReplicaHandles, plan: Plan) -> Vec<(TopicId, i32, U
             tracing::error!(%partition, "cannot start the replica: its log directory is offline");
             continue;
         };
-        let choice = (spec.topic_id, partition.partition, dir.id());
+        let choice = DirectoryAssignment {
+            topic_id: spec.topic_id,
+            partition: partition.partition,
+            directory: dir.id(),
+        };
         let choice = Some(choice).filter(|_| dir.id() != directory);
         let opened = handles.partitions.start(spec, &dir);
         starting.push(async move { (partition, choice, opened.await) });

@@ -18,11 +18,11 @@ use ottla_log::storage::relocation::{
     decide,
 };
 use ottla_log::storage::{LogSlice, StorageError};
-use ottla_metadata::MetadataImage;
+use ottla_metadata::{DirectoryAssignment, MetadataImage};
 use ottla_runtime::{Cores, ReplyPort, blocking, new_id, now, sleep};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 
-use crate::controller::{ControllerHandle, Wish};
+use crate::controller::{BrokerRequest, ControllerHandle};
 use crate::partition::{Partitions, ReadForFutureReplica, Relocate, Relocated, Relocation};
 use crate::storage::replies::ReadReply;
 use crate::storage::{Storage, StorageDir};
@@ -352,10 +352,14 @@ impl Mover {
     /// broker that ends before it is known says so at its next start.
     fn tell_cluster(&self, here: &StorageDir) {
         let Some(spec) = self.handles.partitions.spec(&self.partition) else { return };
-        let lies = (spec.topic_id, self.partition.partition, here.id());
+        let assignment = DirectoryAssignment {
+            topic_id: spec.topic_id,
+            partition: self.partition.partition,
+            directory: here.id(),
+        };
         let handles = self.handles.clone();
         actix_rt::spawn(async move {
-            handles.controller.insist(Wish::Directories(vec![lies])).await;
+            handles.controller.request(BrokerRequest::AssignDirectories(vec![assignment])).await;
         });
     }
 

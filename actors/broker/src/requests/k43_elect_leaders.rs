@@ -10,25 +10,25 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
+use ottla_metadata::{PartitionAlteration, PartitionOperation};
 
 use super::Request;
 use super::admin::{message, request_timeout};
-use crate::controller::{Move, MoveKind};
 
 /// Runs an election for each listed partition, or for all partitions if the list is null.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ElectLeadersRequest>() else { return };
-    let what = MoveKind::Elect(body.election_type == 1);
+    let operation = PartitionOperation::ElectLeader { unclean: body.election_type == 1 };
     let is_for_all = body.topic_partitions.is_none();
-    let moves: Vec<Move> = match body.topic_partitions {
+    let elections: Arc<[PartitionAlteration]> = match body.topic_partitions {
         Some(topics) => topics
             .iter()
             .flat_map(|topic| {
-                let (name, what): (Arc<str>, _) = (topic.topic.as_str().into(), &what);
-                topic.partitions.iter().map(move |partition| Move {
+                let (name, operation): (Arc<str>, _) = (topic.topic.as_str().into(), &operation);
+                topic.partitions.iter().map(move |partition| PartitionAlteration {
                     topic: Arc::clone(&name),
                     partition: *partition,
-                    what: what.clone(),
+                    operation: operation.clone(),
                 })
             })
             .collect(),
@@ -39,28 +39,28 @@ pub(crate) fn handle(mut request: Request) {
                     .zip(&topic.partitions)
                     .map(|(partition, _)| (Arc::clone(&topic.name), partition))
             });
-            all.map(|(topic, partition)| Move { topic, partition, what: what.clone() }).collect()
+            all.map(|(topic, partition)| PartitionAlteration {
+                topic,
+                partition,
+                operation: operation.clone(),
+            })
+            .collect()
         }
     };
     actix_rt::spawn(async move {
-        let done = Move::all(
-            &request.node.controller,
-            request.node.image.load_full(),
-            moves.clone(),
-            request_timeout(body.timeout_ms),
-        )
-        .await;
+        let limit = request_timeout(body.timeout_ms);
+        let done = request.node.controller.alter_partitions(&elections, limit).await;
         let mut response = ElectLeadersResponse::default();
         let results = done.unwrap_or_else(|refusal| {
             if request.header.version > 0 {
                 response.error_code = refusal.code.code();
             }
-            moves.iter().map(|_| Err(refusal.clone())).collect()
+            elections.iter().map(|_| Err(refusal.clone())).collect()
         });
-        let elected = moves.iter().zip(&results).filter(|(_, result)| result.is_ok());
+        let elected = elections.iter().zip(&results).filter(|(_, result)| result.is_ok());
         let elected = elected.map(|(it, _)| format!("{}-{}", it.topic, it.partition));
         request.requester().partitions_changed("leaders elected", elected);
-        for (it, result) in moves.into_iter().zip(results) {
+        for (it, result) in elections.iter().zip(results) {
             let refusal = result.err();
             let is_needless =
                 refusal.as_ref().is_some_and(|it| it.code == ResponseError::ElectionNotNeeded);

@@ -13,40 +13,34 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
+use ottla_metadata::{PartitionAlteration, PartitionOperation};
 use ottla_wire::base::BrokerId;
 
 use super::Request;
 use super::admin::{message, request_timeout};
-use crate::controller::{Move, MoveKind};
 
 /// Responds once the reassignments have started. They complete in the background.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AlterPartitionReassignmentsRequest>() else { return };
     let keeps_count = request.header.version > 0 && !body.allow_replication_factor_change;
-    let moves = body.topics.iter().flat_map(|topic| {
+    let alterations = body.topics.iter().flat_map(|topic| {
         let name: Arc<str> = topic.name.as_str().into();
         topic.partitions.iter().map(move |partition| {
             let target = partition.replicas.as_ref();
             let target = target.map(|ids| ids.iter().map(|id| BrokerId(id.0)).collect());
-            Move {
+            PartitionAlteration {
                 topic: Arc::clone(&name),
                 partition: partition.partition_index,
-                what: MoveKind::Reassign(target, keeps_count),
+                operation: PartitionOperation::Reassign { target, keeps_count },
             }
         })
     });
-    let moves = moves.collect();
+    let alterations = alterations.collect();
     actix_rt::spawn(async move {
         let response = AlterPartitionReassignmentsResponse::default()
             .with_allow_replication_factor_change(!keeps_count && request.header.version > 0);
-        let done = match Move::all(
-            &request.node.controller,
-            request.node.image.load_full(),
-            moves,
-            request_timeout(body.timeout_ms),
-        )
-        .await
-        {
+        let limit = request_timeout(body.timeout_ms);
+        let done = match request.node.controller.alter_partitions(&alterations, limit).await {
             Ok(done) => done,
             Err(refusal) => {
                 let code = refusal.code.code();

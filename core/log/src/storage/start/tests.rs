@@ -34,6 +34,7 @@ fn metadata(topics: &[&[Uuid]]) -> MetadataScan {
                 topic_id,
                 replicas: vec![BrokerId(1)],
                 isr: vec![BrokerId(1)],
+                elr: Vec::new(),
                 removing_replicas: Vec::new(),
                 adding_replicas: Vec::new(),
                 leader: BrokerId(1),

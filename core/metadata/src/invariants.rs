@@ -1,0 +1,74 @@
+//! The invariants that every controller decision must preserve.
+//!
+//! They are asserted before a decision is written, never when a record is applied: a log may hold
+//! violations from an earlier release, and it must still be readable.
+
+use ottla_wire::base::{BrokerId, Bug};
+
+use super::apply::ImageDelta;
+use super::image::MetadataImage;
+use super::partition_ref::PartitionRef;
+
+/// Asserts that a decision which turns `before` into `after` lowers no epoch and leaves every
+/// consistent partition consistent.
+pub(super) fn assert_preserved(before: &MetadataImage, after: &MetadataImage, delta: &ImageDelta) {
+    for id in &delta.changed_brokers {
+        if let Some((old, new)) = before.broker(*id).zip(after.broker(*id)) {
+            assert!(new.epoch >= old.epoch, "broker {id}: the broker epoch decreases");
+        }
+    }
+    for (name, indexes) in &delta.changed_partitions {
+        let Some(topic) = after.topic(name) else { continue };
+        for new in indexes.iter().filter_map(|index| after.partition_ref(topic.id, *index)) {
+            let old = before.partition_ref(topic.id, new.index);
+            let broken = transition_violation(old, new);
+            assert!(
+                broken.is_none(),
+                "partition {name}-{}: {}: {:?} becomes {:?} with ELR {:?}",
+                new.index,
+                broken.unwrap_or_default(),
+                old.as_deref(),
+                *new,
+                new.elr(),
+            );
+        }
+    }
+}
+
+fn transition_violation(
+    old: Option<PartitionRef<'_>>,
+    new: PartitionRef<'_>,
+) -> Option<&'static str> {
+    match old {
+        Some(old) if new.leader_epoch < old.leader_epoch => Some("the leader epoch decreases"),
+        Some(old) if new.partition_epoch < old.partition_epoch => {
+            Some("the partition epoch decreases")
+        }
+        // A decision is not at fault for what follows from an inconsistent state.
+        Some(old) if violation(old).is_some() => None,
+        _ => violation(new),
+    }
+}
+
+/// Returns the first invariant that the state of `partition` violates.
+pub(super) fn violation(partition: PartitionRef<'_>) -> Option<&'static str> {
+    let are_replicas = |ids: &[BrokerId]| ids.iter().all(|id| partition.replicas.contains(id));
+    // The planted bug has to reach the simulator's own checks, which it exists to test.
+    let is_led_from_isr =
+        partition.isr.contains(&partition.leader) || Bug::OutOfSyncLeader.is_planted();
+    if partition.has_leader() && !is_led_from_isr {
+        Some("the leader is not in the ISR")
+    } else if !are_replicas(&partition.isr) {
+        Some("an ISR member is not a replica")
+    } else if !are_replicas(partition.elr()) {
+        Some("an ELR member is not a replica")
+    } else if partition.elr().iter().any(|id| partition.isr.contains(id)) {
+        Some("the ISR and the ELR overlap")
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+#[path = "invariants_tests.rs"]
+mod tests;
