@@ -51,7 +51,11 @@ fn what_does_not_go_together_is_refused() {
         (&[("offsets.topic.compression.codec", "9")], "expected 0 (none), 1 (gzip)"),
         (&[("advertised.listeners", "PLAINTEXT://0.0.0.0:1")], "clients cannot connect to 0.0.0.0"),
         (
-            &[("advertised.listeners", "SSL://a:1"), ("listeners", "PLAINTEXT://:1")],
+            &[
+                ("advertised.listeners", "B://a:1"),
+                ("listeners", "A://:1"),
+                ("listener.security.protocol.map", "A:PLAINTEXT,B:PLAINTEXT"),
+            ],
             "may only use names from listeners",
         ),
         (&[("advertised.listeners", "SSL://a:1")], "does not support yet: only PLAINTEXT"),

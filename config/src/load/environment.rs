@@ -4,6 +4,9 @@
 //! Other software sets variables with these names too: Kubernetes and Docker do for a service
 //! called `kafka`, and sidecar programs for their client settings. A variable that is not clearly
 //! meant for the broker causes a notice and never fails startup.
+//!
+//! `KAFKA_CFG_*` variables, which Bitnami's image reads, are not applied. They are collected so
+//! that those that ask for security can stop the start.
 
 use super::notice::Notice;
 use crate::definition::Standing;
@@ -39,6 +42,16 @@ pub(super) struct Environment {
     pub(super) settings: Vec<(String, String)>,
     /// Notices about variables that look like settings but are not.
     pub(super) notices: Vec<Notice>,
+    /// The `KAFKA_CFG_*` variables.
+    pub(super) unapplied: Vec<Variable>,
+}
+
+/// A variable, and the setting that it stands for.
+#[derive(Debug)]
+pub(super) struct Variable {
+    pub(super) name: String,
+    pub(super) key: String,
+    pub(super) value: String,
 }
 
 /// Extracts the settings from these variables.
@@ -53,6 +66,9 @@ pub(super) fn read(variables: &[(String, String)]) -> Environment {
             continue;
         };
         environment.take(name, property_name(rest), value);
+        if let Some(key) = rest.strip_prefix("CFG_").map(property_name) {
+            environment.unapplied.push(Variable { name: name.clone(), key, value: value.clone() });
+        }
     }
     for (name, value) in &sorted {
         if name == "CLUSTER_ID" || name == "KAFKA_CLUSTER_ID" {
@@ -76,11 +92,14 @@ pub(super) fn read(variables: &[(String, String)]) -> Environment {
 
 impl Environment {
     /// Accepts a setting, unless Ottla does not directly act on the key and the value is invalid
-    /// for it. Such a variable is assumed to belong to another program.
+    /// for it. Such a variable is assumed to belong to another program. A request for a protection
+    /// is never dropped.
     fn take(&mut self, variable: &str, key: String, value: &str) {
         let definition = definition_of(&key).map(|(_, definition)| definition);
         let foreign = definition.is_some_and(|definition| {
-            definition.standing != Standing::Honoured && definition.parse_as(&key, value).is_err()
+            definition.standing != Standing::Honoured
+                && !definition.is_unsupported_protection()
+                && definition.parse_as(&key, value).is_err()
         });
         if foreign {
             self.notices.push(Notice::Noted {

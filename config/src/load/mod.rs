@@ -4,15 +4,19 @@ mod environment;
 mod legacy;
 mod notice;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 pub use notice::{Notice, closest};
 
+use self::environment::Variable;
 use crate::error::SettingError;
 use crate::files::{line_of, read_settings};
 use crate::layers::Source;
-use crate::settings::{Settings, definition_of, derive_listeners, invalid_values};
+use crate::settings::{
+    Settings, definition_of, derive_listeners, invalid_values, unsupported_security,
+};
 use crate::values::{Layer, Values};
 
 /// Where settings are read from.
@@ -98,42 +102,84 @@ impl Settings {
             Some(path) => Source::new(Layer::File, Some(path), known_pairs(path)?),
             None => Source::default(),
         };
-        let environment = environment::read(&sources.environment);
-        let mut notices = environment.notices;
-        let environment = Source::new(Layer::Environment, None, environment.settings);
+        let environment::Environment { settings, mut notices, unapplied } =
+            environment::read(&sources.environment);
         let overrides = sources.overrides.iter().map(|given| split_override(given));
         let overrides = overrides.collect::<Result<Vec<_>, _>>()?;
-        let overrides = Source::new(Layer::Override, None, overrides);
-        let mut values = Values::of([file, environment], overrides);
+        let layers = StaticLayers {
+            file,
+            environment: Source::new(Layer::Environment, None, settings),
+            overrides: Source::new(Layer::Override, None, overrides),
+        };
+        let path = sources.file.as_deref();
+        let unapplied = layers.check_unapplied(&unapplied, path);
+        let mut values = Values::of([layers.file, layers.environment], layers.overrides);
         notice::about_keys(&values, &mut notices);
         legacy::translate(&mut values, &mut notices);
         derive_listeners(&mut values);
-        let at_fault = values.clone();
-        match Settings::of(values) {
+        let (first, mut more) = match Settings::of(values.clone()) {
             Ok(settings) => {
-                notice::about_listeners(&settings, &mut notices);
-                Ok(Loaded { settings, notices })
+                let mut unapplied = unapplied.into_iter();
+                let Some(first) = unapplied.next() else {
+                    notice::about_cluster(&settings, &mut notices);
+                    return Ok(Loaded { settings, notices });
+                };
+                (first, unapplied.collect())
             }
             Err(error) => {
-                let mut more: Vec<SettingError> = Vec::new();
-                for other in invalid_values(&at_fault).map(|other| at_fault.attribute_error(other))
-                {
-                    let is_known = |known: &SettingError| known.key() == other.key();
-                    if !is_known(&error) && !more.iter().any(is_known) {
-                        more.push(other);
-                    }
-                }
-                // Conflicts between keys only show once the invalid values are removed.
-                let wrong: Vec<&str> =
-                    more.iter().chain([&error]).filter_map(SettingError::key).collect();
-                let hidden = Settings::of(at_fault.clone().without(&wrong)).err();
-                more.extend(hidden);
-                let locate = |error| LoadError::of(error, &at_fault, sources.file.as_deref());
-                let (first, more) = (locate(error), more.into_iter().map(locate).collect());
-                Err(LoadError { beside: Box::new(Beside { more, notices }), ..first })
+                let locate = |error| LoadError::of(error, &values, path);
+                let more = other_errors(&error, &values).into_iter().map(locate);
+                (locate(error), more.chain(unapplied).collect::<Vec<_>>())
             }
-        }
+        };
+        // Each key is reported once.
+        let mut reported = BTreeSet::from([first.error.key().map(str::to_owned)]);
+        more.retain(|other| reported.insert(other.error.key().map(str::to_owned)));
+        Err(LoadError { beside: Box::new(Beside { more, notices }), ..first })
     }
+}
+
+/// The layers that are read at startup.
+struct StaticLayers {
+    file: Source,
+    environment: Source,
+    overrides: Source,
+}
+
+impl StaticLayers {
+    /// The security errors that these layers would have if the variables were applied. The operator
+    /// who set them expects that protection.
+    fn check_unapplied(&self, variables: &[Variable], file: Option<&Path>) -> Vec<LoadError> {
+        if variables.is_empty() {
+            return Vec::new();
+        }
+        let pairs = variables.iter().map(|variable| (&variable.key, &variable.value));
+        let applied = Source::new(Layer::Environment, None, pairs);
+        let layers = [self.file.clone(), self.environment.clone(), applied];
+        let values = Values::of(layers, self.overrides.clone());
+        let locate = |error: SettingError| {
+            let is_source =
+                |it: &&Variable| error.key() == Some(&it.key) && !values.is_pinned(&it.key);
+            match variables.iter().find(is_source) {
+                Some(Variable { name, .. }) => LoadError {
+                    place: Some(format!("by {name} in the environment")),
+                    ..error.into()
+                },
+                None => LoadError::of(error, &values, file),
+            }
+        };
+        unsupported_security(&values).map(locate).collect()
+    }
+}
+
+/// The errors in `values` besides `first`, which may be among them again.
+fn other_errors(first: &SettingError, values: &Values) -> Vec<SettingError> {
+    let mut more: Vec<_> = invalid_values(values).map(|it| values.attribute_error(it)).collect();
+    // Conflicts between keys only show once the invalid values are removed.
+    let wrong: Vec<&str> = more.iter().chain([first]).filter_map(SettingError::key).collect();
+    let hidden = Settings::of(values.clone().without(&wrong)).err();
+    more.extend(hidden);
+    more
 }
 
 /// Reads a property file, and rejects one without any recognizable key. Such a file has the wrong

@@ -149,14 +149,16 @@ pub(super) fn about_keys(values: &Values, notices: &mut Vec<Notice>) {
     }
 }
 
-/// Updates the notices once the listeners and the quorum are resolved.
-pub(super) fn about_listeners(settings: &Settings, notices: &mut Vec<Notice>) {
-    if settings.quorum.is_some() {
-        let acted_on =
+/// Adds the notices that depend on the resolved listeners and quorum.
+pub(super) fn about_cluster(settings: &Settings, notices: &mut Vec<Notice>) {
+    if settings.quorum.is_none() {
+        let keys =
             ["controller.quorum.bootstrap.servers", "controller.quorum.voters", "process.roles"];
-        notices.retain(|notice| {
-            !matches!(notice, Notice::Noted { key, .. } if acted_on.contains(&key.as_str()))
-        });
+        let given = keys.into_iter().filter(|key| settings.values().given(key).is_some());
+        notices.extend(given.map(|key| Notice::Noted {
+            key: key.to_owned(),
+            said: "no effect; a standalone broker is its own controller.",
+        }));
     }
     let listeners = settings.controller_listeners.clone();
     if !listeners.is_empty() {

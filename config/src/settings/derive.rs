@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::listeners;
-use super::quorum::QuorumSettings;
+use super::quorum::{ControllerListeners, QuorumSettings};
 use crate::error::SettingError;
 use crate::listener::{self, Listener, ProtocolMap, SecurityProtocol};
 use crate::values::Values;
@@ -33,10 +33,11 @@ impl Derived {
     pub(super) fn of(values: &Values) -> Result<Self, SettingError> {
         let addresses = Addresses::of(values)?;
         let node_id = node_id(values)?;
-        let quorum = {
-            let advertised = addresses.advertised_controller.as_ref();
-            QuorumSettings::of(values, node_id, (&addresses.controllers, advertised))?
+        let controllers = ControllerListeners {
+            configured: &addresses.controllers,
+            advertised: addresses.advertised_controller.as_ref(),
         };
+        let quorum = QuorumSettings::of(values, node_id, controllers)?;
         let opens = quorum.as_ref().is_some_and(QuorumSettings::votes);
         let closed = addresses.controllers.iter().skip(usize::from(opens));
         let log_dirs = log_dirs(values)?;
@@ -238,9 +239,6 @@ impl Addresses {
             let error = SettingError::conflict("listeners", text, reason);
             return Err(attribute_to(values, "controller.listener.names")(error));
         }
-        for one in &listeners {
-            reject_unsupported(one).map_err(&or_map)?;
-        }
         let advertised = advertised(values, &map, &listeners, &controllers)?;
         let inter_broker = inter_broker(values, &map, &advertised)?;
         let named = read_listeners(values, "advertised.listeners", &map)?.unwrap_or_default();
@@ -308,19 +306,6 @@ fn limits(values: &Values, name: &str) -> Result<(i32, i32), SettingError> {
         values.read_as::<i32>(&prefixed, key).map(|limit| limit.unwrap_or(i32::MAX))
     };
     Ok((read("max.connections")?, read("max.connection.creation.rate")?))
-}
-
-fn reject_unsupported(one: &Listener) -> Result<(), SettingError> {
-    if one.protocol == SecurityProtocol::Plaintext {
-        return Ok(());
-    }
-    let reason = format!(
-        "listener {} uses {}, which Ottla does not support yet: only PLAINTEXT listeners can be \
-         opened",
-        one.name,
-        one.protocol.name()
-    );
-    Err(SettingError::conflict("listeners", one.to_string(), reason))
 }
 
 /// `advertised.listeners`, or else the listeners themselves. Never includes a controller listener

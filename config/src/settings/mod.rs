@@ -5,6 +5,7 @@
 mod derive;
 mod listeners;
 mod quorum;
+mod security;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,6 +13,7 @@ use std::path::PathBuf;
 use derive::Derived;
 pub(crate) use listeners::derive_listeners;
 pub use quorum::{QuorumSettings, Voter};
+pub(crate) use security::unsupported_security;
 
 use crate::definition::Definition;
 use crate::error::SettingError;
@@ -216,6 +218,33 @@ impl Settings {
         Self::of(self.values.with_dynamic(cluster, broker))
     }
 
+    /// Like [`Self::with_dynamic`], but leaves out each dynamic setting that is invalid, and passes
+    /// its error to `rejected`. The metadata log may hold a setting that an earlier release
+    /// accepted, and that must not cancel the others, such as a retention time.
+    #[must_use]
+    pub fn with_valid_dynamic(
+        &self,
+        mut cluster: BTreeMap<String, String>,
+        mut broker: BTreeMap<String, String>,
+        mut rejected: impl FnMut(&SettingError),
+    ) -> Self {
+        loop {
+            let error = match self.with_dynamic(&cluster, &broker) {
+                Ok(settings) => return settings,
+                Err(error) => error,
+            };
+            rejected(&error);
+            // A conflict that names a static key does not tell which dynamic setting caused it.
+            if error
+                .key()
+                .and_then(|key| broker.remove(key).or_else(|| cluster.remove(key)))
+                .is_none()
+            {
+                return self.clone();
+            }
+        }
+    }
+
     /// Validates dynamic settings like [`Self::with_dynamic`], but without letting `--override`
     /// mask them: they must also be valid after a restart without the override.
     ///
@@ -292,16 +321,18 @@ fn check_each(values: &Values) -> Result<(), SettingError> {
     invalid_values(values).next().map_or(Ok(()), Err)
 }
 
-/// An error for every value that has the wrong type or is out of range.
+/// An error for every value that has the wrong type, is out of range, or asks for a protection that
+/// Ottla lacks.
 pub(crate) fn invalid_values(values: &Values) -> impl Iterator<Item = SettingError> {
-    values.every().filter_map(|(key, given)| {
+    let malformed = values.every().filter_map(|(key, given)| {
         let (_, definition) = definition_of(key)?;
         let fault = definition.parse_as(key, given).err();
         fault.or_else(|| {
             let is_filter = key != LOG_LEVEL || log_level::log_filter(given).is_ok();
             (!is_filter).then(|| SettingError::invalid(key, given, log_level::ALLOWED))
         })
-    })
+    });
+    malformed.chain(unsupported_security(values))
 }
 
 /// Looks up a key that may have a listener prefix. Returns the listener name, if any, and the

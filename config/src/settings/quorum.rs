@@ -4,9 +4,20 @@ use crate::error::SettingError;
 use crate::listener::Listener;
 use crate::values::Values;
 
-const VOTERS: &str = "controller.quorum.voters";
-const SERVERS: &str = "controller.quorum.bootstrap.servers";
+pub(super) const VOTERS: &str = "controller.quorum.voters";
+pub(super) const SERVERS: &str = "controller.quorum.bootstrap.servers";
 const SESSION: &str = "broker.session.timeout.ms";
+/// The name of the controller listener if `controller.listener.names` is not set.
+pub(super) const DEFAULT_LISTENER_NAME: &str = "CONTROLLER";
+
+/// This node's controller listeners.
+#[derive(Clone, Copy)]
+pub(super) struct ControllerListeners<'a> {
+    /// Those in `listeners`.
+    pub(super) configured: &'a [Listener],
+    /// The first one in `advertised.listeners`.
+    pub(super) advertised: Option<&'a Listener>,
+}
 
 /// How this node finds the controllers, and whether it is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,11 +97,11 @@ impl QuorumSettings {
     pub(super) fn of(
         values: &Values,
         node_id: i32,
-        (controllers, advertised): (&[Listener], Option<&Listener>),
+        controllers: ControllerListeners<'_>,
     ) -> Result<Option<Self>, SettingError> {
         let roles: Vec<String> = values.read("process.roles")?;
         let votes = roles.iter().any(|role| role == "controller");
-        let listener = controllers.first().filter(|_| votes).cloned();
+        let listener = controllers.configured.first().filter(|_| votes).cloned();
         let named: Vec<String> = values.read(VOTERS)?;
         let is_alone = votes && named.len() < 2;
         // A lone controller is standalone if it has no controller listener or is not the listed
@@ -128,8 +139,9 @@ impl QuorumSettings {
         }
         let names: Option<Vec<String>> = values.read("controller.listener.names")?;
         let name = names.and_then(|names| names.into_iter().next());
-        let name = name.map_or_else(|| "CONTROLLER".to_owned(), |name| name.to_ascii_uppercase());
-        let advertised = advertised.map(|one| (one.host.clone(), one.port));
+        let name =
+            name.map_or_else(|| DEFAULT_LISTENER_NAME.to_owned(), |name| name.to_ascii_uppercase());
+        let advertised = controllers.advertised.map(|one| (one.host.clone(), one.port));
         let session: i32 = values.read(SESSION)?;
         let session_timeout_ms = session.try_into().unwrap_or(0);
         Ok(Some(Self { voters, bootstrap, listener, advertised, name, session_timeout_ms }))

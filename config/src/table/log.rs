@@ -4,6 +4,7 @@ use super::notes::{
     GROWING_FILES, NO_COMPACTION, NO_JAVA, NOTHING_TO_SWEEP, ONE_BROKER, ONE_LZ4_LEVEL,
     ONE_THREAD_A_CORE,
 };
+use super::topic::CLEANUP_POLICY;
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, key};
 
 pub(super) static KEYS: &[&[Definition]] = &[
@@ -69,14 +70,10 @@ pub(super) static KEYS: &[&[Definition]] = &[
         )
         .default("57671680")
         .at_least(1024),
-        key(
-            "log.cleanup.policy",
-            Kind::List,
-            "Cleanup policy for old segments: delete, compact, both, or empty for none.",
-        )
-        .default("delete")
-        .rule(Rule::Members(&["compact", "delete"], MayBeEmpty::Yes))
-        .cluster_wide(),
+        key("log.cleanup.policy", Kind::List, CLEANUP_POLICY)
+            .default("delete")
+            .rule(Rule::Members(&["compact", "delete"], MayBeEmpty::Yes))
+            .cluster_wide(),
         key(
             "log.dir",
             Kind::List,

@@ -47,6 +47,22 @@ static BROKER: &[&[&[Definition]]] = &[
     &[ottla::KEYS, old::KEYS, old::ZOOKEEPER],
 ];
 
+/// Keys that accept a dynamic update, as in Kafka, but that a broker reads only when it starts.
+const READ_AT_STARTUP: [&str; 4] = [
+    "listener.security.protocol.map",
+    "listeners",
+    "num.recovery.threads.per.data.dir",
+    "num.replica.fetchers",
+];
+
+impl Definition {
+    /// Whether a dynamic update of this broker key takes effect in a running broker.
+    #[must_use]
+    pub fn applies_while_running(&self) -> bool {
+        !self.read_only() && !READ_AT_STARTUP.contains(&self.name)
+    }
+}
+
 static INDEX: LazyLock<HashMap<(Scope, &'static str), &'static Definition>> = LazyLock::new(|| {
     all().map(|definition| ((definition.scope, definition.name), definition)).collect()
 });

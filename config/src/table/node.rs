@@ -36,6 +36,23 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .rule(Rule::Members(&[], MayBeEmpty::No))
         .high(),
         key(
+            "controller.quorum.bootstrap.servers",
+            Kind::List,
+            "The controllers that a node of a cluster contacts first, as host:port. An \
+             alternative to controller.quorum.voters.",
+        )
+        .default("")
+        .rule(Rule::Members(&[], MayBeEmpty::Yes))
+        .high(),
+        key(
+            "controller.quorum.voters",
+            Kind::List,
+            "The voters of a cluster's controller quorum, as id@host:port.",
+        )
+        .default("")
+        .rule(Rule::Members(&[], MayBeEmpty::Yes))
+        .high(),
+        key(
             "metadata.log.dir",
             Kind::String,
             "Directory of the metadata log. If not set: the entry of log.dirs that already \
@@ -43,11 +60,14 @@ pub(super) static KEYS: &[&[Definition]] = &[
         )
         .high(),
         key("node.id", Kind::Int, "This node's id in the cluster.").default("1").at_least(0).high(),
-        key("process.roles", Kind::List, "This node's roles: broker, controller, or both.")
-            .default("broker,controller")
-            .rule(Rule::Members(&["broker", "controller"], MayBeEmpty::No))
-            .high()
-            .noted("no effect; a standalone broker is its own controller."),
+        key(
+            "process.roles",
+            Kind::List,
+            "This node's roles in a cluster: broker, controller, or both.",
+        )
+        .default("broker,controller")
+        .rule(Rule::Members(&["broker", "controller"], MayBeEmpty::No))
+        .high(),
         key("server.max.startup.time.ms", Kind::Long, "Timeout for broker startup.")
             .default("9223372036854775807")
             .at_least(0)
@@ -122,14 +142,6 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .default("false")
         .low(),
         key(
-            "controller.quorum.bootstrap.servers",
-            Kind::List,
-            "Bootstrap addresses for finding the controllers.",
-        )
-        .default("")
-        .rule(Rule::Members(&[], MayBeEmpty::Yes))
-        .high(),
-        key(
             "controller.quorum.election.backoff.max.ms",
             Kind::Int,
             "Maximum backoff after an election without a winner.",
@@ -184,14 +196,6 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .default("20")
         .at_least(0)
         .low(),
-        key(
-            "controller.quorum.voters",
-            Kind::List,
-            "The controller quorum's voters, as id@host:port."
-        )
-        .default("")
-        .rule(Rule::Members(&[], MayBeEmpty::Yes))
-        .high(),
         key(
             "metadata.max.idle.interval.ms",
             Kind::Int,

@@ -8,11 +8,12 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key("authorizer.class.name", Kind::String, "The Java class that authorizes requests.")
             .default("")
             .low()
-            .noted("no effect yet; there is no authorizer, so every client has full access."),
+            .noted("no effect yet; there is no authorizer, and naming one stops the start."),
         key(
             "security.inter.broker.protocol",
             Kind::String,
-            "The inter-broker security protocol, if inter.broker.listener.name is not set.",
+            "The inter-broker security protocol, if inter.broker.listener.name is not set. Only \
+             PLAINTEXT is supported yet.",
         )
         .default("PLAINTEXT")
         .rule(Rule::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),

@@ -33,7 +33,8 @@ key(
 key(
         "listener.security.protocol.map",
         Kind::String,
-        "The security protocol of each listener name, as NAME:PROTOCOL.",
+        "The security protocol of each listener name, as NAME:PROTOCOL. A listener in use must be \
+         PLAINTEXT.",
     )
     .default("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT")
     .low()

@@ -2,7 +2,9 @@
 //!
 //! Each setting that has an effect gets a row. Kafka's other settings are listed by name only.
 
-use ottla_config::{Definition, Kind, Standing, Update, definitions, topic_definitions};
+use std::collections::BTreeSet;
+
+use ottla_config::{Definition, Kind, Standing, definitions, topic_definitions};
 
 const HEAD: &str = "\
 # All settings
@@ -23,34 +25,33 @@ const OTHERS: &str = "\
 Ottla reads and checks them, so that a file written for Kafka can be used as it is. \
 `ottla config --all` says for each why it does nothing.
 ";
-
-/// Settings for cluster discovery, which have no effect on a standalone broker.
-const IN_CLUSTERS: [&str; 3] =
-    ["controller.quorum.bootstrap.servers", "controller.quorum.voters", "process.roles"];
+const UNSUPPORTED: &str = "\
+These turn on a protection that Ottla lacks. Any value but the default stops the start, as does a \
+listener that uses TLS or SASL.
+";
 
 /// Renders the page. It depends only on this release, not on any configuration.
 pub(crate) fn page() -> String {
     let broker = sorted(definitions().collect());
     let topic = sorted(topic_definitions().iter().collect());
-    let changes = |one: &Definition| one.update != Update::ReadOnly;
-    let mut idle: Vec<&Definition> =
-        broker.iter().copied().filter(|one| has_no_effect(one)).collect();
-    idle.extend(topic.iter().filter(|one| has_no_effect(one)));
-    let mut names: Vec<String> = idle.iter().map(|one| format!("`{}`", one.name)).collect();
-    names.sort_unstable();
-    names.dedup();
+    let all = || broker.iter().chain(&topic).copied();
     [
         HEAD,
         "\n## Brokers\n\n",
-        &table(&broker, changes),
+        &table(&broker, Definition::applies_while_running),
         "\n## Topics\n\n",
         TOPICS,
         "\n",
         &table(&topic, |_| false),
+        "\n## Not supported\n\n",
+        UNSUPPORTED,
+        "\n",
+        &names(all().filter(|one| one.is_unsupported_protection())),
+        "\n",
         "\n## Without effect\n\n",
         OTHERS,
         "\n",
-        &names.join(", "),
+        &names(all().filter(|one| has_no_effect(one))),
         "\n",
     ]
     .concat()
@@ -64,20 +65,21 @@ fn sorted(mut all: Vec<&'static Definition>) -> Vec<&'static Definition> {
 }
 
 fn has_no_effect(one: &Definition) -> bool {
-    matches!(one.standing, Standing::Noted(_)) && !IN_CLUSTERS.contains(&one.name)
+    matches!(one.standing, Standing::Noted(_)) && !one.is_unsupported_protection()
+}
+
+/// Lists the settings by name, sorted and without duplicates.
+fn names<'a>(all: impl Iterator<Item = &'a Definition>) -> String {
+    let names: BTreeSet<String> = all.map(|one| format!("`{}`", one.name)).collect();
+    Vec::from_iter(names).join(", ")
 }
 
 fn table(all: &[&Definition], changes: impl Fn(&Definition) -> bool) -> String {
     let mut text = "| setting | default | |\n|---|---|---|\n".to_owned();
-    let works =
-        |one: &&&Definition| one.standing == Standing::Honoured || IN_CLUSTERS.contains(&one.name);
-    for one in all.iter().filter(works) {
+    for one in all.iter().filter(|one| one.standing == Standing::Honoured) {
         let star = if changes(one) { "\\*" } else { "" };
         // Escape the table's cell separator.
-        let mut doc = one.doc.replace('|', "\\|");
-        if IN_CLUSTERS.contains(&one.name) {
-            doc.push_str(" For [clusters](clusters.md).");
-        }
+        let doc = one.doc.replace('|', "\\|");
         text.push_str(&format!("| `{}`{star} | {} | {doc} |\n", one.name, default(one)));
     }
     text
@@ -91,5 +93,41 @@ fn default(one: &Definition) -> String {
         // The maximum integers mean "unlimited".
         Some("2147483647" | "9223372036854775807") => "no limit".to_owned(),
         Some(text) => format!("`{}`", text.replace(',', ", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_settings_that_apply_while_running_are_starred() {
+        let page = page();
+        assert!(page.contains("| `max.connections`\\* |"));
+        for key in [
+            "listeners",
+            "listener.security.protocol.map",
+            "num.recovery.threads.per.data.dir",
+            "num.replica.fetchers",
+        ] {
+            assert!(page.contains(&format!("| `{key}` |")), "{key}");
+        }
+    }
+
+    #[test]
+    fn settings_with_an_effect_are_not_listed_as_without() {
+        let page = page();
+        let (rest, idle) = page.split_once("## Without effect").expect("the section");
+        for key in [
+            "authorizer.class.name",
+            "controller.quorum.bootstrap.servers",
+            "controller.quorum.voters",
+            "process.roles",
+        ] {
+            let key = format!("`{key}`");
+            assert!(rest.contains(&key) && !idle.contains(&key), "{key}");
+        }
+        let policies = rest.lines().filter(|line| line.contains("cleanup.policy`"));
+        assert_eq!(policies.filter(|line| line.contains("not compacted yet")).count(), 2);
     }
 }

@@ -99,6 +99,9 @@ fn text(rows: &[Row], all: bool, is_terminal: bool) -> String {
             let kind = definition.kind.name().to_lowercase();
             let update = definition.update.name();
             out.push_str(&format!("# {kind}, {}; {update}\n", definition.allowed()));
+            if !definition.read_only() && !definition.applies_while_running() {
+                out.push_str("# a running broker does not apply a change\n");
+            }
             if let Standing::Noted(note) | Standing::Old(note) = definition.standing {
                 out.push_str(&format!("# {note}\n"));
             }

@@ -25,7 +25,7 @@ pub(crate) struct SettingsRules {
 }
 
 /// The settings of `broker` in force under `image`. A dynamic setting that does not fit those the
-/// broker was started with is logged, and none of them is in force.
+/// broker was started with is logged and left out.
 #[must_use]
 pub(crate) fn settings_under(
     settings: &Settings,
@@ -35,9 +35,8 @@ pub(crate) fn settings_under(
     let of = |resource| image.config(&resource).cloned().unwrap_or_default();
     let cluster = of(ConfigResource::all_brokers());
     let own = of(ConfigResource::broker(broker));
-    settings.with_dynamic(&cluster, &own).unwrap_or_else(|error| {
+    settings.with_valid_dynamic(cluster, own, |error| {
         tracing::error!(%error, "dynamic settings are invalid for this broker and are ignored");
-        settings.clone()
     })
 }
 

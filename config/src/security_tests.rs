@@ -1,0 +1,160 @@
+//! Tests that unsupported security settings are rejected from every source, and harmless ones are
+//! accepted.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::{LoadError, Loaded, Settings, Sources, definitions};
+
+/// The ways to pass settings to `Settings::load`.
+#[derive(Clone, Copy, Debug)]
+enum Via {
+    File,
+    Override,
+    Variables(&'static str),
+}
+
+const SOURCES: [Via; 5] = [
+    Via::File,
+    Via::Override,
+    Via::Variables("KAFKA_"),
+    Via::Variables("KAFKA_CFG_"),
+    Via::Variables("OTTLA_"),
+];
+
+/// Splits `key=value key=value`.
+fn pairs(settings: &str) -> impl Iterator<Item = (&str, &str)> {
+    settings.split_whitespace().map(|pair| pair.split_once('=').expect("key=value"))
+}
+
+fn variables(prefix: &str, settings: &str) -> Vec<(String, String)> {
+    let name = |key: &str| format!("{prefix}{}", key.to_uppercase().replace('.', "_"));
+    pairs(settings).map(|(key, value)| (name(key), value.to_owned())).collect()
+}
+
+fn load(via: Via, settings: &str) -> Result<Loaded, LoadError> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let mut sources = Sources::default();
+    match via {
+        Via::File => {
+            std::fs::write(file.path(), settings.replace(' ', "\n")).expect("written");
+            sources.file = Some(file.path().to_owned());
+        }
+        Via::Override => sources.overrides = settings.split_whitespace().map(Into::into).collect(),
+        Via::Variables(prefix) => sources.environment = variables(prefix, settings),
+    }
+    Settings::load(&sources)
+}
+
+/// In each configuration, the first key is the one that the error must name.
+const REJECTED: [&str; 14] = [
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "principal.builder.class=com.example.Builder",
+    "listener.name.plaintext.principal.builder.class=com.example.Builder",
+    "create.topic.policy.class.name=com.example.Policy",
+    "alter.config.policy.class.name=com.example.Policy",
+    "security.inter.broker.protocol=SSL",
+    "security.inter.broker.protocol=SASL_PLAINTEXT",
+    "listeners=PLAINTEXT://:1,sasl_ssl://:2",
+    "advertised.listeners=SASL_PLAINTEXT://a:1",
+    "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,plaintext:ssl",
+    // A voter, and a standalone node that would leave the listener closed.
+    "listeners=PLAINTEXT://:1,C://:2 controller.listener.names=C controller.quorum.voters=1@a:2 \
+     listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SSL",
+    "listeners=PLAINTEXT://:1,SASL_SSL://:2 controller.listener.names=SASL_SSL",
+    // Brokers that only connect to the controller listener.
+    "controller.listener.names=C process.roles=broker controller.quorum.voters=2@a:2 \
+     listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SASL_SSL",
+    "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL process.roles=broker \
+     controller.quorum.bootstrap.servers=a:2",
+];
+
+#[test]
+fn a_missing_protection_stops_the_start_from_every_source() {
+    for settings in REJECTED {
+        let (key, _) = pairs(settings).next().expect("a key");
+        for via in SOURCES {
+            let error = load(via, settings).err().unwrap_or_else(|| panic!("{via:?} {settings}"));
+            assert_eq!(error.error.key(), Some(key), "{via:?}: {error}");
+            assert!(error.place.is_some(), "{via:?}: {error}");
+        }
+        // The embedded engine builds its settings this way.
+        assert_eq!(Settings::with(pairs(settings)).expect_err(settings).key(), Some(key));
+    }
+}
+
+#[test]
+fn a_missing_protection_cannot_be_set_dynamically() {
+    let start = "listeners=PLAINTEXT://:1,C://:2 controller.listener.names=C";
+    let start = load(Via::Override, start).expect("valid").settings;
+    for change in [
+        "principal.builder.class=com.example.Builder",
+        "listener.name.plaintext.principal.builder.class=com.example.Builder",
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SSL",
+        "listeners=PLAINTEXT://:1,C://:2,SSL://:3",
+    ] {
+        let own: BTreeMap<_, _> = pairs(change).map(|(k, v)| (k.into(), v.into())).collect();
+        let error = start.check_dynamic(&BTreeMap::new(), &own).expect_err(change);
+        assert_eq!(error.key(), own.keys().next().map(String::as_str));
+    }
+}
+
+#[test]
+fn a_stored_protection_does_not_cancel_other_dynamic_settings() {
+    let stored = pairs("principal.builder.class=com.example.Builder log.retention.ms=-1");
+    let stored = stored.map(|(key, value)| (key.into(), value.into())).collect();
+    let mut rejected = Vec::new();
+    let settings = Settings::defaults().with_valid_dynamic(BTreeMap::new(), stored, |error| {
+        rejected.extend(error.key().map(str::to_owned));
+    });
+    assert_eq!(settings.log_retention_ms, -1);
+    assert_eq!(rejected, ["principal.builder.class"]);
+}
+
+#[test]
+fn settings_that_ask_for_no_missing_protection_are_accepted() {
+    let stock_map = "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,\
+                     SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
+    for settings in [
+        stock_map,
+        "authorizer.class.name= security.inter.broker.protocol=PLAINTEXT",
+        "ssl.keystore.location=/k.jks ssl.keystore.password=x ssl.client.auth=required",
+        "sasl.enabled.mechanisms=PLAIN super.users=User:a allow.everyone.if.no.acl.found=false",
+        // A TLS proxy stands in front of this listener.
+        "listeners=SSL://:1 listener.security.protocol.map=SSL:PLAINTEXT",
+    ] {
+        for via in SOURCES {
+            load(via, settings).unwrap_or_else(|error| panic!("{via:?}: {error}"));
+        }
+    }
+    let defaults = definitions().filter_map(|it| Some((it.name, it.default?)));
+    Settings::with(defaults).expect("every default may be written out");
+}
+
+#[test]
+fn kafka_cfg_variables_are_checked_with_the_other_layers_but_not_applied() {
+    let mut environment = variables("KAFKA_CFG_", "listener.security.protocol.map=PLAINTEXT:SSL");
+    environment.extend(variables("KAFKA_CFG_", "num.partitions=none authorizer.class.name=A"));
+    let mut sources = Sources { environment, ..Sources::default() };
+    let error = Settings::load(&sources).expect_err("rejected");
+    let place = "by KAFKA_CFG_AUTHORIZER_CLASS_NAME in the environment";
+    assert_eq!(error.place.as_deref(), Some(place));
+    let more: Vec<_> = error.beside.more.iter().map(|other| other.error.key()).collect();
+    assert_eq!(more, [Some(MAP)]);
+
+    sources.overrides = vec!["authorizer.class.name=".into(), format!("{MAP}=PLAINTEXT:PLAINTEXT")];
+    assert_eq!(Settings::load(&sources).expect("overridden").settings.num_partitions, 1);
+}
+
+#[test]
+fn a_kafka_cfg_variable_does_not_hide_another_layer() {
+    let mut environment = variables("KAFKA_", "security.inter.broker.protocol=SSL");
+    environment.extend(variables("KAFKA_CFG_", "security.inter.broker.protocol=PLAINTEXT"));
+    Settings::load(&Sources { environment, ..Sources::default() }).expect_err("rejected");
+}
+
+#[test]
+fn every_protection_is_a_key_in_the_table() {
+    let known = definitions().filter(|it| it.is_unsupported_protection());
+    assert_eq!(known.count(), PROTECTIONS.len());
+}
