@@ -22,17 +22,12 @@ const PLAIN: usize = 6;
 const VENDORS: [&str; 5] = ["kafka", "connect", "jackson", "jopt", "argparse4j"];
 
 /// Output lines that must match Kafka's because scripts search or parse them.
-const SHARED: [&str; 6] = [
+const SHARED: [&str; 2] = [
     // The output of `configs` after a change.
     "Completed updating default config for {} in the cluster.",
     // The summary line of `producer-perf-test`.
     "{} records sent, {} records/sec ({} MB/sec), {} ms avg latency, {} ms max latency, \
      {} ms 50th, {} ms 95th, {} ms 99th, {} ms 99.9th.",
-    // The progress lines of `reassign-partitions` for log directory moves.
-    "Successfully started moving log directory to {} for replica {} with broker {}",
-    "Partition {} on broker {} is being moved to log dir {} instead of {}.",
-    "Partition {} on broker {} is not being moved from log dir {} to {}.",
-    "Partition {} is not found in any live log dir on broker {}.",
 ];
 
 #[test]

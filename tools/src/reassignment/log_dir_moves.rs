@@ -23,7 +23,8 @@ pub(crate) const ANY: &str = "any";
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Formats a replica as Kafka's tools do.
-fn named((broker, at): &Replica) -> String {
+fn named(replica: &Replica) -> String {
+    let (broker, at) = replica;
     format!("{at}-{broker}")
 }
 
@@ -85,10 +86,10 @@ pub(crate) async fn begin(
                 match result {
                     Ok(()) => {
                         let path = left.remove(&replica).unwrap_or_default();
-                        // Kafka's output has the trailing space too.
+                        // Scripts look for the first words.
                         out.line(format!(
-                            "Successfully started moving log directory to {path} for replica {} \
-                             with broker {broker} ",
+                            "Successfully started moving log directory to {path} (partition {}, \
+                             broker {broker})",
                             replica.1
                         ))?;
                     }
@@ -143,8 +144,8 @@ fn state(replica: &Replica, path: &str, place: Option<&ReplicaDirs>) -> String {
     let name = named(replica);
     let Some(ReplicaDirs { now: Some(now), then }) = place else {
         return format!(
-            "Partition {at} is not found in any live log dir on broker {broker}. One that it has \
-             may be offline."
+            "Partition {at} is not found on broker {broker}: none of its online log directories \
+             holds it, but one may be offline."
         );
     };
     match then {
@@ -152,11 +153,11 @@ fn state(replica: &Replica, path: &str, place: Option<&ReplicaDirs>) -> String {
             format!("Reassignment of replica {name} is still in progress.")
         }
         Some(then) => format!(
-            "Partition {at} on broker {broker} is being moved to log dir {then} instead of {path}."
+            "Partition {at} on broker {broker} has a move in progress to {then}, but the plan says {path}."
         ),
         None if now == path => format!("Reassignment of replica {name} completed successfully."),
         None => format!(
-            "Partition {at} on broker {broker} is not being moved from log dir {now} to {path}."
+            "Partition {at} on broker {broker} stays in {now}: no move to {path} is in progress."
         ),
     }
 }
@@ -193,10 +194,10 @@ mod tests {
         let said = |place: Option<ReplicaDirs>| state(&replica, "/b", place.as_ref());
         for (place, words) in [
             (place(Some("/a"), Some("/b")), "replica orders-0-1 is still in progress."),
-            (place(Some("/a"), Some("/c")), "is being moved to log dir /c instead of /b."),
+            (place(Some("/a"), Some("/c")), "in progress to /c, but the plan says /b."),
             (place(Some("/b"), None), "replica orders-0-1 completed successfully."),
-            (place(Some("/a"), None), "is not being moved from log dir /a to /b."),
-            (place(None, Some("/b")), "is not found in any live log dir on broker 1."),
+            (place(Some("/a"), None), "stays in /a: no move to /b is in progress."),
+            (place(None, Some("/b")), "orders-0 is not found on broker 1:"),
         ] {
             let said = said(Some(place));
             assert!(said.contains(words), "{said}");

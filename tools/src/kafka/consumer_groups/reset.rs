@@ -339,7 +339,7 @@ impl GroupReset<'_> {
         let range = |partition: &TopicPartition| {
             let known =
                 |all: &BTreeMap<TopicPartition, Option<i64>>| all.get(partition).copied()?;
-            (known(&starts), known(&ends))
+            LogRange { start: known(&starts), end: known(&ends) }
         };
         Ok(requested
             .into_iter()
@@ -395,17 +395,20 @@ fn shifted(
     each.collect()
 }
 
+/// A log's start and end offsets, where they are known.
+#[derive(Clone, Copy, Default)]
+struct LogRange {
+    start: Option<i64>,
+    end: Option<i64>,
+}
+
 /// Clamps an offset to the log's range. Also returns a warning if it was out of range.
-fn clamped(
-    partition: &TopicPartition,
-    offset: i64,
-    (start, end): (Option<i64>, Option<i64>),
-) -> (i64, Option<String>) {
+fn clamped(partition: &TopicPartition, offset: i64, range: LogRange) -> (i64, Option<String>) {
     let moved = |to: i64, than: &str| {
         let warning = format!("{partition}: {offset} is {than} {to}, which is used instead");
         (to, Some(warning))
     };
-    match (start, end) {
+    match (range.start, range.end) {
         (_, Some(end)) if offset > end => moved(end, "beyond the latest offset"),
         (Some(start), _) if offset < start => moved(start, "before the earliest offset"),
         _ => (offset, None),
@@ -424,7 +427,7 @@ mod tests {
     #[test]
     fn offsets_stay_within_the_log() {
         let at = TopicPartition::new("t", 1);
-        let range = (Some(5), Some(9));
+        let range = LogRange { start: Some(5), end: Some(9) };
         assert_eq!(clamped(&at, 7, range), (7, None));
         assert_eq!(clamped(&at, 9, range), (9, None));
         let (offset, warning) = clamped(&at, 10, range);
@@ -432,7 +435,7 @@ mod tests {
         let wanted = "t-1: 10 is beyond the latest offset 9, which is used instead";
         assert_eq!(warning.as_deref(), Some(wanted));
         assert_eq!(clamped(&at, -3, range).0, 5);
-        assert_eq!(clamped(&at, -3, (None, None)), (-3, None));
+        assert_eq!(clamped(&at, -3, LogRange::default()), (-3, None));
     }
 
     #[test]

@@ -18,8 +18,14 @@ const TIME_ENTRY: usize = 12;
 /// The sentinel for a missing timestamp.
 const NO_TIMESTAMP: i64 = -1;
 
-/// For each faulty index file, the pairs of mismatching values.
-pub(super) type Pairs = Vec<(String, Vec<(i64, i64)>)>;
+/// For each faulty index file, its mismatches.
+type Mismatches = Vec<(String, Vec<Mismatch>)>;
+
+/// A value in an index, and the value that it disagrees with.
+struct Mismatch {
+    indexed: i64,
+    other: i64,
+}
 
 /// The problems found in indexes.
 #[derive(Default)]
@@ -27,11 +33,11 @@ pub(super) struct Faults {
     /// Offset index mismatches: the indexed offset and the log's.
     mismatches: Vec<(String, BTreeMap<i64, i64>)>,
     /// Time index mismatches: the indexed timestamp and the log's.
-    timestamps: Pairs,
+    timestamps: Mismatches,
     /// Out-of-order time index entries: the timestamp and the previous one.
-    out_of_order: Pairs,
+    out_of_order: Mismatches,
     /// Time index offsets that end no batch: the indexed offset and the log's.
-    not_found: Pairs,
+    not_found: Mismatches,
 }
 
 impl Faults {
@@ -50,20 +56,20 @@ impl Faults {
     pub(super) fn write_times(&self, err: &mut dyn Write) -> Result<(), DumpError> {
         for (file, pairs) in &self.timestamps {
             writeln!(err, "Found timestamp mismatch in :{file}")?;
-            for (index, log) in pairs {
+            for Mismatch { indexed: index, other: log } in pairs {
                 writeln!(err, "  Index timestamp: {index}, log timestamp: {log}")?;
             }
         }
         for (file, pairs) in &self.out_of_order {
             writeln!(err, "Found out of order timestamp in :{file}")?;
-            for (index, before) in pairs {
+            for Mismatch { indexed: index, other: before } in pairs {
                 let text = "Previously indexed timestamp";
                 writeln!(err, "  Index timestamp: {index}, {text}: {before}")?;
             }
         }
         for (file, pairs) in &self.not_found {
             writeln!(err, "Offsets of the index not found in :{file}")?;
-            for (index, log) in pairs {
+            for Mismatch { indexed: index, other: log } in pairs {
                 writeln!(err, "Indexed offset: {index}, found log offset: {log}")?;
             }
         }
@@ -71,11 +77,11 @@ impl Faults {
     }
 }
 
-fn note(pairs: &mut Pairs, path: &Path, pair: (i64, i64)) {
+fn note(all: &mut Mismatches, path: &Path, mismatch: Mismatch) {
     let name = absolute(path);
-    match pairs.last_mut().filter(|(file, _)| *file == name) {
-        Some((_, found)) => found.push(pair),
-        None => pairs.push((name, vec![pair])),
+    match all.last_mut().filter(|(file, _)| *file == name) {
+        Some((_, found)) => found.push(mismatch),
+        None => all.push((name, vec![mismatch])),
     }
 }
 
@@ -230,13 +236,23 @@ pub(super) fn dump_times(
             break;
         }
         match newest(&mut log, offsets.position_before(offset), offset)? {
-            Newest::NotFound(last) => note(&mut faults.not_found, path, (offset, last)),
+            Newest::NotFound(last) => {
+                note(&mut faults.not_found, path, Mismatch { indexed: offset, other: last })
+            }
             Newest::Found(newest) => {
                 if newest != timestamp {
-                    note(&mut faults.timestamps, path, (timestamp, newest));
+                    note(
+                        &mut faults.timestamps,
+                        path,
+                        Mismatch { indexed: timestamp, other: newest },
+                    );
                 }
                 if previous >= timestamp {
-                    note(&mut faults.out_of_order, path, (timestamp, previous));
+                    note(
+                        &mut faults.out_of_order,
+                        path,
+                        Mismatch { indexed: timestamp, other: previous },
+                    );
                 }
             }
         }
