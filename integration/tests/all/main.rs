@@ -18,6 +18,7 @@ mod crash;
 mod data_dirs;
 mod documents;
 mod dynamic_settings;
+mod fail_closed;
 mod faults;
 mod first_format;
 mod group_probe;

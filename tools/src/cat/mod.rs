@@ -18,6 +18,7 @@ use std::time::Duration;
 use options::{EarlyExit, Mode, Options};
 use ottla_client::{ClientConfig, ConsumerConfig};
 
+use super::kit::contexts::Context;
 use super::kit::{Out, Properties, Stop, block_on, contexts, remember_cluster};
 use crate::clients::{consuming, producing};
 
@@ -113,16 +114,8 @@ fn start(words: &[String], out: &mut Out) -> Result<(), Stop> {
         out.write_all(settings::dump(&properties).as_bytes())?;
         return Ok(());
     }
-    if properties.get("bootstrap.servers").is_none() {
-        from_context(options.context.as_deref(), &mut properties)?;
-    }
     apply_topic_shorthand(&mut options);
-    // As with kcat, producing requires an explicit address.
-    let usual = (options.mode.is_some() && options.mode != Some(Mode::Produce))
-        .then_some(contexts::DEFAULT_ADDRESS);
-    let Some(brokers) = properties.get("bootstrap.servers").or(usual).map(str::to_owned) else {
-        return Err(usage("-b <broker,..> missing"));
-    };
+    let brokers = address(&options, &mut properties, contexts::resolve)?;
     let mode = mode(&mut options);
     check(mode, &options)?;
     work(mode, &options, &brokers, properties, out).map_err(as_kcat)
@@ -165,17 +158,35 @@ fn work(
     }
 }
 
-/// Adds the context's address and the settings of its properties file. Explicit settings take
-/// precedence.
-fn from_context(named: Option<&str>, properties: &mut Properties) -> Result<(), Stop> {
-    let Some((_, context)) = contexts::resolve(named).map_err(Stop::error)? else {
-        return Ok(());
-    };
-    let mut all = context.properties()?;
-    all.set("bootstrap.servers", &context.bootstrap_server);
-    all.extend(std::mem::take(properties));
-    *properties = all;
-    Ok(())
+/// Chooses the address in the same order as the other commands: `-b` or `-X`, `--context`, a config
+/// file, the current context, the default. Adds the settings of the context in use below
+/// `properties`.
+fn address(
+    options: &Options,
+    properties: &mut Properties,
+    resolve: impl FnOnce(Option<&str>) -> Result<Option<(String, Context)>, String>,
+) -> Result<String, Stop> {
+    let missing = || usage("-b <broker,..> missing");
+    let mut given = properties.get("bootstrap.servers").map(str::to_owned);
+    let is_inline = settings::has_inline_address(options);
+    if is_inline && given.is_none() {
+        // An empty address, as from an unset shell variable, must not select another cluster.
+        return Err(missing());
+    }
+    let named = options.context.as_deref();
+    if (named.is_some() || given.is_none())
+        && let Some((_, context)) = resolve(named).map_err(Stop::error)?
+    {
+        let mut all = context.properties()?;
+        all.extend(std::mem::take(properties));
+        *properties = all;
+        if !is_inline {
+            given = Some(context.bootstrap_server);
+        }
+    }
+    // As with kcat, producing requires an explicit address.
+    let has_default = options.mode.is_some_and(|mode| mode != Mode::Produce);
+    given.or_else(|| has_default.then(|| contexts::DEFAULT_ADDRESS.to_owned())).ok_or_else(missing)
 }
 
 fn usage(text: &str) -> Stop {
@@ -258,3 +269,6 @@ fn client(brokers: &str, properties: &Properties) -> Result<ClientConfig, Stop> 
     remember_cluster(&config);
     Ok(config)
 }
+
+#[cfg(test)]
+mod address_tests;

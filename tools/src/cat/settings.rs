@@ -6,7 +6,7 @@ use std::path::Path;
 
 use ottla_config::read_text;
 
-use super::names::NAMES;
+use super::names::{NAMES, Name};
 use super::options::Options;
 use crate::kit::{Properties, Stop};
 
@@ -33,6 +33,12 @@ pub(super) fn properties(options: &Options) -> Result<Properties, Stop> {
         properties.set("request.timeout.ms", &(limit / 2).clamp(1, 30_000).to_string());
     }
     Ok(properties)
+}
+
+/// Whether `-b` or `-X` sets the address, under any of its names.
+pub(super) fn has_inline_address(options: &Options) -> bool {
+    let mut known = options.properties.iter().filter_map(|(name, _)| find(name));
+    known.any(|name| name.kafka_name == "bootstrap.servers")
 }
 
 /// Lists every name that `-X` accepts, with its name in Kafka's Java clients.
@@ -66,9 +72,13 @@ pub(super) fn reason(error: &std::io::Error) -> String {
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
-fn set(properties: &mut Properties, name: &str, value: &str) -> Result<(), String> {
+fn find(name: &str) -> Option<&'static Name> {
     let plain = name.strip_prefix("topic.").unwrap_or(name);
-    let Some(known) = NAMES.iter().find(|known| known.rdkafka_name == plain) else {
+    NAMES.iter().find(|known| known.rdkafka_name == plain)
+}
+
+fn set(properties: &mut Properties, name: &str, value: &str) -> Result<(), String> {
+    let Some(known) = find(name) else {
         return Err(format!("unknown setting {name}; -X list prints the supported ones"));
     };
     if let Some(value) = known.value(value)? {

@@ -102,7 +102,8 @@ pub(crate) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     out.line("")?;
     if let Some(rate) = rate {
         // Set the throttle before the first record is replicated.
-        throttles::set(admin, (&before, &targets), rate, out).await?;
+        let reassignment = throttles::Reassignment { before: &before, after: &targets };
+        throttles::set(admin, reassignment, rate, out).await?;
     }
     // Adding missing replicas changes the replication factor, so that must be allowed.
     let begun = start_reassignments(admin, &targets, false, out).await;

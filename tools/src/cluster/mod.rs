@@ -106,7 +106,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 
 fn client(given: &ParsedArgs, out: &mut Out) -> Result<ClientConfig, Stop> {
     given.renamed(&[("config", "command-config")], out)?;
-    given.client(if given.has("config") { "config" } else { "command-config" })
+    given.client()
 }
 
 /// Warns if offline partitions have a replica on the broker that is about to be unregistered.

@@ -29,7 +29,7 @@ fn spec() -> Spec {
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["bootstrap-server"])?;
     let output = given.output()?;
-    let config = given.client("command-config")?;
+    let config = given.client()?;
     let bootstrap = config.bootstrap.clone();
     block_on(async {
         let admin = Admin::start(config)?;

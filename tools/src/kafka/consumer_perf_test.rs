@@ -12,9 +12,7 @@ use parking_lot::Mutex;
 use crate::clients::consuming;
 use crate::clients::producing::{now_ms, number};
 use crate::kit::times::date;
-use crate::kit::{
-    Kind, Out, ParsedArgs, Progress, Properties, Spec, Stop, Tool, block_on, interrupted,
-};
+use crate::kit::{Kind, Out, ParsedArgs, Progress, Spec, Stop, Tool, block_on, interrupted};
 
 /// `ottla consumer-perf-test`, `kafka-consumer-perf-test`.
 /// The command.
@@ -41,12 +39,18 @@ fn spec() -> Spec {
         .flag("from-latest", "Start a new group at the latest offset instead of the earliest.")
         .value("fetch-size", Kind::Integer, "bytes", "Sets max.partition.fetch.bytes.")
         .default("1048576")
-        .value("socket-buffer-size", Kind::Integer, "bytes", "Sets receive.buffer.bytes.")
+        .value(
+            "socket-buffer-size",
+            Kind::Integer,
+            "bytes",
+            "No effect: the operating system sizes the socket buffers.",
+        )
         .default("2097152");
-    reporting(spec)
-        .command_config()
-        .value("command-property", Kind::Text, "key=value", "Set a consumer property.")
-        .old_name("consumer.config", Kind::File, "command-config")
+    reporting(spec).command_config().command_property("Set a consumer property.").old_name(
+        "consumer.config",
+        Kind::File,
+        "command-config",
+    )
 }
 
 fn reporting(spec: Spec) -> Spec {
@@ -103,11 +107,7 @@ impl Run {
 }
 
 fn consumer(given: &ParsedArgs) -> Result<ConsumerConfig, Stop> {
-    let mut properties = given.properties("command-config")?;
-    if let Some(path) = given.value("consumer.config")? {
-        properties.extend(Properties::file(path)?);
-    }
-    properties.pairs(given.values("command-property"));
+    let mut properties = given.properties()?;
     let group = match given.value("group")? {
         Some(group) => group.to_owned(),
         // The current time is random enough here.

@@ -43,7 +43,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let path = given.value("offset-json-file")?.unwrap_or_default();
     let output = given.output()?;
     block_on(async {
-        let admin = given.admin("command-config")?;
+        let admin = given.admin()?;
         let before = read(&JsonFile::read(path)?)?;
         given
             .confirm(&admin, &format!("Delete records of {}", counted(before.len(), "partition")))

@@ -37,6 +37,7 @@ fn spec() -> Spec {
     };
     let spec = Spec::joptsimple()
         .max_positionals(6)
+        .positional_address()
         .example(
             "--topic t --num-records 10000 --producer-acks all --record-size 100 \
              --bootstrap-server localhost:9092",
@@ -82,7 +83,7 @@ struct Run {
 impl Run {
     fn new(given: &ParsedArgs) -> Result<Self, Stop> {
         if !given.positional().is_empty() {
-            return Self::positional(given.positional());
+            return Self::positional(given);
         }
         given.require(&[
             "bootstrap-server",
@@ -116,17 +117,14 @@ impl Run {
                 usize::try_from(header_size).ok()
             },
             headers: size("num-headers")?,
-            properties: match given.value("command-config")?.filter(|path| !path.is_empty()) {
-                Some(path) => Properties::file(path)?,
-                None => Properties::default(),
-            },
+            properties: given.properties()?,
         })
     }
 
     /// Parses the positional form of older releases: broker list, topic, count, acks, size and an
     /// optional file.
-    fn positional(words: &[String]) -> Result<Self, Stop> {
-        let (brokers, topic, records, acknowledged, size, file) = match words {
+    fn positional(given: &ParsedArgs) -> Result<Self, Stop> {
+        let (brokers, topic, records, acknowledged, size, file) = match given.positional() {
             [a, b, c, d, e] => (a, b, c, d, e, None),
             [a, b, c, d, e, file] => (a, b, c, d, e, Some(file)),
             words => {
@@ -142,6 +140,10 @@ impl Run {
                 Stop::error(format!("'{text}' is not a number; the arguments are {POSITIONS}"))
             })
         };
+        let mut properties = given.properties()?;
+        if let Some(path) = file {
+            properties.extend(Properties::file(path)?);
+        }
         Ok(Self {
             brokers: brokers.clone(),
             topic: topic.clone(),
@@ -152,10 +154,7 @@ impl Run {
             header_key_size: 0,
             header_size: Some(0),
             headers: 0,
-            properties: match file {
-                Some(path) => Properties::file(path)?,
-                None => Properties::default(),
-            },
+            properties,
         })
     }
 

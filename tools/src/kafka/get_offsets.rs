@@ -75,7 +75,7 @@ async fn list(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         None => vec![Rule::of(given.value("topic")?, given.value("partitions")?)?],
     };
     let output = given.output()?;
-    let mut config = given.client("command-config")?;
+    let mut config = given.client()?;
     config.client_id = "GetOffsetShell".to_owned();
     let admin = Admin::start(config)?;
     let partitions = partitions(&admin, rules, given.has("exclude-internal-topics")).await?;

@@ -63,8 +63,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     };
     let (partitions, output) = (selected_partitions(given)?, given.output()?);
     block_on(async {
-        let config = if given.has("admin.config") { "admin.config" } else { "command-config" };
-        let admin = given.admin(config)?;
+        let admin = given.admin()?;
         let results = admin.elect_leaders(partitions.as_deref(), unclean).await?;
         let (mut done, mut needless, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for (at, result) in results {

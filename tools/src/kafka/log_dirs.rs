@@ -44,7 +44,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let output = given.output()?;
     let topics: BTreeSet<&str> = parts(given.value("topic-list")?).collect();
     block_on(async {
-        let mut config = given.client("command-config")?;
+        let mut config = given.client()?;
         config.client_id = "log-dirs-tool".to_owned();
         let admin = Admin::start(config)?;
         let brokers = parts(given.value("broker-list")?).map(|id| {

@@ -59,8 +59,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.reject_bootstrap_controller()?;
     let config = match command {
         // The file is the new controller's own config, so most of its keys are not client settings.
-        "add-controller" => given.client_with(&given.properties("command-config")?)?,
-        _ => given.client("command-config")?,
+        "add-controller" => given.client_with(&given.properties()?)?,
+        _ => given.client()?,
     };
     block_on(async {
         match command {
@@ -224,7 +224,7 @@ async fn add(
         let text = "add-controller needs the property file of the new controller: --command-config";
         return Err(Stop::error(text));
     };
-    let settings = Properties::file(path)?;
+    let settings = given.file_properties()?;
     let missing = |key: &str| Stop::error(format!("{path}: {key} is missing"));
     let roles = settings.get("process.roles").unwrap_or("broker,controller");
     if !roles.contains("controller") {

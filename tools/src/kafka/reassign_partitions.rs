@@ -97,7 +97,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         _ => given.require(&["reassignment-json-file"])?,
     }
     block_on(async {
-        let admin = given.admin("command-config")?;
+        let admin = given.admin()?;
         match *action {
             "generate" => generate(&admin, given, out).await,
             "execute" => execute(&admin, given, out).await,
@@ -204,7 +204,8 @@ async fn execute(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(),
     }
     if let Some(rate) = given.number::<i64>("throttle")?.filter(|rate| *rate >= 0) {
         // Set the throttle before the first record is replicated.
-        throttles::set(admin, (&now.brokers, targets), rate, out).await?;
+        let reassignment = throttles::Reassignment { before: &now.brokers, after: targets };
+        throttles::set(admin, reassignment, rate, out).await?;
         out.line("Run --verify until all moves are done: it takes the throttle away then.")?;
     }
     let rate = given.number::<i64>("replica-alter-log-dirs-throttle")?;

@@ -97,7 +97,7 @@ async fn verify(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if output != Output::Table && !once {
         return Err(given.usage("--output needs --once"));
     }
-    let mut config = given.client("command-config")?;
+    let mut config = given.client()?;
     config.api_timeout = config.api_timeout.min(STALL_TIMEOUT);
     let admin = Admin::start(config)?;
     let mut partitions = choose(&admin, given, out).await?;

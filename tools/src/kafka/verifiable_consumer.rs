@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::clients::consuming;
 use crate::clients::producing::now_ms;
-use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on, interrupted};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, interrupted};
 
 /// `ottla verifiable-consumer`, `kafka-verifiable-consumer`.
 /// The command.
@@ -67,12 +67,8 @@ fn spec() -> Spec {
 }
 
 fn consumer(given: &ParsedArgs, out: &mut Out) -> Result<ConsumerConfig, Stop> {
-    let (old, new) = ("consumer.config", "command-config");
-    given.renamed(&[(old, new)], out)?;
-    let mut properties = given.properties(new)?;
-    if let Some(path) = given.value(old)? {
-        properties.extend(Properties::file(path)?);
-    }
+    given.renamed(&[("consumer.config", "command-config")], out)?;
+    let mut properties = given.properties()?;
     for (key, option) in [
         ("group.id", "group-id"),
         ("group.instance.id", "group-instance-id"),

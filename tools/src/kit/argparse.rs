@@ -3,7 +3,7 @@
 use super::native::is_native;
 use super::parsed_args::ParsedArgs;
 use super::spec::{Kind, Opt, Spec};
-use super::{Stop, contexts, usage};
+use super::{Stop, address, usage};
 
 /// Parses `words`. `program` is the program name followed by the subcommands so far.
 pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<ParsedArgs, Stop> {
@@ -31,7 +31,7 @@ pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Parse
             }
         }
     }
-    contexts::fill(&mut given)?;
+    address::fill(&mut given)?;
     check(&given)?;
     Ok(given)
 }

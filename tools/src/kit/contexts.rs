@@ -10,15 +10,10 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use super::Stop;
-use super::native::Origin;
-use super::parsed_args::ParsedArgs;
 use super::properties::Properties;
 
 /// The address of a broker with default settings.
 pub const DEFAULT_ADDRESS: &str = "localhost:9092";
-/// The options that name a properties file, which may set `bootstrap.servers`.
-const FILES: [&str; 5] =
-    ["command-config", "config", "admin.config", "consumer.config", "producer.config"];
 
 /// The connection details of a named cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,43 +126,6 @@ pub fn resolve(named: Option<&str>) -> Result<Option<(String, Context)>, String>
     let found = contexts.all.remove(&name);
     let context = found.ok_or(format!("there is no context '{name}': see `ottla context list`"))?;
     Ok(Some((name, context)))
-}
-
-/// Supplies missing options from the named or current context. Without a context, `ottla NAME`
-/// falls back to the local broker.
-pub(super) fn fill(given: &mut ParsedArgs) -> Result<(), Stop> {
-    let Some(at) = given.spec.position("bootstrap-server") else { return Ok(()) };
-    let named = given.value("context")?.map(str::to_owned);
-    let addressed = given.has("bootstrap-server") || given.has("bootstrap-controller");
-    if named.is_none() && addressed {
-        return Ok(());
-    }
-    let context = resolve(named.as_deref()).map_err(Stop::error)?;
-    match context {
-        Some((name, context)) => {
-            given.context = context.properties()?;
-            if !addressed {
-                given.found.push((at, context.bootstrap_server));
-                given.origin = Origin::Context(name);
-            }
-        }
-        None if given.is_native() => match address_in_file(given) {
-            Some(address) => given.found.push((at, address)),
-            None => {
-                given.found.push((at, DEFAULT_ADDRESS.to_owned()));
-                given.origin = Origin::Fallback;
-            }
-        },
-        None => {}
-    }
-    Ok(())
-}
-
-/// Returns the address from a properties file named on the command line. An unreadable file is left
-/// for the command to report.
-fn address_in_file(given: &ParsedArgs) -> Option<String> {
-    let path = FILES.iter().find_map(|option| given.values(option).first().copied())?;
-    Properties::file(path).ok()?.get("bootstrap.servers").map(str::to_owned)
 }
 
 #[cfg(test)]

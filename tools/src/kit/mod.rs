@@ -25,7 +25,7 @@
 //!     given.require(&["bootstrap-server", "describe"])?;         // exit 1 if one is missing
 //!     let topics = given.value("topic-list")?;                   // Option<&str>; twice: error
 //!     block_on(async {
-//!         let admin = given.admin("command-config")?;            // file, --bootstrap-server
+//!         let admin = given.admin()?;                            // file, --bootstrap-server
 //!         let all = admin.list_topics().await?;                  // ClientError becomes a Stop
 //!         out.line(format!("{}", all.len()))?;                   // a closed pipe ends the command
 //!         Ok(())
@@ -51,13 +51,14 @@
 //!   Kafka lacks are marked [`Spec::ottla_only`].
 //! - **Addresses**: `--bootstrap-server a:1,b:2` (the first may be down). `--broker-list` is
 //!   accepted as its old name unless the spec uses that name itself. `--zookeeper` is rejected with
-//!   a hint before `run` is called. `--context NAME`, or the current context, supplies missing
-//!   values before `run` is called; `ottla NAME` finally falls back to `localhost:9092`.
-//! - **Settings** ([`Properties`]): [`ParsedArgs::client`] and [`ParsedArgs::admin`] read the
-//!   properties file that an option names. For producers: `let mut p =
-//!   given.properties("command-config")?; p.pairs(given.values("command-property"));` then
-//!   `ProducerConfig { client: given.client_with(&p)?, .. }`, [`Properties::producer`], and
-//!   [`Properties::warn_of_unused`] once all settings have been read.
+//!   a hint before `run` is called. Without `--bootstrap-server`, the address is filled in before
+//!   `run` is called: from client settings, a context or the default (see `address.rs`).
+//! - **Settings** ([`Properties`]): options that carry client settings are declared with
+//!   [`Spec::command_config`], [`Spec::command_property`] and [`Spec::old_name`], and read only
+//!   through [`ParsedArgs::properties`], [`ParsedArgs::client`] or [`ParsedArgs::admin`]. For
+//!   producers: `let p = given.properties()?;` then `ProducerConfig { client:
+//!   given.client_with(&p)?, .. }`, [`Properties::producer`], and [`Properties::warn_of_unused`]
+//!   once all settings have been read.
 //! - **Running** ([`block_on`], [`interrupted`]): one actix system on the current thread. Ctrl-C
 //!   exits the process unless the command awaits `interrupted()`.
 //! - **Output** ([`Out`], [`left`], [`widest`], [`Output`]): stdout is buffered and flushed at the
@@ -68,8 +69,10 @@
 //!   return [`Stop::Exit`]. [`exception`] has the names of Kafka's errors, [`java`] reproduces the
 //!   iteration order of Java hash maps, and [`times`] parses dates and durations.
 
+mod address;
 mod argparse;
 mod clap;
+mod client_settings;
 pub mod contexts;
 pub mod exception;
 mod formats;

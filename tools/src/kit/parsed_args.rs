@@ -1,6 +1,8 @@
 //! A command's parsed arguments: the options in command-line order, their accessors, and the usage
 //! errors that all commands share.
 
+use std::cell::OnceCell;
+
 use super::native::Origin;
 use super::properties::Properties;
 use super::spec::{Kind, Opt, Spec, Style};
@@ -19,6 +21,8 @@ pub struct ParsedArgs {
     pub(super) command: Option<(&'static str, Box<Self>)>,
     /// The client settings of the current context, which the command line overrides.
     pub(super) context: Properties,
+    /// The client settings of the files on the command line, once they have been read.
+    pub(super) files: OnceCell<Properties>,
     /// Where the cluster address came from.
     pub(super) origin: Origin,
 }
@@ -33,6 +37,7 @@ impl ParsedArgs {
             positional: Vec::new(),
             command: None,
             context: Properties::default(),
+            files: OnceCell::new(),
             origin: Origin::default(),
         }
     }

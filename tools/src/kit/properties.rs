@@ -133,15 +133,12 @@ impl Properties {
     /// # Errors
     /// Fails if a value is invalid or requests an unsupported feature.
     pub fn client(&self, config: &mut ClientConfig) -> Result<(), Stop> {
-        match self.get("security.protocol").unwrap_or("PLAINTEXT") {
-            "PLAINTEXT" => {}
-            other => {
-                let origin = self.origin("security.protocol");
-                let message = format!(
-                    "security.protocol={other}: Ottla's commands support only PLAINTEXT{origin}"
-                );
-                return Err(Stop::error(message));
-            }
+        let protocol = self.get("security.protocol").unwrap_or("PLAINTEXT");
+        if !protocol.eq_ignore_ascii_case("PLAINTEXT") {
+            let origin = self.origin("security.protocol");
+            return Err(Stop::error(format!(
+                "security.protocol={protocol}: Ottla's commands support only PLAINTEXT{origin}"
+            )));
         }
         if let Some(id) = self.get("client.id") {
             config.client_id = id.to_owned();

@@ -56,6 +56,15 @@ impl Kind {
     }
 }
 
+/// The form in which an option carries client settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ClientSettings {
+    /// The path of a properties file.
+    File,
+    /// `key=value` arguments.
+    Inline,
+}
+
 /// The declaration of one option.
 #[derive(Clone, Debug)]
 pub struct Opt {
@@ -88,6 +97,8 @@ pub struct Opt {
     pub optional: bool,
     /// Whether the option takes every argument up to the next option (argparse4j).
     pub many: bool,
+    /// Set if the option carries client settings, which may include the address.
+    pub(super) client_settings: Option<ClientSettings>,
 }
 
 impl Opt {
@@ -137,6 +148,8 @@ pub struct Spec {
     pub max_positionals: usize,
     /// Whether the address is the only required option, so that a context can supply everything.
     pub address_is_enough: bool,
+    /// Whether the first positional argument, if there is one, is the address.
+    pub positional_address: bool,
     /// The subcommands (argparse4j): name, description and spec.
     pub commands: Vec<(&'static str, &'static str, Spec)>,
 }
@@ -156,6 +169,7 @@ impl Spec {
             allows_no_args: false,
             max_positionals: 0,
             address_is_enough: false,
+            positional_address: false,
             commands: Vec::new(),
         }
     }
@@ -220,6 +234,12 @@ impl Spec {
         self
     }
 
+    /// Declares that the first positional argument is the address.
+    pub(crate) fn positional_address(mut self) -> Self {
+        self.positional_address = true;
+        self
+    }
+
     /// Adds an option without a value.
     pub fn flag(self, name: &'static str, about: impl Into<Cow<'static, str>>) -> Self {
         self.value(name, Kind::Flag, "", about)
@@ -248,6 +268,7 @@ impl Spec {
             ottla_only: false,
             optional: false,
             many: false,
+            client_settings: None,
         });
         self
     }
@@ -270,12 +291,21 @@ impl Spec {
     pub(crate) fn command_config(self) -> Self {
         let about = "A properties file with client settings, such as request.timeout.ms=5000.";
         self.value("command-config", Kind::File, "file", about)
+            .last(|option| option.client_settings = Some(ClientSettings::File))
+    }
+
+    /// Adds `--command-property`.
+    pub(crate) fn command_property(self, about: &'static str) -> Self {
+        self.value("command-property", Kind::Text, "key=value", about)
+            .last(|option| option.client_settings = Some(ClientSettings::Inline))
     }
 
     /// Adds the deprecated name of the option `new`.
     pub(crate) fn old_name(self, old: &'static str, kind: Kind, new: &'static str) -> Self {
         let value_name = self.option(new).map_or("", |option| option.value_name);
+        let client_settings = self.option(new).and_then(|option| option.client_settings);
         self.value(old, kind, value_name, format!("Deprecated name of --{new}."))
+            .last(|option| option.client_settings = client_settings)
     }
 
     fn last(mut self, change: impl FnOnce(&mut Opt)) -> Self {

@@ -112,8 +112,7 @@ fn a_slip_is_answered_with_what_was_meant() {
     let said = complaint(own("--lisst"));
     assert_eq!(said, "unknown option --lisst; did you mean --list?\ntry: ottla tool --help");
     let said = complaint(
-        own("--bootstrap-server http://localhost:9092")
-            .and_then(|given| given.client("none").map(drop)),
+        own("--bootstrap-server http://localhost:9092").and_then(|given| given.client().map(drop)),
     );
     assert!(said.ends_with("write localhost:9092"), "{said}");
 }
@@ -152,7 +151,7 @@ fn old_names_of_the_address_work() {
     let given = given("--broker-list a:1,b:2").expect("understood");
     assert_eq!(given.value("bootstrap-server"), Ok(Some("a:1,b:2")));
     assert!(given.has("bootstrap-server"));
-    let config = given.client("none").expect("a configuration");
+    let config = given.client().expect("a configuration");
     assert_eq!(config.bootstrap, ["a:1", "b:2"]);
 }
 
@@ -160,7 +159,7 @@ fn old_names_of_the_address_work() {
 fn addresses_are_checked() {
     let bad = given("--bootstrap-server nowhere").expect("understood");
     assert_eq!(
-        complaint(bad.client("none")),
+        complaint(bad.client()),
         "bootstrap.servers: 'nowhere' is not an address; write host:port, such as localhost:9092"
     );
 }
@@ -239,4 +238,13 @@ fn argparse4j_asks_for_what_it_needs() {
         "--boot is ambiguous: it could be --bootstrap-server or --bootstrap-controller"
     );
     assert_eq!(said("unregister --nope"), "unknown option --nope");
+}
+
+#[test]
+fn socket_buffer_options_claim_no_effect() {
+    for tool in [crate::kafka::consumer_perf_test::TOOL, crate::kafka::console_producer::TOOL] {
+        let spec = tool.full_spec();
+        let about = &spec.option("socket-buffer-size").expect("declared").about;
+        assert!(about.starts_with("No effect"), "{}: {about}", tool.name);
+    }
 }

@@ -3,15 +3,10 @@
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
-use ottla_client::{Admin, ClientConfig};
-
 use super::native::is_native;
 use super::parsed_args::ParsedArgs;
-use super::properties::Properties;
 use super::spec::{Kind, Spec, Style};
-use super::{
-    Out, Output, Stop, argparse, contexts, exception, joptsimple, reach, usage, zookeeper,
-};
+use super::{Out, Output, Stop, address, argparse, exception, joptsimple, usage, zookeeper};
 
 /// The Kafka release whose tools these commands imitate, printed by `--version`.
 const KAFKA: &str = "4.3.0";
@@ -69,7 +64,7 @@ impl Tool {
         }
         let mut given = joptsimple::parse(program, words, spec)?;
         if words.is_empty() && given.spec.address_is_enough {
-            contexts::fill(&mut given)?;
+            address::fill(&mut given)?;
         }
         let nothing = words.is_empty() && !given.spec.allows_no_args && given.found.is_empty();
         if nothing && !given.is_native() || given.has("help") || given.has("help-all") {
@@ -81,7 +76,7 @@ impl Tool {
         if given.is_native() {
             complete(&mut given)?;
         }
-        contexts::fill(&mut given)?;
+        address::fill(&mut given)?;
         Ok(given)
     }
 
@@ -164,58 +159,4 @@ fn with_common_options(mut spec: Spec) -> Spec {
         .map(|(name, about, spec)| (name, about, with_common_options(spec)))
         .collect();
     spec
-}
-
-impl ParsedArgs {
-    /// Reads the file named by `option` (`--command-config FILE`) on top of the current context's
-    /// settings.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read.
-    pub(crate) fn properties(&self, option: &str) -> Result<Properties, Stop> {
-        let mut properties = self.context.clone();
-        if let Some(path) = self.value(option)? {
-            properties.extend(Properties::file(path)?);
-        }
-        Ok(properties)
-    }
-
-    /// Builds a client configuration from `--bootstrap-server` and the file named by `option`
-    /// (`command-config`). Warns about unused settings.
-    ///
-    /// # Errors
-    /// Fails if the file or one of its values is invalid, or there is no address.
-    pub(crate) fn client(&self, option: &str) -> Result<ClientConfig, Stop> {
-        let properties = self.properties(option)?;
-        let config = self.client_with(&properties)?;
-        properties.warn_of_unused();
-        Ok(config)
-    }
-
-    /// Like [`client`](Self::client), but with properties that were already read, and without the
-    /// warning.
-    ///
-    /// # Errors
-    /// Fails as `client` does.
-    pub(crate) fn client_with(&self, properties: &Properties) -> Result<ClientConfig, Stop> {
-        let from_file = properties.get("bootstrap.servers");
-        let bootstrap = self.value("bootstrap-server")?.or(from_file).unwrap_or_default();
-        let mut config = ClientConfig::new(bootstrap);
-        properties.client(&mut config)?;
-        reach::remember_cluster(&config);
-        for address in &config.bootstrap {
-            reach::check_address(address)
-                .map_err(|why| Stop::error(format!("bootstrap.servers: {why}")))?;
-        }
-        Ok(config)
-    }
-
-    /// Starts an admin client configured by [`client`](Self::client). Must be called inside
-    /// [`block_on`](super::block_on).
-    ///
-    /// # Errors
-    /// Fails as `client` does.
-    pub(crate) fn admin(&self, option: &str) -> Result<Admin, Stop> {
-        Ok(Admin::start(self.client(option)?)?)
-    }
 }

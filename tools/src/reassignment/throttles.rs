@@ -27,18 +27,24 @@ async fn alter(
     done.map_err(|refusal| Stop::error(format!("{name}: {}", exception::refused(&refusal))))
 }
 
-/// Throttles the reassignment from `before` to `after` to `rate` bytes per second, both from and to
-/// each broker.
+/// The replicas of partitions before and after a reassignment.
+#[derive(Clone, Copy)]
+pub(crate) struct Reassignment<'a> {
+    pub(crate) before: &'a Placement,
+    pub(crate) after: &'a Placement,
+}
+
+/// Throttles the reassignment to `rate` bytes per second, both from and to each broker.
 pub(crate) async fn set(
     admin: &Admin,
-    (before, after): (&Placement, &Placement),
+    reassignment: Reassignment<'_>,
     rate: i64,
     out: &mut Out,
 ) -> Result<(), Stop> {
     let mut topics: BTreeMap<&str, [Vec<String>; 2]> = BTreeMap::new();
     let mut brokers = BTreeSet::<i32>::new();
-    for (at, targets) in after {
-        let sources = before.get(at).map_or(&[][..], Vec::as_slice);
+    for (at, targets) in reassignment.after {
+        let sources = reassignment.before.get(at).map_or(&[][..], Vec::as_slice);
         let new = targets.iter().filter(|id| !sources.contains(id));
         let [leaders, followers] = topics.entry(&at.topic).or_default();
         let pair = |id: &i32| format!("{}:{id}", at.partition);

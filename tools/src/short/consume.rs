@@ -1,6 +1,7 @@
 //! `ottla consume TOPIC`: an everyday shorthand for `ottla console-consumer` that starts at the
 //! earliest offset.
 
+use ottla_client::Admin;
 use ottla_client::admin::OffsetSpec;
 
 use crate::kafka::console_consumer;
@@ -60,7 +61,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 /// Validates the topic, partition and offset. After a typo the consumer would wait forever, and the
 /// broker might auto-create the topic.
 async fn check_start(given: &ParsedArgs, topic: &str) -> Result<(), Stop> {
-    let admin = given.admin("command-config")?;
+    // The consumer warns about unused settings, once it has read its own.
+    let admin = Admin::start(given.client_with(&given.properties()?)?)?;
     let only = given.number("partition")?;
     let partitions = kit::partitions(&admin, topic, only).await?;
     let Some(at) = only.and(partitions.first()) else { return Ok(()) };

@@ -49,7 +49,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let time = time.map_err(|why| given.usage(&format!("--before: {why}")))?;
     let output = given.output()?;
     block_on(async {
-        let admin = given.admin("command-config")?;
+        let admin = given.admin()?;
         let partitions = kit::partitions(&admin, topic, given.number("partition")?).await?;
         let plan = plan(&admin, &partitions, offset, time).await?;
         let count = plan.values().map(|(from, to)| to - from).sum::<i64>();

@@ -50,15 +50,16 @@ const NEEDED: [ApiKey; 12] = [
     ApiKey::ApiVersions,
 ];
 
-/// Checks the cluster behind these bootstrap addresses.
-pub(super) fn check(bootstrap: &str, command_config: Option<&str>) -> Vec<Section> {
+/// Checks the cluster behind these bootstrap addresses. Later `files` of client settings override
+/// earlier ones.
+pub(super) fn check(bootstrap: &str, files: &[&str]) -> Vec<Section> {
     block_on(async {
         let (mut reach, reached) = addresses(bootstrap).await;
         if reached == 0 {
             return vec![reach];
         }
-        let started = client(bootstrap, command_config)
-            .and_then(|config| Ok((Admin::start(config.clone())?, config)));
+        let started =
+            client(bootstrap, files).and_then(|config| Ok((Admin::start(config.clone())?, config)));
         let (admin, config) = match started {
             Ok(started) => started,
             Err(stop) => {
@@ -89,13 +90,13 @@ pub(super) fn check(bootstrap: &str, command_config: Option<&str>) -> Vec<Sectio
     })
 }
 
-fn client(bootstrap: &str, command_config: Option<&str>) -> Result<ClientConfig, Stop> {
+fn client(bootstrap: &str, files: &[&str]) -> Result<ClientConfig, Stop> {
     let mut config = ClientConfig::new(bootstrap);
     config.client_id = "ottla-doctor".to_owned();
     config.connect_timeout = CONNECT_TIMEOUT;
     config.request_timeout = REQUEST_TIMEOUT;
     config.api_timeout = REQUEST_TIMEOUT;
-    if let Some(path) = command_config {
+    for path in files {
         let properties = Properties::file(path)?;
         properties.client(&mut config)?;
         properties.warn_of_unused();

@@ -52,14 +52,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let file = arguments.command_config.as_deref();
     let in_dirs = |dirs| dirs::check(dirs, None, free_space_rules(&Settings::defaults()));
     let sections = if let Some(bootstrap) = &arguments.bootstrap_server {
-        broker::check(bootstrap, file)
+        broker::check(bootstrap, file.as_slice())
     } else if !arguments.log_dirs.is_empty() {
         in_dirs(&arguments.log_dirs)
     } else {
         // The file may be a pipe, which can be read only once.
         let loaded = arguments.settings.load();
         if let Some(context) = context(arguments, loaded.as_ref().ok())? {
-            broker::check(&context.bootstrap_server, file.or(context.command_config.as_deref()))
+            let files: Vec<_> = context.command_config.as_deref().into_iter().chain(file).collect();
+            broker::check(&context.bootstrap_server, &files)
         } else if let Some(dir) = arguments.settings.file().filter(|path| path.is_dir()) {
             in_dirs(std::slice::from_ref(dir))
         } else {

@@ -25,7 +25,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let entities = options::check(given)?;
     given.reject_bootstrap_controller()?;
     let call = ConfigsCommand { given, entities };
-    let config = given.client("command-config").map_err(|stop| call.unexpected(&stop))?;
+    let config = given.client().map_err(|stop| call.unexpected(&stop))?;
     if given.has("alter") && call.entities.types.len() != call.entities.names.len() {
         return Err(given.usage("--alter needs an entity name for each entity type"));
     }

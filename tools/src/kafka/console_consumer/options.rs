@@ -36,7 +36,7 @@ pub(super) fn spec() -> Spec {
         .default("read_uncommitted")
         .flag("enable-systest-events", "Print a line when the consumer has shut down, for tests.")
         .command_config()
-        .value("command-property", Kind::Text, "key=value", "Set a consumer property.")
+        .command_property("Set a consumer property.")
         .old_name("consumer-property", Kind::Text, "command-property")
         .old_name("consumer.config", Kind::File, "command-config")
 }
@@ -156,14 +156,9 @@ fn check(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 
 /// Collects the consumer properties, including the group id.
 fn consumer_properties(given: &ParsedArgs) -> Result<Properties, Stop> {
-    let file = if given.has("consumer.config") { "consumer.config" } else { "command-config" };
-    let mut properties = given.properties(file)?;
-    let from_file = properties.get("group.id").map(str::to_owned);
-    let mut overrides = Properties::default();
-    overrides.pairs(given.values("consumer-property"));
-    overrides.pairs(given.values("command-property"));
-    let from_line = overrides.get("group.id").map(str::to_owned);
-    properties.extend(overrides);
+    let from_file = given.file_properties()?.get("group.id").map(str::to_owned);
+    let from_line = given.inline_properties().get("group.id").map(str::to_owned);
+    let mut properties = given.properties()?;
     let groups: BTreeSet<String> = [given.value("group")?.map(str::to_owned), from_file, from_line]
         .into_iter()
         .flatten()

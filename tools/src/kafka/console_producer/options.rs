@@ -41,7 +41,7 @@ pub(super) fn spec() -> Spec {
         .optional();
     batching(spec)
         .command_config()
-        .value("command-property", Kind::Text, "key=value", "Set a producer property.")
+        .command_property("Set a producer property.")
         .old_name("producer-property", Kind::Text, "command-property")
         .old_name("producer.config", Kind::File, "command-config")
 }
@@ -61,7 +61,8 @@ fn batching(spec: Spec) -> Spec {
     let spec = setting(spec, "max-memory-bytes", long, "bytes", "buffer.memory", "33554432");
     let spec = setting(spec, "max-block-ms", long, "ms", "max.block.ms", "60000");
     let spec = setting(spec, "metadata-expiry-ms", long, "ms", "metadata.max.age.ms", "300000");
-    let spec = setting(spec, "socket-buffer-size", int, "bytes", "send.buffer.bytes", "102400");
+    let no_effect = "No effect: the operating system sizes the socket buffers.";
+    let spec = spec.value("socket-buffer-size", int, "bytes", no_effect).default("102400");
     spec.old_name("max-partition-memory-bytes", int, "batch-size").default("16384")
 }
 
@@ -113,12 +114,7 @@ pub(super) fn reader(given: &ParsedArgs) -> Result<BTreeMap<String, String>, Sto
 
 /// Builds the producer configuration from the command line.
 pub(super) fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
-    let mut properties = given.properties("command-config")?;
-    if let Some(path) = given.value("producer.config")? {
-        properties.extend(Properties::file(path)?);
-    }
-    properties.pairs(given.values("producer-property"));
-    properties.pairs(given.values("command-property"));
+    let mut properties = given.properties()?;
     let codec = match given.value("compression-codec")? {
         _ if !given.has("compression-codec") => "none",
         None | Some("") => "gzip",
@@ -134,7 +130,6 @@ pub(super) fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
         ("request.timeout.ms", "request-timeout-ms"),
         ("retries", "message-send-max-retries"),
         ("retry.backoff.ms", "retry-backoff-ms"),
-        ("send.buffer.bytes", "socket-buffer-size"),
         ("buffer.memory", "max-memory-bytes"),
         ("batch.size", "batch-size"),
         ("batch.size", "max-partition-memory-bytes"),

@@ -97,7 +97,7 @@ pub(crate) fn summarise(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 }
 
 fn admin(given: &ParsedArgs, numbers: &options::Numbers) -> Result<Admin, Stop> {
-    let mut config = given.client("command-config")?;
+    let mut config = given.client()?;
     config.api_timeout = Duration::from_millis(numbers.timeout_ms);
     Ok(Admin::start(config)?)
 }

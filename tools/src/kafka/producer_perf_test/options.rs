@@ -5,7 +5,7 @@ use ottla_client::ProducerConfig;
 use super::payload::{self, Payload};
 use super::random::SplittableRandom;
 use crate::clients::producing::configure;
-use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, absolute};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, absolute};
 
 /// Deprecated option names and their replacements.
 const RENAMED: [(&str, &str); 2] =
@@ -45,7 +45,7 @@ pub(super) fn spec() -> Spec {
         .flag("print-metrics", "Print the producer's metrics at the end.")
         .output()
         .command_config()
-        .value("command-property", Kind::Text, "key=value", PROPERTY)
+        .command_property(PROPERTY)
         .many()
         .old_name("producer-props", Kind::Text, "command-property")
         .many()
@@ -147,17 +147,12 @@ fn payload(given: &ParsedArgs, out: &mut Out) -> Result<Payload, Stop> {
 }
 
 fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
-    let mut properties = given.properties("command-config")?;
-    if let Some(path) = given.value("producer.config")? {
-        properties.extend(Properties::file(path)?);
-    }
+    let mut properties = given.properties()?;
     let words = given.values("producer-props").into_iter().chain(given.values("command-property"));
     for word in words {
-        match word.split_once('=') {
-            Some((key, value)) if !value.is_empty() && !value.contains('=') => {
-                properties.set(key, value);
-            }
-            _ => return Err(given.usage(&format!("invalid property '{word}': write key=value"))),
+        let value = word.split_once('=').map(|(_, value)| value);
+        if value.is_none_or(|value| value.is_empty() || value.contains('=')) {
+            return Err(given.usage(&format!("invalid property '{word}': write key=value")));
         }
     }
     if properties.get("client.id").is_none() {

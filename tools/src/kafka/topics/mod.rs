@@ -20,7 +20,7 @@ pub const TOOL: Tool = Tool {
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     options::check(given, out)?;
-    let config = given.client("command-config")?;
+    let config = given.client()?;
     let done = block_on(async {
         let admin = Admin::start(config)?;
         if given.has("create") {

@@ -119,10 +119,7 @@ fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
     properties.set("acks", given.value("acks")?.unwrap_or("-1"));
     // No retries: a number reported as failed must not arrive later.
     properties.set("retries", "0");
-    properties.extend(given.properties("command-config")?);
-    if let Some(path) = given.value("producer.config")? {
-        properties.extend(Properties::file(path)?);
-    }
+    properties.extend(given.properties()?);
     configure(given.client_with(&properties)?, &properties)
 }
 

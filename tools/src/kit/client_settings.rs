@@ -1,0 +1,94 @@
+//! Collects a command's client settings and builds its client configuration.
+//!
+//! Every connection takes its settings from all the options that carry them, so that none can miss
+//! `security.protocol`. In rising precedence: the context's file, files on the command line,
+//! `key=value` arguments.
+
+use ottla_client::{Admin, ClientConfig};
+
+use super::spec::{ClientSettings, Opt};
+use super::{ParsedArgs, Properties, Stop, reach};
+
+impl ParsedArgs {
+    fn options_with(&self, form: ClientSettings) -> impl Iterator<Item = &Opt> {
+        self.spec.options.iter().filter(move |option| option.client_settings == Some(form))
+    }
+
+    /// Returns the settings in the files on the command line. The files are read only once, because
+    /// a pipe would be empty the second time.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read.
+    pub(crate) fn file_properties(&self) -> Result<Properties, Stop> {
+        if let Some(read) = self.files.get() {
+            return Ok(read.clone());
+        }
+        let mut properties = Properties::default();
+        for option in self.options_with(ClientSettings::File) {
+            let is_omitted = |path: &&str| option.optional && path.is_empty();
+            if let Some(path) = self.value(option.name())?.filter(|path| !is_omitted(path)) {
+                properties.extend(Properties::file(path)?);
+            }
+        }
+        Ok(self.files.get_or_init(|| properties).clone())
+    }
+
+    /// Returns the settings given as `key=value` arguments.
+    pub(crate) fn inline_properties(&self) -> Properties {
+        let mut properties = Properties::default();
+        for option in self.options_with(ClientSettings::Inline) {
+            properties.pairs(self.values(option.name()));
+        }
+        properties
+    }
+
+    /// Returns the client settings from all sources.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read.
+    pub(crate) fn properties(&self) -> Result<Properties, Stop> {
+        let mut properties = self.context.clone();
+        properties.extend(self.file_properties()?);
+        properties.extend(self.inline_properties());
+        Ok(properties)
+    }
+
+    /// Builds a client configuration from the address and the client settings. Warns about unused
+    /// settings.
+    ///
+    /// # Errors
+    /// Fails if a file or a value is invalid.
+    pub(crate) fn client(&self) -> Result<ClientConfig, Stop> {
+        let properties = self.properties()?;
+        let config = self.client_with(&properties)?;
+        properties.warn_of_unused();
+        Ok(config)
+    }
+
+    /// Like [`client`](Self::client), but with [`properties`](Self::properties) that the command has
+    /// added to, and without the warning.
+    ///
+    /// # Errors
+    /// Fails as `client` does.
+    pub(crate) fn client_with(&self, properties: &Properties) -> Result<ClientConfig, Stop> {
+        let from_settings = properties.get("bootstrap.servers");
+        let bootstrap = self.value("bootstrap-server")?.or(from_settings).unwrap_or_default();
+        let mut config = ClientConfig::new(bootstrap);
+        properties.client(&mut config)?;
+        reach::remember_cluster(&config);
+        for address in &config.bootstrap {
+            reach::check_address(address)
+                .map_err(|why| Stop::error(format!("bootstrap.servers: {why}")))?;
+        }
+        Ok(config)
+    }
+
+    /// Starts an admin client configured by [`client`](Self::client). Must be called inside
+    /// [`block_on`](super::block_on).
+    ///
+    /// # Errors
+    /// Fails as `client` does.
+    pub(crate) fn admin(&self) -> Result<Admin, Stop> {
+        Ok(Admin::start(self.client()?)?)
+    }
+}
