@@ -104,7 +104,7 @@ fn a_stored_protection_does_not_cancel_other_dynamic_settings() {
     let stored = pairs("principal.builder.class=com.example.Builder log.retention.ms=-1");
     let stored = stored.map(|(key, value)| (key.into(), value.into())).collect();
     let mut rejected = Vec::new();
-    let settings = Settings::defaults().with_valid_dynamic(BTreeMap::new(), stored, |error| {
+    let settings = Settings::defaults().with_valid_dynamic(&BTreeMap::new(), &stored, |error| {
         rejected.extend(error.key().map(str::to_owned));
     });
     assert_eq!(settings.log_retention_ms, -1);

@@ -224,10 +224,11 @@ impl Settings {
     #[must_use]
     pub fn with_valid_dynamic(
         &self,
-        mut cluster: BTreeMap<String, String>,
-        mut broker: BTreeMap<String, String>,
+        cluster: &BTreeMap<String, String>,
+        broker: &BTreeMap<String, String>,
         mut rejected: impl FnMut(&SettingError),
     ) -> Self {
+        let (mut cluster, mut broker) = (cluster.clone(), broker.clone());
         loop {
             let error = match self.with_dynamic(&cluster, &broker) {
                 Ok(settings) => return settings,

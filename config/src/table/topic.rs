@@ -6,7 +6,8 @@ use crate::definition::{Definition, Kind, MayBeEmpty, Rule, Scope, hours, key, m
 /// The description of `cleanup.policy` and of its broker-wide default.
 pub(super) const CLEANUP_POLICY: &str = "Cleanup policy for old segments: delete, compact, both, \
      or empty for none. Topics are not compacted yet: with compact, every record is kept; with \
-     compact,delete, old segments are deleted whatever their keys, even the latest record of a key.";
+     compact,delete, old segments are deleted whatever their keys, even the latest record of a \
+     key.";
 
 pub(super) static KEYS: &[Definition] = &[
     key("cleanup.policy", Kind::List, CLEANUP_POLICY)

@@ -65,8 +65,8 @@ impl ParsedArgs {
         Ok(config)
     }
 
-    /// Like [`client`](Self::client), but with [`properties`](Self::properties) that the command has
-    /// added to, and without the warning.
+    /// Like [`client`](Self::client), but with [`properties`](Self::properties) that the command
+    /// has added to, and without the warning.
     ///
     /// # Errors
     /// Fails as `client` does.

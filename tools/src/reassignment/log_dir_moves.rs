@@ -153,7 +153,8 @@ fn state(replica: &Replica, path: &str, place: Option<&ReplicaDirs>) -> String {
             format!("Reassignment of replica {name} is still in progress.")
         }
         Some(then) => format!(
-            "Partition {at} on broker {broker} has a move in progress to {then}, but the plan says {path}."
+            "Partition {at} on broker {broker} has a move in progress to {then}, but the plan \
+             says {path}."
         ),
         None if now == path => format!("Reassignment of replica {name} completed successfully."),
         None => format!(

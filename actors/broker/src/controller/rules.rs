@@ -35,7 +35,7 @@ pub(crate) fn settings_under(
     let of = |resource| image.config(&resource).cloned().unwrap_or_default();
     let cluster = of(ConfigResource::all_brokers());
     let own = of(ConfigResource::broker(broker));
-    settings.with_valid_dynamic(cluster, own, |error| {
+    settings.with_valid_dynamic(&cluster, &own, |error| {
         tracing::error!(%error, "dynamic settings are invalid for this broker and are ignored");
     })
 }
