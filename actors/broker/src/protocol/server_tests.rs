@@ -301,7 +301,8 @@ fn bad_frames_and_requests_close_their_connection_only() {
             framed(&[]),
             framed(&[0, 18]),
             framed(&[0, 18, 0, 3, 0, 0, 0, 1, 0x7f, 0xff, 1]),
-            framed(&[0, 18, 0, 3, 0, 0, 0, 1, 0, 2, 0xff, 0xfe, 0, 2, b'a', 2, b'1', 0]),
+            // A client id with a negative length.
+            framed(&[0, 18, 0, 3, 0, 0, 0, 1, 0xff, 0xfe, 0, 2, b'a', 2, b'1', 0]),
             // A compact string with an absurd length.
             framed(&[0, 18, 0, 3, 0, 0, 0, 1, 0xff, 0xff, 0, 0xff, 0xff, 0xff, 0xff, 0x0f]),
             unknown_api,

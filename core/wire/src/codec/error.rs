@@ -14,7 +14,7 @@ pub enum WireError {
         /// The request version.
         version: i16,
     },
-    /// A count or length is too large for the frame.
+    /// A count or length is too large for the frame, or all entries together for one request.
     Count {
         /// The declared count or length.
         announced: i64,
@@ -37,7 +37,8 @@ impl fmt::Display for WireError {
             Self::Header => f.write_str("malformed request header"),
             Self::Body { version } => write!(f, "malformed request body for version {version}"),
             Self::Count { announced, remaining } => {
-                write!(f, "request declares a length of {announced}, but {remaining} bytes remain")
+                write!(f, "request has too many entries or too large a length: ")?;
+                write!(f, "{announced}, where {remaining} bytes remain")
             }
             Self::Text => f.write_str("request has a string longer than 32767 bytes"),
             Self::Response { version } => {

@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-use super::WireError;
+use super::{WireError, strings};
 use crate::base::fields::{FieldError, Reader};
 
 /// The header of a request.
@@ -31,8 +31,7 @@ pub fn decode_header(frame: &mut Bytes) -> Result<RequestHeader, WireError> {
         -1 => None,
         length => {
             let length = usize::try_from(length).map_err(|_| WireError::Header)?;
-            let text = take(frame, length)?;
-            Some(StrBytes::from_utf8(text).map_err(|_| WireError::Header)?)
+            Some(strings::client_id(take(frame, length)?))
         }
     };
     if api_key.request_header_version(version) >= 2 {

@@ -68,3 +68,15 @@ fn a_response_starts_with_its_length() {
     let frame = encode_response(header, 5, &ApiVersionsResponse::default(), version).unwrap();
     assert_eq!(frame.len(), 8 + ApiVersionsResponse::default().compute_size(version).unwrap());
 }
+
+#[test]
+fn a_client_id_that_is_not_utf8_gets_replacement_characters() {
+    let client_id = |id: &[u8]| {
+        let length = i16::try_from(id.len()).unwrap().to_be_bytes();
+        let frame = [&[0, 3, 0, 1, 0, 0, 0, 7][..], &length, id].concat();
+        decode_header(&mut frame.into()).unwrap().client_id.unwrap().to_string()
+    };
+    assert_eq!(client_id(b"caf\xe9"), "caf\u{fffd}");
+    // The result must still fit in a group's record and in a DescribeGroups response.
+    assert_eq!(client_id(&[0xff; 32_767]), "\u{fffd}".repeat(10_922));
+}

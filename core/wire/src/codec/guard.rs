@@ -14,40 +14,82 @@
 //!   succeeds, they were all plain numbers, since a plain number never affects what is read next,
 //!   and a second pass decodes the real values. Long byte fields, whose lengths may be large and
 //!   valid, are detected as in flexible versions, by substituting 0.
+//!
+//! Nested arrays multiply, so the guard also counts the fields of a whole request.
 
 use bytes::{Buf, Bytes, TryGetError};
 use kafka_protocol::protocol::buf::{ByteBuf, NotEnoughBytesError};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 
 use super::WireError;
-use super::strings::{LONGEST_TEXT, long_byte_fields};
+use super::strings::{LONGEST_TEXT, Replacements, long_byte_fields};
 
 /// Counts up to this value are always accepted.
 const SMALL_COUNT: usize = 4_096;
 /// The maximum accepted count, above the size of any array in a legitimate request.
 const MAX_COUNT: usize = 262_144;
+/// The maximum [`RequestSize::fields`]: enough for a Fetch of [`MAX_COUNT`] topics.
+const MAX_FIELDS: usize = 8 * MAX_COUNT;
+/// The maximum [`RequestSize::text_bytes`]: a million partitions with the longest topic name.
+const MAX_TEXT_BYTES: usize = 256 << 20;
+
+/// The dimensions of a request that determine the memory needed to serve it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RequestSize {
+    /// The number of 32-bit integers, varints and strings: at least one for each name, partition
+    /// or other entry.
+    pub fields: usize,
+    /// The length of all strings, each counted again for every 32-bit integer that follows it,
+    /// because a topic name may be repeated in the error message of each of its partitions.
+    pub text_bytes: usize,
+}
 
 /// The largest count accepted when `remaining` bytes follow.
 fn largest_count(remaining: usize) -> usize {
     SMALL_COUNT.max(remaining.min(MAX_COUNT))
 }
 
-/// Decodes a request body; the header version determines the encoding. A request with a string
-/// longer than [`LONGEST_TEXT`] is rejected.
+/// Decodes a request body; the header version determines the encoding. Invalid UTF-8 in a string
+/// is replaced by U+FFFD. A request with a string longer than [`LONGEST_TEXT`] is rejected.
 pub fn decode<T: Decodable + HeaderVersion + 'static>(
     body: &mut Bytes,
     version: i16,
 ) -> Result<T, WireError> {
-    // Requests use header version 2 from their first flexible version on (KIP-482).
-    if T::header_version(version) < 2 {
-        return decode_classic(body, version);
+    request(body, version).map(|(message, _)| message)
+}
+
+/// Measures a request body whose bulk is names and numbers, without keeping the decoded request.
+pub fn measure<T: Decodable + HeaderVersion + 'static>(
+    body: &Bytes,
+    version: i16,
+) -> Result<RequestSize, WireError> {
+    let (_, size) = request::<T>(&mut body.clone(), version)?;
+    if size.text_bytes > MAX_TEXT_BYTES {
+        let announced = i64::try_from(size.text_bytes).unwrap_or(i64::MAX);
+        return Err(WireError::Count { announced, remaining: 0 });
     }
-    let (message, seen) = flexible(body, version)?;
+    Ok(size)
+}
+
+fn request<T: Decodable + HeaderVersion + 'static>(
+    body: &mut Bytes,
+    version: i16,
+) -> Result<(T, RequestSize), WireError> {
+    // Requests use header version 2 from their first flexible version on (KIP-482).
+    let passes = if T::header_version(version) < 2 { classic::<T> } else { flexible::<T> };
+    let (mut message, seen) = match passes(body, version, Input::Request) {
+        // The library reports invalid UTF-8 like any other error. Valid requests skip this pass.
+        Err(WireError::Body { .. }) => passes(body, version, Input::LossyRequest)?,
+        decoded => decoded?,
+    };
+    if let Some(replacements) = seen.replacements {
+        replacements.restore_byte_fields(&mut message)?;
+    }
     // Any overlong field that is not a known bytes field must be a string.
-    if seen.long > 0 && seen.long != long_byte_fields(&message) {
+    if seen.long > 0 && seen.long != long_byte_fields(&mut message) {
         return Err(WireError::Text);
     }
-    Ok(message)
+    Ok((message, seen.size))
 }
 
 /// Decodes a response body on the client side. The encoding follows from the request's header
@@ -57,7 +99,7 @@ pub fn decode_response<R: Request>(
     version: i16,
 ) -> Result<R::Response, WireError> {
     if R::header_version(version) >= 2 {
-        flexible(body, version).map(|(message, _)| message)
+        flexible(body, version, Input::Other).map(|(message, _)| message)
     } else {
         decode_classic(body, version)
     }
@@ -65,41 +107,56 @@ pub fn decode_response<R: Request>(
 
 /// Decodes a message whose versions are all classic, such as the consumer protocol's metadata.
 pub fn decode_classic<T: Decodable>(body: &mut Bytes, version: i16) -> Result<T, WireError> {
-    let failed = WireError::Body { version };
-    let mut guard = Guard::new(body, Mode::Probing);
-    let first = T::decode(&mut guard, version);
-    let (first, probe) = guard.finish(first, failed)?;
-    let message = match (probe.poisoned, probe.undecided) {
-        (false, false) => first,
-        (true, false) => classic_pass(body, version, Mode::Trusting, &probe.lengths)?,
-        (_, true) => {
-            classic_pass::<T>(body, version, Mode::Poisoning, &probe.lengths)?;
-            classic_pass(body, version, Mode::Trusting, &probe.lengths)?
-        }
-    };
-    let read = probe.read;
-    body.advance(read.min(body.len()));
-    Ok(message)
+    classic(body, version, Input::Other).map(|(message, _)| message)
 }
 
-fn classic_pass<T: Decodable>(
-    body: &Bytes,
+fn classic<T: Decodable>(
+    body: &mut Bytes,
     version: i16,
-    mode: Mode,
-    lengths: &[usize],
-) -> Result<T, WireError> {
-    let mut guard = Guard::new(body, mode);
-    guard.lengths = lengths.to_vec();
-    let result = T::decode(&mut guard, version);
-    guard.finish(result, WireError::Body { version }).map(|(message, _)| message)
+    input: Input,
+) -> Result<(T, PassResult), WireError> {
+    let pass = |mode, lengths: &[usize]| {
+        let mut guard = Guard::new(body, mode, input);
+        guard.lengths = lengths.to_vec();
+        let result = T::decode(&mut guard, version);
+        guard.finish(result, WireError::Body { version })
+    };
+    let (first, probe) = pass(Mode::Probing, &[])?;
+    let (message, seen) = if probe.poisoned || probe.undecided {
+        drop(first);
+        if probe.undecided {
+            pass(Mode::Poisoning, &probe.lengths)?;
+        }
+        pass(Mode::Trusting, &probe.lengths)?
+    } else {
+        (first, probe)
+    };
+    body.advance(seen.read.min(body.len()));
+    // A classic string cannot exceed the limit: its length has 16 bits.
+    Ok((message, PassResult { long: 0, ..seen }))
 }
 
-fn flexible<T: Decodable>(body: &mut Bytes, version: i16) -> Result<(T, PassResult), WireError> {
-    let mut guard = Guard::new(body, Mode::Flexible);
+fn flexible<T: Decodable>(
+    body: &mut Bytes,
+    version: i16,
+    input: Input,
+) -> Result<(T, PassResult), WireError> {
+    let mut guard = Guard::new(body, Mode::Flexible, input);
     let result = T::decode(&mut guard, version);
     let (message, seen) = guard.finish(result, WireError::Body { version })?;
     body.advance(seen.read.min(body.len()));
     Ok((message, seen))
+}
+
+/// The kind of message being decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Input {
+    /// A request, which has at most [`MAX_FIELDS`] fields.
+    Request,
+    /// A request in which invalid UTF-8 is replaced.
+    LossyRequest,
+    /// A response or an embedded message.
+    Other,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +180,8 @@ struct PassResult {
     undecided: bool,
     /// The number of string and bytes fields in a flexible version that exceed the string limit.
     long: usize,
+    size: RequestSize,
+    replacements: Option<Replacements>,
 }
 
 /// A number that was replaced by a placeholder; the next read reveals what it was.
@@ -147,10 +206,15 @@ struct Guard {
     lengths: Vec<usize>,
     poisoned: bool,
     undecided: bool,
+    size: RequestSize,
+    max_fields: usize,
+    /// The length of the last string or bytes field.
+    last_text: usize,
+    replacements: Option<Replacements>,
 }
 
 impl Guard {
-    fn new(bytes: &Bytes, mode: Mode) -> Self {
+    fn new(bytes: &Bytes, mode: Mode, input: Input) -> Self {
         Self {
             bytes: bytes.clone(),
             total: bytes.len(),
@@ -163,6 +227,10 @@ impl Guard {
             lengths: Vec::new(),
             poisoned: false,
             undecided: false,
+            size: RequestSize::default(),
+            max_fields: if input == Input::Other { usize::MAX } else { MAX_FIELDS },
+            last_text: 0,
+            replacements: (input == Input::LossyRequest).then(Replacements::default),
         }
     }
 
@@ -180,8 +248,8 @@ impl Guard {
             return Err(refused);
         }
         let read = self.position();
-        let Self { lengths, poisoned, undecided, long, .. } = self;
-        let seen = PassResult { read, lengths, poisoned, undecided, long };
+        let Self { lengths, poisoned, undecided, long, size, replacements, .. } = self;
+        let seen = PassResult { read, lengths, poisoned, undecided, long, size, replacements };
         result.map(|message| (message, seen)).map_err(|_| failed)
     }
 
@@ -198,6 +266,16 @@ impl Guard {
     fn reject(&mut self, announced: u64) {
         let announced = i64::try_from(announced).unwrap_or(i64::MAX);
         self.rejected.get_or_insert(WireError::Count { announced, remaining: self.bytes.len() });
+    }
+
+    /// Counts a field, and fails if there are too many.
+    fn count_field(&mut self) -> Result<(), TryGetError> {
+        self.size.fields += 1;
+        if self.size.fields > self.max_fields {
+            self.reject(self.size.fields as u64);
+            return Err(self.read_error());
+        }
+        Ok(())
     }
 
     fn read_error(&self) -> TryGetError {
@@ -231,6 +309,7 @@ impl Guard {
 
     /// Inspects the varint at the current position; a large one is consumed and replaced by 1.
     fn varint(&mut self) -> Result<Option<u8>, TryGetError> {
+        self.count_field()?;
         let mut value = 0u64;
         for (at, byte) in self.bytes.iter().take(5).enumerate() {
             value |= u64::from(byte & 0x7f) << (7 * at);
@@ -289,6 +368,8 @@ impl Buf for Guard {
     fn try_get_i32(&mut self) -> Result<i32, TryGetError> {
         self.resolve_pending();
         self.varint_left = 0;
+        self.count_field()?;
+        self.size.text_bytes = self.size.text_bytes.saturating_add(self.last_text);
         let position = self.position();
         let number = self.bytes.try_get_i32()?;
         Ok(self.substitute(position, number))
@@ -306,17 +387,32 @@ impl ByteBuf for Guard {
     }
 
     fn try_get_bytes(&mut self, size: usize) -> Result<Bytes, NotEnoughBytesError> {
+        let is_flexible = self.mode == Mode::Flexible;
+        // A tagged field's size equals its varint; that of a string or bytes field is one less.
+        let varint = if self.pending.is_some() { 1 } else { self.varint };
+        let is_tagged = is_flexible && varint == size as u64;
         let size = match self.pending.take() {
             None => {
-                // Count strings and bytes only: a tagged field's size equals its varint.
-                if size > LONGEST_TEXT && self.varint != size as u64 {
+                if !is_tagged {
                     self.note_long(size);
                 }
                 size
             }
             Some(pending) => self.announced_size(pending, size),
         };
-        if size > self.bytes.len() { Err(NotEnoughBytesError) } else { Ok(self.get_bytes(size)) }
+        // In a flexible version, the length has already been counted as a varint.
+        if size > self.bytes.len() || !is_flexible && self.count_field().is_err() {
+            return Err(NotEnoughBytesError);
+        }
+        let mut bytes = self.get_bytes(size);
+        if !is_tagged {
+            if let Some(replacements) = &mut self.replacements {
+                bytes = replacements.replace(bytes);
+            }
+            self.last_text = bytes.len();
+            self.size.text_bytes = self.size.text_bytes.saturating_add(bytes.len());
+        }
+        Ok(bytes)
     }
 }
 

@@ -2,6 +2,7 @@
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{
@@ -10,14 +11,14 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, CreateTopicsRequest, EnvelopeRequest, FetchRequest, GroupId,
-    JoinGroupRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest, SyncGroupRequest,
-    TopicName,
+    ApiVersionsRequest, CreateTopicsRequest, ElectLeadersRequest, EnvelopeRequest, FetchRequest,
+    GroupId, JoinGroupRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest,
+    SyncGroupRequest, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, StrBytes};
 use proptest::prelude::*;
 
-use super::{LONGEST_TEXT, WireError, decode};
+use super::{LONGEST_TEXT, MAX_COUNT, RequestSize, WireError, decode, measure};
 
 fn text(s: &str) -> StrBytes {
     StrBytes::from_string(s.to_owned())
@@ -175,11 +176,11 @@ fn an_odd_boolean_cannot_shift_the_guard() {
 }
 
 #[test]
-fn lengths_below_zero_and_broken_text_are_errors() {
+fn lengths_below_zero_and_truncated_text_are_errors() {
     let mut negative = Bytes::from_static(&[0xff, 0xff, 0xff, 0xfe]);
     assert!(decode::<MetadataRequest>(&mut negative, 1).is_err());
-    let mut latin = Bytes::from_static(&[0, 0, 0, 1, 0, 1, 0xe9]);
-    assert!(decode::<MetadataRequest>(&mut latin, 1).is_err());
+    let mut truncated = Bytes::from_static(&[0, 0, 0, 1, 0, 2, 0xe9]);
+    assert!(decode::<MetadataRequest>(&mut truncated, 1).is_err());
     let mut nothing = Bytes::new();
     assert!(decode::<FetchRequest>(&mut nothing, 12).is_err());
 }
@@ -201,5 +202,68 @@ proptest! {
         let _ = decode::<CreateTopicsRequest>(&mut noise.clone(), version);
         let _ = decode::<FetchRequest>(&mut noise.clone(), version);
         let _ = decode::<ProduceRequest>(&mut noise.clone(), version);
+    }
+}
+
+/// Encodes a request, with the Latin-1 byte for "é" in place of each `~`.
+fn latin1<T: Encodable>(request: &T, version: i16) -> Bytes {
+    let mut bytes = BytesMut::new();
+    request.encode(&mut bytes, version).unwrap();
+    bytes.iter().map(|byte| if *byte == b'~' { 0xe9 } else { *byte }).collect()
+}
+
+#[test]
+fn invalid_utf8_is_replaced_in_strings_and_kept_in_byte_fields() {
+    for size in [3, 20_000, 300_000] {
+        let binary = Bytes::from(vec![0xff; size]);
+        let join = |id: &str| {
+            let protocol = JoinGroupRequestProtocol::default().with_metadata(binary.clone());
+            JoinGroupRequest::default()
+                .with_group_id(GroupId(text(id)))
+                .with_session_timeout_ms(45_000)
+                .with_protocols(vec![protocol.with_name(text(id)); 2])
+        };
+        for version in 0..=9 {
+            let decoded = decode(&mut latin1(&join("caf~"), version), version);
+            assert_eq!(decoded, Ok(join("caf\u{fffd}")), "version {version}");
+        }
+        let sync = |id: &str| {
+            let member = SyncGroupRequestAssignment::default().with_assignment(binary.clone());
+            SyncGroupRequest::default()
+                .with_group_id(GroupId(text(id)))
+                .with_assignments(vec![member.with_member_id(text(id))])
+        };
+        for version in 0..=5 {
+            let decoded = decode(&mut latin1(&sync("~t~"), version), version);
+            assert_eq!(decoded, Ok(sync("\u{fffd}t\u{fffd}")), "version {version}");
+        }
+    }
+}
+
+#[test]
+fn a_string_that_replacement_makes_too_long_is_rejected() {
+    let join = JoinGroupRequest::default().with_group_id(GroupId(text(&"~".repeat(11_000))));
+    for version in [0, 9] {
+        let decoded = decode::<JoinGroupRequest>(&mut latin1(&join, version), version);
+        assert_eq!(decoded, Err(WireError::Text));
+    }
+}
+
+#[test]
+fn nested_arrays_and_repeated_names_are_measured_and_bounded() {
+    let measured = |name: &str, topics: usize, partitions: usize, version| {
+        let topic = TopicPartitions::default().with_topic(TopicName(text(name)));
+        let topics = vec![topic.with_partitions(vec![0; partitions]); topics];
+        let mut bytes = BytesMut::new();
+        let request = ElectLeadersRequest::default().with_topic_partitions(Some(topics));
+        request.encode(&mut bytes, version).unwrap();
+        measure::<ElectLeadersRequest>(&bytes.freeze(), version)
+    };
+    for version in [0, 2] {
+        let RequestSize { fields, text_bytes } = measured("orders", 2, 500, version).unwrap();
+        assert!((1_000..1_020).contains(&fields) && (6_000..6_100).contains(&text_bytes));
+        assert!(matches!(measured("t", 9, MAX_COUNT, version), Err(WireError::Count { .. })));
+        let long = "t".repeat(LONGEST_TEXT);
+        assert!(matches!(measured(&long, 1, 10_000, version), Err(WireError::Count { .. })));
     }
 }

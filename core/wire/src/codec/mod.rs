@@ -15,6 +15,6 @@ mod strings;
 
 pub use error::WireError;
 pub use frame::{RequestHeader, decode_header, encode_response};
-pub use guard::{decode, decode_classic, decode_response};
+pub use guard::{RequestSize, decode, decode_classic, decode_response, measure};
 pub use reason::reason;
 pub use strings::LONGEST_TEXT;

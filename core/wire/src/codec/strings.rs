@@ -1,35 +1,99 @@
-//! The string length limit: the most that classic API versions can encode and Java clients can
-//! read.
+//! Strings in requests: their length limit, and the replacement of bytes that are not UTF-8.
 //!
-//! Flexible versions could carry far longer strings. Once accepted, such a string would appear in
-//! responses to every client, and Kafka's own clients could not parse them.
+//! The limit is the most that classic API versions can encode and Java clients can read. Flexible
+//! versions could carry far longer strings. Once accepted, such a string would appear in responses
+//! to every client, and Kafka's own clients could not parse them.
+//!
+//! Kafka reads invalid UTF-8 as U+FFFD, so clients that send ids in another encoding work there.
 
 use std::any::Any;
+use std::borrow::Cow;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{
     EnvelopeRequest, JoinGroupRequest, ProduceRequest, SyncGroupRequest,
 };
+use kafka_protocol::protocol::StrBytes;
+
+use super::WireError;
+use crate::base::HashMap;
 
 /// The maximum length of a string in a request, a response or the metadata, in bytes.
 pub const LONGEST_TEXT: usize = i16::MAX as usize;
 
-/// Counts the bytes fields of a request that exceed the string limit. Only these four of the
-/// supported requests have bytes fields that may be so long.
-pub(super) fn long_byte_fields(message: &dyn Any) -> usize {
-    let long = |bytes: &&Bytes| bytes.len() > LONGEST_TEXT;
-    if let Some(request) = message.downcast_ref::<ProduceRequest>() {
-        let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-        return partitions.filter_map(|partition| partition.records.as_ref()).filter(long).count();
+/// Visits the bytes fields of a request. Only these four of the supported requests have any.
+fn each_byte_field(message: &mut dyn Any, mut visit: impl FnMut(&mut Bytes)) {
+    if let Some(request) = message.downcast_mut::<ProduceRequest>() {
+        let partitions = request.topic_data.iter_mut().flat_map(|topic| &mut topic.partition_data);
+        partitions.filter_map(|partition| partition.records.as_mut()).for_each(visit);
+    } else if let Some(request) = message.downcast_mut::<JoinGroupRequest>() {
+        request.protocols.iter_mut().map(|protocol| &mut protocol.metadata).for_each(visit);
+    } else if let Some(request) = message.downcast_mut::<SyncGroupRequest>() {
+        request.assignments.iter_mut().map(|member| &mut member.assignment).for_each(visit);
+    } else if let Some(request) = message.downcast_mut::<EnvelopeRequest>() {
+        visit(&mut request.request_data);
+        request.request_principal.iter_mut().for_each(&mut visit);
+        visit(&mut request.client_host_address);
     }
-    if let Some(request) = message.downcast_ref::<JoinGroupRequest>() {
-        return request.protocols.iter().map(|protocol| &protocol.metadata).filter(long).count();
+}
+
+/// Counts the bytes fields of a request that exceed the string limit.
+pub(super) fn long_byte_fields(message: &mut dyn Any) -> usize {
+    let mut long = 0;
+    each_byte_field(message, |bytes| long += usize::from(bytes.len() > LONGEST_TEXT));
+    long
+}
+
+/// Reads a client id. Replacement characters take three bytes each, so the result is cut to the
+/// string limit: a client id is only a label, and is stored with the client's group membership.
+pub(super) fn client_id(bytes: Bytes) -> StrBytes {
+    StrBytes::from_utf8(bytes.clone()).unwrap_or_else(|_| {
+        let mut text = String::from_utf8_lossy(&bytes).into_owned();
+        let end = (0..=LONGEST_TEXT).rev().find(|end| text.is_char_boundary(*end));
+        text.truncate(end.unwrap_or(0));
+        StrBytes::from_string(text)
+    })
+}
+
+/// The fields of one request in which invalid UTF-8 was replaced.
+///
+/// Strings and bytes fields look alike to the decoder's input, so both are replaced while decoding,
+/// and the bytes fields are restored afterwards.
+#[derive(Debug, Default)]
+pub(super) struct Replacements {
+    /// Keyed by the address of the replaced field, which the entry keeps allocated.
+    fields: HashMap<usize, Replacement>,
+}
+
+#[derive(Debug)]
+struct Replacement {
+    original: Bytes,
+    replaced: Bytes,
+}
+
+impl Replacements {
+    /// Returns `original` as valid UTF-8, unless it is too long to be a string.
+    pub(super) fn replace(&mut self, original: Bytes) -> Bytes {
+        if original.len() > LONGEST_TEXT {
+            return original;
+        }
+        let Cow::Owned(text) = String::from_utf8_lossy(&original) else { return original };
+        let replaced = Bytes::from(text);
+        let address = replaced.as_ptr().addr();
+        self.fields.insert(address, Replacement { original, replaced: replaced.clone() });
+        replaced
     }
-    if let Some(request) = message.downcast_ref::<EnvelopeRequest>() {
-        return usize::from(long(&&request.request_data));
+
+    /// Restores the bytes fields of `message`. Fails if a string has outgrown the limit.
+    pub(super) fn restore_byte_fields(mut self, message: &mut dyn Any) -> Result<(), WireError> {
+        each_byte_field(message, |bytes| {
+            if let Some(field) = self.fields.remove(&bytes.as_ptr().addr()) {
+                *bytes = field.original;
+            }
+        });
+        match self.fields.values().any(|field| field.replaced.len() > LONGEST_TEXT) {
+            true => Err(WireError::Text),
+            false => Ok(()),
+        }
     }
-    if let Some(request) = message.downcast_ref::<SyncGroupRequest>() {
-        return request.assignments.iter().map(|member| &member.assignment).filter(long).count();
-    }
-    0
 }
