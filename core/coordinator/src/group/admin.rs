@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::protocol::StrBytes;
 
 use super::append::Completion;
 use super::calls::reply;
@@ -13,7 +14,7 @@ use super::coordinator::wire_string;
 use super::offsets::tombstone;
 use super::state::{Group, Member};
 use super::{
-    Caller, GroupCoordinator, GroupId, GroupRecord, GroupState, Outputs, Response, Waiter,
+    Caller, GroupCoordinator, GroupId, GroupRecord, GroupState, Outputs, Request, Response, Waiter,
 };
 
 /// The first version that returns GROUP_ID_NOT_FOUND for an unknown group (KIP-1043).
@@ -21,6 +22,23 @@ const KNOWS_GROUP_ID_NOT_FOUND: i16 = 6;
 
 /// Kafka's name for the only group type supported here.
 const CLASSIC: &str = "classic";
+
+impl Request {
+    /// Creates a ListGroups request from a client's filters. They are reduced to the names that can
+    /// match, because every coordinator gets a copy and compares each of its groups with them.
+    #[must_use]
+    pub fn list(states: &[StrBytes], types: &[StrBytes]) -> Self {
+        let states = reduce_filter(states, &GroupState::ALL.map(GroupState::name));
+        Self::List { states, types: reduce_filter(types, &[CLASSIC]) }
+    }
+}
+
+fn reduce_filter(filter: &[StrBytes], known: &[&str]) -> Vec<String> {
+    let is_named = |name: &&str| filter.iter().any(|named| named.eq_ignore_ascii_case(name));
+    let named = known.iter().copied().filter(is_named).map(str::to_owned);
+    // The first name is always kept, since an empty filter would match every group.
+    named.chain(filter.first().map(ToString::to_string)).collect()
+}
 
 impl GroupCoordinator {
     /// Handles DescribeGroups for one group.

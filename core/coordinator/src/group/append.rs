@@ -227,6 +227,7 @@ impl Appends {
         self.deleting.remove(group);
         let calls = self.parked.remove(group)?;
         self.parked_count -= calls.len();
+        assert_eq!(self.parked.is_empty(), self.parked_count == 0, "parked calls are miscounted");
         Some(calls)
     }
 

@@ -78,7 +78,8 @@ pub enum Request {
 
 impl Request {
     /// The group that the request is for.
-    pub(super) fn group(&self) -> Option<&str> {
+    #[must_use]
+    pub fn group(&self) -> Option<&str> {
         match self {
             Self::Join(request) => Some(&request.group_id.0),
             Self::Sync(request) => Some(&request.group_id.0),

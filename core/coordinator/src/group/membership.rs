@@ -13,7 +13,7 @@ use super::append::{Completion, MAX_RECORD_BYTES};
 use super::calls::reply;
 use super::coordinator::wire_string;
 use super::member_memory::{LARGE_MEMBER_BYTES, Reservation};
-use super::state::{Group, Member, Protocol};
+use super::state::{Group, Member, Protocol, Timeouts};
 use super::{
     AppendFailure, Caller, GroupCoordinator, GroupId, GroupMetadata, GroupRecord, GroupState,
     MemberId, MemberMemory, Outputs, Response, Waiter,
@@ -44,8 +44,7 @@ pub(super) struct Joining {
     instance: Option<Arc<str>>,
     protocol_type: Arc<str>,
     protocols: Vec<Protocol>,
-    /// The rebalance timeout and the session timeout.
-    timeouts: (i32, i32),
+    timeouts: Timeouts,
     waiter: Waiter,
 }
 
@@ -57,7 +56,7 @@ pub(super) struct Replacement {
     new_id: MemberId,
     old_leader: Option<MemberId>,
     old_protocols: Vec<Protocol>,
-    old_timeouts: (i32, i32),
+    old_timeouts: Timeouts,
     version: i16,
 }
 
@@ -135,7 +134,13 @@ impl GroupCoordinator {
                 None => self.add_member(now, joining, out),
             }
         } else if joining.caller.version >= NEEDS_MEMBER_ID {
-            self.add_pending_member(now, &joining.group, &joining.member, joining.timeouts.1, out);
+            self.add_pending_member(
+                now,
+                &joining.group,
+                &joining.member,
+                joining.timeouts.session_ms,
+                out,
+            );
             reject_join(out, joining.waiter, &joining.member, ResponseError::MemberIdRequired);
         } else {
             self.add_member(now, joining, out);
@@ -226,7 +231,8 @@ impl GroupCoordinator {
         if let Some(timer) = old.timer {
             self.timers.cancel(timer);
         }
-        let old_timeouts = (old.rebalance_timeout_ms, old.session_timeout_ms);
+        let old_timeouts =
+            Timeouts { rebalance_ms: old.rebalance_timeout_ms, session_ms: old.session_timeout_ms };
         group.update(&new_id, joining.protocols, joining.timeouts, Some(joining.waiter));
         let same_protocol = group.select_protocol() == group.protocol;
         self.account_member_memory(&id, &new_id);
@@ -234,7 +240,7 @@ impl GroupCoordinator {
         let state = group.state;
         tracing::debug!(group = %id, instance = %instance, old = %old_id, new = %new_id,
             "static member replaced");
-        self.set_session(now, &id, &new_id, old_timeouts.1);
+        self.set_session(now, &id, &new_id, old_timeouts.session_ms);
         match state {
             GroupState::Stable if same_protocol => {
                 let Some(group) = self.groups.get(&id) else { return };
@@ -339,7 +345,7 @@ impl Joining {
             instance: request.group_instance_id.as_ref().map(|id| Arc::from(id.as_str())),
             protocol_type: Arc::from(request.protocol_type.as_str()),
             protocols: protocols.collect(),
-            timeouts: (rebalance, session),
+            timeouts: Timeouts { rebalance_ms: rebalance, session_ms: session },
             waiter,
         }
     }
@@ -364,8 +370,8 @@ impl Joining {
             instance_id: self.instance,
             client_id: self.caller.client_id,
             client_host: self.caller.client_host,
-            rebalance_timeout_ms: self.timeouts.0,
-            session_timeout_ms: self.timeouts.1,
+            rebalance_timeout_ms: self.timeouts.rebalance_ms,
+            session_timeout_ms: self.timeouts.session_ms,
             protocols: self.protocols,
             assignment: Bytes::new(),
             awaiting_join: Some(self.waiter),

@@ -19,7 +19,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
 };
-use ottla_wire::base::{Bug, Tick, TopicId, TopicName};
+use ottla_wire::base::{Bug, HashSet, Tick, TopicId, TopicName};
 
 use super::append::Completion;
 use super::calls::reply;
@@ -263,6 +263,8 @@ impl GroupCoordinator {
         let id = Arc::clone(&group.id);
         let offsets = self.offsets.of_group(&id);
         let mut records = Vec::new();
+        // One tombstone per offset, however often it is named: each repeats the group id.
+        let mut deleted = HashSet::default();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
             let subscribed = group.is_subscribed_to(&topic.name);
@@ -277,7 +279,9 @@ impl GroupCoordinator {
                         .with_partition_index(index)
                         .with_error_code(code),
                 );
-                if let Some((name, _)) = stored.filter(|(_, all)| all.contains_key(&index)) {
+                if let Some((name, _)) = stored.filter(|(_, all)| all.contains_key(&index))
+                    && deleted.insert((name, index))
+                {
                     records.push(tombstone(&id, name, index));
                 }
             }

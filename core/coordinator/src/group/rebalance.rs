@@ -142,6 +142,8 @@ impl GroupCoordinator {
             }
             self.restart_session(now, id, &member);
         }
+        let waiting = self.groups.get(id).map_or(0, |group| group.joined);
+        assert_eq!(waiting, 0, "members still wait for a JoinGroup response");
     }
 }
 

@@ -31,6 +31,28 @@ pub enum GroupState {
 }
 
 impl GroupState {
+    /// Every state.
+    pub(super) const ALL: [Self; 5] = [
+        Self::Empty,
+        Self::PreparingRebalance,
+        Self::CompletingRebalance,
+        Self::Stable,
+        Self::Dead,
+    ];
+
+    /// Whether the rebalance cycle leads from this state to `next`. No group enters `Dead`: a
+    /// deleted group is removed.
+    fn may_become(self, next: Self) -> bool {
+        match next {
+            Self::PreparingRebalance => {
+                matches!(self, Self::Empty | Self::CompletingRebalance | Self::Stable)
+            }
+            Self::Empty | Self::CompletingRebalance => self == Self::PreparingRebalance,
+            Self::Stable => self == Self::CompletingRebalance,
+            Self::Dead => false,
+        }
+    }
+
     /// The state's name as Kafka prints it.
     #[must_use]
     pub(crate) fn name(self) -> &'static str {
@@ -48,6 +70,15 @@ impl fmt::Display for GroupState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
+}
+
+/// The timeouts that a member joins with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Timeouts {
+    /// How long a rebalance waits for the member to rejoin.
+    pub(super) rebalance_ms: i32,
+    /// How long the member may go without a heartbeat.
+    pub(super) session_ms: i32,
 }
 
 /// An assignment protocol that a member supports, with its metadata.
@@ -259,8 +290,33 @@ impl Group {
     }
 
     pub(super) fn transition_to(&mut self, now: Tick, state: GroupState) {
+        assert!(self.state.may_become(state), "illegal transition from {} to {state}", self.state);
         self.previous_state = std::mem::replace(&mut self.state, state);
         self.state_timestamp = Some(now.wall_ms);
+        self.assert_invariants();
+    }
+
+    /// Asserts what holds on entering any state, whatever clients send and the log contains.
+    fn assert_invariants(&self) {
+        let is_member = |id: &MemberId| self.members.contains_key(id);
+        assert!(self.leader.as_ref().is_none_or(is_member), "the leader is not a member");
+        match self.state {
+            GroupState::Empty | GroupState::Dead => {
+                assert!(self.members.is_empty(), "an empty group has members");
+            }
+            GroupState::CompletingRebalance | GroupState::Stable => {
+                assert!(self.leader.is_some(), "a generation has no leader");
+            }
+            GroupState::PreparingRebalance => {}
+        }
+        assert!(self.join_timer.is_none(), "the join timer outlived its join phase");
+        debug_assert_eq!(
+            self.joined,
+            self.members.values().filter(|member| member.awaiting_join.is_some()).count(),
+            "the count of joined members is wrong"
+        );
+        debug_assert!(self.pending_sync.iter().all(is_member), "a non-member owes a SyncGroup");
+        debug_assert!(!self.pending_join.keys().any(is_member), "a member is also pending");
     }
 
     pub(super) fn can_rebalance(&self) -> bool {
@@ -342,13 +398,13 @@ impl Group {
         &mut self,
         id: &str,
         protocols: Vec<Protocol>,
-        (rebalance_ms, session_ms): (i32, i32),
+        timeouts: Timeouts,
         waiter: Option<Waiter>,
     ) -> Option<Waiter> {
         let Some(member) = self.members.get_mut(id) else { return waiter };
         let old = std::mem::replace(&mut member.protocols, protocols);
-        member.rebalance_timeout_ms = rebalance_ms;
-        member.session_timeout_ms = session_ms;
+        member.rebalance_timeout_ms = timeouts.rebalance_ms;
+        member.session_timeout_ms = timeouts.session_ms;
         let replaced = std::mem::replace(&mut member.awaiting_join, waiter);
         let new = member.protocols.clone();
         self.joined += usize::from(waiter.is_some());
@@ -435,5 +491,26 @@ impl Group {
             }
             None => false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Tick = Tick { monotonic_ms: 0, wall_ms: 0 };
+
+    #[test]
+    #[should_panic(expected = "illegal transition from Empty to Stable")]
+    fn a_group_cannot_skip_the_rebalance() {
+        Group::new("g".into()).transition_to(NOW, GroupState::Stable);
+    }
+
+    #[test]
+    #[should_panic(expected = "the leader is not a member")]
+    fn the_leader_must_be_a_member() {
+        let mut group = Group::new("g".into());
+        group.leader = Some("stranger".into());
+        group.transition_to(NOW, GroupState::PreparingRebalance);
     }
 }

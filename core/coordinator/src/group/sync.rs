@@ -136,6 +136,9 @@ impl GroupCoordinator {
         out: &mut Outputs,
     ) {
         let Some(group) = self.groups.get_mut(id) else { return };
+        // The difference wraps as the generation does: the log may hold any value.
+        let advanced = group.generation.wrapping_sub(assigned.generation);
+        assert!(advanced >= 0, "the generation fell while an assignment was written");
         if !group.is(GroupState::CompletingRebalance) || group.generation != assigned.generation {
             return;
         }

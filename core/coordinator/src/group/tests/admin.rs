@@ -12,8 +12,8 @@ fn describe(
 }
 
 fn list(harness: &mut Harness, states: &[&str], types: &[&str]) -> Vec<(String, String)> {
-    let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-    let request = Request::List { states: owned(states), types: owned(types) };
+    let wire = |names: &[&str]| names.iter().map(|name| text(name)).collect::<Vec<_>>();
+    let request = Request::list(&wire(states), &wire(types));
     let waiter = harness.call("c", request);
     let Response::List(Ok(listed)) = &harness.responses[&waiter] else { panic!() };
     listed.iter().map(|g| (g.group_id.to_string(), g.group_state.to_string())).collect()
@@ -105,4 +105,13 @@ fn a_deletion_waits_for_commits_and_joins_wait_for_the_deletion() {
     let code = ResponseError::MemberIdRequired.code();
     assert_eq!(harness.joined(join).unwrap().error_code, code, "in a new group");
     assert_eq!(harness.fetch_all(true).unwrap(), []);
+}
+
+#[test]
+fn a_long_filter_is_reduced_to_the_names_that_can_match() {
+    let mut filter: Vec<_> = (0..10_000).map(|index| text(&index.to_string())).collect();
+    filter.extend([text("STABLE"), text("stable")]);
+    let Request::List { states, types } = Request::list(&filter, &filter) else { panic!() };
+    assert_eq!(states, ["Stable", "0"]);
+    assert_eq!(types, ["0"]);
 }
