@@ -146,13 +146,8 @@ impl MemoryBudget {
     /// Takes `bytes` if they are available without waiting.
     #[must_use]
     pub fn try_take(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
-        let share = if bytes as u64 > LARGE_HOLDER_BYTES { 4 } else { 2 };
-        if self.used() + bytes as u64 > self.limit / share {
-            return None;
-        }
         let mut permit = self.permit();
-        permit.hold(bytes);
-        Some(permit)
+        permit.try_grow(bytes).then_some(permit)
     }
 
     /// Waits until `bytes` are available for `purpose`, and takes them.
@@ -256,6 +251,27 @@ impl MemoryPermit {
         } else if bytes < before {
             self.budget.free(before - bytes);
         }
+    }
+
+    /// Grows the permit to at least `bytes` in total, if that is possible without waiting.
+    #[must_use]
+    pub fn try_grow(&mut self, bytes: usize) -> bool {
+        let bytes = bytes as u64;
+        let Some(more @ 1..) = bytes.checked_sub(self.bytes) else { return true };
+        let limit = self.budget.limit / if bytes > LARGE_HOLDER_BYTES { 4 } else { 2 };
+        // One atomic step, so that two cores cannot both take the last free bytes.
+        let take = |used: u64| used.checked_add(more).filter(|used| *used <= limit);
+        let taken = self.budget.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        if taken.is_ok() {
+            self.bytes = bytes;
+        }
+        taken.is_ok()
+    }
+
+    /// Releases the grant while the bytes stay counted. Required before waiting for another grant:
+    /// holders that wait for each other would deadlock.
+    pub fn release_grant(&mut self) {
+        self.grant = None;
     }
 
     /// Keeps `grant` for as long as the bytes are held.

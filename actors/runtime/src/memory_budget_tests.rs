@@ -31,6 +31,14 @@ fn half_of_the_memory_is_common_and_who_has_much_stops_at_a_quarter() {
 }
 
 #[test]
+fn a_permit_grows_only_into_free_memory() {
+    let budget = MemoryBudget::new(1_000);
+    let mut permit = budget.try_take(300).unwrap();
+    assert!(permit.try_grow(500) && permit.try_grow(100) && !permit.try_grow(501));
+    assert_eq!((permit.bytes(), budget.used()), (500, 500));
+}
+
+#[test]
 fn who_waits_is_woken_when_another_is_done() {
     let budget = MemoryBudget::new(1_000);
     let woken = Arc::new(Woken::default());

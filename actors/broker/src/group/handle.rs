@@ -21,6 +21,10 @@ use super::messages::{GroupCall, Resign, ResponsePort, ScanGroups, TopicsDeleted
 use super::offsets_partition::OffsetsPartition;
 use crate::partition::Partitions;
 
+/// A coordinator's mailbox capacity. A connection has one request in flight, which sends at most a
+/// small window of calls at a time, so it takes hundreds of connections to fill it.
+const MAILBOX: usize = 16_384;
+
 /// The result of listing groups.
 pub type ListResult = Result<Vec<ListedGroup>, ResponseError>;
 
@@ -90,7 +94,7 @@ impl GroupsHandle {
                 exit_notice,
             )
         });
-        supervisor.start(child.publish(move |route| routes.publish(index, route)));
+        supervisor.start(child.mailbox(MAILBOX).publish(move |route| routes.publish(index, route)));
     }
 
     /// Applies a new metadata image, after this broker's partitions have been updated: starts and
@@ -177,22 +181,10 @@ impl GroupsHandle {
         done: impl FnOnce(ListResult) + Send + 'static,
     ) {
         let indexes = self.indexes();
-        let join = Join::new(indexes.len(), move |responses: Vec<Option<ListResult>>| {
-            let moved = |response: &ListResult| *response == Err(ResponseError::NotCoordinator);
-            let responses = responses.into_iter().flatten().filter(|response| !moved(response));
-            let listed: Result<Vec<_>, _> = responses.collect();
-            done(listed.map(|groups| groups.into_iter().flatten().collect()));
-        });
-        for (slot, index) in indexes.into_iter().enumerate() {
-            let join = Arc::clone(&join);
+        let ports = Join::ports(indexes.len(), move |responses| done(merge_listings(responses)));
+        for (index, port) in indexes.into_iter().zip(ports) {
             let what = Request::List { states: states.clone(), types: types.clone() };
-            self.call_index(index, caller.clone(), what, move |response| {
-                let response = match response {
-                    Response::List(response) => Some(response),
-                    _ => None,
-                };
-                join.fill(slot, response);
-            });
+            self.call_index(index, caller.clone(), what, |response| port.send(Some(response)));
         }
     }
 
@@ -237,6 +229,19 @@ impl GroupsHandle {
             Err(OfferError::Closed(call)) => reject(call, ResponseError::CoordinatorLoadInProgress),
         }
     }
+}
+
+/// Merges the ListGroups responses of all coordinators, skipping those that have moved away.
+pub(crate) fn merge_listings(responses: Vec<Option<Response>>) -> ListResult {
+    let mut groups = Vec::new();
+    for response in responses {
+        match response {
+            Some(Response::List(Err(ResponseError::NotCoordinator))) => {}
+            Some(Response::List(listed)) => groups.extend(listed?),
+            _ => {}
+        }
+    }
+    Ok(groups)
 }
 
 fn reject(call: GroupCall, error: ResponseError) {

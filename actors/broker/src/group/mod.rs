@@ -20,7 +20,7 @@ mod tests;
 use std::sync::Arc;
 
 use actix::{Actor, Addr, AsyncContext, Context};
-pub(crate) use handle::CoordinatorHost;
+pub(crate) use handle::{CoordinatorHost, merge_listings};
 pub use handle::{GroupsHandle, ListResult};
 use load::Loading;
 pub(crate) use log::{LogBatch, OffsetsLog};
@@ -34,8 +34,8 @@ use ottla_wire::record::Compression;
 /// The coordinator of one partition of `__consumer_offsets`.
 ///
 /// Runs on the core of that partition, owned by [`GroupsHandle`] through the supervisor. The
-/// mailbox holds 1,024 messages; further calls are rejected. Blocks only for reads of at most 4 MiB
-/// while loading. After a panic it restarts and reloads its log; waiting clients are told to
+/// mailbox holds 16,384 messages; further calls are rejected. Blocks only for reads of at most
+/// 4 MiB while loading. After a panic it restarts and reloads its log; waiting clients are told to
 /// rediscover their coordinator.
 pub(crate) struct GroupCoordinatorActor {
     partition: i32,

@@ -12,8 +12,17 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for requests that do not specify one.
 pub(super) const DEFAULT_TIMEOUT_MS: i32 = 30_000;
 
-/// Converts a request's `timeout_ms` to a bounded duration.
+/// The shortest wait for the controller. A command stays queued after its request has timed out, so
+/// a connection whose requests time out at once could fill the controller's mailbox.
+const MIN_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a request with this `timeout_ms` waits for the controller.
 pub(super) fn request_timeout(timeout_ms: i32) -> Duration {
+    bounded_timeout(timeout_ms).max(MIN_CONTROLLER_TIMEOUT)
+}
+
+/// Converts a request's `timeout_ms` to a bounded duration.
+pub(super) fn bounded_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(MAX_TIMEOUT)
 }
 

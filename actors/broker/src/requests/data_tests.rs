@@ -43,6 +43,8 @@ use crate::protocol::Server;
 
 #[path = "leaving_tests.rs"]
 mod leaving_tests;
+#[path = "memory_tests.rs"]
+mod memory_tests;
 
 struct Client<S = TcpStream>(S);
 

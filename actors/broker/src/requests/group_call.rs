@@ -3,12 +3,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use kafka_protocol::protocol::Encodable;
+use kafka_protocol::messages::{DescribeGroupsResponse, ListGroupsResponse, OffsetFetchResponse};
+use kafka_protocol::protocol::{Encodable, Message};
 use ottla_coordinator::group::{self, Caller, Response};
+use ottla_runtime::ReplyPort;
 use uuid::Uuid;
 
 use super::Request;
-use super::codes::Codes;
+use crate::node::Node;
 
 /// Describes the caller of a request. `fresh_id` is random if the request may create a member id.
 pub(super) fn caller(request: &Request, fresh_id: Uuid) -> Caller {
@@ -32,7 +34,7 @@ fn java_host(peer: SocketAddr) -> String {
 }
 
 /// Sends a call to the coordinator of `group_id`. `convert` turns its reply into the wire response.
-pub(super) fn forward<T: Encodable + Codes>(
+pub(super) fn forward<T: super::Response>(
     request: Request,
     group_id: &str,
     fresh_id: Uuid,
@@ -49,6 +51,43 @@ pub(super) fn forward<T: Encodable + Codes>(
             None => tracing::error!("group coordinator returned a response of the wrong type"),
         }
     });
+}
+
+/// Sends each read-only call to the coordinator of its group, and returns the responses in order.
+/// `None` means that the request starts over: see [`Request::fan_out`].
+pub(super) async fn query_each(
+    request: Request,
+    calls: impl Iterator<Item = group::Request>,
+) -> Option<(Request, impl Iterator<Item = Response>)> {
+    let caller = caller(&request, Uuid::nil());
+    let send = |node: &Node, call: group::Request, reply: ReplyPort<Option<Response>>| {
+        let group = call.group().unwrap_or_default().to_owned();
+        node.call_group(&group, caller.clone(), call, |response| reply.send(Some(response)));
+    };
+    let (request, responses) = request.fan_out(calls, response_memory, send).await?;
+    Some((request, responses.into_iter().flatten()))
+}
+
+/// The memory of a coordinator's response to a read-only call: decoded, and once more encoded.
+pub(super) fn response_memory(response: &Option<Response>) -> usize {
+    fn data<R: Message>(part: &impl Encodable) -> usize {
+        2 * part.compute_size(R::VERSIONS.max).unwrap_or(0)
+    }
+    let parts = match response {
+        Some(Response::Describe(group)) => {
+            size_of_val(&*group.members) + data::<DescribeGroupsResponse>(group)
+        }
+        Some(Response::Fetch(group)) => {
+            let partitions = group.topics.iter().map(|topic| size_of_val(&*topic.partitions));
+            let structs = size_of_val(&*group.topics) + partitions.sum::<usize>();
+            structs + data::<OffsetFetchResponse>(group)
+        }
+        Some(Response::List(Ok(groups))) => {
+            size_of_val(&**groups) + groups.iter().map(data::<ListGroupsResponse>).sum::<usize>()
+        }
+        _ => 0,
+    };
+    size_of::<Response>() + parts
 }
 
 #[cfg(test)]

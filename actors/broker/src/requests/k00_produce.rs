@@ -32,6 +32,7 @@ use ottla_wire::codec::produce::{
     ProducedTopic, SingleProduce, SingleProduced, decode_single, encode_single,
 };
 
+use super::fan_out::WINDOW;
 use super::offload::run_on_worker;
 use super::targets::{self, Target};
 use super::{Request, advertise};
@@ -48,6 +49,12 @@ const TOPIC_IDS: i16 = 13;
 const LEADERS: i16 = 10;
 /// The first version whose response has per-record errors.
 const RECORD_ERRORS: i16 = 8;
+
+/// The approximate memory in bytes to append to one partition and respond, excluding the records.
+const PARTITION_BYTES: usize = 256;
+/// Requests with up to this many batches are not checked for repeated partitions: all that a
+/// connection may have in flight fill only a quarter of a partition's mailbox.
+const MAX_UNCHECKED_BATCHES: usize = 32;
 
 /// Appends the batches. With acks=0 there is no response, and an error closes the connection.
 pub(crate) fn handle(request: Request) {
@@ -160,27 +167,28 @@ fn handle_any(mut request: Request) {
     let by_id = version >= TOPIC_IDS;
     let origin = origin(&request);
     let ProduceRequest { acks, timeout_ms, mut topic_data, .. } = body;
-    let mut appends = Vec::new();
+    let count: usize = topic_data.iter().map(|topic| topic.partition_data.len()).sum();
+    let session = Arc::clone(&request.session);
+    let Some(request) = request.reserve(count * PARTITION_BYTES) else {
+        return session.hold_next();
+    };
+    let mut batches = Vec::with_capacity(count);
     for topic in &mut topic_data {
         for partition in &mut topic.partition_data {
             let target =
                 resolve(&image, topic.name.as_str(), topic.topic_id, partition.index, by_id);
-            appends.push((target, partition.records.take().unwrap_or_default()));
+            batches.push(Batch { target, records: partition.records.take().unwrap_or_default() });
         }
     }
     let timeout_ms = u32::try_from(timeout_ms).unwrap_or(0);
-    let session = Arc::clone(&request.session);
+    let options = AppendOptions { version, acks, timeout_ms, origin };
     let done = move |results| respond_all(request, &image, acks, &topic_data, results);
-    let ports = Join::ports(appends.len(), done);
-    let appends = appends.into_iter().zip(ports).filter_map(|((target, records), reply)| {
-        if version < ZSTD && is_zstd(&records) {
-            reply.send(Err(no_zstd()));
-            return None;
-        }
-        let append = Append { records: records.into(), acks, timeout_ms, origin, reply };
-        Some((target, append))
-    });
-    let appends: Vec<_> = appends.collect();
+    if count > MAX_UNCHECKED_BATCHES && repeats_a_partition(&batches) {
+        session.hold_next();
+        actix_rt::spawn(async move { done(append_in_windows(node, batches, options).await) });
+        return;
+    }
+    let appends = options.appends(batches, Join::ports(count, done));
     if appends.iter().any(|(_, append)| needs_offload(append)) {
         session.hold_next();
         return append_checked(node, appends);
@@ -188,6 +196,67 @@ fn handle_any(mut request: Request) {
     for (target, append) in appends {
         targets::deliver(&node, &target, append);
     }
+}
+
+/// The records for one partition.
+struct Batch {
+    target: Result<Target, PartitionError>,
+    records: Bytes,
+}
+
+/// The parameters shared by all appends of a request.
+#[derive(Clone, Copy)]
+struct AppendOptions {
+    version: i16,
+    acks: i16,
+    timeout_ms: u32,
+    origin: AppendOrigin,
+}
+
+impl AppendOptions {
+    /// Builds the append for each batch, except those that are rejected through their port at once.
+    fn appends(
+        self,
+        batches: Vec<Batch>,
+        ports: impl Iterator<Item = ReplyPort<AppendReply>>,
+    ) -> Vec<(Result<Target, PartitionError>, Append)> {
+        let Self { version, acks, timeout_ms, origin } = self;
+        let appends = batches.into_iter().zip(ports).filter_map(|(batch, reply)| {
+            if version < ZSTD && is_zstd(&batch.records) {
+                reply.send(Err(no_zstd()));
+                return None;
+            }
+            let append = Append { records: batch.records.into(), acks, timeout_ms, origin, reply };
+            Some((batch.target, append))
+        });
+        appends.collect()
+    }
+}
+
+/// Whether a partition has several batches, which no producer sends.
+fn repeats_a_partition(batches: &[Batch]) -> bool {
+    // The targets share their topic's name with the image, so its address identifies the topic.
+    let key = |target: &Target| (target.partition.topic.as_ptr(), target.partition.partition);
+    let mut keys: Vec<_> = batches.iter().flat_map(|batch| &batch.target).map(key).collect();
+    keys.sort_unstable();
+    keys.windows(2).any(|pair| pair[0] == pair[1])
+}
+
+/// Appends a window of batches at a time, so that they cannot fill a partition's mailbox.
+async fn append_in_windows(
+    node: Arc<Node>,
+    batches: Vec<Batch>,
+    options: AppendOptions,
+) -> Vec<AppendReply> {
+    let mut results = Vec::with_capacity(batches.len());
+    let mut batches = batches.into_iter();
+    while batches.len() > 0 {
+        let window: Vec<Batch> = batches.by_ref().take(WINDOW).collect();
+        let (ports, replies) = targets::gather(window.len());
+        append_checked(Arc::clone(&node), options.appends(window, ports));
+        results.extend(replies.await.expect("a port replies even when it is dropped"));
+    }
+    results
 }
 
 /// The origin of the records. Kafka's admin client, recognized by its client id (`AdminUtils`), may

@@ -27,7 +27,7 @@ use ottla_metadata::{
     ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, MetadataImage, OPERATIONS_OMITTED,
     PartitionImage, TopicImage, is_internal_topic, validate_topic_name,
 };
-use ottla_wire::base::{BrokerId, TopicName};
+use ottla_wire::base::{BrokerId, HashSet, TopicName};
 use uuid::Uuid;
 
 use super::offload::run_on_worker;
@@ -89,15 +89,16 @@ async fn create(request: Request, body: MetadataRequest, missing: Vec<TopicName>
 /// Responds once the memory budget covers the estimated response size.
 fn respond(request: Request, body: MetadataRequest) {
     let bytes = estimate(&request, &body);
-    request.with_memory(bytes, move |request| {
-        request.offload_if_long(bytes / STEP_BYTES, move |request| {
-            let response = build_response(&request, &body);
-            request.respond(&response);
-        });
+    let Some(request) = request.reserve(bytes) else { return };
+    let names = body.topics.as_ref().map_or(0, Vec::len);
+    request.offload_if_long(names + bytes / STEP_BYTES, move |request| {
+        let response = build_response(&request, &body);
+        request.respond(&response);
     });
 }
 
-/// Estimates the wire size of the response.
+/// Estimates the wire size of the existing topics in the response, each of which appears once. The
+/// request's cost covers the unknown ones.
 fn estimate(request: &Request, body: &MetadataRequest) -> usize {
     let image = request.node.image.load();
     let topic = |topic: &TopicImage| {
@@ -107,12 +108,12 @@ fn estimate(request: &Request, body: &MetadataRequest) -> usize {
     if is_all_topics(body, request.header.version) {
         return image.topics().map(|found| topic(found)).sum();
     }
-    let requested = body.topics.as_deref().unwrap_or_default().iter().map(|requested| {
-        let name = requested.name.as_ref().map_or("", |name| -> &str { name });
-        let found = image.topic(name).or_else(|| image.topic_by_id(requested.topic_id));
-        found.map_or(64 + name.len(), |found| topic(found))
+    let requested = body.topics.as_deref().unwrap_or_default().iter().filter_map(|requested| {
+        let by_name = || image.topic(requested.name.as_ref()?);
+        image.topic_by_id(requested.topic_id).or_else(by_name)
     });
-    requested.sum()
+    let mut seen = HashSet::default();
+    requested.filter(|found| seen.insert(&found.name)).map(|found| topic(found)).sum()
 }
 
 fn is_all_topics(body: &MetadataRequest, version: i16) -> bool {

@@ -10,8 +10,6 @@
 //! | 8 | several groups (KIP-709) |
 //! | 9 | member id and epoch (KIP-848), ignored for classic groups |
 
-use std::sync::Arc;
-
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
@@ -23,8 +21,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use ottla_coordinator::group::{self, Response};
 use ottla_metadata::MetadataImage;
-use ottla_runtime::Join;
-use uuid::Uuid;
+use ottla_wire::base::{HashMap, HashSet};
 
 use super::{Request, group_call};
 
@@ -38,27 +35,52 @@ const TOP_LEVEL_ERROR: i16 = 2;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<OffsetFetchRequest>() else { return };
     let stable = body.require_stable;
-    let mut groups =
-        if request.header.version < BATCHED { vec![single(body)] } else { body.groups };
+    let groups = if request.header.version < BATCHED { vec![single(body)] } else { body.groups };
+    let mut groups = dedup(groups);
     add_ids(&mut groups, &request.node.image.load());
-    let caller = group_call::caller(&request, Uuid::nil());
-    let node = Arc::clone(&request.node);
-    let join = Join::new(groups.len(), move |replies: Vec<Option<Fetched>>| {
-        let version = request.header.version;
-        request.respond(&response(replies.into_iter().flatten().collect(), version));
+    actix_rt::spawn(serve(request, groups, stable));
+}
+
+async fn serve(request: Request, groups: Vec<OffsetFetchRequestGroup>, stable: bool) {
+    let calls = groups.iter().map(|group| group::Request::Fetch { group: group.clone(), stable });
+    let Some((request, responses)) = group_call::query_each(request, calls).await else { return };
+    let fetched = responses.filter_map(|response| match response {
+        Response::Fetch(group) => Some(group),
+        _ => None,
     });
-    for (index, group) in groups.into_iter().enumerate() {
-        let (join, group_id) = (Arc::clone(&join), group.group_id.clone());
-        let wanted = group.topics.clone();
-        let what = group::Request::Fetch { group, stable };
-        node.call_group(&group_id, caller.clone(), what, move |answer| {
-            let answer = match answer {
-                Response::Fetch(answer) => Some(Fetched { response: answer, wanted }),
-                _ => None,
-            };
-            join.fill(index, answer);
+    let wanted = groups.first().and_then(|group| group.topics.as_deref()).unwrap_or_default();
+    let response = response(fetched.collect(), wanted, request.header.version);
+    request.respond(&response);
+}
+
+/// Merges the entries of each group and keeps the first mention of each partition, because every
+/// repetition would return the offset's metadata again. Kafka repeats them; clients look offsets up
+/// by group and partition. An entry for all topics stays apart from one that lists topics.
+fn dedup(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
+    let mut positions = HashMap::default();
+    let mut merged: Vec<OffsetFetchRequestGroup> = Vec::new();
+    for group in groups {
+        let key = (group.group_id.clone(), group.topics.is_none());
+        let position = *positions.entry(key).or_insert(merged.len());
+        match merged.get_mut(position) {
+            Some(first) => {
+                if let (Some(topics), Some(more)) = (&mut first.topics, group.topics) {
+                    topics.extend(more);
+                }
+            }
+            None => merged.push(group),
+        }
+    }
+    for topics in merged.iter_mut().filter_map(|group| group.topics.as_mut()) {
+        let mut seen: HashMap<_, HashSet<i32>> = HashMap::default();
+        topics.retain_mut(|topic| {
+            let is_first = !seen.contains_key(&topic.name);
+            let seen = seen.entry(topic.name.clone()).or_default();
+            topic.partition_indexes.retain(|index| seen.insert(*index));
+            is_first || !topic.partition_indexes.is_empty()
         });
     }
+    merged
 }
 
 /// Adds topic ids, so that offsets of a deleted topic with the same name are not returned.
@@ -66,12 +88,6 @@ fn add_ids(groups: &mut [OffsetFetchRequestGroup], image: &MetadataImage) {
     for topic in groups.iter_mut().filter_map(|group| group.topics.as_mut()).flatten() {
         topic.topic_id = image.topic(&topic.name).map(|topic| topic.id).unwrap_or_default();
     }
-}
-
-/// One group's response, and the topics that were requested.
-struct Fetched {
-    response: OffsetFetchResponseGroup,
-    wanted: Option<Vec<OffsetFetchRequestTopics>>,
 }
 
 /// Converts an older, single-group request to the batched form.
@@ -87,17 +103,20 @@ fn single(body: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     OffsetFetchRequestGroup::default().with_group_id(body.group_id).with_topics(topics)
 }
 
-fn response(replies: Vec<Fetched>, version: i16) -> OffsetFetchResponse {
+/// Builds the response. `wanted` are the topics of the first group, the only one in older versions.
+fn response(
+    groups: Vec<OffsetFetchResponseGroup>,
+    wanted: &[OffsetFetchRequestTopics],
+    version: i16,
+) -> OffsetFetchResponse {
     if version >= BATCHED {
-        let groups = replies.into_iter().map(|fetched| fetched.response).collect();
         return OffsetFetchResponse::default().with_groups(groups);
     }
-    let Some(Fetched { response, wanted }) = replies.into_iter().next() else {
+    let Some(response) = groups.into_iter().next() else {
         let code = ResponseError::UnknownServerError.code();
         return OffsetFetchResponse::default().with_error_code(code);
     };
     if response.error_code != 0 && version < TOP_LEVEL_ERROR {
-        let wanted = wanted.unwrap_or_default();
         let topics = wanted.iter().map(|topic| failed_topic(topic, response.error_code));
         return OffsetFetchResponse::default().with_topics(topics.collect());
     }

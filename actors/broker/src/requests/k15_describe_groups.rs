@@ -10,11 +10,9 @@
 
 use std::sync::Arc;
 
-use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use ottla_coordinator::group::{self, Response};
-use ottla_runtime::Join;
-use uuid::Uuid;
+use ottla_wire::base::HashSet;
 
 use super::{Request, group_call};
 
@@ -22,28 +20,24 @@ use super::{Request, group_call};
 /// 8, describe configs 10, alter configs 11. Without an authorizer, all are allowed.
 const ALL_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
-/// Queries the coordinator of each group.
+/// Queries the coordinator of each group. Kafka repeats the description of a group that is named
+/// again; here it appears once, since clients look groups up by id.
 pub(crate) fn handle(mut request: Request) {
-    let Ok(body) = request.decode::<DescribeGroupsRequest>() else { return };
-    let caller = group_call::caller(&request, Uuid::nil());
-    let node = Arc::clone(&request.node);
-    let operations = body.include_authorized_operations;
-    let join = Join::new(body.groups.len(), move |replies: Vec<Option<DescribedGroup>>| {
-        let mut groups: Vec<DescribedGroup> = replies.into_iter().flatten().collect();
-        for group in groups.iter_mut().filter(|group| operations && group.error_code == 0) {
+    let Ok(mut body) = request.decode::<DescribeGroupsRequest>() else { return };
+    let mut seen = HashSet::default();
+    body.groups.retain(|group| seen.insert(group.clone()));
+    actix_rt::spawn(serve(request, body));
+}
+
+async fn serve(request: Request, body: DescribeGroupsRequest) {
+    let calls = body.groups.iter().map(|id| group::Request::Describe(Arc::from(id.as_str())));
+    let Some((request, responses)) = group_call::query_each(request, calls).await else { return };
+    let groups = responses.filter_map(|response| {
+        let Response::Describe(mut group) = response else { return None };
+        if body.include_authorized_operations && group.error_code == 0 {
             group.authorized_operations = ALL_OPERATIONS;
         }
-        request.respond(&DescribeGroupsResponse::default().with_groups(groups));
+        Some(group)
     });
-    for (index, group) in body.groups.iter().enumerate() {
-        let join = Arc::clone(&join);
-        let what = group::Request::Describe(Arc::from(group.as_str()));
-        node.call_group(group, caller.clone(), what, move |reply| {
-            let reply = match reply {
-                Response::Describe(reply) => Some(reply),
-                _ => None,
-            };
-            join.fill(index, reply);
-        });
-    }
+    request.respond(&DescribeGroupsResponse::default().with_groups(groups.collect()));
 }

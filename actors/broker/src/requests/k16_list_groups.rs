@@ -8,22 +8,32 @@
 //! | 5 | types, and a filter on them (KIP-848) |
 
 use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
-use kafka_protocol::protocol::StrBytes;
+use ottla_coordinator::group::{self, Response};
+use ottla_runtime::ReplyPort;
 use uuid::Uuid;
 
 use super::{Request, group_call};
+use crate::group::merge_listings;
+use crate::node::Node;
 
 /// Queries every coordinator on this broker.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ListGroupsRequest>() else { return };
+    actix_rt::spawn(serve(request, group::Request::list(&body.states_filter, &body.types_filter)));
+}
+
+async fn serve(request: Request, call: group::Request) {
     let caller = group_call::caller(&request, Uuid::nil());
-    let groups = request.node.groups.clone();
-    let texts = |texts: Vec<StrBytes>| texts.iter().map(ToString::to_string).collect();
-    groups.list(caller, texts(body.states_filter), texts(body.types_filter), move |listed| {
-        let response = ListGroupsResponse::default();
-        request.respond(&match listed {
-            Ok(groups) => response.with_groups(groups),
-            Err(error) => response.with_error_code(error.code()),
-        });
+    let send = |node: &Node, index, reply: ReplyPort<Option<Response>>| {
+        let done = |response| reply.send(Some(response));
+        node.groups.call_index(index, caller.clone(), call.clone(), done);
+    };
+    let indexes = request.node.groups.indexes();
+    let listed = request.fan_out(indexes, group_call::response_memory, send).await;
+    let Some((request, responses)) = listed else { return };
+    let response = ListGroupsResponse::default();
+    request.respond(&match merge_listings(responses) {
+        Ok(groups) => response.with_groups(groups),
+        Err(error) => response.with_error_code(error.code()),
     });
 }

@@ -24,16 +24,23 @@ pub(crate) fn handle(mut request: Request) {
 
 async fn serve(request: Request, body: OffsetForLeaderEpochRequest) {
     let image = request.node.image.load_full();
-    let (ports, replies) = targets::gather(body.topics.iter().map(|t| t.partitions.len()).sum());
     let requested =
         body.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
-    for ((topic, partition), reply) in requested.zip(ports) {
-        let target = targets::by_name(&image, topic.topic.as_str(), partition.partition);
-        let epoch = LeaderEpoch(partition.leader_epoch);
-        let current_leader_epoch = LeaderEpoch(partition.current_leader_epoch);
-        targets::deliver(&request.node, &target, EpochEnd { epoch, current_leader_epoch, reply });
-    }
-    let Ok(replies) = replies.await else { return };
+    let requested = requested.map(|(topic, partition)| {
+        (targets::by_name(&image, topic.topic.as_str(), partition.partition), partition)
+    });
+    // A partition may be named many times, with different epochs. The request's cost covers the
+    // replies.
+    let replies = request.fan_out(
+        requested,
+        |_| 0,
+        |node, (target, partition), reply| {
+            let epoch = LeaderEpoch(partition.leader_epoch);
+            let current_leader_epoch = LeaderEpoch(partition.current_leader_epoch);
+            targets::deliver(node, &target, EpochEnd { epoch, current_leader_epoch, reply });
+        },
+    );
+    let Some((request, replies)) = replies.await else { return };
     let mut replies = replies.into_iter();
     let topics = body.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut replies);

@@ -43,14 +43,12 @@ pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DescribeConfigsRequest>() else { return };
     let requested = dedup(std::mem::take(&mut body.resources));
     let steps = requested.len().saturating_mul(SETTINGS);
-    request.with_memory(steps.saturating_mul(SETTING_BYTES), move |request| {
-        request.offload_if_long(steps, move |request| {
-            let image = request.node.image.load_full();
-            let results =
-                requested.iter().map(|resource| describe(&request, &image, resource, &body));
-            let response = DescribeConfigsResponse::default().with_results(results.collect());
-            request.respond(&response);
-        });
+    let Some(request) = request.reserve(steps.saturating_mul(SETTING_BYTES)) else { return };
+    request.offload_if_long(steps, move |request| {
+        let image = request.node.image.load_full();
+        let results = requested.iter().map(|resource| describe(&request, &image, resource, &body));
+        let response = DescribeConfigsResponse::default().with_results(results.collect());
+        request.respond(&response);
     });
 }
 

@@ -6,13 +6,14 @@
 //! | 2 | flexible |
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{TopicName, TopicPartition};
 
 use super::Request;
 use crate::replica::relocate;
@@ -24,8 +25,9 @@ pub(crate) fn handle(mut request: Request) {
     let mut wanted = BTreeMap::new();
     for dir in &body.dirs {
         for topic in &dir.topics {
+            let name = TopicName::from(topic.name.as_str());
             for index in &topic.partitions {
-                wanted.insert(TopicPartition::new(topic.name.as_str(), *index), &dir.path);
+                wanted.insert(TopicPartition::new(Arc::clone(&name), *index), &dir.path);
             }
         }
     }

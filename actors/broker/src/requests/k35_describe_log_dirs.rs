@@ -21,9 +21,16 @@ use super::Request;
 use crate::partition::FutureReplicaView;
 use crate::storage::{DirListing, LogSize};
 
+/// The approximate memory in bytes for one log, from its listing to the encoded response.
+const LOG_BYTES: usize = 128;
+
 /// Responds once every storage actor has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeLogDirsRequest>() else { return };
+    // Every log is listed, whichever are requested.
+    let hosted = request.node.partitions.list();
+    let bytes = hosted.iter().map(|partition| LOG_BYTES + partition.topic.len()).sum();
+    let Some(request) = request.reserve(bytes) else { return };
     actix_rt::spawn(serve(request, body));
 }
 
@@ -32,11 +39,11 @@ type Wanted = Option<HashMap<String, HashSet<i32>>>;
 
 async fn serve(request: Request, body: DescribeLogDirsRequest) {
     let wanted: Wanted = body.topics.map(|topics| {
-        let wanted =
-            |topic: kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic| {
-                (topic.topic.to_string(), topic.partitions.into_iter().collect())
-            };
-        topics.into_iter().map(wanted).collect()
+        let mut wanted: HashMap<String, HashSet<i32>> = HashMap::default();
+        for topic in topics {
+            wanted.entry(topic.topic.to_string()).or_default().extend(topic.partitions);
+        }
+        wanted
     });
     let node = std::sync::Arc::clone(&request.node);
     let mut listed = node.storage.list(&node.settings.log_dirs).await;

@@ -7,41 +7,42 @@
 use std::sync::Arc;
 
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
-use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
+use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use ottla_coordinator::group::{self, Response};
-use ottla_runtime::Join;
+use ottla_runtime::ReplyPort;
 use ottla_wire::base::HashSet;
 use uuid::Uuid;
 
 use super::{Request, group_call};
+use crate::node::Node;
 
 /// Calls the coordinator of each group. Responds once all tombstones are in the log.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DeleteGroupsRequest>() else { return };
     let mut seen = HashSet::default();
     body.groups_names.retain(|group| seen.insert(group.clone()));
-    let caller = group_call::caller(&request, Uuid::nil());
-    let node = Arc::clone(&request.node);
-    let (count, asker) = (body.groups_names.len(), request.requester());
-    let join = Join::new(count, move |replies: Vec<Option<DeletableGroupResult>>| {
-        let results = replies.into_iter().flatten().collect();
-        request.respond(&DeleteGroupsResponse::default().with_results(results));
-    });
-    for (index, group) in body.groups_names.into_iter().enumerate() {
-        let join = Arc::clone(&join);
+    actix_rt::spawn(serve(request, body.groups_names));
+}
+
+async fn serve(request: Request, groups: Vec<GroupId>) {
+    let (caller, requester) = (group_call::caller(&request, Uuid::nil()), request.requester());
+    let send = |node: &Node, group: GroupId, reply: ReplyPort<Option<DeletableGroupResult>>| {
         let what = group::Request::Delete(Arc::from(group.as_str()));
         let result = DeletableGroupResult::default().with_group_id(group.clone());
-        let (asker, name) = (asker.clone(), group.clone());
-        node.call_group(&group, caller.clone(), what, move |reply| {
-            let reply = match reply {
+        let requester = requester.clone();
+        node.call_group(&group, caller.clone(), what, move |response| {
+            reply.send(match response {
                 Response::Delete(Ok(())) => {
-                    asker.deleted_group(&name);
+                    requester.deleted_group(&result.group_id);
                     Some(result)
                 }
                 Response::Delete(Err(error)) => Some(result.with_error_code(error.code())),
                 _ => None,
-            };
-            join.fill(index, reply);
+            });
         });
-    }
+    };
+    // The request's cost covers the results.
+    let Some((request, results)) = request.fan_out(groups, |_| 0, send).await else { return };
+    let results = results.into_iter().flatten().collect();
+    request.respond(&DeleteGroupsResponse::default().with_results(results));
 }

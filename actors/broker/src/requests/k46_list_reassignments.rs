@@ -6,6 +6,7 @@ use kafka_protocol::messages::list_partition_reassignments_response::{
 use kafka_protocol::messages::{
     BrokerId as WireBroker, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
+use ottla_metadata::PartitionImage;
 use ottla_wire::base::{BrokerId, HashMap, HashSet};
 
 use super::Request;
@@ -23,16 +24,20 @@ pub(crate) fn handle(mut request: Request) {
     });
     let wire = |ids: &[BrokerId]| ids.iter().map(|id| WireBroker(id.0)).collect::<Vec<_>>();
     let image = request.node.image.load_full();
+    let bytes = image.topics().map(|topic| {
+        let moving = topic.partitions.iter().filter(|partition| is_reassigning(partition));
+        moving.map(|partition| 32 + topic.name.len() + 8 * partition.replicas.len()).sum::<usize>()
+    });
+    let Some(request) = request.reserve(bytes.sum()) else { return };
     let topics = image.topics().filter_map(|topic| {
         let indexes = wanted.as_ref().map(|wanted| wanted.get(&*topic.name));
         if indexes == Some(None) {
             return None;
         }
         let is_wanted = |index: &i32| indexes.flatten().is_none_or(|all| all.contains(index));
-        let moving = (0..).zip(&topic.partitions).filter(|(index, partition)| {
-            let moves = partition.adding_replicas.len() + partition.removing_replicas.len() > 0;
-            moves && is_wanted(index)
-        });
+        let moving = (0..)
+            .zip(&topic.partitions)
+            .filter(|(index, partition)| is_reassigning(partition) && is_wanted(index));
         let moving = moving.map(|(index, partition)| {
             OngoingPartitionReassignment::default()
                 .with_partition_index(index)
@@ -47,4 +52,8 @@ pub(crate) fn handle(mut request: Request) {
     });
     let topics = topics.collect();
     request.respond(&ListPartitionReassignmentsResponse::default().with_topics(topics));
+}
+
+fn is_reassigning(partition: &PartitionImage) -> bool {
+    !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
 }

@@ -17,7 +17,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::CLUSTER_METADATA;
 use ottla_quorum::Standing;
 use ottla_runtime::now;
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, HashSet};
 use uuid::Uuid;
 
 use super::Request;
@@ -47,7 +47,12 @@ fn directory_of(node: &Node, id: i32) -> Option<Uuid> {
 
 /// Queries the quorum leader for the progress of voters and observers.
 pub(crate) fn handle(mut request: Request) {
-    let Ok(body) = request.decode::<DescribeQuorumRequest>() else { return };
+    let Ok(mut body) = request.decode::<DescribeQuorumRequest>() else { return };
+    // Describe the metadata partition once: each mention would list every node again.
+    let mut seen = HashSet::default();
+    for topic in body.topics.iter_mut().filter(|it| it.topic_name.as_str() == CLUSTER_METADATA) {
+        topic.partitions.retain(|partition| seen.insert(partition.partition_index));
+    }
     actix_rt::spawn(async move {
         let version = request.header.version;
         let found = match request.node.controller.cluster() {

@@ -24,17 +24,14 @@ pub(crate) fn handle(mut request: Request) {
 
 async fn serve(request: Request, body: DescribeProducersRequest) {
     let image = request.node.image.load_full();
-    let count = body.topics.iter().map(|topic| topic.partition_indexes.len()).sum();
-    let (ports, replies) = targets::gather(count);
-    let requested = body
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partition_indexes.iter().map(move |p| (topic, *p)));
-    for ((topic, partition), reply) in requested.zip(ports) {
-        let target = targets::by_name(&image, topic.name.as_str(), partition);
-        targets::deliver(&request.node, &target, DescribeProducers { reply });
-    }
-    let Ok(replies) = replies.await else { return };
+    let requested = body.topics.iter().flat_map(|topic| {
+        let indexes = topic.partition_indexes.iter();
+        indexes.map(|index| targets::by_name(&image, topic.name.as_str(), *index))
+    });
+    let replies = request.fan_out(requested, reply_memory, |node, target, reply| {
+        targets::deliver(node, &target, DescribeProducers { reply });
+    });
+    let Some((request, replies)) = replies.await else { return };
     let mut replies = replies.into_iter();
     let topics = body.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.iter().zip(&mut replies);
@@ -43,6 +40,12 @@ async fn serve(request: Request, body: DescribeProducersRequest) {
     });
     let response = DescribeProducersResponse::default().with_topics(topics.collect());
     request.respond(&response);
+}
+
+/// The memory of a partition's producers: in its reply, in the response, and encoded.
+fn reply_memory(reply: &DescribeProducersReply) -> usize {
+    let per_producer = 2 * size_of::<ProducerInfo>() + size_of::<ProducerState>();
+    reply.as_ref().map_or(0, |producers| producers.len() * per_producer)
 }
 
 fn describe(index: i32, outcome: DescribeProducersReply) -> PartitionResponse {

@@ -38,6 +38,9 @@ pub(crate) fn handle(mut request: Request) {
         return request.respond(&response.with_error_code(code));
     };
     let image = request.node.image.load_full();
+    let topics = image.topics().map(|topic| topic.name.len());
+    let names = topics.chain(image.configs().map(|(resource, _)| resource.name.len()));
+    let Some(request) = request.reserve(names.map(|name| 8 + name).sum()) else { return };
     let steps = image.topic_count() + image.configs().count();
     request.offload_if_long(steps, move |request| {
         let listed = types.into_iter().flat_map(|kind| list(&image, kind));

@@ -22,14 +22,18 @@ use ottla_wire::base::BrokerId;
 
 use super::Request;
 
+/// The approximate wire size in bytes of a partition, with its share of the topic's entry.
+const PARTITION_BYTES: usize = 128;
+
 /// Responds from the metadata image.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeTopicPartitionsRequest>() else { return };
     let image = request.node.image.load_full();
     if is_valid(&body) {
         let steps = if body.topics.is_empty() { image.topic_count() } else { body.topics.len() };
+        let max = request.node.dynamic.load().max_request_partition_size_limit.max(1);
+        let Some(request) = request.reserve(estimate(&image, &body, max)) else { return };
         return request.offload_if_long(steps, move |request| {
-            let max = request.node.dynamic.load().max_request_partition_size_limit.max(1);
             let response = page(&image, &request.listener.name, &body, max);
             request.respond(&response);
         });
@@ -42,6 +46,15 @@ pub(crate) fn handle(mut request: Request) {
             .with_topic_authorized_operations(OPERATIONS_OMITTED)
     });
     request.respond(&DescribeTopicPartitionsResponse::default().with_topics(topics.collect()));
+}
+
+/// Estimates the wire size of a page of at most `max` partitions.
+fn estimate(image: &MetadataImage, body: &DescribeTopicPartitionsRequest, max: i32) -> usize {
+    let limit = usize::try_from(body.response_partition_limit.clamp(1, max)).unwrap_or(1);
+    // Every topic has a partition, so this many topics fill a page.
+    let all = image.topics().take(if body.topics.is_empty() { limit } else { 0 });
+    let topics = all.chain(body.topics.iter().filter_map(|topic| image.topic(&topic.name)));
+    topics.map(|topic| topic.partitions.len()).sum::<usize>().min(limit) * PARTITION_BYTES
 }
 
 /// Whether the cursor, if any, names a partition of a requested topic.

@@ -6,13 +6,13 @@ use ottla_wire::base::BrokerId;
 
 use super::Request;
 use super::admin::message;
-use super::voters::{change_role, check_cluster};
+use super::voters::{RoleChange, change_role, check_cluster};
 
 /// Promotes the node. Its endpoint is the one that the node itself reported.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AddRaftVoterRequest>() else { return };
     actix_rt::spawn(async move {
-        let what = (BrokerId(body.voter_id), Part::Voter);
+        let what = RoleChange { node: BrokerId(body.voter_id), part: Part::Voter };
         let done = match check_cluster(&request, body.cluster_id.as_ref()) {
             Ok(()) => change_role(&request, what, body.timeout_ms).await,
             refused => refused,

@@ -7,13 +7,13 @@ use ottla_wire::base::BrokerId;
 
 use super::Request;
 use super::admin::{DEFAULT_TIMEOUT_MS, message};
-use super::voters::{change_role, check_cluster};
+use super::voters::{RoleChange, change_role, check_cluster};
 
 /// Demotes the voter to an observer.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<RemoveRaftVoterRequest>() else { return };
     actix_rt::spawn(async move {
-        let what = (BrokerId(body.voter_id), Part::Observer);
+        let what = RoleChange { node: BrokerId(body.voter_id), part: Part::Observer };
         let done = match check_cluster(&request, body.cluster_id.as_ref()) {
             Ok(()) => change_role(&request, what, DEFAULT_TIMEOUT_MS).await,
             refused => refused,

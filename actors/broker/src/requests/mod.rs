@@ -1,11 +1,13 @@
 //! Request handling: one file per API key, and one dispatch table.
 //!
 //! Each `kNN_name.rs` exports `handle`, which runs on the connection's core. It sends messages and
-//! returns, or spawns a future. The response goes through [`Request::reply`].
+//! returns, or spawns a future. The response goes through [`Request::respond`]; `memory.rs`
+//! describes how it is paid for.
 
 mod admin;
 mod advertise;
 mod codes;
+mod fan_out;
 mod group_call;
 mod k00_produce;
 mod k01_fetch;
@@ -47,6 +49,7 @@ mod k74_list_config_resources;
 mod k75_describe_topic_partitions;
 mod k80_add_raft_voter;
 mod k81_remove_raft_voter;
+mod memory;
 mod no_transactions;
 mod offload;
 mod table;
@@ -62,17 +65,16 @@ use bytes::{Bytes, BytesMut};
 use codes::Codes;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
-use ottla_runtime::{Purpose, sleep};
+use memory::{Cost, ResponseMemory};
+use ottla_runtime::sleep;
 pub use ottla_wire::codec::RequestHeader;
 use ottla_wire::codec::{self, WireError};
+use table::Entry;
 pub(crate) use table::dispatchers;
 
 use crate::changes::Requester;
 use crate::node::Node;
 use crate::protocol::{ConnectionInfo, Listener, ReplySlot, RequestError, Segment};
-
-/// Responses up to this size are built without reserving memory.
-const SMALL_RESPONSE: usize = 64 * 1024;
 
 /// The interval for checking whether a leader failover has completed.
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -93,7 +95,16 @@ pub(crate) struct Request {
     pub session: Arc<ConnectionInfo>,
     /// The slot for the response. Dropping it closes the connection.
     pub reply: ReplySlot,
+    /// The request's row in the handler table.
+    entry: &'static Entry,
+    /// The memory paid for the response so far.
+    memory: ResponseMemory,
 }
+
+/// The body of a response.
+pub(crate) trait Response: Encodable + Codes + Clone + Send + 'static {}
+
+impl<T: Encodable + Codes + Clone + Send + 'static> Response for T {}
 
 /// Handles one request; runs on the connection's core.
 pub(crate) type Handler = fn(Request);
@@ -107,39 +118,11 @@ impl Request {
     pub(crate) fn decode<T: Decodable + HeaderVersion + 'static>(
         &mut self,
     ) -> Result<T, RequestError> {
-        codec::decode(&mut self.body, self.header.version).map_err(|error| {
+        codec::decode(&mut self.body.clone(), self.header.version).map_err(|error| {
             let error = RequestError::Body(self.header.api_key, error);
             self.reply.reject(error.clone());
             error
         })
-    }
-
-    /// Builds and sends a response of about `bytes` bytes as soon as the memory budget allows.
-    ///
-    /// Use this for every response that may be large or that grows with the request. Estimate its
-    /// wire size (too high if in doubt), and do the memory-intensive work in `build`. A small
-    /// response is built at once and reserves nothing. A large one queues while clients have much
-    /// unread response data. The actual size is charged from when it is sent until its last byte is
-    /// written. Must be called on a core.
-    ///
-    /// ```text
-    /// let bytes = 64 + 400 * names.len();
-    /// request.with_memory(bytes, move |request| request.respond(&describe(&request, &names)));
-    /// ```
-    pub(crate) fn with_memory(mut self, bytes: usize, build: impl FnOnce(Self) + 'static) {
-        if bytes <= SMALL_RESPONSE {
-            return build(self);
-        }
-        if let Some(memory) = self.node.budget.try_take(bytes) {
-            self.reply.charge(memory);
-            return build(self);
-        }
-        actix_rt::spawn(async move {
-            let budget = Arc::clone(&self.node.budget);
-            let memory = budget.take(Purpose::Response, bytes).await;
-            self.reply.charge(memory);
-            build(self);
-        });
     }
 
     /// Continues at once or, if a broker has just died, when its partitions have new leaders. The
@@ -173,8 +156,21 @@ impl Request {
         }
     }
 
-    /// Encodes and sends the response.
-    pub(crate) fn respond<T: Encodable + Codes>(self, response: &T) {
+    /// Encodes and sends the response, once the memory budget covers its encoded size.
+    pub(crate) fn respond<T: Response>(mut self, response: &T) {
+        if !matches!(self.entry.cost, Cost::InHandler) {
+            // A response that has no size cannot be encoded either, which `send` reports.
+            let bytes = response.compute_size(self.header.version).unwrap_or(0);
+            if !self.memory.covers(&self.node.budget, bytes) {
+                let response = response.clone();
+                return self.send_with_memory(bytes, move |request| request.send(&response));
+            }
+        }
+        self.charge_reply();
+        self.send(response);
+    }
+
+    fn send<T: Response>(self, response: &T) {
         let RequestHeader { api_key, version, correlation_id, .. } = self.header;
         if let Some(counts) = &self.node.requests {
             response.each_code(&mut |code| counts.record_error(api_key, code));

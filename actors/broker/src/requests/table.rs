@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{self as wire, ApiKey};
 use ottla_wire::codec::api::Api;
 use ottla_wire::codec::{self};
 
+use super::memory::{Cost, ResponseMemory};
 use super::{
     Handler, Request, k00_produce, k01_fetch, k02_list_offsets, k03_metadata, k08_offset_commit,
     k09_offset_fetch, k10_find_coordinator, k11_join_group, k12_heartbeat, k13_leave_group,
@@ -24,72 +25,169 @@ use crate::protocol::{
     ConnectionInfo, Dispatcher, Dispatchers, Listener, ReplySlot, RequestError, Routed, Stage,
 };
 
-/// One row: an API key, when the next request may start, and its handler.
-pub(crate) struct Entry(ApiKey, Stage, Handler);
+/// One row of the table.
+pub(crate) struct Entry {
+    key: ApiKey,
+    /// When the connection's next request may start.
+    stage: Stage,
+    /// The memory that is paid before the handler runs.
+    pub(super) cost: Cost,
+    pub(super) handler: Handler,
+}
+
+/// An API whose response must be complete before the connection's next request starts.
+const fn row(key: ApiKey, cost: Cost, handler: Handler) -> Entry {
+    Entry { key, stage: Stage::AfterResponse, cost, handler }
+}
+
+/// An API of which a connection may have many requests in flight.
+const fn pipelined(key: ApiKey, handler: Handler) -> Entry {
+    Entry { key, stage: Stage::AfterHandler, cost: Cost::InHandler, handler }
+}
 
 /// The supported APIs, sorted by key. A key without a row is not advertised.
 static TABLE: &[Entry] = &[
-    Entry(ApiKey::Produce, Stage::AfterHandler, k00_produce::handle),
-    Entry(ApiKey::Fetch, Stage::AfterResponse, k01_fetch::handle),
-    Entry(ApiKey::ListOffsets, Stage::AfterResponse, k02_list_offsets::handle),
-    Entry(ApiKey::Metadata, Stage::AfterResponse, k03_metadata::handle),
-    Entry(ApiKey::OffsetCommit, Stage::AfterResponse, k08_offset_commit::handle),
-    Entry(ApiKey::OffsetFetch, Stage::AfterResponse, k09_offset_fetch::handle),
-    Entry(ApiKey::FindCoordinator, Stage::AfterResponse, k10_find_coordinator::handle),
-    Entry(ApiKey::JoinGroup, Stage::AfterResponse, k11_join_group::handle),
-    Entry(ApiKey::Heartbeat, Stage::AfterResponse, k12_heartbeat::handle),
-    Entry(ApiKey::LeaveGroup, Stage::AfterResponse, k13_leave_group::handle),
-    Entry(ApiKey::SyncGroup, Stage::AfterResponse, k14_sync_group::handle),
-    Entry(ApiKey::DescribeGroups, Stage::AfterResponse, k15_describe_groups::handle),
-    Entry(ApiKey::ListGroups, Stage::AfterResponse, k16_list_groups::handle),
-    Entry(ApiKey::ApiVersions, Stage::AfterResponse, k18_api_versions::handle),
-    Entry(ApiKey::CreateTopics, Stage::AfterResponse, k19_create_topics::handle),
-    Entry(ApiKey::DeleteTopics, Stage::AfterResponse, k20_delete_topics::handle),
-    Entry(ApiKey::DeleteRecords, Stage::AfterResponse, k21_delete_records::handle),
-    Entry(ApiKey::InitProducerId, Stage::AfterResponse, k22_init_producer_id::handle),
-    Entry(ApiKey::OffsetForLeaderEpoch, Stage::AfterResponse, k23_offset_for_leader_epoch::handle),
-    Entry(ApiKey::DescribeConfigs, Stage::AfterResponse, k32_describe_configs::handle),
-    Entry(ApiKey::AlterConfigs, Stage::AfterResponse, k33_alter_configs::handle),
-    Entry(ApiKey::AlterReplicaLogDirs, Stage::AfterResponse, k34_alter_replica_log_dirs::handle),
-    Entry(ApiKey::DescribeLogDirs, Stage::AfterResponse, k35_describe_log_dirs::handle),
-    Entry(ApiKey::CreatePartitions, Stage::AfterResponse, k37_create_partitions::handle),
-    Entry(ApiKey::DeleteGroups, Stage::AfterResponse, k42_delete_groups::handle),
-    Entry(ApiKey::ElectLeaders, Stage::AfterResponse, k43_elect_leaders::handle),
-    Entry(
+    pipelined(ApiKey::Produce, k00_produce::handle),
+    row(ApiKey::Fetch, Cost::InHandler, k01_fetch::handle),
+    row(
+        ApiKey::ListOffsets,
+        Cost::per_field::<wire::ListOffsetsRequest>(128),
+        k02_list_offsets::handle,
+    ),
+    row(ApiKey::Metadata, Cost::per_field::<wire::MetadataRequest>(128), k03_metadata::handle),
+    row(
+        ApiKey::OffsetCommit,
+        Cost::per_field::<wire::OffsetCommitRequest>(96),
+        k08_offset_commit::handle,
+    ),
+    row(
+        ApiKey::OffsetFetch,
+        Cost::per_field::<wire::OffsetFetchRequest>(96),
+        k09_offset_fetch::handle,
+    ),
+    row(
+        ApiKey::FindCoordinator,
+        Cost::per_field::<wire::FindCoordinatorRequest>(512),
+        k10_find_coordinator::handle,
+    ),
+    row(ApiKey::JoinGroup, Cost::Flat, k11_join_group::handle),
+    row(ApiKey::Heartbeat, Cost::Flat, k12_heartbeat::handle),
+    row(
+        ApiKey::LeaveGroup,
+        Cost::per_field::<wire::LeaveGroupRequest>(128),
+        k13_leave_group::handle,
+    ),
+    row(ApiKey::SyncGroup, Cost::Flat, k14_sync_group::handle),
+    row(
+        ApiKey::DescribeGroups,
+        Cost::per_field::<wire::DescribeGroupsRequest>(96),
+        k15_describe_groups::handle,
+    ),
+    row(ApiKey::ListGroups, Cost::Flat, k16_list_groups::handle),
+    row(ApiKey::ApiVersions, Cost::Flat, k18_api_versions::handle),
+    row(
+        ApiKey::CreateTopics,
+        Cost::per_field::<wire::CreateTopicsRequest>(2048),
+        k19_create_topics::handle,
+    ),
+    row(
+        ApiKey::DeleteTopics,
+        Cost::per_field::<wire::DeleteTopicsRequest>(512),
+        k20_delete_topics::handle,
+    ),
+    row(
+        ApiKey::DeleteRecords,
+        Cost::per_field::<wire::DeleteRecordsRequest>(256),
+        k21_delete_records::handle,
+    ),
+    row(ApiKey::InitProducerId, Cost::Flat, k22_init_producer_id::handle),
+    row(
+        ApiKey::OffsetForLeaderEpoch,
+        Cost::per_field::<wire::OffsetForLeaderEpochRequest>(96),
+        k23_offset_for_leader_epoch::handle,
+    ),
+    row(
+        ApiKey::DescribeConfigs,
+        Cost::per_field::<wire::DescribeConfigsRequest>(96),
+        k32_describe_configs::handle,
+    ),
+    row(
+        ApiKey::AlterConfigs,
+        Cost::per_field::<wire::AlterConfigsRequest>(256),
+        k33_alter_configs::handle,
+    ),
+    row(
+        ApiKey::AlterReplicaLogDirs,
+        Cost::per_field::<wire::AlterReplicaLogDirsRequest>(256),
+        k34_alter_replica_log_dirs::handle,
+    ),
+    row(
+        ApiKey::DescribeLogDirs,
+        Cost::per_field::<wire::DescribeLogDirsRequest>(96),
+        k35_describe_log_dirs::handle,
+    ),
+    row(
+        ApiKey::CreatePartitions,
+        Cost::per_field::<wire::CreatePartitionsRequest>(256),
+        k37_create_partitions::handle,
+    ),
+    row(
+        ApiKey::DeleteGroups,
+        Cost::per_field::<wire::DeleteGroupsRequest>(256),
+        k42_delete_groups::handle,
+    ),
+    row(
+        ApiKey::ElectLeaders,
+        Cost::per_field::<wire::ElectLeadersRequest>(512),
+        k43_elect_leaders::handle,
+    ),
+    row(
         ApiKey::IncrementalAlterConfigs,
-        Stage::AfterResponse,
+        Cost::per_field::<wire::IncrementalAlterConfigsRequest>(256),
         k44_incremental_alter_configs::handle,
     ),
-    Entry(
+    row(
         ApiKey::AlterPartitionReassignments,
-        Stage::AfterResponse,
+        Cost::per_field::<wire::AlterPartitionReassignmentsRequest>(256),
         k45_alter_reassignments::handle,
     ),
-    Entry(ApiKey::ListPartitionReassignments, Stage::AfterResponse, k46_list_reassignments::handle),
-    Entry(ApiKey::OffsetDelete, Stage::AfterResponse, k47_offset_delete::handle),
-    Entry(ApiKey::DescribeQuorum, Stage::AfterResponse, k55_describe_quorum::handle),
-    Entry(ApiKey::DescribeCluster, Stage::AfterResponse, k60_describe_cluster::handle),
-    Entry(ApiKey::DescribeProducers, Stage::AfterResponse, k61_describe_producers::handle),
-    Entry(ApiKey::UnregisterBroker, Stage::AfterResponse, k64_unregister_broker::handle),
-    Entry(
-        ApiKey::ConsumerGroupHeartbeat,
-        Stage::AfterResponse,
-        k68_consumer_group_heartbeat::handle,
+    row(
+        ApiKey::ListPartitionReassignments,
+        Cost::per_field::<wire::ListPartitionReassignmentsRequest>(96),
+        k46_list_reassignments::handle,
     ),
-    Entry(ApiKey::ListConfigResources, Stage::AfterResponse, k74_list_config_resources::handle),
-    Entry(
+    row(
+        ApiKey::OffsetDelete,
+        Cost::per_field::<wire::OffsetDeleteRequest>(128),
+        k47_offset_delete::handle,
+    ),
+    row(
+        ApiKey::DescribeQuorum,
+        Cost::per_field::<wire::DescribeQuorumRequest>(256),
+        k55_describe_quorum::handle,
+    ),
+    row(ApiKey::DescribeCluster, Cost::Flat, k60_describe_cluster::handle),
+    row(
+        ApiKey::DescribeProducers,
+        Cost::per_field::<wire::DescribeProducersRequest>(256),
+        k61_describe_producers::handle,
+    ),
+    row(ApiKey::UnregisterBroker, Cost::Flat, k64_unregister_broker::handle),
+    row(ApiKey::ConsumerGroupHeartbeat, Cost::Flat, k68_consumer_group_heartbeat::handle),
+    row(ApiKey::ListConfigResources, Cost::Flat, k74_list_config_resources::handle),
+    row(
         ApiKey::DescribeTopicPartitions,
-        Stage::AfterResponse,
+        Cost::per_field::<wire::DescribeTopicPartitionsRequest>(256),
         k75_describe_topic_partitions::handle,
     ),
-    Entry(ApiKey::AddRaftVoter, Stage::AfterResponse, k80_add_raft_voter::handle),
-    Entry(ApiKey::RemoveRaftVoter, Stage::AfterResponse, k81_remove_raft_voter::handle),
+    row(ApiKey::AddRaftVoter, Cost::Flat, k80_add_raft_voter::handle),
+    row(ApiKey::RemoveRaftVoter, Cost::Flat, k81_remove_raft_voter::handle),
 ];
 
 /// The APIs served on the controller listener.
 static CONTROLLERS: &[Entry] = &[
-    Entry(ApiKey::ApiVersions, Stage::AfterResponse, k18_api_versions::handle),
-    Entry(ApiKey::Envelope, Stage::AfterHandler, k58_envelope::handle),
+    row(ApiKey::ApiVersions, Cost::Flat, k18_api_versions::handle),
+    pipelined(ApiKey::Envelope, k58_envelope::handle),
 ];
 
 /// Returns the APIs served on a listener.
@@ -106,7 +204,7 @@ pub(crate) fn advertised(
     client: &ConnectionInfo,
 ) -> impl Iterator<Item = &'static Api> {
     let find = if client.is_librdkafka() { handled_versions } else { Api::find };
-    served.iter().filter_map(move |row| find(row.0))
+    served.iter().filter_map(move |row| find(row.key))
 }
 
 /// The versions of an API that get a response, even if it is always an error.
@@ -135,18 +233,18 @@ impl Dispatcher for TableDispatcher {
     fn route(&self, mut frame: Bytes) -> Result<Routed, RequestError> {
         let header = codec::decode_header(&mut frame).map_err(RequestError::Header)?;
         let (key, version) = (header.api_key, header.version);
-        let found = self.served.binary_search_by_key(&(key as i16), |row| row.0 as i16);
+        let found = self.served.binary_search_by_key(&(key as i16), |row| row.key as i16);
         let handler = found.map_err(|_| RequestError::NotServed(key))?;
         // APIs that only controllers use have a single version.
         let serves = handled_versions(key).map_or(version == 0, |api| api.serves(version));
         if !serves && key != ApiKey::ApiVersions {
             return Err(RequestError::UnsupportedVersion(key, version));
         }
-        Ok(Routed { header, body: frame, stage: self.served[handler].1, handler })
+        Ok(Routed { header, body: frame, stage: self.served[handler].stage, handler })
     }
 
     fn handle(&self, request: Routed, connection: &Arc<ConnectionInfo>, reply: ReplySlot) {
-        (self.served[request.handler].2)(Request {
+        let request = Request {
             header: request.header,
             body: request.body,
             peer: connection.peer,
@@ -154,7 +252,10 @@ impl Dispatcher for TableDispatcher {
             node: Arc::clone(&self.node),
             session: Arc::clone(connection),
             reply,
-        });
+            entry: &self.served[request.handler],
+            memory: ResponseMemory::default(),
+        };
+        request.start();
     }
 }
 
@@ -164,7 +265,7 @@ mod tests {
 
     #[test]
     fn the_table_is_in_order_and_every_row_has_its_versions() {
-        assert!(TABLE.windows(2).all(|two| (two[0].0 as i16) < two[1].0 as i16));
-        assert!(TABLE.iter().all(|row| handled_versions(row.0).is_some()));
+        assert!(TABLE.windows(2).all(|two| (two[0].key as i16) < two[1].key as i16));
+        assert!(TABLE.iter().all(|row| handled_versions(row.key).is_some()));
     }
 }

@@ -10,14 +10,22 @@ use ottla_runtime::{sleep, timeout};
 use ottla_wire::base::BrokerId;
 
 use super::Request;
-use super::admin::request_timeout;
+use super::admin::bounded_timeout;
 use crate::controller::is_heard;
 
 /// The retry backoff while the quorum is in the middle of a change.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
+/// A node and the quorum role that it is to have.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RoleChange {
+    pub(super) node: BrokerId,
+    pub(super) part: Part,
+}
+
 /// Converts the reason why a role change failed to a client error.
-fn to_error(why: NotChanged, (node, part): (BrokerId, Part)) -> ApiError {
+fn to_error(why: NotChanged, change: RoleChange) -> ApiError {
+    let RoleChange { node, part } = change;
     let (code, text) = match why {
         NotChanged::Later => return ApiError::bare(ResponseError::RequestTimedOut),
         NotChanged::Unknown => (
@@ -43,7 +51,7 @@ fn to_error(why: NotChanged, (node, part): (BrokerId, Part)) -> ApiError {
 /// Changes a node's quorum role, retrying until that is possible or the timeout expires.
 pub(super) async fn change_role(
     request: &Request,
-    (node, part): (BrokerId, Part),
+    change: RoleChange,
     timeout_ms: i32,
 ) -> Result<(), ApiError> {
     let Some(cluster) = request.node.controller.cluster() else {
@@ -51,27 +59,28 @@ pub(super) async fn change_role(
         return Err(ApiError::new(ResponseError::InvalidRequest, text));
     };
     if let Some(standing) = cluster.standing().await {
-        check_majority(&standing, (node, part), |id| cluster.has_just_gone(id))?;
+        check_majority(&standing, change, |id| cluster.has_just_gone(id))?;
     }
     let given = async {
         loop {
-            match cluster.give_part(node, part).await {
+            match cluster.give_part(change.node, change.part).await {
                 Err(NotChanged::Later) => sleep(RETRY_BACKOFF).await,
                 given => return given,
             }
         }
     };
-    let given = timeout(request_timeout(timeout_ms), given).await;
-    given.unwrap_or(Err(NotChanged::Later)).map_err(|why| to_error(why, (node, part)))
+    let given = timeout(bounded_timeout(timeout_ms), given).await;
+    given.unwrap_or(Err(NotChanged::Later)).map_err(|why| to_error(why, change))
 }
 
 /// Rejects a change that would leave no live majority of voters: the quorum could then commit
 /// nothing, not even the reversal.
 fn check_majority(
     standing: &Standing,
-    (node, part): (BrokerId, Part),
+    change: RoleChange,
     has_just_gone: impl Fn(BrokerId) -> bool,
 ) -> Result<(), ApiError> {
+    let RoleChange { node, part } = change;
     let stay = standing.voters.iter().filter(|(id, ..)| part == Part::Voter || *id != node.0);
     let comes = standing.observers.iter().filter(|(id, ..)| part == Part::Voter && *id == node.0);
     let voters: Vec<_> = stay.chain(comes).collect();
