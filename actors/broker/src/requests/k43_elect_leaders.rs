@@ -15,11 +15,18 @@ use ottla_metadata::{PartitionAlteration, PartitionOperation};
 use super::Request;
 use super::admin::{message, request_timeout};
 
+/// The approximate memory in bytes for the election and the result of one partition.
+const PARTITION_BYTES: usize = 256;
+
 /// Runs an election for each listed partition, or for all partitions if the list is null.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ElectLeadersRequest>() else { return };
     let operation = PartitionOperation::ElectLeader { unclean: body.election_type == 1 };
     let is_for_all = body.topic_partitions.is_none();
+    let image = request.node.image.load_full();
+    let unlisted = image.topics().filter(|_| is_for_all).map(|topic| topic.partitions.len());
+    let bytes = PARTITION_BYTES * unlisted.sum::<usize>();
+    let Some(request) = request.reserve(bytes) else { return };
     let elections: Arc<[PartitionAlteration]> = match body.topic_partitions {
         Some(topics) => topics
             .iter()
@@ -33,7 +40,6 @@ pub(crate) fn handle(mut request: Request) {
             })
             .collect(),
         None => {
-            let image = request.node.image.load();
             let all = image.topics().flat_map(|topic| {
                 (0..)
                     .zip(&topic.partitions)

@@ -107,7 +107,7 @@ impl Internals {
         Exhausted { _shared: shared, _reserve: reserve }
     }
 
-    /// Checks that a request waits while there is no memory for responses, and is served afterwards.
+    /// Checks that a request waits while there is no memory for responses, and is then served.
     async fn waits_for_memory<R: Request>(&self, version: i16, request: &R) -> R::Response {
         let key = ApiKey::try_from(R::KEY).unwrap();
         let mut client = self.client().await;
