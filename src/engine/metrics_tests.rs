@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use actix::System;
 use ottla_client::{
@@ -322,14 +322,21 @@ fn a_broker_that_waits_for_its_cluster_is_not_ready() {
             .start();
         let starting = actix::spawn(starting);
         let address: SocketAddr = format!("{host}:9404").parse().expect("an address");
-        while TcpStream::connect(address).await.is_err() {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while let Err(error) = TcpStream::connect(address).await {
+            assert!(Instant::now() < deadline, "cannot connect to {address}: {error}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let ask = async |path: &str| {
             send(address, &format!("GET {path} HTTP/1.1\r\nHost: test\r\n\r\n")).await
         };
-        let waits = "not ready: it waits for a majority of the controllers, or opens its logs\n";
-        while ask("/readyz").await != (503, waits.to_owned()) {
+        let waits = "not ready: waiting for a majority of the controller quorum, or loading logs\n";
+        loop {
+            let response = ask("/readyz").await;
+            if response == (503, waits.to_owned()) {
+                break;
+            }
+            assert!(Instant::now() < deadline, "unexpected response: {response:?}");
             assert!(!starting.is_finished());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

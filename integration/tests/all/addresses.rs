@@ -172,5 +172,5 @@ fn an_address_that_leads_nowhere_is_named() {
     let doctor = broker.run(&format!("doctor --bootstrap-server 127.0.0.1:{port}"));
     let found = text(&doctor.stdout);
     assert_eq!(doctor.status.code(), Some(1), "{found}");
-    assert!(found.contains("clients are sent to this address: correct advertised"), "{found}");
+    assert!(found.contains("it advertises the wrong address: fix advertised"), "{found}");
 }

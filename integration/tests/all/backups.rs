@@ -68,7 +68,7 @@ fn a_backup_put_back_while_all_are_down_takes_nothing_back() {
     (1..=3).for_each(|id| cluster.node(id).kill());
     copy(&backup, &data);
     cluster.start_again(&[1, 2, 3]);
-    wait_for_line("the data here is an older copy", || cluster.node(1).log());
+    wait_for_line("the local data is an older copy", || cluster.node(1).log());
     cluster.wait_for_isr(TOPIC, 3);
     assert_has(&cluster, TOPIC, 0..2 * LINES);
 }
@@ -112,6 +112,6 @@ fn partitions_whose_only_replica_is_gone_are_named() {
     std::fs::remove_dir_all(cluster.node(2).data_dir()).expect("its data");
     cluster.node(2).start_again();
     wait_for_line("correct log.dirs partitions=\"only-0\"", || cluster.node(2).log());
-    let ahead = format!("has committed offset {LINES} of only-0, which ends at 0");
+    let ahead = format!("has committed offset {LINES} of only-0, beyond the log end offset 0");
     wait_for_line(&ahead, || command_output("doctor", &bootstrap));
 }

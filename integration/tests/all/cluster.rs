@@ -229,7 +229,10 @@ fn a_cluster_for_trying_things_out_starts_and_stops() {
     let mut fewer = Command::new(binary::ottla());
     fewer.args(["cluster", "dev", "1", "--port", &port.to_string()]).current_dir(dir.path());
     let refused = fewer.output().expect("it runs");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("holds 3 brokers"), "{refused:?}");
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("holds the data of 3 brokers"),
+        "{refused:?}"
+    );
 }
 
 /// Runs `ottla` with these arguments, asserts success and returns its stdout.

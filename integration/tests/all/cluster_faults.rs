@@ -60,7 +60,7 @@ fn a_second_node_with_one_id_is_refused() {
     let elsewhere = "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
     let mut twin = cluster.node(2).options().clone().set("listeners", elsewhere).spawn(dir.path());
     assert!(!twin.wait_for_exit(LIMIT).success());
-    wait_for_line("another node with this id runs", || twin.output());
+    wait_for_line("another node with this id is running", || twin.output());
     assert_still_serves(&mut cluster);
     cluster.wait_for_isr(TOPIC, 3);
 }
@@ -84,7 +84,9 @@ fn a_paused_node_whose_id_was_taken_counts_for_nothing_and_ends() {
 
     cluster.node(4).signal(Signal::CONT);
     wait_for("the end of the first", LIMIT, || (!cluster.node(4).is_alive()).then_some(()));
-    wait_for_line("another node with this id has taken its place", || cluster.node(4).log());
+    wait_for_line("another node has registered with this id and replaced", || {
+        cluster.node(4).log()
+    });
     send(&mut cluster, "all", 0, |_| {});
     cluster.wait_for_isr("all", 4);
     assert!(second.is_alive(), "{}", second.log());
@@ -105,7 +107,7 @@ fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
 
     let mut spawn = |id: u64| cluster.node(id).options().spawn(dirs[id as usize - 1].path());
     let new = [spawn(2), spawn(3)];
-    new.iter().for_each(|node| wait_for_line("waiting for them", || node.output()));
+    new.iter().for_each(|node| wait_for_line("waiting for all quorum voters", || node.output()));
     let first = spawn(1);
     new.iter().for_each(|node| wait_for_line(" serves ", || node.output()));
     let ids = dirs.each_ref().map(|dir| cluster_id(&dir.path().join("data")));
@@ -147,7 +149,7 @@ fn a_node_that_stays_a_cluster_of_its_own_says_so() {
     single.stop();
     let options = cluster.node(1).options().clone().set("node.id", 7).data_dir(single.data_dir());
     let apart = options.set("listeners", format!("{ANY_PORT},CONTROLLER://127.0.0.1:0")).start();
-    wait_for_line("belongs to another cluster, and this node stays apart", || apart.log());
+    wait_for_line("belongs to another cluster, which this node will not join", || apart.log());
 }
 
 /// The first node's settings name no other node, so it cannot find the cluster that it
@@ -159,7 +161,7 @@ fn a_first_node_that_lost_its_disk_and_began_anew_is_told_by_the_others() {
     cluster.node(1).kill();
     std::fs::remove_dir_all(cluster.node(1).data_dir()).expect("its data");
     cluster.node(1).start_again();
-    wait_for_line("another cluster takes this one for a member", || cluster.node(1).log());
+    wait_for_line("another cluster that treats this node as a member", || cluster.node(1).log());
 }
 
 #[test]
@@ -172,7 +174,7 @@ fn forgetting_the_broker_with_the_only_copy_brings_a_warning() {
     wait_for_line("it has no leader", || command_output("doctor", &bootstrap));
     let forgotten = command_output("cluster unregister --id 2", &bootstrap);
     assert!(
-        forgotten.contains("the only complete copy of 1 offline partition, such as only-0"),
+        forgotten.contains("the only complete replica of 1 offline partition, such as only-0"),
         "{forgotten}"
     );
 }
@@ -183,7 +185,7 @@ fn balance_says_when_no_broker_can_stand_in_for_a_forgotten_one() {
     let bootstrap = cluster.node(1).bootstrap();
     cluster.node(3).stop();
     command_output("cluster unregister --id 3", &bootstrap);
-    wait_for_line("an unregistered one in 1 partition", || {
+    wait_for_line("an unregistered broker in 1 partition", || {
         command_output("cluster balance", &bootstrap)
     });
 }
@@ -193,7 +195,7 @@ fn no_voter_is_removed_if_the_rest_would_have_no_majority() {
     let mut cluster = cluster_with_records(&replicated());
     let bootstrap = cluster.node(1).bootstrap();
     cluster.node(3).kill();
-    wait_for_line("controller 3: votes", || command_output("doctor", &bootstrap));
+    wait_for_line("controller 3: is a quorum voter", || command_output("doctor", &bootstrap));
     let remove =
         |id: u8| command_output(&format!("metadata-quorum remove-controller -i {id}"), &bootstrap);
     let refused = remove(2);
@@ -212,7 +214,7 @@ fn a_node_of_another_cluster_is_kept_out() {
     let options = cluster.node(3).options().clone().data_dir(other.node(3).data_dir());
     let stranger = options.spawn(dir.path());
     wait_for_line("belongs to another cluster", || stranger.output());
-    wait_for_line("belongs to another cluster", || cluster.node(1).log() + &cluster.node(2).log());
+    wait_for_line("another cluster", || cluster.node(1).log() + &cluster.node(2).log());
     cluster.wait_for_isr(TOPIC, 2);
     assert_still_serves(&mut cluster);
 }
@@ -242,7 +244,9 @@ fn a_voter_that_moved_in_its_own_file_alone_holds_nobody_up() {
     let elsewhere = options.set("listeners", format!("{ANY_PORT},CONTROLLER://127.0.0.1:0"));
     let _moved = elsewhere.spawn(dir.path());
     cluster.start_again(&[2, 3]);
-    wait_for_line("cannot be reached voter=1@", || cluster.node(2).log() + &cluster.node(3).log());
+    wait_for_line("cannot reach a controller voter=1@", || {
+        cluster.node(2).log() + &cluster.node(3).log()
+    });
     assert_still_serves(&mut cluster);
 }
 
@@ -263,7 +267,7 @@ fn a_node_that_was_away_for_long_catches_up() {
     send(&mut cluster, TOPIC, 2 * LINES, |_| {});
     cluster.node(3).start_again();
     cluster.wait_for_isr(TOPIC, 3);
-    wait_for_line("begun anew: the leader has nothing before", || cluster.node(3).log());
+    wait_for_line("truncating fully: behind leader's start", || cluster.node(3).log());
     ottla(&["replica-verification", "--once", "--bootstrap-server", &bootstrap]);
     assert_has(&cluster, TOPIC, 2 * LINES..3 * LINES);
 }
@@ -313,7 +317,7 @@ fn a_paused_leader_that_wakes_acknowledges_nothing() {
     client.send_batch(TOPIC, 0, -1, batch(None, &[Bytes::from("late")])).expect("sent");
     send(&mut cluster, TOPIC, LINES, |cluster| cluster.node(paused).signal(Signal::CONT));
     assert_ne!(client.produced().expect("an answer").error, 0);
-    wait_for_line("took this broker for dead", || cluster.node(paused).log());
+    wait_for_line("was fenced although it is running", || cluster.node(paused).log());
     cluster.wait_for_isr(TOPIC, 3);
     assert_has(&cluster, TOPIC, 0..2 * LINES);
     ottla(&["replica-verification", "--once", "--bootstrap-server", &cluster.bootstrap()]);
@@ -343,10 +347,12 @@ fn commands_name_dead_brokers_and_a_lost_quorum() {
     wait_for_line(&format!("broker {first} is down"), || {
         command_output("replica-verification --once", &left)
     });
-    wait_for_line(&format!("controller {first}: votes"), || command_output("doctor", &left));
+    wait_for_line(&format!("controller {first}: is a quorum voter"), || {
+        command_output("doctor", &left)
+    });
     cluster.node(first % 3 + 1).kill();
-    wait_for_line("most voters of the metadata quorum do not", || command_output(status, &left));
-    wait_for_line("most of the metadata quorum's voters", || command_output("doctor", &left));
+    wait_for_line("a majority of the voters is unreachable", || command_output(status, &left));
+    wait_for_line("quorum lost: a majority of the voters", || command_output("doctor", &left));
     wait_for_line("no quorum", || command_output("top --once", &left));
 }
 
@@ -379,7 +385,7 @@ fn a_node_with_a_new_disk_does_not_join_without_its_other_directory() {
     let dirs = format!("{},{}", new.display(), broken.display());
     let options = cluster.node(3).options().clone().set("log.dirs", dirs);
     let joining = options.set("metadata.log.dir", new.display()).spawn(dir.path());
-    wait_for_line("needs all of its log directories", || joining.output());
+    wait_for_line("all log directories must be usable", || joining.output());
     drop(joining);
     cluster.node(3).start_again();
     assert_still_serves(&mut cluster);

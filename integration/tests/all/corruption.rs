@@ -103,7 +103,7 @@ fn damage_costs_the_records_it_hits_and_no_others() {
     let report = String::from_utf8_lossy(&report.stdout).into_owned();
     assert!(report.contains(&format!("--to-offset {next} ")), "{report}");
     let log = broker.log();
-    assert_eq!(log.matches("records are damaged").count(), 1, "{log}");
+    assert_eq!(log.matches("corrupt records cannot be read").count(), 1, "{log}");
 
     // An operator deletes a segment to free disk space, and the broker crashes.
     for suffix in ["log", "index", "timeindex"] {

@@ -56,7 +56,7 @@ fn the_log_says_once_why_a_topic_is_not_created() {
     let told = log.lines().filter(|line| line.contains("topic=\"orders\""));
     let told: Vec<&str> = told.collect();
     assert_eq!(told.len(), 1, "{log}");
-    assert!(told[0].contains("WARN") && told[0].contains("3 replicas need as many"), "{log}");
+    assert!(told[0].contains("WARN") && told[0].contains("replication factor 3 exceeds"), "{log}");
 }
 
 #[test]

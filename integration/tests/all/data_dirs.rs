@@ -135,7 +135,7 @@ fn a_start_that_would_hide_data_is_refused_and_changes_nothing() {
     let remove = |path: PathBuf| fs::remove_dir_all(path).expect("removed");
 
     let data = whole.duplicate();
-    data.assert_start_fails("a", "", "log.dirs does not name b, which holds ");
+    data.assert_start_fails("a", "", "log.dirs does not list b, which holds ");
     data.assert_start_fails("b", "", "there is no metadata log that knows the topics of ");
     data.assert_start_fails(
         "a,b",
@@ -144,10 +144,14 @@ fn a_start_that_would_hide_data_is_refused_and_changes_nothing() {
     );
     data.assert_start_fails("a/t-0", "", "a/t-0 is new, but a holds data");
     std::os::unix::fs::symlink(data.path("a"), data.path("link")).expect("a link");
-    data.assert_start_fails("a,b,link", "", "log.dirs names one directory twice, as a and as link");
+    data.assert_start_fails("a,b,link", "", "log.dirs lists one directory twice, as a and as link");
     fs::remove_file(data.path("link")).expect("removed");
     copy(&data.path("a/t-0"), &data.path("b/t-0"));
-    data.assert_start_fails("a,b", "", "partition t-0 lies in a and in b; the metadata names a");
+    data.assert_start_fails(
+        "a,b",
+        "",
+        "partition t-0 exists in both a and b; the metadata assigns it to a",
+    );
     fs::rename(data.path("b/t-0"), data.path("b/copied-0")).expect("renamed");
     data.assert_start_fails(
         "a,b",
@@ -160,7 +164,7 @@ fn a_start_that_would_hide_data_is_refused_and_changes_nothing() {
 
     let data = whole.duplicate();
     remove(data.path("b/t-1"));
-    data.assert_start_fails("a,b", "", "b has lost 1 partition (t-1)");
+    data.assert_start_fails("a,b", "", "b is missing 1 partition (t-1)");
     remove(data.path("a/__cluster_metadata-0"));
     data.assert_start_fails("a,b", "", "there is no metadata log that knows the topics of ");
 
@@ -171,7 +175,7 @@ fn a_start_that_would_hide_data_is_refused_and_changes_nothing() {
     bytes[middle] ^= 1;
     fs::write(&log, bytes).expect("written");
     let expected =
-        "the metadata log is damaged: a/__cluster_metadata-0/00000000000000000000.log at";
+        "the metadata log is corrupt: a/__cluster_metadata-0/00000000000000000000.log at";
     data.assert_start_fails("a,b", "", expected);
     // Apply the remedy that the error suggests.
     let take_in = [("ottla.unknown.logs", "take-in")];

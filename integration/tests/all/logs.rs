@@ -84,7 +84,10 @@ fn a_consumer_that_comes_and_goes_is_two_lines() {
     let log = broker.log();
     let new: Vec<&str> = log.lines().skip(before).collect();
     assert_eq!(new.len(), 2, "{new:#?}");
-    assert!(new[0].contains("group has rebalanced group=g generation=1 members=1"), "{new:#?}");
+    assert!(
+        new[0].contains("group rebalance completed group=g generation=1 members=1"),
+        "{new:#?}"
+    );
     broker.stop();
 }
 
@@ -125,5 +128,5 @@ fn batches_that_are_too_large_are_logged_once_for_each_connection() {
         client.send_batch("small", 0, 1, batch(None, &[vec![0; 2_000].into()])).expect("sent");
         assert_ne!(client.produced().expect("an answer").error, 0);
     }
-    assert_eq!(broker.log().matches("above max.message.bytes of small").count(), 1);
+    assert_eq!(broker.log().matches("exceeds max.message.bytes of small").count(), 1);
 }

@@ -104,8 +104,7 @@ fn check_tour(page: &str) {
             // The port differs from the one on the page, so point commands at it with a context.
             let at = started.bootstrap();
             let told = format!("ottla context add {CONTEXT} --bootstrap-server {at}");
-            let said =
-                format!("Saved context {CONTEXT} ({at}).\nCommands now talk to {CONTEXT}.\n");
+            let said = format!("Saved context {CONTEXT} ({at}).\nSwitched to context {CONTEXT}.\n");
             assert_eq!(
                 shell_output(&format!("{told} && ottla context use {CONTEXT}"), dir.path()),
                 said

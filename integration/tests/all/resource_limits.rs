@@ -48,7 +48,7 @@ fn idle_connections_leave_file_descriptors_to_the_logs() {
     let idle = || (0..300).map(|_| TcpStream::connect(address(&broker)).expect("the backlog"));
     let held: Vec<TcpStream> = idle().collect();
     wait_for("refused connections", LIMIT, || {
-        broker.log().contains("connections are refused").then_some(())
+        broker.log().contains("rejecting connections").then_some(())
     });
     for at in 0..20 {
         let topic = format!("t{at}");
@@ -210,7 +210,9 @@ fn a_full_disk_refuses_records_until_there_is_room() {
     assert!(refused > 40, "{refused}");
     let before = values(&mut client, "t");
     assert_eq!(before.len(), 1 + 50 - refused);
-    wait_for("a line", LIMIT, || broker.log().contains("no room on the disk").then_some(()));
+    wait_for("a line", LIMIT, || {
+        broker.log().contains("rejecting records until space").then_some(())
+    });
     // The broker's own metadata writes still succeed; only records are rejected.
     create_topic(&mut client, "v", 1);
 
@@ -219,8 +221,8 @@ fn a_full_disk_refuses_records_until_there_is_room() {
     create_topic(&mut client, "u", 1);
     append(&mut client, "u", b"a value");
     assert_eq!(values(&mut client, "t").len(), before.len() + 1);
-    assert_eq!(count(&broker.log(), "no room on the disk"), 1, "{}", broker.log());
-    assert_eq!(count(&broker.log(), "records are taken again"), 1, "{}", broker.log());
+    assert_eq!(count(&broker.log(), "rejecting records until space"), 1, "{}", broker.log());
+    assert_eq!(count(&broker.log(), "accepting writes again"), 1, "{}", broker.log());
     assert!(!broker.log().contains("offline"), "{}", broker.log());
     broker.stop();
 }
@@ -232,7 +234,7 @@ fn a_first_start_on_a_full_disk_says_how_large_it_is() {
     let beside = tempfile::tempdir().expect("a directory");
     let mut broker = disk.broker().spawn(beside.path());
     assert!(!broker.wait_for_exit(LIMIT).success());
-    assert!(broker.output().contains("the disk is full, 0 bytes of "), "{}", broker.output());
+    assert!(broker.output().contains("disk full, 0 bytes of "), "{}", broker.output());
 }
 
 #[test]

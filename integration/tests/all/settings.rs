@@ -121,7 +121,7 @@ fn files_of_every_release_start_a_broker() {
         let ready = log.lines().find(|line| line.contains("ready in")).expect("the start line");
         assert!(ready.contains("serves PLAINTEXT://127.0.0.1:"), "{ready}");
         assert!(ready.contains(dir.path().join("data").to_str().expect("a plain path")), "{ready}");
-        assert!(!log.contains("no such key"), "{name}: {log}");
+        assert!(!log.contains("unknown key"), "{name}: {log}");
     }
 }
 

@@ -27,7 +27,7 @@ fn a_port_that_is_in_use_is_blamed_on_its_own_key() {
     let port = taken.local_addr().expect("an address").port();
     let metrics = format!("ottla.metrics.listener=127.0.0.1:{port}");
     let expected = format!(
-        "ottla: cannot listen on {metrics}: the port is in use; stop the process that has it, or \
+        "ottla: cannot listen on {metrics}: the port is in use; stop the process that uses it, or \
          choose another with --override ottla.metrics.listener=:PORT (ottla.metrics.listener is \
          set by --override)"
     );
@@ -52,7 +52,7 @@ fn a_port_that_is_in_use_is_blamed_on_its_own_key() {
     ];
     let expected = format!(
         "ottla: Invalid value {host}:9092 for configuration ottla.metrics.listener: listener \
-         PLAINTEXT has this port: choose another one (set by --override)"
+         PLAINTEXT uses this port: choose another one (set by --override)"
     );
     assert_eq!(refused(dir, &[], &[&both[0], &both[1]]), expected);
 }
@@ -79,7 +79,7 @@ fn the_broker_that_is_in_the_way_is_named() {
     let data = format!("log.dirs={}", first.data_dir().display());
     for taken in [port, data] {
         let error = refused(dir.path(), &[], &["listeners=PLAINTEXT://127.0.0.1:0", &taken]);
-        assert!(error.contains(&format!("(it is process {}, ottla)", first.id())), "{error}");
+        assert!(error.contains(&format!("(held by process {}, ottla)", first.id())), "{error}");
     }
 }
 

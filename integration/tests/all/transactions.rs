@@ -25,7 +25,11 @@ fn assert_rejected(name: &str, command: Command, words: &str) {
 #[test]
 fn java_client_shows_the_reason() {
     if let Some(java) = or_skip(Java::fetch()) {
-        assert_rejected("java", java.program("Client"), "this broker has no transactions");
+        assert_rejected(
+            "java",
+            java.program("Client"),
+            "this broker does not support transactions",
+        );
     }
 }
 
@@ -35,7 +39,7 @@ fn librdkafka_shows_the_reason() {
         assert_rejected(
             "confluent",
             python.program("confluent.py"),
-            "this broker has no transactions",
+            "this broker does not support transactions",
         );
     }
 }

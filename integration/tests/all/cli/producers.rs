@@ -246,7 +246,7 @@ fn every_line_is_written_or_reported() {
     let dead = "--topic t --max-block-ms 200 --bootstrap-server 127.0.0.1:1";
     let sent = run("console-producer", dead, "a\nbc\n");
     assert_eq!((sent.exit, sent.err.lines().count()), (1, 3), "{}", sent.err);
-    assert!(sent.err.starts_with("WARN nobody answers at 127.0.0.1:1"), "{}", sent.err);
+    assert!(sent.err.starts_with("WARN cannot connect to 127.0.0.1:1"), "{}", sent.err);
     assert!(sent.err.contains("value: 2 bytes"), "{}", sent.err);
     assert!(
         sent.err.contains("max.block.ms (org.apache.kafka.common.errors.TimeoutException)"),

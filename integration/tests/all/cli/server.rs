@@ -128,7 +128,7 @@ fn a_broker_whose_file_is_gone_does_not_stand_before_another() {
     let unknown = sandbox.stop(&Sandbox::id(BOTH[1]), "TERM");
     assert_eq!(unknown.status.code(), Some(1), "{unknown:?}");
     let said = String::from_utf8_lossy(&unknown.stderr).into_owned();
-    assert!(said.contains("cannot tell the settings of process"), "{said}");
+    assert!(said.contains("cannot read the settings of process"), "{said}");
     let list = sandbox.list(&left);
     assert!(list.status.success(), "{list:?}");
 }

@@ -23,8 +23,8 @@ fn a_seed_gives_the_same_run_in_every_process() {
 #[test]
 fn what_makes_no_sense_is_refused_in_words() {
     let refused = [
-        ("--seeds 9..1", "two numbers are wanted"),
-        ("--faults kill,fire", "there is no fault \"fire\""),
+        ("--seeds 9..1", "expected a range such as"),
+        ("--faults kill,fire", "unknown fault \"fire\""),
         ("--minutes 0", "above 0"),
         ("--minutes nan", "above 0"),
     ];

@@ -22,7 +22,7 @@ fn help_is_what_was_asked_for_and_a_slip_takes_two_lines() {
         assert!(page.contains(&format!("\nExamples:\n  ottla {name}")), "{page}");
         assert!(page.lines().count() <= 70, "{page}");
         let slip = run(&format!("{name} --bootstrap-sever localhost:9092"));
-        let said = "there is no option --bootstrap-sever; did you mean --bootstrap-server?";
+        let said = "unknown option --bootstrap-sever; did you mean --bootstrap-server?";
         let whole = format!("{said}\ntry: ottla {name} --help\n");
         assert_eq!((slip.status.code(), text(&slip.stderr)), (Some(1), whole));
     }
@@ -45,7 +45,9 @@ fn help_is_what_was_asked_for_and_a_slip_takes_two_lines() {
         assert_eq!(rest, format!("try: ottla{command} --help\n"));
     }
     let all = text(&run("--help").stdout);
-    for heading in ["Broker:", "Topics and records:", "Groups:", "Looking into it:", "Measuring:"] {
+    for heading in
+        ["Broker:", "Topics and records:", "Groups:", "Diagnostics:", "Benchmarks and simulation:"]
+    {
         assert!(all.contains(&format!("\n{heading}\n")), "{all}");
     }
     // Piping a long help page into `head` must not cause a panic.
@@ -138,10 +140,10 @@ fn no_slip_passes_in_silence() {
     let partly = said("produce t --key-separator :", "a:1\nb\nc:3\n");
     assert!(partly.starts_with("Sent 1 record to t on ") && partly.contains("line 2"), "{partly}");
     let all_read = said("consume t --timeout-ms 300", "");
-    assert!(all_read.starts_with("no record came in time\n"), "{all_read}");
+    assert!(all_read.starts_with("timed out waiting for records\n"), "{all_read}");
 
     let stray = "configs --alter --topic t --add-config retention.ms=9000000 segment.ms=8000000";
-    assert_eq!(said(stray, ""), "WARN 'segment.ms=8000000' belongs to no option, and is ignored\n");
+    assert_eq!(said(stray, ""), "WARN ignoring unexpected argument 'segment.ms=8000000'\n");
     if let Some((code, said)) = place.on_terminal(stray, "") {
         assert!(code == Some(1) && !said.contains("Completed"), "{said}");
     }
@@ -181,8 +183,9 @@ fn a_protected_cluster_wants_to_be_asked_whoever_names_it() {
             // Some commands print the error on stdout, as Kafka's tool does.
             let said = text(&refused.stdout) + &text(&refused.stderr);
             assert_eq!(refused.status.code(), Some(1), "{words}: {refused:?}");
-            let why =
-                format!("prod ({address}) is protected, and nothing was {done}: --yes does it");
+            let why = format!(
+                "prod ({address}) is protected, so nothing was {done}: pass --yes to confirm"
+            );
             assert!(said.contains(&why), "{words}: {said}");
         }
     }
@@ -274,7 +277,7 @@ fn what_does_not_exist_is_named_and_no_success() {
     let group = place.run("groups nosuch", "");
     assert!(group.stdout.is_empty() && text(&group.stderr).contains("nosuch"), "{group:?}");
     let reset = place.run("groups baar --reset-offsets --topic t --to-earliest --execute", "");
-    assert!(text(&reset.stderr).contains("there is no group baar yet"), "{reset:?}");
+    assert!(text(&reset.stderr).contains("group baar does not exist yet"), "{reset:?}");
     assert!(place.refused("cluster balance --replication-factor 3").contains("has 1 broker"));
     let nobody = place.refused("cat t --bootstrap-server 127.0.0.1:1");
     assert!(nobody.contains("cannot connect to 127.0.0.1:1"), "{nobody}");
@@ -304,7 +307,7 @@ fn a_port_at_which_no_broker_answers_is_named() {
     BufReader::new(topics.stderr.take().expect("a pipe")).read_line(&mut said).expect("a line");
     topics.kill().expect("it still tries");
     topics.wait().expect("an end");
-    assert!(said.contains(&format!("{address} does not answer as a broker does")), "{said}");
+    assert!(said.contains(&format!("{address} does not respond like a broker")), "{said}");
 }
 
 #[test]
@@ -314,7 +317,7 @@ fn nobody_waits_for_a_partition_or_offset_that_does_not_exist() {
     assert_eq!(place.out("consume t --partition 0 --offset 0 --max-messages 2", ""), "one\ntwo\n");
     assert_eq!(place.refused("consume t --partition 1"), "t has no partition 1\n");
     let said = place.refused("consume t --partition 0 --offset 3");
-    assert_eq!(said, "t-0 has no offset 3: it begins at 0 and ends at 2\n");
+    assert_eq!(said, "t-0 has no offset 3: its log starts at 0 and ends at 2\n");
 }
 
 #[test]

@@ -171,7 +171,8 @@ mod tests {
             panic!("the pen broke");
         }
         let this = std::env::current_exe().expect("a path");
-        let name = "cli::top::terminal::tests::a_panic_gives_the_screen_back_before_it_is_told";
+        let name =
+            "cli::own::top::terminal::tests::a_panic_gives_the_screen_back_before_it_is_told";
         let command = format!("{} --exact {name} --nocapture; stty -a", this.display());
         let mut run = Command::new("script");
         run.args(["-qec", &command, "/dev/null"]).env(INSIDE, "1");
