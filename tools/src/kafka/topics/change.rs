@@ -26,7 +26,7 @@ pub(super) async fn create(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> 
         return Err(Stop::error(format!("--replication-factor must be from 1 to {}", i16::MAX)));
     }
     if given.number::<i32>("partitions")?.is_some_and(|partitions| partitions < 1) {
-        return Err(Stop::error("a topic needs at least 1 partition"));
+        return Err(Stop::error("the partition count must be greater than 0"));
     }
     let name = topic.name.clone();
     let results = admin.create_topics(&[topic], false).await?;
