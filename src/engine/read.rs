@@ -280,7 +280,12 @@ impl Partition {
         let request = ReadRequest::at(fetch_offset, Isolation::ReadUncommitted);
         let max = self.topic.shared().node()?.settings.fetch_max_bytes;
         let max_bytes = options.max_bytes.min(u32::try_from(max).unwrap_or(0));
-        let message = ottla_broker::partition::messages::Read { request, max_bytes, reply };
+        let message = ottla_broker::partition::messages::Read {
+            request,
+            max_bytes,
+            allows_follower: false,
+            reply,
+        };
         self.deliver(message)?;
         response.await.map_err(|rejected| stopped_or(&self.topic, rejected.into()))
     }

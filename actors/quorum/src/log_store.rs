@@ -17,7 +17,7 @@ use openraft::{
 };
 use ottla_log::storage::{
     BatchMeta, BatchVisitor, Disk, FlushJob, Log, LogConfig, LogEnv, LogState as DiskState,
-    OpenLog, RecoveryProgress, StorageError, drop_corrupt_prefix,
+    OpenLog, RecoveryProgress, StorageError, TruncationReason, drop_corrupt_prefix,
 };
 use ottla_metadata::{CLUSTER_METADATA, decode_entry, encode_entry};
 use ottla_runtime::{blocking, now};
@@ -102,7 +102,7 @@ impl LogStore {
         if let Some(purged) = purged {
             let next = offset_of(&purged).plus(1);
             if log.log_end_offset() < next {
-                log.truncate_fully(now, next)?;
+                log.truncate_fully(now, next, TruncationReason::BehindSnapshot)?;
                 last = None;
             }
             log.advance_log_start(next)?;
@@ -328,7 +328,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate(&mut self, log_id: LogId<NodeId>) -> Result<(), RaftStorageError> {
         let mut inner = self.0.lock();
-        let cut = inner.log.truncate_to(now(), offset_of(&log_id));
+        let cut = inner.log.truncate_to(now(), offset_of(&log_id), TruncationReason::Diverged);
         cut.map_err(|e| failed(ErrorVerb::Delete, &e))?;
         inner.tail.retain(|entry| entry.log_id.index < log_id.index);
         let Some(last) = log_id.index.checked_sub(1) else {
@@ -344,7 +344,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut inner = self.0.lock();
         let start = offset_of(&log_id).plus(1);
         let purged = if inner.log.log_end_offset() < start {
-            inner.log.truncate_fully(now(), start)
+            inner.log.truncate_fully(now(), start, TruncationReason::BehindSnapshot)
         } else {
             inner.log.advance_log_start(start)
         };

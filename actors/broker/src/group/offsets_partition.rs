@@ -101,7 +101,10 @@ fn read_from(
         }
         Err(refusal) => reply.send(Err(refusal.code())),
     });
-    partitions.send(&partition, Read { request, max_bytes: at.max_bytes, reply: port });
+    partitions.send(
+        &partition,
+        Read { request, max_bytes: at.max_bytes, allows_follower: false, reply: port },
+    );
 }
 
 fn part(outcome: &ReadOutcome) -> Result<LogBatch, ResponseError> {

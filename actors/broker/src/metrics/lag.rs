@@ -119,7 +119,8 @@ async fn timestamp_at(node: &Node, partition: &TopicPartition, offset: Offset) -
         let (reply, response) = ReplyPort::oneshot();
         let request = ReadRequest::at(fetch_offset, Isolation::ReadUncommitted);
         // The first batch is always returned, whatever its size.
-        node.partitions.send(partition, Read { request, max_bytes: 1, reply });
+        node.partitions
+            .send(partition, Read { request, max_bytes: 1, allows_follower: false, reply });
         response
     };
     let found = match read(offset).await {

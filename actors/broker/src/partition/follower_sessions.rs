@@ -55,7 +55,8 @@ impl FollowerSessions {
     /// The session is unknown or its epoch does not match.
     pub(crate) fn open(
         &self,
-        (follower, fetcher): (BrokerId, &str),
+        follower: BrokerId,
+        fetcher: &str,
         request: SessionRequest,
     ) -> Result<OpenSession, SessionError> {
         let mut kept = self.0.lock();
@@ -140,7 +141,7 @@ mod tests {
             partitions: Vec::new(),
             forgotten: Vec::new(),
         };
-        sessions.open((FOLLOWER, fetcher), request).expect("a new session")
+        sessions.open(FOLLOWER, fetcher, request).expect("a new session")
     }
 
     /// Returns which of the next twenty checks, half a second apart, report the follower absent.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use actix::{AsyncContext, Context, Handler, Message};
-use ottla_log::partition::{IsrProposal, ReadRequest};
+use ottla_log::partition::{IsrProposal, LongPoll, ReadRequest, ReplicaProgress};
 use ottla_metadata::IsrChange;
 use ottla_runtime::{ReplyPort, now, tell};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
@@ -126,7 +126,7 @@ impl Handler<FollowerRead> for PartitionActor {
             }
             reply.send(response);
         });
-        self.handle(Read { request, max_bytes, reply }, ctx);
+        self.handle(Read { request, max_bytes, allows_follower: false, reply }, ctx);
     }
 }
 
@@ -138,8 +138,9 @@ impl Handler<FollowerFetched> for PartitionActor {
             return;
         }
         self.machine.on_follower_fetch(now(), msg.replica, msg.end, &mut self.out);
-        let change = msg.broker_epoch.and_then(|_| self.machine.maybe_expand_isr(msg.replica));
-        self.propose_isr_change(change, msg.broker_epoch);
+        if let Some(broker_epoch) = msg.broker_epoch {
+            self.machine.maybe_expand_isr(msg.replica, broker_epoch, &mut self.out);
+        }
         self.run(ctx);
     }
 }
@@ -151,8 +152,7 @@ impl Handler<ShrinkIsr> for PartitionActor {
         // Write the batch that marks a lost log tail first, or no follower can reach the log end
         // offset.
         self.begin_epoch(true);
-        let change = self.machine.maybe_shrink_isr(now(), msg.0);
-        self.propose_isr_change(change, None);
+        self.machine.maybe_shrink_isr(now(), msg.0, &mut self.out);
         self.run(ctx);
     }
 }
@@ -161,8 +161,7 @@ impl Handler<FollowerAbsent> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: FollowerAbsent, ctx: &mut Context<Self>) {
-        let change = self.machine.maybe_remove_stalled_follower(msg.0);
-        self.propose_isr_change(change, None);
+        self.machine.maybe_remove_stalled_follower(msg.0, &mut self.out);
         self.run(ctx);
     }
 }
@@ -182,7 +181,7 @@ impl Handler<FollowerWatch> for PartitionActor {
     fn handle(&mut self, msg: FollowerWatch, ctx: &mut Context<Self>) {
         let FollowerWatch { seen, deadline_ms, watcher } = msg;
         let (request, watcher) = (watcher.id(), Watcher::Follower(watcher));
-        self.machine.on_watch_end(seen, deadline_ms, request, watcher, &mut self.out);
+        self.machine.on_watch_end(LongPoll { seen, deadline_ms, request, watcher }, &mut self.out);
         self.run(ctx);
     }
 }
@@ -233,8 +232,8 @@ impl Handler<LogFollowed> for PartitionActor {
         // The write has happened, but this broker may have become the leader in the meantime.
         let result = result.and_then(|position| {
             self.machine.check_following(epoch)?;
-            let bounds = (log_start, position.end);
-            self.machine.on_replicated(bounds, committed, &mut self.out);
+            let progress = ReplicaProgress { log_start, log_end: position.end, committed };
+            self.machine.on_replicated(progress, &mut self.out);
             Ok(position)
         });
         self.run(ctx);
@@ -244,21 +243,20 @@ impl Handler<LogFollowed> for PartitionActor {
 
 impl PartitionActor {
     /// Proposes an ISR change to the controller.
-    fn propose_isr_change(&mut self, change: Option<IsrProposal>, joining_epoch: Option<i64>) {
-        let Some(change) = change else { return };
+    pub(super) fn propose_isr_change(&mut self, proposal: IsrProposal) {
+        let IsrProposal { leader_epoch, from, to, joining_epoch } = proposal;
         let spec = self.cell.spec.load();
-        let epoch = self.machine.leader_epoch();
         let partition = spec.partition.clone();
         let change = IsrChange {
             topic_id: spec.topic_id,
             partition: partition.partition,
-            leader_epoch: epoch,
-            from: change.from,
-            to: change.to,
+            leader_epoch,
+            from,
+            to,
             joining_epoch,
         };
         if !self.proposals.put(PendingIsrChange { partition, change }) {
-            self.machine.on_isr_response(epoch, &mut self.out);
+            self.machine.on_isr_response(leader_epoch, &mut self.out);
         }
     }
 

@@ -3,18 +3,19 @@
 use std::sync::Arc;
 
 use actix::{ActorContext, Context, Handler};
-use ottla_log::partition::{AppendEffect, PartitionError, ReadPlan};
+use ottla_log::partition::{AppendEffect, PartitionError, PendingAck, ReadPlan};
 use ottla_log::storage::{AppendContext, AppendOrigin, FoundOffset, OffsetQuery};
 use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::messages::{
-    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, ReadAnyReplica,
-    SpecChanged, Stop, TrimLog, Unwatch, Watch, WhenOpen,
+    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, SpecChanged, Stop,
+    TrimLog, Unwatch, Watch, WhenOpen,
 };
-use super::wait::Watcher;
 use super::{ParkedAck, PartitionActor, Relocated};
-use crate::storage::events::{Attached, LogAppended, LogLost, LogStartMoved, NotOpenYet};
+use crate::storage::events::{
+    Attached, AttachedLog, LogAppended, LogLost, LogStartMoved, NotOpenYet,
+};
 use crate::storage::replies::{ReadOutcome, ReadReply};
 use crate::storage::{
     AckPort, AppendLog, FindEpochEnd, FindOffset, ListProducers, MoveLogStart, ReadLog, Reconfigure,
@@ -57,7 +58,8 @@ impl Handler<LogAppended> for PartitionActor {
             AppendEffect { log_end: info.log_end, log_start: info.log_start, bytes: info.bytes };
         let parked = if ack.acks == -1 {
             let required = info.last_offset.plus(1);
-            Some((required, ack.deadline_ms, ParkedAck { reply: ack.reply, info }))
+            let port = ParkedAck { reply: ack.reply, info };
+            Some(PendingAck { required, deadline_ms: ack.deadline_ms, port })
         } else {
             ack.reply.send(Ok(info));
             None
@@ -71,38 +73,30 @@ impl Handler<Read> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: Read, _: &mut Context<Self>) {
-        let plan = self.machine.plan_read(&msg.request);
-        self.read(msg, plan);
-    }
-}
-
-impl Handler<ReadAnyReplica> for PartitionActor {
-    type Result = ();
-
-    fn handle(&mut self, ReadAnyReplica(msg): ReadAnyReplica, _: &mut Context<Self>) {
-        let plan = self.machine.plan_follower_read(&msg.request);
-        self.read(msg, plan);
-    }
-}
-
-impl PartitionActor {
-    fn read(&mut self, msg: Read, plan: Result<ReadPlan, PartitionError>) {
-        let Read { request, max_bytes, reply } = msg;
+        let Read { request, max_bytes, allows_follower, reply } = msg;
+        let plan = match allows_follower {
+            true => self.machine.plan_follower_read(&request),
+            false => self.machine.plan_read(&request),
+        };
         match plan {
             Ok(plan) if plan.lookup => {
-                let from = (request.fetch_offset, request.last_fetched_epoch);
-                self.read_log(from, max_bytes, plan, reply);
+                let (start, last_fetched_epoch) =
+                    (request.fetch_offset, request.last_fetched_epoch);
+                self.read_log(start, last_fetched_epoch, max_bytes, plan, reply);
             }
             Ok(plan) => reply.send(self.log().map(|_| ReadOutcome::of(&plan))),
             Err(refusal) => reply.send(Err(refusal)),
         }
     }
+}
 
+impl PartitionActor {
     /// Asks the storage actor to read from an offset, checking the leader epoch of the preceding
     /// record.
     pub(super) fn read_log(
         &mut self,
-        (start, last_fetched_epoch): (Offset, LeaderEpoch),
+        start: Offset,
+        last_fetched_epoch: LeaderEpoch,
         max_bytes: u32,
         plan: ReadPlan,
         reply: ReplyPort<ReadReply>,
@@ -126,10 +120,7 @@ impl Handler<Watch> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: Watch, ctx: &mut Context<Self>) {
-        let Watch { seen, watcher } = msg;
-        let (deadline_ms, request) = (watcher.deadline_ms, watcher.wait.id());
-        let watcher = Watcher::Fetch(watcher);
-        self.machine.on_watch(seen, deadline_ms, request, watcher, &mut self.out);
+        self.machine.on_watch(msg.watcher.into_poll(msg.seen), &mut self.out);
         self.run(ctx);
     }
 }
@@ -254,6 +245,13 @@ impl Handler<SpecChanged> for PartitionActor {
             self.machine.on_detached(&mut self.out);
             self.attach(ctx);
         }
+        if !spec.leadership.is_consistent() {
+            let (partition, leadership) = (&spec.partition, &spec.leadership);
+            tracing::error!(
+                %partition, ?leadership,
+                "inconsistent metadata: the leader is outside the ISR, or the ISR has a non-replica"
+            );
+        }
         self.machine.on_leadership(spec.leadership.clone(), &mut self.out);
         self.begin_epoch(false);
         self.run(ctx);
@@ -292,7 +290,7 @@ impl Handler<Attached> for PartitionActor {
             return;
         }
         match msg.log {
-            Some((log, bounds)) => {
+            Some(AttachedLog { id: log, bounds }) => {
                 self.log = Some(log);
                 // A log that only changed its directory still matches the state machine.
                 let is_moved = self.relocation.is_some();

@@ -41,14 +41,11 @@ pub struct Read {
     pub request: ReadRequest,
     /// The maximum bytes to read; the first batch is returned whole even if it is larger.
     pub max_bytes: u32,
+    /// Whether a follower may serve the read too (KIP-392).
+    pub allows_follower: bool,
     /// The reply port.
     pub reply: ReplyPort<ReadReply>,
 }
-
-/// Request handler → partition, offer: like [`Read`], but also served by a follower.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(crate) struct ReadAnyReplica(pub(crate) Read);
 
 /// Request handler → partition, offer, no reply: wake the watcher when there are records beyond
 /// `seen`, and drop it at its deadline.

@@ -28,14 +28,13 @@ impl PartitionActor {
             Output::Acked { port, result } => {
                 port.reply.send(result.map(|()| port.info).map_err(Into::into));
             }
+            Output::ProposeIsr(proposal) => self.propose_isr_change(proposal),
             // Dropping a follower's watcher notifies its session.
             Output::Wake { watcher: Watcher::Follower(watcher), .. } => drop(watcher),
             Output::Wake { watcher: Watcher::Fetch(watcher), reason } => match reason {
                 WakeReason::Data { bytes, from } => {
                     if watcher.add_bytes(bytes) {
-                        let (deadline_ms, request) = (watcher.deadline_ms, watcher.wait.id());
-                        let watcher = Watcher::Fetch(watcher);
-                        self.machine.on_watch(from, deadline_ms, request, watcher, &mut self.out);
+                        self.machine.on_watch(watcher.into_poll(from), &mut self.out);
                     }
                 }
                 WakeReason::Changed => watcher.wake_now(),

@@ -14,8 +14,8 @@ use ottla_runtime::{
 use ottla_wire::base::{BrokerId, Offset, SeededState, TopicName, TopicPartition};
 
 use super::messages::{
-    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, OpenReply, Read,
-    ReadAnyReplica, SpecChanged, Stop, TrimLog, Unwatch, Watch, WhenOpen,
+    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, OpenReply, Read, SpecChanged,
+    Stop, TrimLog, Unwatch, Watch, WhenOpen,
 };
 use super::relocations::Relocations;
 use super::traffic::RemovedTotals;
@@ -73,8 +73,8 @@ impl Refusable for Append {
     }
 }
 
-const OFFLINE_MESSAGE: &str = "the partition is offline after repeated failures, see the broker's log: \
-     restart the broker, or delete the topic";
+const OFFLINE_MESSAGE: &str = "the partition is offline after repeated failures, see the \
+     broker's log: restart the broker, or delete the topic";
 
 refusable!(
     Read,
@@ -87,12 +87,6 @@ refusable!(
     EpochEnd,
     DescribeProducers
 );
-
-impl Refusable for ReadAnyReplica {
-    fn refuse(self, refusal: PartitionError) {
-        self.0.refuse(refusal);
-    }
-}
 
 impl Refusable for Relocate {
     /// Returns the future replica, so that the move is retried.

@@ -97,7 +97,7 @@ impl Handler<ReadForFutureReplica> for PartitionActor {
             log_start: bounds.log_start,
             lookup: true,
         };
-        self.read_log((end, last_epoch), max_bytes, plan, reply);
+        self.read_log(end, last_epoch, max_bytes, plan, reply);
     }
 }
 
@@ -107,7 +107,7 @@ impl Handler<ReadLog> for PartitionActor {
 
     fn handle(&mut self, msg: ReadLog, _: &mut Context<Self>) {
         let ReadLog { start, last_fetched_epoch, max_bytes, plan, reply, .. } = msg;
-        self.read_log((start, last_fetched_epoch), max_bytes, plan, reply);
+        self.read_log(start, last_fetched_epoch, max_bytes, plan, reply);
     }
 }
 

@@ -15,9 +15,7 @@ use crate::storage::{StorageDir, StorageOptions};
 /// Replaces a partition's log with an initially empty future replica in `to`.
 async fn relocate(rig: &Rig, partition: &TopicPartition, to: &Arc<StorageDir>) -> bool {
     let spec = rig.partitions.spec(partition).expect("it runs");
-    let settings = (Arc::clone(&spec.log), spec.records.clone());
-    let of = (partition, spec.topic_id);
-    let copy = FutureLog::open(to.log_dir(), of, settings, None, (now(), new_id()));
+    let copy = FutureLog::open(to.log_dir(), spec.future_log_spec(), None, now(), new_id());
     let (reply, response) = ReplyPort::oneshot();
     let copy = Box::new(copy.expect("a copy"));
     rig.partitions.send(partition, Relocate { copy, to: Arc::clone(to), reply });

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use arc_swap::ArcSwap;
 use ottla_config::{CompressionType, Settings, TopicConfig};
 use ottla_log::partition::{Leadership, PartitionRules};
+use ottla_log::storage::relocation::FutureLogSpec;
 use ottla_log::storage::{LogConfig, PartitionLogRules};
 use ottla_metadata::is_internal_topic;
 use ottla_wire::base::{TopicId, TopicPartition};
@@ -80,6 +81,15 @@ impl TopicSpec {
 }
 
 impl PartitionSpec {
+    pub(crate) fn future_log_spec(&self) -> FutureLogSpec<'_> {
+        FutureLogSpec {
+            partition: &self.partition,
+            topic_id: self.topic_id,
+            config: Arc::clone(&self.log),
+            rules: self.records.clone(),
+        }
+    }
+
     pub(super) fn log_spec(&self) -> LogSpec {
         LogSpec {
             partition: self.partition.clone(),

@@ -77,7 +77,8 @@ impl Rig {
     pub(crate) async fn read(&self, from: &TopicPartition, offset: i64) -> ReadReply {
         let (reply, response) = ReplyPort::oneshot();
         let request = ReadRequest::at(Offset(offset), Isolation::ReadUncommitted);
-        self.partitions.send(from, Read { request, max_bytes: 1 << 20, reply });
+        self.partitions
+            .send(from, Read { request, max_bytes: 1 << 20, allows_follower: false, reply });
         response.await
     }
 

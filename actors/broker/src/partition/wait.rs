@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
-use ottla_log::partition::RequestId;
+use ottla_log::partition::{LongPoll, RequestId};
 use ottla_runtime::serial;
+use ottla_wire::base::Offset;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -95,6 +96,12 @@ pub struct FetchWatcher {
 }
 
 impl FetchWatcher {
+    /// The long poll for the records from `seen` on.
+    pub(super) fn into_poll(self, seen: Offset) -> LongPoll<Watcher> {
+        let (deadline_ms, request) = (self.deadline_ms, self.wait.id());
+        LongPoll { seen, deadline_ms, request, watcher: Watcher::Fetch(self) }
+    }
+
     /// Reports newly readable bytes. Returns true if the request keeps waiting.
     #[must_use]
     pub(crate) fn add_bytes(&self, bytes: u64) -> bool {

@@ -249,9 +249,7 @@ impl Mover {
         let (log_dir, found) = (Arc::clone(goal.log_dir()), self.found.take());
         let found = found.map(|(_, path)| path);
         let copy = on_helper(move || {
-            let of = (&spec.partition, spec.topic_id);
-            let settings = (Arc::clone(&spec.log), spec.records.clone());
-            FutureLog::open(&log_dir, of, settings, found, (now(), new_id()))
+            FutureLog::open(&log_dir, spec.future_log_spec(), found, now(), new_id())
         });
         let copy = copy.await??;
         let (partition, to) = (&self.partition, goal.log_dir().path().display());

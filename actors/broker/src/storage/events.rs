@@ -47,9 +47,15 @@ where
 #[rtype(result = "()")]
 pub(crate) struct Attached {
     /// The log id and its offsets; `None` if the log permanently cannot be opened.
-    pub(crate) log: Option<(LogId, LogBounds)>,
+    pub(crate) log: Option<AttachedLog>,
     /// Who owns it.
     pub(crate) storage: Arc<Addr<StorageActor>>,
+}
+
+/// An open log and its offsets.
+pub(crate) struct AttachedLog {
+    pub(crate) id: LogId,
+    pub(crate) bounds: LogBounds,
 }
 
 /// Storage → partition, tell: opening the log failed transiently. [`LogLost::Reattach`] follows

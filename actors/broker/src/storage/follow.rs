@@ -1,8 +1,11 @@
 //! Follower logs: append what the leader has, and truncate what it does not.
+//!
+//! Every truncation here goes through [`Slot::truncate`] or [`Slot::truncate_fully`], which keep a
+//! tail that may be committed, and runs on a worker thread.
 
 use actix::{Context, Handler, Message};
 use bytes::Bytes;
-use ottla_log::storage::{LogDir, StorageError};
+use ottla_log::storage::{LogDir, StorageError, Truncation, TruncationReason};
 use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{Bug, LeaderEpoch, Offset};
 
@@ -24,7 +27,7 @@ pub(crate) enum FollowerAction {
     /// Truncate, because the log diverges from the leader's. Holds the leader's largest epoch not
     /// above the last local one, and that epoch's end offset.
     Truncate(LeaderEpoch, Offset),
-    /// Discard the whole log and restart at this offset, since the leader has nothing before it.
+    /// Discard the whole log and restart at this offset, where the leader's log starts.
     TruncateFullyAndStartAt(Offset),
 }
 
@@ -111,7 +114,7 @@ impl StorageActor {
         if slot.log.check_free_space().is_err() {
             return msg.reply.send(Err(NOT_OPEN));
         }
-        // Truncation waits for fsyncs, so it is offloaded.
+        // Truncation waits for fsyncs and may copy a segment, so it is offloaded.
         let waits = match &msg.action {
             FollowerAction::Truncate(..) | FollowerAction::TruncateFullyAndStartAt(_) => true,
             FollowerAction::Append(records) => slot.log.begins_inside(records).is_some(),
@@ -163,19 +166,22 @@ impl Slot {
         let (now, mut rolled) = (now(), false);
         // Truncate a tail that was lost in a power failure; it is fetched from the leader again.
         let lost_end = self.log.log().lost_tail_start();
-        let begun = lost_end.map_or(Ok(()), |end| self.log.truncate_in(dir, now, end).map(drop));
+        let begun =
+            lost_end.map_or(Ok(()), |end| self.truncate(dir, end, TruncationReason::LostTail));
         let result = begun.and_then(|()| match &message.action {
             FollowerAction::ReportPosition if Bug::TruncateToHighWatermark.is_planted() => {
                 let mark = self.high_watermark.get().unwrap_or_default();
-                self.log.truncate_in(dir, now, mark).map(drop)
+                self.truncate(dir, mark, TruncationReason::Diverged)
             }
             FollowerAction::ReportPosition => Ok(()),
             FollowerAction::Append(records) => {
                 let begun = self.log.begins_inside(records);
-                let begun =
-                    begun.map_or(Ok(()), |at| self.log.truncate_fully_and_start_at(dir, now, at));
+                let begun = begun.map_or(Ok(()), |at| {
+                    self.truncate_fully(dir, at, TruncationReason::StartsInsideBatch)
+                });
                 begun.and_then(|()| self.log.append_as_follower(now, records)).map(|done| {
                     rolled = done.rolled;
+                    self.commits.replicated(self.log.log().log_end_offset(), message.committed);
                     if let Some(damage) = done.corruption {
                         let partition = self.log.log().partition();
                         tracing::warn!(%partition, %damage, "corrupt records from the leader");
@@ -184,22 +190,10 @@ impl Slot {
             }
             FollowerAction::Truncate(epoch, end) => {
                 let common = self.log.truncation_offset(*epoch, *end);
-                let (partition, end) =
-                    (self.log.log().partition(), self.log.log().log_end_offset());
-                let (end, to) = (end.0, common.0);
-                match self.high_watermark.get().is_some_and(|committed| common < committed) {
-                    true => tracing::warn!(
-                        %partition, end, to,
-                        "truncating committed records: the leader lacks them, data is lost"
-                    ),
-                    false => tracing::info!(%partition, end, to, "truncating diverged log"),
-                }
-                self.log.truncate_in(dir, now, common).map(drop)
+                self.truncate(dir, common, TruncationReason::Diverged)
             }
             FollowerAction::TruncateFullyAndStartAt(at) => {
-                let partition = self.log.log().partition();
-                tracing::info!(%partition, at = at.0, "truncating fully: behind leader's start");
-                self.log.truncate_fully_and_start_at(dir, now, *at)
+                self.truncate_fully(dir, *at, TruncationReason::OutOfRange)
             }
         });
         let result = result.and_then(|()| {
@@ -210,6 +204,32 @@ impl Slot {
             Ok(())
         });
         Some(Followed { message, result, rolled })
+    }
+
+    fn truncate(
+        &mut self,
+        dir: &LogDir,
+        offset: Offset,
+        reason: TruncationReason,
+    ) -> Result<(), StorageError> {
+        self.log.truncate_in(dir, now(), offset, self.truncation(reason))?;
+        self.commits.truncated(self.log.log().log_end_offset());
+        Ok(())
+    }
+
+    fn truncate_fully(
+        &mut self,
+        dir: &LogDir,
+        start: Offset,
+        reason: TruncationReason,
+    ) -> Result<(), StorageError> {
+        self.log.truncate_fully_and_start_at(dir, now(), start, self.truncation(reason))?;
+        self.commits.truncated(start);
+        Ok(())
+    }
+
+    fn truncation(&self, reason: TruncationReason) -> Truncation {
+        self.commits.truncation(reason, self.high_watermark.get(), self.log.log().log_end_offset())
     }
 
     fn position(&self) -> LogPosition {
@@ -223,3 +243,7 @@ impl Slot {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "follow_tests.rs"]
+mod tests;

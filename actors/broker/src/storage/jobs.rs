@@ -253,7 +253,7 @@ fn close_all(log_dir: &LogDir, mut logs: Vec<Closing>) -> Result<(), StorageErro
     if at_once {
         log_dir.sync_file_system()?;
     }
-    for Closing { log, high_watermark } in &logs {
+    for Closing { log, high_watermark, commits } in &logs {
         log_dir.update_log_checkpoints(log.log());
         if high_watermark.is_some() {
             log_dir.update_checkpoint(
@@ -261,6 +261,9 @@ fn close_all(log_dir: &LogDir, mut logs: Vec<Closing>) -> Result<(), StorageErro
                 log.log().partition(),
                 *high_watermark,
             );
+        }
+        if high_watermark.is_some_and(|offset| commits.confirms(offset)) {
+            log_dir.confirm_high_watermark(log.log().partition());
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use ottla_runtime::{ReplyPort, new_id, now};
 use ottla_wire::base::TopicPartition;
 
 use super::StorageActor;
-use super::events::{Attached, LogLost, NotOpenYet};
+use super::events::{Attached, AttachedLog, LogLost, NotOpenYet};
 use super::messages::{
     Attach, CloseAll, Closing, DirectoryFailed, Evict, Job, JobDone, LaneName, LogId, Opened,
     Reconfigure, Release,
@@ -107,13 +107,16 @@ impl StorageActor {
                     log.bounds(self.dir.log_dir().checkpoint(Checkpoint::HighWatermark, &name));
                 let topic_id = attach.spec.topic_id;
                 let partition = Arc::clone(&attach.partition);
-                let slot =
+                let mut slot =
                     Slot::new(log, topic_id, partition, attach.high_watermark, self.dir.dirty());
+                if !self.dir.log_dir().take_high_watermark_confirmation(&name) {
+                    slot.commits.distrust_below(bounds.log_end);
+                }
                 let id = self.slots.insert(slot);
                 if let Some(slot) = self.slots.get_mut(id) {
                     self.sweep.touched(id, slot);
                 }
-                self.send_attached(&*attach.partition, Some((id, bounds)));
+                self.send_attached(&*attach.partition, Some(AttachedLog { id, bounds }));
             }
             Ok(_) => self.send_attached(&*attach.partition, None),
             Err(error) if error.may_pass() => {
@@ -197,11 +200,7 @@ impl StorageActor {
         reply.send(Some(()));
     }
 
-    fn send_attached(
-        &self,
-        partition: &dyn super::events::LogOwner,
-        log: Option<(LogId, ottla_log::partition::LogBounds)>,
-    ) {
+    fn send_attached(&self, partition: &dyn super::events::LogOwner, log: Option<AttachedLog>) {
         if let Some(storage) = self.me.clone() {
             partition.notify(Attached { log, storage });
         }
@@ -249,10 +248,12 @@ impl StorageActor {
         }
         if let Some((id, slot)) = known.and_then(|id| Some((id, self.slots.get_mut(id)?))) {
             let bounds = slot.log.bounds(slot.high_watermark.get());
+            // A restarted partition actor has forgotten its high watermark.
+            slot.commits.distrust_below(bounds.log_end);
             let same = slot.topic_id == msg.spec.topic_id;
             slot.partition = Arc::clone(&msg.partition);
             slot.high_watermark = Arc::clone(&msg.high_watermark);
-            return self.send_attached(&*msg.partition, same.then_some((id, bounds)));
+            return self.send_attached(&*msg.partition, same.then_some(AttachedLog { id, bounds }));
         }
         if let Some(later) = self.opening.get_mut(name) {
             *later = Some(msg);
@@ -371,8 +372,11 @@ impl StorageActor {
         self.write_all_out();
         // A failed write may have taken the directory offline just now.
         let good = !std::mem::replace(&mut self.closed, true) && self.opening.is_empty();
-        let closing =
-            |slot: Slot| Closing { log: slot.log, high_watermark: slot.high_watermark.get() };
+        let closing = |slot: Slot| Closing {
+            log: slot.log,
+            high_watermark: slot.high_watermark.get(),
+            commits: slot.commits,
+        };
         let logs = self.slots.drain().0.into_iter().map(closing).collect();
         self.push_job(Job::Close(logs, good, msg.0));
     }

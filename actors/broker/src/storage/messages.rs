@@ -14,6 +14,7 @@ use ottla_runtime::ReplyPort;
 use ottla_wire::base::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::record::Records;
 
+use super::commit_evidence::CommitEvidence;
 use super::events::LogOwner;
 use super::offload::{OffloadJob, OffloadResult};
 use super::replies::{
@@ -292,6 +293,7 @@ pub(super) struct Closing {
     pub(super) log: PartitionLog,
     /// The high watermark, if known.
     pub(super) high_watermark: Option<Offset>,
+    pub(super) commits: CommitEvidence,
 }
 
 /// A job queue. Jobs wait only for others in the same lane.

@@ -16,6 +16,7 @@
 //! out, and cores reject what they cannot do now.
 
 mod append;
+mod commit_evidence;
 mod corruption;
 mod data;
 mod dir;

@@ -8,6 +8,7 @@ use ottla_runtime::serial;
 use ottla_wire::base::{HashMap, Offset, TopicId, TopicPartition};
 
 use super::Waiting;
+use super::commit_evidence::CommitEvidence;
 use super::events::{LogAppended, LogFollowed, LogOwner};
 use super::follow::FollowLog;
 use super::handles::HandleUse;
@@ -22,6 +23,7 @@ pub(super) struct Slot {
     pub(super) topic_id: TopicId,
     pub(super) partition: Arc<dyn LogOwner>,
     pub(super) high_watermark: Arc<HighWatermark>,
+    pub(super) commits: CommitEvidence,
     /// Whether an fsync is in flight; at most one per log.
     pub(super) flushing: bool,
     /// Whether another fsync must follow the one in flight.
@@ -81,6 +83,7 @@ impl Slot {
             topic_id,
             partition,
             high_watermark,
+            commits: CommitEvidence::default(),
             flushing: false,
             flush_again: false,
             waiting: VecDeque::new(),

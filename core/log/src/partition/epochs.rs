@@ -48,6 +48,7 @@ impl LeaderEpochCache {
             self.entries.pop();
         }
         self.entries.push(EpochEntry { epoch, start_offset });
+        self.check();
         true
     }
 
@@ -95,8 +96,17 @@ impl LeaderEpochCache {
             if let Some(entry) = self.entries.first_mut() {
                 entry.start_offset = start_offset;
             }
+            self.check();
         }
         changed
+    }
+
+    /// Asserts the invariant that lookups rely on: epochs and start offsets only rise. Only debug
+    /// builds check, because it visits every entry.
+    fn check(&self) {
+        let rises =
+            |a: &EpochEntry, b: &EpochEntry| a.epoch < b.epoch && a.start_offset < b.start_offset;
+        debug_assert!(self.entries.is_sorted_by(rises), "epochs do not rise: {:?}", self.entries);
     }
 }
 

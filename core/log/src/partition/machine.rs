@@ -4,6 +4,9 @@
 //! ([`PartitionMachine::admit`]) or a read ([`PartitionMachine::plan_read`]), lets the storage
 //! actor do the work, and reports the outcome ([`PartitionMachine::on_appended`]). Replies of type
 //! `A` and watchers of type `W` are parked here and come back as [`Output`]s, each exactly once.
+//!
+//! The machine asserts invariants of the state that it derives itself. A [`Leadership`] is decided
+//! by whichever node is the controller, so an inconsistent one must not cause a panic here.
 
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 
@@ -28,6 +31,46 @@ pub enum Output<A, W> {
         /// Why the long poll is woken.
         reason: WakeReason,
     },
+    /// Send an ISR change to the controller, and report its response to
+    /// [`PartitionMachine::on_isr_response`]. No other change is proposed until then.
+    ProposeIsr(IsrProposal),
+}
+
+/// An ISR change that the leader proposes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IsrProposal {
+    /// The leader epoch in which the change is proposed.
+    pub leader_epoch: LeaderEpoch,
+    /// The current ISR.
+    pub from: Vec<BrokerId>,
+    /// The proposed ISR.
+    pub to: Vec<BrokerId>,
+    /// The broker epoch of the follower that joins; `None` if the ISR shrinks.
+    pub joining_epoch: Option<i64>,
+}
+
+/// An acks=all reply that is due once the high watermark reaches an offset.
+#[derive(Debug)]
+pub struct PendingAck<A> {
+    /// The offset after the last record appended.
+    pub required: Offset,
+    /// When the request times out, in monotonic milliseconds.
+    pub deadline_ms: u64,
+    /// The reply handle.
+    pub port: A,
+}
+
+/// A long poll that waits for records.
+#[derive(Debug)]
+pub struct LongPoll<W> {
+    /// The offset up to which the request has read the partition.
+    pub seen: Offset,
+    /// When the wait ends, in monotonic milliseconds.
+    pub deadline_ms: u64,
+    /// The request that waits.
+    pub request: RequestId,
+    /// The watcher to wake.
+    pub watcher: W,
 }
 
 /// Why a long poll is woken.
@@ -62,6 +105,20 @@ pub struct Leadership {
     pub isr: Vec<BrokerId>,
 }
 
+impl Leadership {
+    /// Whether the leader, if there is one, is in the ISR, and the ISR is within the replicas.
+    #[must_use]
+    pub fn is_consistent(&self) -> bool {
+        self.allows_isr(&self.isr)
+    }
+
+    /// Whether `isr` contains the leader, if there is one, and only replicas.
+    pub(super) fn allows_isr(&self, isr: &[BrokerId]) -> bool {
+        (self.leader.0 < 0 || isr.contains(&self.leader))
+            && isr.iter().all(|id| self.replicas.contains(id))
+    }
+}
+
 /// The topic settings that a partition machine needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionRules {
@@ -91,11 +148,15 @@ pub struct LogBounds {
 }
 
 impl LogBounds {
+    fn is_ordered(self) -> bool {
+        self.log_start <= self.high_watermark && self.high_watermark <= self.log_end
+    }
+
     /// Asserts the invariant: log start offset, high watermark and log end offset are in order.
     pub(super) fn check(self) {
         let Self { log_start, high_watermark, log_end } = self;
         assert!(
-            log_start <= high_watermark && high_watermark <= log_end,
+            self.is_ordered(),
             "high watermark {high_watermark} is outside the log ({log_start} to {log_end})"
         );
     }
@@ -262,6 +323,7 @@ impl<A, W> PartitionMachine<A, W> {
             high_watermark: committed.clamp(bounds.log_start, bounds.log_end),
             ..bounds
         };
+        self.bounds.check();
         self.begin_leading();
         self.advance_high_watermark(out);
     }
@@ -300,6 +362,7 @@ impl<A, W> PartitionMachine<A, W> {
         } else if let Some(leading) = self.role.leading() {
             leading.retain_followers(&self.leadership.replicas);
         }
+        assert_eq!(self.is_leader(), self.leadership.leader == self.local, "stale role");
         self.advance_high_watermark(out);
     }
 
@@ -387,7 +450,7 @@ impl<A, W> PartitionMachine<A, W> {
     pub fn on_appended(
         &mut self,
         effect: AppendEffect,
-        ack: Option<(Offset, u64, A)>,
+        ack: Option<PendingAck<A>>,
         out: &mut Vec<Output<A, W>>,
     ) {
         self.bounds.log_end = self.bounds.log_end.max(effect.log_end);
@@ -397,7 +460,9 @@ impl<A, W> PartitionMachine<A, W> {
         }
         wake(&mut self.followers, effect.log_end, WakeReason::Changed, out);
         self.advance_high_watermark(out);
-        let Some((required, deadline_ms, port)) = ack else { return };
+        debug_assert!(self.bounds.is_ordered(), "after an append: {:?}", self.bounds);
+        let Some(PendingAck { required, deadline_ms, port }) = ack else { return };
+        debug_assert!(required <= self.bounds.log_end, "an ack waits for unwritten {required}");
         if self.bounds.high_watermark >= required || Bug::AckBeforeCommit.is_planted() {
             out.push(Output::Acked { port, result: self.committed() });
         } else if let Err(port) = self.purgatory.park_ack(required, deadline_ms, port) {
@@ -461,32 +526,18 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Wakes the watcher `w` of `request` once records at or after `seen` become readable.
-    pub fn on_watch(
-        &mut self,
-        seen: Offset,
-        deadline_ms: u64,
-        request: RequestId,
-        w: W,
-        out: &mut Vec<Output<A, W>>,
-    ) {
+    /// Wakes a long poll once records that it has not seen become readable.
+    pub fn on_watch(&mut self, poll: LongPoll<W>, out: &mut Vec<Output<A, W>>) {
         let is_open = self.serves() || self.is_readable_follower();
-        let has_more = !is_open || seen < self.bounds.high_watermark;
-        watch(&mut self.purgatory, has_more, (seen, deadline_ms, request), w, out);
+        let has_more = !is_open || poll.seen < self.bounds.high_watermark;
+        watch(&mut self.purgatory, has_more, poll, out);
     }
 
     /// Like [`Self::on_watch`], for a follower: waits for the log end offset to advance, not the
     /// high watermark.
-    pub fn on_watch_end(
-        &mut self,
-        seen: Offset,
-        deadline_ms: u64,
-        request: RequestId,
-        w: W,
-        out: &mut Vec<Output<A, W>>,
-    ) {
-        let has_more = !self.serves() || seen < self.bounds.log_end;
-        watch(&mut self.followers, has_more, (seen, deadline_ms, request), w, out);
+    pub fn on_watch_end(&mut self, poll: LongPoll<W>, out: &mut Vec<Output<A, W>>) {
+        let has_more = !self.serves() || poll.seen < self.bounds.log_end;
+        watch(&mut self.followers, has_more, poll, out);
     }
 
     /// Removes and returns the watcher of a finished request, if it is still parked.
@@ -618,15 +669,14 @@ pub(super) fn wake<A, W>(
     }
 }
 
-/// Parks a watcher with its offset, deadline and request, or wakes it at once if there is more
-/// data.
+/// Parks a long poll, or wakes it at once if there is more data.
 fn watch<A, W>(
     parked: &mut Purgatory<A, W>,
     has_more: bool,
-    (seen, deadline_ms, request): (Offset, u64, RequestId),
-    watcher: W,
+    poll: LongPoll<W>,
     out: &mut Vec<Output<A, W>>,
 ) {
+    let LongPoll { seen, deadline_ms, request, watcher } = poll;
     if has_more {
         out.push(Output::Wake { watcher, reason: WakeReason::Changed });
     } else if let Err(watcher) = parked.park_watcher(seen, deadline_ms, request, watcher) {

@@ -35,12 +35,20 @@ fn read(offset: i64, epoch: i32) -> ReadRequest {
     }
 }
 
+fn poll(seen: Offset, deadline_ms: u64, request: RequestId, watcher: u32) -> LongPoll<u32> {
+    LongPoll { seen, deadline_ms, request, watcher }
+}
+
 #[test]
 fn a_single_replica_commits_what_it_has() {
     let mut machine = opened(&[1], 1);
     assert_eq!(machine.bounds().high_watermark, Offset(20));
     let mut out = Vec::new();
-    machine.on_appended(appended(23), Some((Offset(23), 1000, 7)), &mut out);
+    machine.on_appended(
+        appended(23),
+        Some(PendingAck { required: Offset(23), deadline_ms: 1000, port: 7 }),
+        &mut out,
+    );
     assert_eq!(out, [Output::Acked { port: 7, result: Ok(()) }]);
     assert_eq!(machine.bounds().high_watermark, Offset(23));
 }
@@ -61,8 +69,16 @@ fn acks_all_wait_for_followers_or_the_deadline() {
     let mut machine = opened(&[1, 2], 1);
     assert_eq!(machine.bounds().high_watermark, Offset(15));
     let mut out = Vec::new();
-    machine.on_appended(appended(21), Some((Offset(21), 1000, 1)), &mut out);
-    machine.on_appended(appended(22), Some((Offset(22), 500, 2)), &mut out);
+    machine.on_appended(
+        appended(21),
+        Some(PendingAck { required: Offset(21), deadline_ms: 1000, port: 1 }),
+        &mut out,
+    );
+    machine.on_appended(
+        appended(22),
+        Some(PendingAck { required: Offset(22), deadline_ms: 500, port: 2 }),
+        &mut out,
+    );
     assert!(out.is_empty());
     assert!(machine.next_deadline().is_some_and(|at| at <= 500));
     machine.on_tick(Tick::at(500), &mut out);
@@ -109,9 +125,9 @@ fn reads_stay_inside_the_log_and_below_the_high_watermark() {
 fn watchers_hear_of_data_once() {
     let mut machine = opened(&[1], 1);
     let mut out = Vec::new();
-    machine.on_watch(Offset(20), 500, RequestId(1), 1, &mut out);
-    machine.on_watch(Offset(20), 900, RequestId(2), 2, &mut out);
-    machine.on_watch(Offset(12), 900, RequestId(3), 3, &mut out);
+    machine.on_watch(poll(Offset(20), 500, RequestId(1), 1), &mut out);
+    machine.on_watch(poll(Offset(20), 900, RequestId(2), 2), &mut out);
+    machine.on_watch(poll(Offset(12), 900, RequestId(3), 3), &mut out);
     assert_eq!(out, [Output::Wake { watcher: 3, reason: WakeReason::Changed }]);
     out.clear();
     machine.on_tick(Tick::at(600), &mut out);
@@ -130,15 +146,15 @@ fn a_watcher_goes_with_its_request() {
     let mut machine = opened(&[1], 1);
     let mut out = Vec::new();
     for request in 0..50 {
-        machine.on_watch(Offset(20), 500, RequestId(request), 1, &mut out);
+        machine.on_watch(poll(Offset(20), 500, RequestId(request), 1), &mut out);
     }
     for request in (0..50).rev() {
         assert_eq!(machine.on_request_finished(RequestId(request)), Some(1));
         assert_eq!(machine.on_request_finished(RequestId(request)), None);
     }
     // A request that watches twice is woken once.
-    machine.on_watch(Offset(20), 500, RequestId(7), 1, &mut out);
-    machine.on_watch(Offset(20), 500, RequestId(7), 2, &mut out);
+    machine.on_watch(poll(Offset(20), 500, RequestId(7), 1), &mut out);
+    machine.on_watch(poll(Offset(20), 500, RequestId(7), 2), &mut out);
     assert_eq!((machine.parked(), out.len()), ((0, 1), 0));
     machine.on_appended(appended(21), None, &mut out);
     assert_eq!((machine.parked(), out.len()), ((0, 0), 1));
@@ -149,7 +165,7 @@ fn a_watcher_goes_with_its_request() {
 fn what_a_follower_commits_counts_in_bytes() {
     let mut machine = opened(&[1, 2], 1);
     let mut out = Vec::new();
-    machine.on_watch(Offset(15), 500, RequestId(1), 1, &mut out);
+    machine.on_watch(poll(Offset(15), 500, RequestId(1), 1), &mut out);
     machine.on_appended(appended(22), None, &mut out);
     machine.on_appended(appended(25), None, &mut out);
     machine.on_appended(appended(26), None, &mut out);
@@ -163,8 +179,12 @@ fn what_a_follower_commits_counts_in_bytes() {
 fn a_lost_log_releases_everyone() {
     let mut machine = opened(&[1, 2], 1);
     let mut out = Vec::new();
-    machine.on_appended(appended(21), Some((Offset(21), 1000, 1)), &mut out);
-    machine.on_watch(Offset(15), 900, RequestId(2), 2, &mut out);
+    machine.on_appended(
+        appended(21),
+        Some(PendingAck { required: Offset(21), deadline_ms: 1000, port: 1 }),
+        &mut out,
+    );
+    machine.on_watch(poll(Offset(15), 900, RequestId(2), 2), &mut out);
     machine.on_log_failed(&mut out);
     assert_eq!(out.len(), 2);
     assert_eq!(machine.admit(1), Err(PartitionError::StorageError));
@@ -227,14 +247,18 @@ impl Play {
                 }
                 self.end += records;
                 let deadline = self.now.monotonic_ms + u64::from(*timeout);
-                let ack = acks_all.then(|| (Offset(self.end), deadline, self.next()));
+                let ack = acks_all.then(|| PendingAck {
+                    required: Offset(self.end),
+                    deadline_ms: deadline,
+                    port: self.next(),
+                });
                 self.machine.on_appended(appended(self.end), ack, out);
             }
             Step::Watch { timeout } => {
                 let deadline = self.now.monotonic_ms + u64::from(*timeout);
                 let id = self.next();
                 let seen = self.machine.bounds().high_watermark;
-                self.machine.on_watch(seen, deadline, RequestId(id.into()), id, out);
+                self.machine.on_watch(poll(seen, deadline, RequestId(id.into()), id), out);
             }
             Step::Follow(ahead) => {
                 self.follower = (self.follower + ahead).min(self.end);
@@ -283,6 +307,7 @@ proptest! {
                 play.completed.push(match output {
                     Output::Acked { port, .. } => port,
                     Output::Wake { watcher, .. } => watcher,
+                    Output::ProposeIsr(change) => panic!("no step proposes {change:?}"),
                 });
             }
             let bounds = play.machine.bounds();

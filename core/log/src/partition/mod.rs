@@ -35,15 +35,15 @@ pub use error::PartitionError;
 pub use fetch_session::{FetchRequestPartition, FetchedState, TopicRef, dedup_partitions};
 pub use follower_session::{FollowerSession, ReadAction};
 pub use machine::{
-    AppendEffect, Isolation, Leadership, LogBounds, Output, PartitionMachine, PartitionRules,
-    ReadPlan, ReadRequest, WakeReason,
+    AppendEffect, Isolation, IsrProposal, Leadership, LogBounds, LongPoll, Output,
+    PartitionMachine, PartitionRules, PendingAck, ReadPlan, ReadRequest, WakeReason,
 };
 pub(crate) use producer_snapshot::encode_snapshot;
 pub use producer_snapshot::{SnapshotError, decode_snapshot};
 pub use producers::{BatchMetadata, ProducerState, ProducerStates, SequenceError};
 pub(crate) use producers::{ProducerBatch, ProducerUndo, SequenceVerdict};
 pub use purgatory::{DEFAULT_MAX_WAITERS, RequestId};
-pub use replicas::IsrProposal;
+pub use replicas::ReplicaProgress;
 pub use session_cache::{
     FetchConclusion, FetchContext, FetchSessions, SessionError, SessionKind, SessionRequest,
 };

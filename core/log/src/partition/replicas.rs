@@ -5,16 +5,18 @@ use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 
 use super::Leadership;
 use super::error::PartitionError;
-use super::machine::{LogState, Output, PartitionMachine, WakeReason, wake};
+use super::machine::{IsrProposal, LogState, Output, PartitionMachine, WakeReason, wake};
 use super::role::Role;
 
-/// An ISR change that the leader proposes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IsrProposal {
-    /// The current ISR.
-    pub from: Vec<BrokerId>,
-    /// The proposed ISR.
-    pub to: Vec<BrokerId>,
+/// A follower's log after an append or a truncation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaProgress {
+    /// The follower's log start offset.
+    pub log_start: Offset,
+    /// The follower's log end offset.
+    pub log_end: Offset,
+    /// The leader's high watermark; -1 if unknown.
+    pub committed: Offset,
 }
 
 impl<A, W> PartitionMachine<A, W> {
@@ -40,14 +42,10 @@ impl<A, W> PartitionMachine<A, W> {
             && leadership.epoch >= self.leadership.epoch
     }
 
-    /// Updates a follower's bounds after an append or truncation; `committed` is the leader's high
-    /// watermark.
-    pub fn on_replicated(
-        &mut self,
-        (log_start, log_end): (Offset, Offset),
-        committed: Offset,
-        out: &mut Vec<Output<A, W>>,
-    ) {
+    /// Updates a follower's bounds after an append or truncation.
+    pub fn on_replicated(&mut self, progress: ReplicaProgress, out: &mut Vec<Output<A, W>>) {
+        assert!(!self.is_leader(), "a leader's log was changed as a follower's");
+        let ReplicaProgress { log_start, log_end, committed } = progress;
         let before = self.bounds.high_watermark;
         self.bounds.log_start = log_start;
         self.bounds.log_end = log_end;
@@ -93,24 +91,25 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Returns an ISR expansion to propose if follower `id`, which has just fetched, has caught up.
-    /// Only this follower is considered: the offsets of others may predate a crash in which they
-    /// lost data.
+    /// Proposes an ISR expansion if follower `id`, which has just fetched, has caught up. Only this
+    /// follower is considered: the offsets of others may predate a crash in which they lost data.
     ///
     /// From then on the follower counts towards the high watermark, as the controller may commit
-    /// the change before this broker learns of it. Returns `None` while a proposal is in flight.
-    pub fn maybe_expand_isr(&mut self, id: BrokerId) -> Option<IsrProposal> {
+    /// the change before this broker learns of it. Does nothing while a proposal is in flight.
+    pub fn maybe_expand_isr(
+        &mut self,
+        id: BrokerId,
+        broker_epoch: i64,
+        out: &mut Vec<Output<A, W>>,
+    ) {
         let committed = self.bounds.high_watermark;
-        let Role::Leading(leading) = &mut self.role else { return None };
-        if leading.has_pending_isr_change()
-            || !leading.can_join_isr(id, &self.leadership, committed)
+        let Role::Leading(leading) = &self.role else { return };
+        if !leading.has_pending_isr_change()
+            && leading.can_join_isr(id, &self.leadership, committed)
         {
-            return None;
+            let to = self.leadership.isr.iter().copied().chain([id]).collect();
+            self.propose_isr(to, Some(broker_epoch), out);
         }
-        let from = self.leadership.isr.clone();
-        let to = from.iter().copied().chain([id]).collect();
-        leading.set_pending_isr_change(Some(vec![id]));
-        Some(IsrProposal { from, to })
     }
 
     /// Handles a follower's fetch at `log_end`, which shows that it has all earlier records.
@@ -122,7 +121,9 @@ impl<A, W> PartitionMachine<A, W> {
         out: &mut Vec<Output<A, W>>,
     ) {
         let end = self.bounds.log_end;
-        if self.leadership.replicas.contains(&id)
+        // Any client can claim a replica id, including the leader's own.
+        if id != self.local
+            && self.leadership.replicas.contains(&id)
             && let Some(leading) = self.role.leading()
         {
             leading.record_fetch(now.monotonic_ms, id, log_end, end);
@@ -130,36 +131,54 @@ impl<A, W> PartitionMachine<A, W> {
         self.update_follower_offset(id, log_end, out);
     }
 
-    /// Returns an ISR shrink to propose if any followers have lagged for more than `max_lag_ms`, so
-    /// that they stop delaying commits. Returns `None` while a proposal is in flight.
-    pub fn maybe_shrink_isr(&mut self, now: Tick, max_lag_ms: u64) -> Option<IsrProposal> {
-        let from = self.leadership.isr.clone();
-        let (local, end) = (self.leadership.leader, self.bounds.log_end);
-        let leading = self.role.leading().filter(|leading| !leading.has_pending_isr_change())?;
-        let followers = from.iter().copied().filter(|id| *id != local);
-        let lagging = leading.lagging(followers, (now.monotonic_ms, end), max_lag_ms);
-        if lagging.is_empty() {
-            return None;
+    /// Proposes an ISR shrink if any followers have lagged for more than `max_lag_ms`, so that they
+    /// stop delaying commits. Does nothing while a proposal is in flight.
+    pub fn maybe_shrink_isr(&mut self, now: Tick, max_lag_ms: u64, out: &mut Vec<Output<A, W>>) {
+        let leading = self.role.leading().filter(|leading| !leading.has_pending_isr_change());
+        let Some(leading) = leading else { return };
+        let followers = self.leadership.isr.iter().copied().filter(|id| *id != self.local);
+        let lagging = leading.lagging(followers, now.monotonic_ms, self.bounds.log_end, max_lag_ms);
+        if !lagging.is_empty() {
+            self.propose_isr_without(&lagging, out);
         }
-        leading.set_pending_isr_change(Some(Vec::new()));
-        let to = from.iter().copied().filter(|id| !lagging.contains(id)).collect();
-        Some(IsrProposal { from, to })
     }
 
-    /// Returns an ISR shrink to propose for follower `id`, which has stopped fetching, if it delays
-    /// commits and the rest of the ISR is large enough. Returns `None` while a proposal is in
-    /// flight.
-    pub fn maybe_remove_stalled_follower(&mut self, id: BrokerId) -> Option<IsrProposal> {
+    /// Proposes an ISR shrink for follower `id`, which has stopped fetching, if it delays commits
+    /// and the rest of the ISR is large enough. Does nothing while a proposal is in flight.
+    pub fn maybe_remove_stalled_follower(&mut self, id: BrokerId, out: &mut Vec<Output<A, W>>) {
         let is_spare =
             self.leadership.isr.contains(&id) && self.isr_size() > self.effective_min_isr();
-        let leading = self.role.leading().filter(|leading| !leading.has_pending_isr_change())?;
-        if !is_spare || !leading.waits_for(id, self.bounds.log_end) {
-            return None;
+        let Role::Leading(leading) = &self.role else { return };
+        if is_spare
+            && !leading.has_pending_isr_change()
+            && leading.waits_for(id, self.bounds.log_end)
+        {
+            self.propose_isr_without(&[id], out);
         }
-        leading.set_pending_isr_change(Some(Vec::new()));
-        let from = self.leadership.isr.clone();
-        let to = from.iter().copied().filter(|other| *other != id).collect();
-        Some(IsrProposal { from, to })
+    }
+
+    fn propose_isr_without(&mut self, leaving: &[BrokerId], out: &mut Vec<Output<A, W>>) {
+        let to = self.leadership.isr.iter().copied().filter(|id| !leaving.contains(id)).collect();
+        self.propose_isr(to, None, out);
+    }
+
+    fn propose_isr(
+        &mut self,
+        to: Vec<BrokerId>,
+        joining_epoch: Option<i64>,
+        out: &mut Vec<Output<A, W>>,
+    ) {
+        let leadership = &self.leadership;
+        assert!(
+            leadership.allows_isr(&to) || !leadership.is_consistent(),
+            "ISR {to:?} lacks the leader or exceeds the replicas of {leadership:?}"
+        );
+        let Some(leading) = self.role.leading() else { return };
+        assert!(!leading.has_pending_isr_change(), "two ISR changes in flight");
+        let (leader_epoch, from) = (leadership.epoch, leadership.isr.clone());
+        let joining = to.iter().copied().filter(|id| !from.contains(id)).collect();
+        leading.set_pending_isr_change(Some(joining));
+        out.push(Output::ProposeIsr(IsrProposal { leader_epoch, from, to, joining_epoch }));
     }
 
     /// Handles the controller's response to an ISR proposal made in `epoch`. If it was accepted,

@@ -1,8 +1,8 @@
 //! Tests of ISR changes and the high watermark on a leader and its followers.
 
 use super::super::{
-    AppendEffect, Isolation, Leadership, LogBounds, Output, PartitionMachine, PartitionRules,
-    ReadRequest, RequestId, WakeReason,
+    AppendEffect, Isolation, Leadership, LogBounds, LongPoll, Output, PartitionMachine,
+    PartitionRules, PendingAck, ReadRequest, RequestId, WakeReason,
 };
 use super::*;
 
@@ -15,8 +15,33 @@ fn leadership(leader: i32, epoch: i32, isr: &[BrokerId]) -> Leadership {
     Leadership { leader, epoch, replicas: IDS.into(), isr: isr.into() }
 }
 
+/// The ISR change that `step` proposes, if any.
+fn proposal(step: impl FnOnce(&mut Vec<Output<u32, u32>>)) -> Option<IsrProposal> {
+    let mut out = Vec::new();
+    step(&mut out);
+    assert!(out.len() <= 1, "{out:?}");
+    out.pop().map(|output| match output {
+        Output::ProposeIsr(change) => change,
+        other => panic!("{other:?} is no proposal"),
+    })
+}
+
 fn proposed(machine: &mut Machine, id: BrokerId) -> Option<Vec<BrokerId>> {
-    machine.maybe_expand_isr(id).map(|change| change.to)
+    let change = proposal(|out| machine.maybe_expand_isr(id, 42, out))?;
+    assert_eq!((change.leader_epoch, change.joining_epoch), (machine.leader_epoch(), Some(42)));
+    Some(change.to)
+}
+
+fn shrunk(machine: &mut Machine, now_ms: u32) -> Option<IsrProposal> {
+    proposal(|out| machine.maybe_shrink_isr(Tick::at(now_ms), 500, out))
+}
+
+fn stalled(machine: &mut Machine, id: BrokerId) -> Option<IsrProposal> {
+    proposal(|out| machine.maybe_remove_stalled_follower(id, out))
+}
+
+fn progress(log_end: i64, committed: i64) -> ReplicaProgress {
+    ReplicaProgress { log_start: Offset(0), log_end: Offset(log_end), committed: Offset(committed) }
 }
 
 /// Broker 1, with a log of ten records of which five are committed.
@@ -33,6 +58,10 @@ fn append(machine: &mut Machine, log_end: i64) -> Vec<Output<u32, u32>> {
     let mut out = Vec::new();
     machine.on_appended(effect, None, &mut out);
     out
+}
+
+fn poll(seen: Offset, deadline_ms: u64, request: RequestId, watcher: u32) -> LongPoll<u32> {
+    LongPoll { seen, deadline_ms, request, watcher }
 }
 
 #[test]
@@ -77,14 +106,14 @@ fn nothing_is_committed_while_too_few_are_in_sync() {
 fn a_waiting_follower_hears_of_what_is_not_committed() {
     let mut machine = opened(leadership(1, 3, &IDS), 2);
     let mut out = Vec::new();
-    machine.on_watch_end(Offset(10), 1_000, RequestId(1), 7, &mut out);
-    machine.on_watch(Offset(5), 1_000, RequestId(2), 8, &mut out);
+    machine.on_watch_end(poll(Offset(10), 1_000, RequestId(1), 7), &mut out);
+    machine.on_watch(poll(Offset(5), 1_000, RequestId(2), 8), &mut out);
     assert!(out.is_empty());
     assert_eq!(
         append(&mut machine, 11),
         [Output::Wake { watcher: 7, reason: WakeReason::Changed }]
     );
-    machine.on_watch_end(Offset(11), 1_000, RequestId(3), 9, &mut out);
+    machine.on_watch_end(poll(Offset(11), 1_000, RequestId(3), 9), &mut out);
     assert_eq!(machine.next_deadline().map(|at| at <= 1_000), Some(true));
     machine.on_tick(Tick::at(1_000), &mut out);
     let expired = |watcher| Output::Wake { watcher, reason: WakeReason::Expired };
@@ -97,9 +126,9 @@ fn a_follower_takes_the_high_watermark_of_its_leader() {
     let mut out = Vec::new();
     assert_eq!(machine.check_following(LeaderEpoch(3)), Ok(()));
     assert!(machine.check_following(LeaderEpoch(2)).is_err());
-    machine.on_replicated((Offset(0), Offset(12)), Offset(20), &mut out);
+    machine.on_replicated(progress(12, 20), &mut out);
     assert_eq!(machine.bounds().high_watermark, Offset(12));
-    machine.on_replicated((Offset(0), Offset(8)), Offset(4), &mut out);
+    machine.on_replicated(progress(8, 4), &mut out);
     assert_eq!(machine.bounds().high_watermark, Offset(8), "truncation lowers the high watermark");
     machine.on_leadership(leadership(1, 4, &IDS), &mut Vec::new());
     assert!(machine.check_following(LeaderEpoch(4)).is_err());
@@ -142,9 +171,9 @@ fn consumers_read_of_a_copy_what_is_committed() {
 
     // A caught-up consumer waits until the leader reports a higher high watermark.
     let mut out = Vec::new();
-    machine.on_watch(Offset(5), 9_000, RequestId(1), 7, &mut out);
+    machine.on_watch(poll(Offset(5), 9_000, RequestId(1), 7), &mut out);
     assert_eq!(out, []);
-    machine.on_replicated((Offset(0), Offset(12)), Offset(8), &mut out);
+    machine.on_replicated(progress(12, 8), &mut out);
     assert_eq!(out, [Output::Wake { watcher: 7, reason: WakeReason::Changed }]);
 
     machine.set_lease_expired(true, &mut out);
@@ -156,16 +185,16 @@ fn a_follower_that_lags_leaves_after_a_while() {
     let at = Tick::at;
     let mut machine = opened(leadership(1, 3, &IDS), 1);
     let out = &mut Vec::new();
-    assert_eq!(machine.maybe_shrink_isr(at(1_000), 500), None, "new followers get a grace period");
+    assert_eq!(shrunk(&mut machine, 1_000), None, "new followers get a grace period");
     machine.on_follower_fetch(at(1_400), IDS[1], Offset(10), out);
     // Broker 3 is always slightly behind, but reaches the log end offset of its previous fetch.
     machine.on_follower_fetch(at(1_400), IDS[2], Offset(8), out);
     append(&mut machine, 12);
     machine.on_follower_fetch(at(1_700), IDS[2], Offset(10), out);
-    assert_eq!(machine.maybe_shrink_isr(at(1_800), 500), None);
-    let change = machine.maybe_shrink_isr(at(1_901), 500).expect("the followers lag");
+    assert_eq!(shrunk(&mut machine, 1_800), None);
+    let change = shrunk(&mut machine, 1_901).expect("the followers lag");
     assert_eq!((change.from, change.to), (IDS.to_vec(), vec![IDS[0]]));
-    assert_eq!(machine.maybe_shrink_isr(at(9_000), 500), None, "one at a time");
+    assert_eq!(shrunk(&mut machine, 9_000), None, "one at a time");
 }
 
 #[test]
@@ -185,7 +214,11 @@ fn who_may_have_lost_the_lead_takes_nothing_until_it_knows() {
     let mut machine = opened(leadership(1, 3, &IDS), 2);
     let mut out = Vec::new();
     let effect = AppendEffect { log_end: Offset(11), log_start: Offset(0), bytes: 10 };
-    machine.on_appended(effect, Some((Offset(11), 1_000, 7)), &mut out);
+    machine.on_appended(
+        effect,
+        Some(PendingAck { required: Offset(11), deadline_ms: 1_000, port: 7 }),
+        &mut out,
+    );
     assert_eq!(out, []);
     machine.set_lease_expired(true, &mut out);
     assert_eq!(out, [Output::Acked { port: 7, result: Err(PartitionError::LEADER_UNKNOWN) }]);
@@ -215,18 +248,25 @@ fn the_end_is_told_once_a_new_leader_knows_what_is_committed() {
 fn a_follower_that_stopped_fetching_leaves_if_that_lets_records_be_committed() {
     for (least, left) in [(2, Some(IDS[..2].to_vec())), (3, None)] {
         let mut machine = opened(leadership(1, 3, &IDS), least);
-        assert_eq!(
-            machine.maybe_remove_stalled_follower(IDS[2]),
-            None,
-            "the follower has not fetched yet"
-        );
+        assert_eq!(stalled(&mut machine, IDS[2]), None, "the follower has not fetched yet");
         machine.on_follower_fetch(Tick::at(1_000), IDS[2], Offset(10), &mut Vec::new());
-        assert_eq!(
-            machine.maybe_remove_stalled_follower(IDS[2]),
-            None,
-            "the follower delays no commit"
-        );
+        assert_eq!(stalled(&mut machine, IDS[2]), None, "the follower delays no commit");
         append(&mut machine, 12);
-        assert_eq!(machine.maybe_remove_stalled_follower(IDS[2]).map(|change| change.to), left);
+        assert_eq!(stalled(&mut machine, IDS[2]).map(|change| change.to), left);
     }
+}
+
+#[test]
+fn a_fetch_under_the_leaders_own_id_cannot_remove_it_from_the_isr() {
+    let mut machine = opened(leadership(1, 3, &IDS), 1);
+    machine.on_follower_fetch(Tick::at(1_000), IDS[0], Offset(3), &mut Vec::new());
+    assert_eq!(stalled(&mut machine, IDS[0]), None);
+}
+
+#[test]
+fn inconsistent_metadata_causes_no_panic() {
+    let isr = [IDS[0], IDS[1], BrokerId(9)];
+    let mut machine = opened(leadership(1, 3, &isr), 1);
+    machine.on_follower_fetch(Tick::at(1_000), IDS[2], Offset(10), &mut Vec::new());
+    assert_eq!(proposed(&mut machine, IDS[2]), Some([&isr[..], &IDS[2..]].concat()));
 }

@@ -105,7 +105,8 @@ impl Leading {
     pub(super) fn lagging(
         &mut self,
         isr: impl Iterator<Item = BrokerId>,
-        (now_ms, log_end): (u64, Offset),
+        now_ms: u64,
+        log_end: Offset,
         max_lag_ms: u64,
     ) -> Vec<BrokerId> {
         let mut lags = |id: &BrokerId| {

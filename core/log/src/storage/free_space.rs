@@ -192,6 +192,11 @@ impl SpaceGuard {
         self.space().is_none_or(|space| space.free / 2 > bytes.saturating_add(self.rules.min_free))
     }
 
+    /// Whether `bytes` can be written without reaching the minimum.
+    pub(super) fn has_room_for(&self, bytes: u64) -> bool {
+        self.space().is_none_or(|space| space.free > bytes.saturating_add(self.rules.min_free))
+    }
+
     /// Grows the reserve file to its configured size if there is enough space, or shrinks it if it
     /// is too large. Blocks.
     pub(super) fn refill(&self) {

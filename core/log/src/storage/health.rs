@@ -162,6 +162,11 @@ impl DirHealth {
         self.space_guard.get().is_none_or(|guard| guard.can_spare(bytes))
     }
 
+    /// Whether `bytes` can be written without reaching the free space limit.
+    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+        self.space_guard.get().is_none_or(|guard| guard.has_room_for(bytes))
+    }
+
     /// Records that a write failed with a transient error.
     fn on_write_rejected(&self, class: ErrorClass, error: &StorageError) {
         if class == ErrorClass::Full {

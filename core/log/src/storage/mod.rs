@@ -11,6 +11,7 @@
 //!   meta.properties                         the owning cluster and node
 //!   ottla.directories                       the path of each log directory at the last start
 //!   ottla.reserve                           space released for broker writes on a full disk
+//!   ottla.unconfirmed                       partitions whose checkpointed high watermark may lag
 //!   recovery-point-offset-checkpoint        each partition's last flushed offset
 //!   log-start-offset-checkpoint             each partition's log start offset
 //!   replication-offset-checkpoint           each partition's high watermark
@@ -19,7 +20,7 @@
 //!     00000000000000000000.index            offset -> position, sparse
 //!     00000000000000000000.timeindex        timestamp -> offset, sparse
 //!     00000000000000000042.snapshot         producer state (opaque here)
-//!     00000000000000000042.log.aside        a segment quarantined by recovery
+//!     00000000000000000042.log.aside        records that recovery or a truncation removed but kept
 //!     leader-epoch-checkpoint               the start offset of each leader epoch
 //!     partition.metadata                    the topic's id
 //!     ottla.moved                           the log directory that this log was moved to
@@ -74,7 +75,7 @@ pub use layer::{DiskCall, DiskLayer, FileCall};
 pub use log::{
     AppendActivity, Appended, ColdRange, ColdRead, DeleteJob, FlushJob, Log, LogEnv, LogState,
     OpenLog, Recovery, RecoveryProgress, ReserveJob, Retired, ScanDecision, ScanJob, ScanResult,
-    WriteBackJob,
+    Truncation, TruncationReason, WriteBackJob,
 };
 pub use metadata::{JoiningMark, MetadataFault, MetadataScan, drop_corrupt_prefix};
 pub use partition_log::{

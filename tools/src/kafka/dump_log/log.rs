@@ -15,7 +15,7 @@ use super::schemas::{
     KRAFT_VERSION, KRAFT_VOTERS, LEADER_CHANGE, SNAPSHOT_FOOTER, SNAPSHOT_HEADER,
 };
 use super::segment::{Segment, SegmentBatch};
-use super::{Options, absolute, base_offset};
+use super::{Options, absolute, base_offset, is_quarantined};
 use crate::kit::Progress;
 
 /// Non-consecutive offsets: the previous offset and the one found after it.
@@ -33,7 +33,9 @@ pub(super) fn dump(
     let max_bytes = u64::try_from(options.max_bytes).unwrap_or(0);
     let mut segment = Segment::open(path, max_bytes)?;
     let mut found_gaps = Gaps::new();
-    let (mut position, mut last_offset) = (0, -1);
+    // A quarantined tail starts in the middle of its log, which is no gap.
+    let first_offset = if is_quarantined(path) { base_offset(path)? } else { 0 };
+    let (mut position, mut last_offset) = (0, first_offset.saturating_sub(1));
     // If the dump goes to a terminal, it shows the progress itself.
     let total = (!io::stdout().is_terminal()).then(|| segment.end());
     let mut progress = Progress::of_bytes(total);

@@ -67,6 +67,21 @@ fn batches_are_a_line_each() {
 }
 
 #[test]
+fn a_quarantined_tail_is_dumped_like_a_segment() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut batch = BatchBuilder::new();
+    batch.push(990, None, Some(b"kept"), &[]);
+    let batch = batch.build(Offset(5), LeaderEpoch(2), Compression::None);
+    for suffix in ["aside", "aside.1", "aside.12"] {
+        let path = dir.path().join(format!("00000000000000000005.log.{suffix}"));
+        std::fs::write(&path, &batch).expect("written");
+        let [out, err] = dumped(&[path], &Options { print: true, deep: true, ..options() });
+        assert!(out.contains("| offset: 5 ") && out.ends_with(" payload: kept\n"), "{out}");
+        assert_eq!(err, "");
+    }
+}
+
+#[test]
 fn records_are_printed_and_gaps_reported() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = write_segment(dir.path());

@@ -38,7 +38,7 @@ fn spec() -> Spec {
             "files",
             Kind::Text,
             "f1,f2",
-            "The partition's files to dump: .log, .index, .timeindex, ...",
+            "The partition's files to dump: .log, .log.aside, .index, .timeindex, ...",
         )
         .required()
         .flag("print-data-log", "Print keys and values too.")
@@ -177,6 +177,7 @@ fn dump(
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let ending = name.rfind('.').and_then(|at| name.get(at + 1..));
         match ending {
+            _ if is_quarantined(path) => log::dump(path, options, &mut gaps, out)?,
             Some("log" | "checkpoint") => log::dump(path, options, &mut gaps, out)?,
             Some("index") => index::dump_offsets(path, options, &mut faults, out)?,
             Some("timeindex") => index::dump_times(path, options, &mut faults, out)?,
@@ -194,6 +195,14 @@ fn dump(
         }
     }
     Ok(())
+}
+
+/// Whether a file holds batches that a broker removed from a log but kept: `.log.aside[.N]`.
+fn is_quarantined(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.split_once(".log.aside").is_some_and(|(_, rest)| {
+        rest.is_empty() || rest.strip_prefix('.').is_some_and(|it| it.parse::<u64>().is_ok())
+    })
 }
 
 /// Parses the base offset from a segment file's name.

@@ -42,7 +42,7 @@ pub(super) async fn serve(
     }
     let sessions = &node.fetch_sessions.followers;
     let fetcher = request.header.client_id.as_deref().unwrap_or_default();
-    let mut open = match sessions.open((replica, fetcher), requested) {
+    let mut open = match sessions.open(replica, fetcher, requested) {
         Ok(open) => open,
         Err(error) => return reject(request, error.code()),
     };
@@ -60,7 +60,7 @@ pub(super) async fn serve(
         for (number, watcher) in open.ready.take() {
             open.session.on_new_data(number, watcher);
         }
-        let read = read(&node, &mut open, limits, version, (replica, &mut budget)).await;
+        let read = read(&node, &mut open, limits, version, replica, &mut budget).await;
         // The broker is stopping.
         let Some(found) = read else { return };
         partitions.extend(found);
@@ -127,7 +127,8 @@ async fn read(
     open: &mut OpenSession,
     limits: Limits,
     version: i16,
-    (replica, budget): (BrokerId, &mut Budget),
+    replica: BrokerId,
+    budget: &mut Budget,
 ) -> Option<Vec<PartitionResponse>> {
     let mut due = open.session.take_due();
     if due.is_empty() {

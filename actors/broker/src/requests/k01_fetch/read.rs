@@ -13,7 +13,7 @@ use ottla_wire::base::BrokerId;
 use super::super::targets::{self, Target};
 use super::Limits;
 use crate::node::Node;
-use crate::partition::messages::{Read, ReadAnyReplica, Unwatch, Watch};
+use crate::partition::messages::{Read, Unwatch, Watch};
 use crate::partition::{FetchWait, FetchWatcher, FollowerRead};
 use crate::storage::replies::ReadReply;
 
@@ -168,11 +168,9 @@ impl<'a> FetchRead<'a> {
                     targets::deliver(self.node, target, read);
                 }
                 None => {
-                    let read = Read { request, max_bytes, reply };
-                    match self.limits.allows_follower {
-                        true => targets::deliver(self.node, target, ReadAnyReplica(read)),
-                        false => targets::deliver(self.node, target, read),
-                    }
+                    let allows_follower = self.limits.allows_follower;
+                    let read = Read { request, max_bytes, allows_follower, reply };
+                    targets::deliver(self.node, target, read);
                 }
             }
         }

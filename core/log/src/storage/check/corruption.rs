@@ -8,7 +8,7 @@ use ottla_wire::base::Offset;
 
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
-use crate::storage::segment::{Part, SegmentScanner};
+use crate::storage::segment::{Part, ScanStart, SegmentScanner};
 use crate::storage::{Disk, OpenMode, Problem, StorageError};
 
 /// A range of offsets that cannot be read, and the cause.
@@ -67,7 +67,7 @@ pub(crate) fn find_corruption(
     let mut found = Found { corruptions: Vec::new(), end: None };
     for (base, len) in &segments {
         let next = segments.range(base.plus(1)..).next().map(|(next, _)| *next);
-        scan_segment(LogLocation { disk, dir }, *base, (*len, next), &mut found)?;
+        scan_segment(LogLocation { disk, dir }, *base, *len, next, &mut found)?;
     }
     Ok(found.corruptions)
 }
@@ -93,13 +93,14 @@ impl Found {
 fn scan_segment(
     location: LogLocation<'_>,
     base: Offset,
-    (len, next): (u64, Option<Offset>),
+    len: u64,
+    next: Option<Offset>,
     found: &mut Found,
 ) -> Result<(), StorageError> {
     let path = location.path(base, names::LOG);
     let file = location.open(base, names::LOG, OpenMode::Read)?;
     let size = u32::try_from(len).unwrap_or(u32::MAX);
-    let mut scanner = SegmentScanner::new(file, base, (0, base), size, next);
+    let mut scanner = SegmentScanner::new(file, base, ScanStart::of_segment(base), size, next);
     loop {
         let part = scanner.next().map_err(|error| StorageError::io("read", &path, error))?;
         match part {

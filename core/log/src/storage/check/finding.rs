@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use ottla_wire::base::{Offset, TopicPartition};
@@ -87,10 +88,14 @@ pub enum FindingKind {
         /// The number of such gaps in the log.
         count: usize,
     },
-    /// A segment that recovery has quarantined.
+    /// Records that recovery or a truncation removed from the log, but kept.
     Quarantined {
-        /// The segment's size in bytes.
+        /// The file that holds them.
+        file: PathBuf,
+        /// The file's size in bytes.
         bytes: u64,
+        /// The first and last offset; `None` if the file does not start with a valid batch.
+        offsets: Option<RangeInclusive<Offset>>,
     },
     /// A segment starts before the previous one ends.
     Overlap {
@@ -179,8 +184,13 @@ impl FindingKind {
                 "no action needed if the topic is or was compacted, or if you deleted segments: \
                  consumers skip the gap"
             }
-            Self::Quarantined { .. } => {
-                "inspect it with ottla dump-log; delete it if its records are not needed"
+            Self::Quarantined { file, .. } => {
+                return Cow::Owned(format!(
+                    "this may be the only copy. Produce again what the topic lacks, then delete \
+                     the file; it is also deleted with this replica. Read it with: ottla dump-log \
+                     --print-data-log --files {}",
+                    file.display()
+                ));
             }
             Self::Overlap { .. } => "keep the segment with more batches and move the other away",
             Self::NoIndex => "no action needed: the broker rebuilds it when it opens the log",
@@ -221,8 +231,12 @@ impl fmt::Display for FindingKind {
                 write!(f, "offsets {from} to {} are missing", next.0 - 1)?;
                 if *count > 1 { write!(f, ", and {} more gaps", count - 1) } else { Ok(()) }
             }
-            Self::Quarantined { bytes } => {
-                write!(f, "{bytes} bytes quarantined by recovery: they are not in the log")
+            Self::Quarantined { bytes, offsets, .. } => {
+                match offsets {
+                    Some(it) => write!(f, "offsets {} to {} ({bytes} bytes)", it.start(), it.end()),
+                    None => write!(f, "{bytes} bytes"),
+                }?;
+                f.write_str(" were truncated from the log and kept, as they may be committed")
             }
             Self::Overlap { expected, begins } => {
                 write!(f, "starts at offset {begins}, but the previous segment ends at {expected}")

@@ -9,7 +9,8 @@ use super::segment::{self, Indexes, Segment};
 use super::{CheckReport, Context, FindingKind, Severity};
 use crate::partition::decode_snapshot;
 use crate::storage::names::{self, FileKind, LEADER_EPOCH_CHECKPOINT};
-use crate::storage::{StorageError, read_leader_epochs, read_partition_metadata};
+use crate::storage::segment::Walk;
+use crate::storage::{OpenMode, StorageError, read_leader_epochs, read_partition_metadata};
 
 /// The largest snapshot that is read.
 const MAX_SNAPSHOT: usize = 256 << 20;
@@ -43,7 +44,7 @@ pub(super) fn check(
         checked.add(Severity::Warning, &path, FindingKind::Orphan);
     }
     for (name, bytes) in &files.aside {
-        checked.add(Severity::Warning, &dir.join(name), FindingKind::Quarantined { bytes: *bytes });
+        quarantined(context, &dir.join(name), *bytes, checked);
     }
     if let Some((_, end)) = range {
         snapshots(context, dir, &files, end, checked);
@@ -53,6 +54,19 @@ pub(super) fn check(
         checked.failed(dir, error);
     }
     range
+}
+
+fn quarantined(context: &Context<'_>, path: &Path, bytes: u64, checked: &mut CheckReport) {
+    let offsets = match context.disk.open(path, OpenMode::Read) {
+        Ok(file) => Walk::new(&*file, 0, u32::try_from(bytes).unwrap_or(u32::MAX)).offsets(),
+        Err(error) => {
+            let error = StorageError::io("open", path, error);
+            checked.add(Severity::Warning, path, FindingKind::Storage(error));
+            None
+        }
+    };
+    let kind = FindingKind::Quarantined { file: path.to_owned(), bytes, offsets };
+    checked.add(Severity::Warning, path, kind);
 }
 
 fn list(context: &Context<'_>, dir: &Path) -> Result<Files, StorageError> {

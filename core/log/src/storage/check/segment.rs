@@ -6,7 +6,7 @@ use ottla_wire::base::Offset;
 
 use super::{CheckReport, Context, FindingKind, Severity};
 use crate::storage::index::{IndexFile, LogLocation, OffsetEntry, TimeEntry};
-use crate::storage::segment::{Corruption, Part, SegmentScanner};
+use crate::storage::segment::{Corruption, Part, ScanStart, SegmentScanner};
 use crate::storage::{OpenMode, StorageError, names};
 
 /// Which index files exist.
@@ -47,7 +47,7 @@ pub(super) fn check(
     let mut entries =
         OffsetEntries::read(context, location, base, indexes.offset && len > 0, checked);
     let size = u32::try_from(len).unwrap_or(u32::MAX);
-    let mut scanner = SegmentScanner::new(file, base, (0, base), size, *next);
+    let mut scanner = SegmentScanner::new(file, base, ScanStart::of_segment(base), size, *next);
     let mut seen = SegmentFindings { reported: 0, corruptions: Vec::new(), more: 0 };
     loop {
         match scanner.next() {

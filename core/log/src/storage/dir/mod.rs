@@ -6,6 +6,7 @@ mod epochs;
 mod layout;
 mod meta;
 mod moved;
+mod unconfirmed;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -28,7 +29,7 @@ use super::disk::DirLock;
 use super::names::{self, DirKind};
 use super::{
     DeleteJob, DirHealth, Disk, FreeSpaceConfig, Log, LogEnv, LogState, RecoveryProgress,
-    StorageError,
+    StorageError, Truncation,
 };
 
 /// The lock file's name.
@@ -57,6 +58,8 @@ pub struct LogDir {
     unopened: Mutex<HashSet<TopicPartition>>,
     partitions: Vec<TopicPartition>,
     checkpoints: Mutex<Checkpoints>,
+    /// The closed logs that have no committed record above their checkpointed high watermark.
+    confirmed: Mutex<HashSet<TopicPartition>>,
     progress: Arc<RecoveryProgress>,
     stale: Mutex<Vec<PathBuf>>,
     /// Future replicas left by an earlier process.
@@ -121,6 +124,10 @@ impl LogDir {
         // After a clean shutdown there is nothing to recover.
         let unopened =
             if was_clean { HashSet::default() } else { partitions.iter().cloned().collect() };
+        let confirmed = match was_clean {
+            true => unconfirmed::read_confirmed(&*disk, path, &partitions),
+            false => HashSet::default(),
+        };
         let health = DirHealth::new(path);
         Ok(Self {
             env: LogEnv { disk, health },
@@ -131,6 +138,7 @@ impl LogDir {
             unopened: Mutex::new(unopened),
             partitions,
             checkpoints: Mutex::new(checkpoints),
+            confirmed: Mutex::new(confirmed),
             progress,
             stale: Mutex::new(stale),
             futures: Mutex::new(futures),
@@ -344,6 +352,7 @@ impl LogDir {
         log: &mut Log,
         now: Tick,
         offset: Offset,
+        cause: Truncation,
     ) -> Result<bool, StorageError> {
         if offset >= log.log_end_offset() {
             return Ok(false);
@@ -351,7 +360,7 @@ impl LogDir {
         // The batch that contains the offset is removed as a whole.
         let end = log.batch_start(offset)?;
         self.lower_checkpoints(log, end)?;
-        log.truncate_to(now, end)
+        log.truncate_to(now, end, cause)
     }
 
     /// Empties a log and restarts it at `offset`, with the same precautions as
@@ -361,9 +370,10 @@ impl LogDir {
         log: &mut Log,
         now: Tick,
         offset: Offset,
+        cause: Truncation,
     ) -> Result<(), StorageError> {
         self.lower_checkpoints(log, Offset::ZERO)?;
-        log.truncate_fully(now, offset)
+        log.truncate_fully(now, offset, cause)
     }
 
     fn lower_checkpoints(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
@@ -398,6 +408,7 @@ impl LogDir {
             tracing::warn!(%dir, unopened, "no clean shutdown marker: logs were not recovered");
             return Ok(());
         }
+        self.write_unconfirmed()?;
         let content = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
         let path = self.path.join(CLEAN_SHUTDOWN);
         layout::write_atomically(&*self.env.disk, &path, content.as_bytes())
@@ -458,6 +469,7 @@ impl LogDir {
     fn rename_log(&self, partition: &TopicPartition, name: &str) -> Result<PathBuf, StorageError> {
         self.env.health.check()?;
         self.unopened.lock().remove(partition);
+        self.confirmed.lock().remove(partition);
         for which in Checkpoint::ALL {
             self.update_checkpoint(which, partition, None);
         }

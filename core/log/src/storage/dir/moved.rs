@@ -59,10 +59,10 @@ impl LogDir {
     pub(in crate::storage) fn replace_with_future(
         &self,
         to: &Self,
-        copy: (&Log, &Path),
+        log: &Log,
+        path: &Path,
         high_watermark: Option<Offset>,
     ) -> Result<(), StorageError> {
-        let (log, path) = copy;
         let partition = log.partition();
         // Write the target's checkpoints first: they apply as soon as the future replica is
         // renamed.

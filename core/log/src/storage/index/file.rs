@@ -406,7 +406,8 @@ impl<E: Entry> IndexFile<E> {
         &mut self,
         location: LogLocation<'_>,
         base: Offset,
-        (entries, last): (usize, Option<E>),
+        entries: usize,
+        last: Option<E>,
     ) -> Result<(), StorageError> {
         self.truncate_file(location, base, u32::try_from(entries).unwrap_or(0))?;
         self.last = last;

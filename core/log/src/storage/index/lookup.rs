@@ -135,8 +135,8 @@ impl<E: Entry> IndexFile<E> {
         base: Offset,
         keep: impl Fn(&E) -> bool,
     ) -> Result<(), StorageError> {
-        let trusted = self.trusted(location, base, keep)?;
-        self.keep_first(location, base, trusted)
+        let (entries, last) = self.trusted(location, base, keep)?;
+        self.keep_first(location, base, entries, last)
     }
 
     /// The number of trusted entries in the file, and the last of them.

@@ -9,6 +9,7 @@ use ottla_wire::base::{LeaderEpoch, TopicPartition};
 use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::*;
+use crate::storage::TruncationReason::Diverged;
 use crate::storage::{BatchMeta, DirHealth, LogConfig, LogEnv, RealDisk};
 
 /// A file of zeros that becomes resident once it has been read.
@@ -177,11 +178,11 @@ fn what_was_brought_into_memory_is_of_no_use_once_the_log_is_cut() {
     let start = Offset(1_190);
     let Some(range) = brought(&mut log, start, 3_000) else { return };
     // Different records are written at the same position.
-    log.truncate_to(Tick::at(2), Offset(1_180)).unwrap();
+    log.truncate_to(Tick::at(2), Offset(1_180), Diverged).unwrap();
     append(&mut log, 20, b"another");
     assert!(log.install_buffer(&range).is_none());
     let Some(range) = brought(&mut log, start, 3_000) else { return };
-    log.truncate_fully(Tick::at(2), log.first_base_offset()).unwrap();
+    log.truncate_fully(Tick::at(2), log.first_base_offset(), Diverged).unwrap();
     append(&mut log, 400, b"another");
     assert!(log.install_buffer(&range).is_none());
     // The buffer is not valid for another log of the same partition either.

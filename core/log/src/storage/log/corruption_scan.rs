@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_wire::base::{Bug, Offset, Tick};
 
-use super::Log;
+use super::{Log, TruncationReason};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
 use crate::storage::segment::{ScanState, Segment};
@@ -55,7 +55,7 @@ impl ScanJob {
     pub fn run(self) -> ScanResult {
         let Self { base, size, limit, interval, .. } = self;
         let location = LogLocation { disk: &*self.disk, dir: &self.dir };
-        let segment = Segment::rescan(location, (base, size), limit, interval);
+        let segment = Segment::rescan(location, base, size, limit, interval);
         ScanResult { base, segment, generation: self.generation }
     }
 }
@@ -111,7 +111,7 @@ impl Log {
             if let (true, Some(damage)) =
                 (Bug::ReadTruncatesLog.is_planted(), found.corruptions().first())
             {
-                return self.truncate_to(now, damage.from).map(drop);
+                return self.truncate_to(now, damage.from, TruncationReason::RecordsLost).map(drop);
             }
             self.closed.get_mut(at).unwrap_or(&mut self.active).adopt(found);
         }

@@ -289,7 +289,8 @@ fn harm() -> impl Strategy<Value = Injection> {
             .prop_map(|(segment, at, len)| Injection::Zeros { segment, at, len }),
         1 => (segment.clone(), 0..200_usize, any::<bool>())
             .prop_map(|(segment, at, time)| Injection::Index { segment, at, time }),
-        1 => (segment, any::<bool>()).prop_map(|(segment, time)| Injection::NoIndex { segment, time }),
+        1 => (segment, any::<bool>())
+            .prop_map(|(segment, time)| Injection::NoIndex { segment, time }),
     ]
 }
 

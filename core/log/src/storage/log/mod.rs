@@ -21,6 +21,7 @@ mod corruption_scan;
 mod flush;
 mod leftovers;
 mod progress;
+mod quarantine;
 mod read;
 mod recovery;
 pub(crate) mod reserve;
@@ -29,6 +30,7 @@ mod roll;
 mod snapshots;
 mod times;
 mod truncate;
+mod truncation;
 mod write_back;
 
 use std::collections::VecDeque;
@@ -44,6 +46,7 @@ pub use progress::RecoveryProgress;
 pub use recovery::{OpenLog, Recovery};
 pub use reserve::ReserveJob;
 pub use retention::{DeleteJob, Retired};
+pub use truncation::{Truncation, TruncationReason};
 pub use write_back::WriteBackJob;
 
 use super::index::LogLocation;
@@ -263,6 +266,14 @@ impl Log {
         (LogLocation { disk: &*self.env.disk, dir: &self.dir }, &mut self.closed, &mut self.active)
     }
 
+    /// Asserts that the segments are in offset order and that the first one is not above the log
+    /// start offset. Only debug builds check, because it visits every segment.
+    fn check_segments(&self) {
+        debug_assert!(self.base_offsets().is_sorted(), "segments of {} unordered", self.partition);
+        let (first, start) = (self.first_base_offset(), self.log_start);
+        debug_assert!(first <= start, "first segment at {first} is above log start offset {start}");
+    }
+
     /// Takes the log directory offline if `result` indicates a disk failure. As after any other
     /// error, the log is unchanged.
     fn poison<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
@@ -279,6 +290,9 @@ mod damage_tests;
 
 #[cfg(test)]
 mod power_tests;
+
+#[cfg(test)]
+mod quarantine_tests;
 
 #[cfg(test)]
 mod recovery_tests;

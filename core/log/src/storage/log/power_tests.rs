@@ -16,6 +16,7 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
+use crate::storage::TruncationReason::Diverged;
 use crate::storage::crash::{CrashDisk, Fault, Survival};
 use crate::storage::{BatchMeta, LogDir, OpenLog, Owner};
 
@@ -157,11 +158,15 @@ impl Run {
             }
             Op::Truncate { back } => {
                 let to = (self.log.log_end_offset().0 - i64::from(back)).max(0);
-                self.truncate(to, |dir, log| dir.truncate(log, now, Offset(to)).map(|_| ()))?;
+                self.truncate(to, |dir, log| {
+                    dir.truncate(log, now, Offset(to), Diverged.into()).map(|_| ())
+                })?;
             }
             Op::TruncateFully => {
                 let to = self.log.log_end_offset().0 + 10;
-                self.truncate(0, |dir, log| dir.truncate_fully(log, now, Offset(to)))?;
+                self.truncate(0, |dir, log| {
+                    dir.truncate_fully(log, now, Offset(to), Diverged.into())
+                })?;
             }
             Op::WriteEpochs => self.log.write_leader_epochs(&[])?,
             Op::Reopen => self.reopen()?,

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
 
 use super::progress::RecoveryProgress;
+use super::quarantine::KeptFile;
+use super::truncation::{Truncated, TruncationReason};
 use super::{Log, LogEnv, LogState, leftovers, roll};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
@@ -99,11 +101,11 @@ impl Log {
                 segments = recovery.segments,
                 batches = recovery.batches,
                 bytes = recovery.bytes,
-                truncated_bytes = recovery.truncated_bytes,
+                removed_bytes = recovery.truncated_bytes,
                 removed_segments = recovery.removed_segments,
                 rebuilt_indexes = recovery.rebuilt_indexes,
                 log_end_offset = %log.log_end_offset(),
-                "repaired log during recovery: truncated an invalid tail or rebuilt indexes"
+                "repaired log during recovery: removed an invalid tail or rebuilt indexes"
             );
         }
         open.progress.log_is_open(&recovery);
@@ -236,7 +238,7 @@ impl<'a> Opening<'a> {
                 partition = %self.open.partition, base_offset = %base,
                 "rebuilding a missing or corrupt index"
             );
-            let found = Segment::rescan(location, (base, size), limit, interval)?;
+            let found = Segment::rescan(location, base, size, limit, interval)?;
             found.reject_old_format(location, None)?;
             segment.adopt(found);
             segment.close();
@@ -303,7 +305,7 @@ impl<'a> Opening<'a> {
             }
         }
         self.end = expected.unwrap_or(self.end);
-        self.quarantine_after(good)
+        self.quarantine_after(good, TruncationReason::RecordsLost)
     }
 
     fn log_torn_tail(&self, base: Offset, torn: &Corruption) {
@@ -312,16 +314,20 @@ impl<'a> Opening<'a> {
             file = %self.location().path(base, names::LOG).display(),
             position = torn.position,
             bytes = torn.end - torn.position,
-            log_end_offset = %torn.from,
+            new_log_end_offset = %torn.from,
             problem = %torn.problem,
-            "truncated the log to log_end_offset: its unsynced tail was torn and held no valid \
-             batch"
+            "truncated the log: its unsynced tail was torn, so the old log end offset is unknown"
         );
     }
 
     /// Quarantines all segments after the first `keep`, starting from the last.
-    fn quarantine_after(&mut self, keep: usize) -> Result<(), StorageError> {
+    fn quarantine_after(
+        &mut self,
+        keep: usize,
+        reason: TruncationReason,
+    ) -> Result<(), StorageError> {
         let location = self.location();
+        let (mut kept, mut old_end) = (Vec::new(), None);
         while self.segments.len() > keep {
             let Some(mut segment) = self.segments.pop_back() else { break };
             self.recovery.removed_segments += 1;
@@ -330,16 +336,16 @@ impl<'a> Opening<'a> {
                 continue;
             }
             self.recovery.truncated_bytes += u64::from(segment.size());
-            let base = segment.base_offset();
-            let kept = segment.quarantine(location)?;
-            tracing::warn!(
-                partition = %self.open.partition,
-                first_offset = %base,
-                bytes = segment.size(),
-                kept_as = %kept.display(),
-                "truncated the log: quarantined the segment at first_offset because records \
-                 were lost, as after a power failure"
-            );
+            let first_offset = segment.base_offset();
+            if old_end.is_none() {
+                old_end = Some(segment.readable_end(location));
+            }
+            kept.push(KeptFile { first_offset, path: segment.quarantine(location)? });
+        }
+        if let Some(old_end) = old_end {
+            let (partition, cause) = (&self.open.partition, reason.into());
+            let new_end = self.end.max(self.open.state.log_start);
+            Truncated { partition, cause, old_end, new_end, kept }.log();
         }
         if self.recovery.removed_segments > 0 {
             // A segment that reappeared after a power loss would follow the records written in its
@@ -354,14 +360,7 @@ impl<'a> Opening<'a> {
         let open = self.open;
         let log_start = open.state.log_start;
         if self.end < log_start && !self.segments.is_empty() {
-            tracing::warn!(
-                partition = %open.partition,
-                log_end_offset = %self.end,
-                log_start_offset = %log_start,
-                "truncating the whole log and quarantining its segments: the log end offset is \
-                 below the log start offset"
-            );
-            self.quarantine_after(0)?;
+            self.quarantine_after(0, TruncationReason::BelowLogStart)?;
         }
         let active = match self.segments.pop_back() {
             Some(mut last) => {
@@ -403,6 +402,7 @@ impl<'a> Opening<'a> {
                 log.flushed(job.run()?);
             }
         }
+        log.check_segments();
         log.log_all_corruption();
         Ok(log)
     }
@@ -426,8 +426,8 @@ impl Opening<'_> {
         match last.load_end(location) {
             Err(StorageError::Corrupt { .. }) => {
                 let interval = self.open.config.index_interval_bytes;
-                let of = (last.base_offset(), last.size());
-                last.adopt(Segment::rescan(location, of, None, interval)?);
+                let (base, size) = (last.base_offset(), last.size());
+                last.adopt(Segment::rescan(location, base, size, None, interval)?);
                 last.load_end(location)?;
             }
             end => self.end = end?,

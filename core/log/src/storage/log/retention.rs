@@ -210,6 +210,8 @@ impl Log {
             retired.bytes += u64::from(segment.size());
         }
         if count > 0 {
+            self.check_offsets();
+            self.check_segments();
             tracing::debug!(
                 partition = %self.partition,
                 segments = count,

@@ -55,7 +55,8 @@ impl Log {
     pub(in crate::storage) fn fits_active_segment(
         &self,
         now: Tick,
-        (bytes, batches): (usize, usize),
+        bytes: usize,
+        batches: usize,
         timestamp: i64,
         last: Offset,
     ) -> bool {
@@ -96,6 +97,7 @@ impl Log {
         self.closed.push_back(full);
         self.note_open(base_of_full);
         self.flush.rolled();
+        debug_assert!(base_of_full <= base, "segment {base} rolled after segment {base_of_full}");
         tracing::debug!(partition = %self.partition, base_offset = %base, "rolled a new segment");
         Ok(base)
     }

@@ -1,11 +1,17 @@
 //! Log truncation, as done by a follower whose log diverges from the leader's.
+//!
+//! Both entry points keep a tail that may be committed (see [`quarantine`](super::quarantine)) and
+//! log the truncation, so their callers do neither.
 
 use std::sync::Arc;
 
 use ottla_wire::base::{Offset, Tick};
 
 use super::Log;
+use super::quarantine::{KeptFile, KeptTail};
+use super::truncation::{Truncated, Truncation};
 use crate::storage::StorageError;
+use crate::storage::segment::Segment;
 
 impl Log {
     /// Truncates the batch that contains `offset` and all later ones. Returns whether there were
@@ -14,16 +20,22 @@ impl Log {
     /// The log end offset becomes `offset`, or the base offset of the batch that contained it. The
     /// recovery point on disk must not exceed that;
     /// [`LogDir::truncate`](crate::storage::LogDir::truncate) ensures this.
-    pub fn truncate_to(&mut self, now: Tick, offset: Offset) -> Result<bool, StorageError> {
+    pub fn truncate_to(
+        &mut self,
+        now: Tick,
+        offset: Offset,
+        cause: impl Into<Truncation>,
+    ) -> Result<bool, StorageError> {
         self.env.health.check()?;
         if offset >= self.next_offset {
             return Ok(false);
         }
-        let first = self.closed.front().unwrap_or(&self.active).base_offset();
-        if offset < first {
-            self.truncate_fully(now, offset)?;
+        if offset < self.first_base_offset() {
+            self.truncate_fully(now, offset, cause)?;
             return Ok(true);
         }
+        let (cause, old_end) = (cause.into(), self.next_offset);
+        let mut kept = self.keep_if_committed(offset, cause)?;
         self.generation = Arc::default();
         let removes = self.active.base_offset() > offset;
         // Delete from the end, so that the remaining segments are always a prefix of the log.
@@ -31,8 +43,8 @@ impl Log {
             let Some(previous) = self.closed.pop_back() else { break };
             self.open_files.retain(|base| *base != previous.base_offset());
             let mut last = std::mem::replace(&mut self.active, previous);
-            let retired = self.retire(now, &mut last);
-            self.fail_dir_on_io_error(retired)?;
+            let removed = self.remove_segment(now, &mut last, &mut kept);
+            self.fail_dir_on_io_error(removed)?;
         }
         let (location, _, active) = self.parts();
         active.reserved().reopen();
@@ -43,8 +55,7 @@ impl Log {
         if removes {
             self.sync_partition_dir()?;
         }
-        tracing::info!(partition = %self.partition, log_end_offset = %end, "truncated the log to log_end_offset: its tail was \
-             lost or diverges from the log it replicates");
+        self.log_truncation(cause, old_end, kept);
         Ok(true)
     }
 
@@ -64,23 +75,78 @@ impl Log {
         Ok(found.map_or(offset, |found| found.base_offset.min(offset)))
     }
 
-    /// Deletes all records and restarts the log at `offset`; see
-    /// [`LogDir::truncate_fully`](crate::storage::LogDir::truncate_fully).
-    pub fn truncate_fully(&mut self, now: Tick, offset: Offset) -> Result<(), StorageError> {
+    /// Removes all records and restarts the log at `offset`; see
+    /// [`LogDir::truncate_fully`](crate::storage::LogDir::truncate_fully). The records below
+    /// `offset` are never kept: the log that this one replicates has deleted them.
+    pub fn truncate_fully(
+        &mut self,
+        now: Tick,
+        offset: Offset,
+        cause: impl Into<Truncation>,
+    ) -> Result<(), StorageError> {
         self.env.health.check()?;
+        let (cause, old_end) = (cause.into(), self.next_offset);
+        let mut kept = self.keep_if_committed(offset, cause)?;
         self.generation = Arc::default();
+        let reuses_name = self.base_offsets().any(|base| base == offset);
         let fresh = self.fresh_segment(now, offset)?;
         let mut last = std::mem::replace(&mut self.active, fresh);
-        let mut retired = self.retire(now, &mut last);
+        let mut removed = self.remove_segment(now, &mut last, &mut kept);
         while let Some(mut segment) = self.closed.pop_back() {
-            retired = retired.and_then(|()| self.retire(now, &mut segment));
+            removed = removed.and_then(|()| self.remove_segment(now, &mut segment, &mut kept));
         }
-        self.fail_dir_on_io_error(retired)?;
+        self.fail_dir_on_io_error(removed)?;
+        if reuses_name {
+            // The new segment opened the file of an old one, which has just been renamed.
+            let (location, _, active) = self.parts();
+            active.close();
+            let created = active.file(location);
+            self.fail_dir_on_io_error(created)?;
+        }
         self.open_files.clear();
         self.flush.rolled();
-        self.ended_at(offset);
         self.log_start = offset;
-        self.sync_partition_dir()
+        self.ended_at(offset);
+        self.sync_partition_dir()?;
+        self.log_truncation(cause, old_end, kept);
+        Ok(())
+    }
+
+    /// Prepares to keep the records from `offset` on, if any of them may be committed. Records
+    /// below the log start offset were deleted on purpose and do not count.
+    fn keep_if_committed(
+        &mut self,
+        offset: Offset,
+        cause: Truncation,
+    ) -> Result<KeptTail, StorageError> {
+        let from = offset.max(self.log_start);
+        if from >= self.next_offset || !cause.keeps(from) {
+            return Ok(KeptTail::default());
+        }
+        let kept = self.keep_tail(from);
+        self.poison(kept)
+    }
+
+    /// Quarantines a segment if it is part of the kept tail, and deletes it otherwise.
+    fn remove_segment(
+        &mut self,
+        now: Tick,
+        segment: &mut Segment,
+        kept: &mut KeptTail,
+    ) -> Result<(), StorageError> {
+        let first_offset = segment.base_offset();
+        if kept.segments.binary_search(&first_offset).is_err() {
+            return self.retire(now, segment);
+        }
+        self.open_files.retain(|base| *base != first_offset);
+        let (location, _, _) = self.parts();
+        kept.files.push(KeptFile { first_offset, path: segment.quarantine(location)? });
+        Ok(())
+    }
+
+    fn log_truncation(&self, cause: Truncation, old_end: Offset, kept: KeptTail) {
+        let (partition, new_end) = (&self.partition, self.next_offset);
+        Truncated { partition, cause, old_end, new_end, kept: kept.files }.log();
     }
 
     /// Makes the truncation durable. If it were lost after the next roll, old records would precede
@@ -120,5 +186,6 @@ impl Log {
         self.log_start = self.log_start.min(end);
         self.flush.truncated(end);
         self.check_offsets();
+        self.check_segments();
     }
 }

@@ -104,7 +104,7 @@ fn scan(disk: &dyn Disk, files: &Files, was_closed: bool) -> Result<Reading, Sto
     let bounds = files.segments.iter().skip(1).map(|(base, _)| *base).map(Some).chain([None]);
     for ((base, path), bound) in files.segments.iter().zip(bounds) {
         let bytes = read_file(disk, path)?;
-        reading.segment(&bytes, (*base, bound), path, was_closed);
+        reading.segment(&bytes, *base, bound, path, was_closed);
     }
     Ok(reading)
 }
@@ -121,6 +121,15 @@ struct Reading {
     epoch: LeaderEpoch,
     /// The next expected offset.
     next: Offset,
+}
+
+/// Bytes of a segment that are no valid batch.
+#[derive(Clone, Copy)]
+struct BadRange {
+    position: usize,
+    problem: Problem,
+    /// Whether an interrupted write explains them.
+    torn: bool,
 }
 
 impl Reading {
@@ -150,7 +159,8 @@ impl Reading {
     fn segment(
         &mut self,
         bytes: &[u8],
-        (base, bound): (Offset, Option<Offset>),
+        base: Offset,
+        bound: Option<Offset>,
         path: &Path,
         was_closed: bool,
     ) {
@@ -174,34 +184,38 @@ impl Reading {
                     bad = None;
                     // No checksum covers the epoch, but it must never decrease.
                     if header.partition_leader_epoch < self.epoch && offset > self.needed {
-                        self.missing(Some((position, Problem::Header, false)), path);
+                        self.missing(
+                            Some(BadRange { position, problem: Problem::Header, torn: false }),
+                            path,
+                        );
                     }
                     self.epoch = header.partition_leader_epoch;
                     self.batch(bytes, offset, path);
                     self.next = self.next.max(header.next_offset());
                 }
                 Piece::Bad { position, problem, torn } => {
-                    bad = Some((position, problem, torn && !was_closed));
+                    bad = Some(BadRange { position, problem, torn: torn && !was_closed });
                 }
             }
         }
         match (bad, bound) {
             (_, Some(bound)) if bound > self.next => {
-                let end = (bytes.len(), Problem::Truncated, false);
+                let end =
+                    BadRange { position: bytes.len(), problem: Problem::Truncated, torn: false };
                 self.missing(Some(bad.unwrap_or(end)), path);
                 self.next = bound;
             }
-            (Some((_, _, false)), None) => self.missing(bad, path),
+            (Some(BadRange { torn: false, .. }), None) => self.missing(bad, path),
             _ => {}
         }
     }
 
     /// Records that required entries are missing, either because of the `bad` range or with no
     /// visible cause.
-    fn missing(&mut self, bad: Option<(usize, Problem, bool)>, path: &Path) {
+    fn missing(&mut self, bad: Option<BadRange>, path: &Path) {
         let path = path.to_owned();
         self.fault(match bad {
-            Some((position, problem, _)) => {
+            Some(BadRange { position, problem, .. }) => {
                 MetadataFault::Damaged { path, position: position as u64, problem }
             }
             None => MetadataFault::Missing { path },

@@ -9,10 +9,10 @@ use ottla_wire::record::{
     Batch, BatchBuilder, BatchIter, Compression, NO_TIMESTAMP, RecordError, verify_crc,
 };
 
-use super::gather::PendingWrite;
+use super::gather::{NextBatch, PendingWrite};
 use super::{AppendInfo, BatchMeta, PartitionLog, StorageError};
 use crate::partition::ProducerBatch;
-use crate::storage::LogDir;
+use crate::storage::{LogDir, Truncation};
 
 /// The result of a follower append.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,9 +98,9 @@ impl PartitionLog {
     fn continues(&self, now: Tick, run: &Run, batch: &Batch<'_>) -> bool {
         let (header, size) = (&batch.header, batch.bytes.len());
         let before = PendingWrite { count: run.metas.len(), bytes: run.bytes, epoch: run.epoch };
-        let place = (header.max_timestamp, header.last_offset());
-        run.metas.is_empty()
-            || self.can_coalesce(now, &before, size, header.partition_leader_epoch, place)
+        let (epoch, max_timestamp) = (header.partition_leader_epoch, header.max_timestamp);
+        let next = NextBatch { size, epoch, max_timestamp, last_offset: header.last_offset() };
+        run.metas.is_empty() || self.can_coalesce(now, &before, &next)
     }
 
     fn write_run(
@@ -184,25 +184,27 @@ impl PartitionLog {
     }
 
     /// Like [`truncate_to`](Self::truncate_to), but first lowers the checkpoints of `dir`, so that
-    /// recovery does not skip the records written next. Blocks on fsync.
+    /// recovery does not skip the records written next. Blocks on fsync, and on copying a
+    /// tail that is kept.
     ///
     /// # Errors
-    /// Fails on a log directory error.
+    /// Fails on a log directory error. If a tail cannot be kept, the log is unchanged.
     pub fn truncate_in(
         &mut self,
         dir: &LogDir,
         now: Tick,
         offset: Offset,
+        cause: impl Into<Truncation>,
     ) -> Result<bool, StorageError> {
-        let truncated = dir.truncate(&mut self.log, now, offset)?;
+        let truncated = dir.truncate(&mut self.log, now, offset, cause.into())?;
         if truncated {
             self.on_truncated(now)?;
         }
         Ok(truncated)
     }
 
-    /// Empties the log and restarts it at `offset`, because the leader has nothing earlier. Blocks
-    /// on fsync.
+    /// Empties the log and restarts it at `offset`, where the leader's log starts. Blocks like
+    /// [`Self::truncate_in`].
     ///
     /// # Errors
     /// Fails on a log directory error.
@@ -211,8 +213,9 @@ impl PartitionLog {
         dir: &LogDir,
         now: Tick,
         offset: Offset,
+        cause: impl Into<Truncation>,
     ) -> Result<(), StorageError> {
-        dir.truncate_fully(&mut self.log, now, offset)?;
+        dir.truncate_fully(&mut self.log, now, offset, cause.into())?;
         self.epochs.truncate_from_end(Offset::ZERO);
         for snapshot in std::mem::take(&mut self.snapshots) {
             self.log.delete_snapshot(snapshot)?;

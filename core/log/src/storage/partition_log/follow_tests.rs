@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::super::tests::{append, batch, fresh, open};
 use super::*;
+use crate::storage::TruncationReason::Diverged;
 use crate::storage::crash::Survival;
 use crate::storage::{LogDir, LogState, Owner};
 
@@ -22,7 +23,7 @@ fn catch_up(dir: &LogDir, leader: &mut PartitionLog, follower: &mut PartitionLog
                 cuts += 1;
                 let common = follower.truncation_offset(epoch, end_offset);
                 assert!(common < from, "every truncation makes progress");
-                follower.truncate_in(dir, Tick::at(1), common).expect("cut");
+                follower.truncate_in(dir, Tick::at(1), common, Diverged).expect("cut");
             }
             super::super::LogRead::Records(slice) if slice.is_empty() => return cuts,
             super::super::LogRead::Records(slice) => {
@@ -136,7 +137,9 @@ fn batches_that_go_back_on_their_way_are_not_written() {
 fn a_follower_that_is_too_far_behind_begins_anew() {
     let (disk, mut follower) = fresh();
     append(&mut follower, 1, batch(5, 0, 0, 2)).expect("appended");
-    follower.truncate_fully_and_start_at(&dir(&disk), Tick::at(1), Offset(40)).expect("emptied");
+    follower
+        .truncate_fully_and_start_at(&dir(&disk), Tick::at(1), Offset(40), Diverged)
+        .expect("emptied");
     assert_eq!(follower.log().log_start_offset(), Offset(40));
     assert_eq!(follower.log().log_end_offset(), Offset(40));
     assert!(follower.producers().is_empty() && follower.epochs().entries().is_empty());
@@ -150,9 +153,9 @@ fn a_log_that_begins_inside_a_batch_is_followed() {
     let records = leader.read(Offset(0), u32::MAX, Offset(3)).expect("read");
     let records = records.read_to_vec().expect("read");
     let (dir, mut log) = (dir(&follower.0), follower.1);
-    log.truncate_fully_and_start_at(&dir, Tick::at(1), Offset(2)).expect("empty");
+    log.truncate_fully_and_start_at(&dir, Tick::at(1), Offset(2), Diverged).expect("empty");
     assert_eq!(log.begins_inside(&records), Some(Offset(0)));
-    log.truncate_fully_and_start_at(&dir, Tick::at(1), Offset(0)).expect("empty");
+    log.truncate_fully_and_start_at(&dir, Tick::at(1), Offset(0), Diverged).expect("empty");
     assert_eq!(log.begins_inside(&records), None);
     log.append_as_follower(Tick::at(1), &records).expect("appended");
     assert_eq!(log.log().log_end_offset(), Offset(3));

@@ -58,6 +58,14 @@ impl Staged {
     }
 }
 
+/// A batch that may join a pending write.
+pub(super) struct NextBatch {
+    pub(super) size: usize,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) max_timestamp: i64,
+    pub(super) last_offset: Offset,
+}
+
 impl PartitionLog {
     /// Runs [`append_as_leader`](Self::append_as_leader) for several appends with as few writes as
     /// possible, and pushes their results to `outcomes` in order. If a write fails, all of its
@@ -111,22 +119,23 @@ impl PartitionLog {
         let last = end.plus(i64::from(checked.header.last_offset_delta));
         let (count, bytes) = (staged.batches.len(), staged.bytes);
         let before = PendingWrite { count, bytes, epoch: staged.epoch };
-        self.can_coalesce(now, &before, checked.size(), epoch, (checked.header.max_timestamp, last))
+        let max_timestamp = checked.header.max_timestamp;
+        let next = NextBatch { size: checked.size(), epoch, max_timestamp, last_offset: last };
+        self.can_coalesce(now, &before, &next)
     }
 
-    /// Whether a batch of `size` bytes, with the given largest timestamp and last offset, can share
-    /// a segment and a write with the preceding ones.
-    pub(super) fn can_coalesce(
-        &self,
-        now: Tick,
-        before: &PendingWrite,
-        size: usize,
-        epoch: LeaderEpoch,
-        (timestamp, last): (i64, Offset),
-    ) -> bool {
-        let bytes = before.bytes + size;
-        let alike = before.count == 0 || (before.epoch == epoch && bytes <= MAX_WRITE_BYTES);
-        alike && self.log.fits_active_segment(now, (bytes, before.count), timestamp, last)
+    /// Whether a batch can share a segment and a write with the preceding ones.
+    pub(super) fn can_coalesce(&self, now: Tick, before: &PendingWrite, next: &NextBatch) -> bool {
+        let bytes = before.bytes + next.size;
+        let alike = before.count == 0 || (before.epoch == next.epoch && bytes <= MAX_WRITE_BYTES);
+        alike
+            && self.log.fits_active_segment(
+                now,
+                bytes,
+                before.count,
+                next.max_timestamp,
+                next.last_offset,
+            )
     }
 
     /// Assigns a batch the offsets after the staged batches, and stages it.

@@ -25,7 +25,7 @@ pub use queries::{FoundOffset, LogRead, OffsetQuery};
 
 use super::{
     Appended, BatchMeta, EpochStart, FlushJob, Log, LogConfig, Recovery, Retired, ScanDecision,
-    ScanResult, StorageError,
+    ScanResult, StorageError, TruncationReason,
 };
 use crate::partition::{LeaderEpochCache, LogBounds, ProducerStates, encode_snapshot};
 
@@ -265,7 +265,7 @@ impl PartitionLog {
     /// # Errors
     /// Fails on a log directory error.
     pub(crate) fn truncate_to(&mut self, now: Tick, offset: Offset) -> Result<bool, StorageError> {
-        if !self.log.truncate_to(now, offset)? {
+        if !self.log.truncate_to(now, offset, TruncationReason::Diverged)? {
             return Ok(false);
         }
         self.on_truncated(now)?;

@@ -7,6 +7,7 @@ use ottla_wire::base::{LeaderEpoch, Offset, Tick, TopicId, TopicPartition};
 use uuid::Uuid;
 
 use super::Change;
+use crate::storage::TruncationReason::{FutureReplica, StartsInsideBatch};
 use crate::storage::{
     LogConfig, LogDir, LogRead, LogState, OpenLog, PartitionLog, PartitionLogRules,
     RecoveryProgress, StorageError, names, read_partition_metadata, write_partition_metadata,
@@ -23,6 +24,19 @@ pub struct FutureLog {
     dir: Arc<LogDir>,
 }
 
+/// The identity and settings of the log that a future replica copies.
+#[derive(Debug)]
+pub struct FutureLogSpec<'a> {
+    /// The partition.
+    pub partition: &'a TopicPartition,
+    /// The id of its topic.
+    pub topic_id: TopicId,
+    /// The segment and retention settings.
+    pub config: Arc<LogConfig>,
+    /// The record validation and producer settings.
+    pub rules: PartitionLogRules,
+}
+
 impl FutureLog {
     /// Creates a future replica in `dir`, or resumes the one in `found` unless it belongs to
     /// another topic.
@@ -31,11 +45,12 @@ impl FutureLog {
     /// Fails on a log directory error.
     pub fn open(
         dir: &Arc<LogDir>,
-        (partition, topic_id): (&TopicPartition, TopicId),
-        (config, rules): (Arc<LogConfig>, PartitionLogRules),
+        spec: FutureLogSpec<'_>,
         found: Option<PathBuf>,
-        (now, unique): (Tick, Uuid),
+        now: Tick,
+        unique: Uuid,
     ) -> Result<Self, StorageError> {
+        let FutureLogSpec { partition, topic_id, config, rules } = spec;
         let disk = &*dir.env().disk;
         let is_ours = |path: &PathBuf| {
             read_partition_metadata(disk, path).is_ok_and(|id| id == Some(topic_id))
@@ -112,17 +127,17 @@ impl FutureLog {
             Change::Append => self.append(now, records),
             Change::Truncate(epoch, end) => {
                 let common = self.log.truncation_offset(epoch, end);
-                self.log.truncate_in(&self.dir, now, common).map(drop)
+                self.log.truncate_in(&self.dir, now, common, FutureReplica).map(drop)
             }
             Change::TruncateFully(start) => {
-                self.log.truncate_fully_and_start_at(&self.dir, now, start)
+                self.log.truncate_fully_and_start_at(&self.dir, now, start, FutureReplica)
             }
         }
     }
 
     fn append(&mut self, now: Tick, records: &[u8]) -> Result<(), StorageError> {
         if let Some(at) = self.log.begins_inside(records) {
-            self.log.truncate_fully_and_start_at(&self.dir, now, at)?;
+            self.log.truncate_fully_and_start_at(&self.dir, now, at, StartsInsideBatch)?;
         }
         let done = self.log.append_as_follower(now, records)?;
         match done.corruption {
@@ -198,7 +213,9 @@ impl FutureLog {
             let upto = job.run()?;
             self.log.flushed(upto);
         }
-        from.replace_with_future(&self.dir, (self.log.log(), &self.path), high_watermark)
+        // The old directory is deleted, and with it what may be the last copy of some records.
+        log.log().copy_quarantined_to(self.log.log())?;
+        from.replace_with_future(&self.dir, self.log.log(), &self.path, high_watermark)
     }
 }
 

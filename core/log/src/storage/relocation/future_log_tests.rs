@@ -10,7 +10,9 @@ use ottla_wire::record::{BatchBuilder, BatchIter, Compression};
 use super::*;
 use crate::storage::crash::{CrashDisk, Fault, Survival};
 use crate::storage::relocation::{Found, MoveProgress, Next};
-use crate::storage::{AppendContext, AppendOrigin, Disk, Owner, complete_interrupted_moves};
+use crate::storage::{
+    AppendContext, AppendOrigin, Disk, Owner, TruncationReason, complete_interrupted_moves,
+};
 
 const TOPIC: TopicId = TopicId::from_u128(5);
 
@@ -81,9 +83,14 @@ fn append(log: &mut PartitionLog, epoch: i32, batches: std::ops::Range<i32>) {
 }
 
 fn begin(dir: &Arc<LogDir>, found: Option<PathBuf>) -> FutureLog {
-    let of = (&partition(), TOPIC);
+    let spec = FutureLogSpec {
+        partition: &partition(),
+        topic_id: TOPIC,
+        config: config(),
+        rules: rules(),
+    };
     let unique = Uuid::from_u128(9);
-    FutureLog::open(dir, of, (config(), rules()), found, (Tick::at(1), unique)).expect("opens")
+    FutureLog::open(dir, spec, found, Tick::at(1), unique).expect("opens")
 }
 
 /// Copies as the broker does, until the future replica is ready for promotion.
@@ -164,7 +171,7 @@ fn a_copy_gives_up_what_its_log_has_lost() {
     let mut log = original(&dirs[0], 10);
     let mut copy = begin(&dirs[1], None);
     catch_up(&mut copy, &mut log);
-    log.truncate_in(&dirs[0], Tick::at(1), Offset(8)).expect("cut");
+    log.truncate_in(&dirs[0], Tick::at(1), Offset(8), TruncationReason::Diverged).expect("cut");
     append(&mut log, 1, 4..8);
     catch_up(&mut copy, &mut log);
     copy.promote(&mut log, &dirs[0], None, Tick::at(1)).expect("taken");

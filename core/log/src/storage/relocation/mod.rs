@@ -21,5 +21,5 @@ mod future_log;
 mod progress;
 
 pub use decision::{DirMoveDecision, DirMoveRequest, Directory, decide};
-pub use future_log::FutureLog;
+pub use future_log::{FutureLog, FutureLogSpec};
 pub use progress::{Change, Found, MoveProgress, Next};

@@ -28,7 +28,8 @@ use ottla_wire::base::Offset;
 pub use recover::BatchVisitor;
 pub(crate) use recover::Scan;
 pub(crate) use rescan::ScanState;
-pub(crate) use scanner::{Corruption, Part, SegmentScanner};
+pub(crate) use scanner::{Corruption, Part, ScanStart, SegmentScanner};
+pub(crate) use truncate::unused_quarantine_path;
 pub(crate) use walk::{Step, Walk};
 
 use self::recent::Recent;

@@ -8,6 +8,7 @@ use ottla_wire::base::Offset;
 use ottla_wire::record::BatchHeader;
 
 use super::super::log::reserve::MIN_PREALLOCATE_SIZE;
+use super::scanner::ScanStart;
 use super::{
     BatchMeta, Corruption, Part, Segment, SegmentScanner, Step, TimestampOffset, relative,
     time_entry,
@@ -83,17 +84,17 @@ impl Segment {
                 self.offset_index.keep_trusted(location, base, |e| e.relative_offset <= kept)?;
                 self.time_index.keep_trusted(location, base, |e| e.relative_offset <= kept)?;
                 self.largest = None;
-                (step.position, step.base_offset)
+                ScanStart { position: step.position, offset: step.base_offset }
             }
             None => {
                 self.offset_index.reset(location, base)?;
                 self.time_index.reset(location, base)?;
                 self.largest = Some(TimestampOffset { timestamp: -1, offset: base });
-                (0, base)
+                ScanStart::of_segment(base)
             }
         };
         // The trusted prefix counts as progress.
-        (scan.progress)(u64::from(start.0));
+        (scan.progress)(u64::from(start.position));
         let scanned = self.scan(scan, start)?;
         self.reject_old_format(location, scanned.torn)?;
         if let Some(torn) = scanned.torn {
@@ -156,12 +157,11 @@ impl Segment {
         }
     }
 
-    /// Reads batches from `start`, a position and the offset expected there. Records corruption and
-    /// fills the indexes, but changes no file.
+    /// Reads batches from `start`. Records corruption and fills the indexes, but changes no file.
     pub(super) fn scan(
         &mut self,
         scan: &mut Scan<'_>,
-        start: (u32, Offset),
+        start: ScanStart,
     ) -> Result<Scanned, StorageError> {
         let path = scan.location.path(self.base_offset, names::LOG);
         let file = self.file(scan.location)?;
@@ -194,7 +194,7 @@ impl Segment {
         if largest.timestamp >= 0 {
             self.time_index.maybe_push(time_entry(self.base_offset, largest));
         }
-        let bytes = u64::from(self.size - start.0);
+        let bytes = u64::from(self.size - start.position);
         Ok(Scanned { end_offset: scanner.end_offset(), batches, bytes, torn })
     }
 

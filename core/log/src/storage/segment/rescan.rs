@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 
 use ottla_wire::base::Offset;
 
+use super::scanner::ScanStart;
 use super::{Corruption, Scan, Segment};
 use crate::storage::index::LogLocation;
 use crate::storage::{OpenMode, Problem, StorageError, names};
@@ -24,7 +25,8 @@ impl Segment {
     /// indexes. Pass the result to [`Segment::adopt`].
     pub(crate) fn rescan(
         location: LogLocation<'_>,
-        (base, size): (Offset, u32),
+        base: Offset,
+        size: u32,
         limit: Option<Offset>,
         interval: u32,
     ) -> Result<Self, StorageError> {
@@ -44,7 +46,7 @@ impl Segment {
         found.file = Some(file);
         let (visitor, progress) = (&mut (), &|_| {});
         let mut scan = Scan { location, interval, limit, torn_from: None, visitor, progress };
-        let scanned = found.scan(&mut scan, (0, base))?;
+        let scanned = found.scan(&mut scan, ScanStart::of_segment(base))?;
         if there < size {
             let (problem, from) = (Problem::Truncated, scanned.end_offset);
             let (position, end) = (there, size);

@@ -56,22 +56,38 @@ pub(crate) struct SegmentScanner {
     held: Option<ValidBatch>,
 }
 
+/// The batch at which a scan starts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ScanStart {
+    /// The batch's byte position.
+    pub(crate) position: u32,
+    /// The offset expected there.
+    pub(crate) offset: Offset,
+}
+
+impl ScanStart {
+    /// The first batch of the segment at `base`.
+    pub(crate) fn of_segment(base: Offset) -> Self {
+        Self { position: 0, offset: base }
+    }
+}
+
 impl SegmentScanner {
     /// Creates a scanner over a segment of `size` bytes, starting at a batch whose position and
     /// offset are known. `limit` is the base offset of the next segment, if any.
     pub(crate) fn new(
         file: Arc<dyn DiskFile>,
         base: Offset,
-        (start, offset): (u32, Offset),
+        start: ScanStart,
         size: u32,
         limit: Option<Offset>,
     ) -> Self {
         let furthest = base.plus(i64::from(i32::MAX)).plus(1);
         Self {
-            reader: Reader::new(file, start, size),
+            reader: Reader::new(file, start.position, size),
             base,
             limit: limit.unwrap_or(furthest).min(furthest),
-            end_offset: offset,
+            end_offset: start.offset,
             held: None,
         }
     }

@@ -38,8 +38,13 @@ fn scan(bytes: &[u8], limit: Option<i64>) -> (Vec<i64>, Vec<Corruption>) {
     let file = disk.open("/segment".as_ref(), OpenMode::Create).unwrap();
     file.write_at(&[IoSlice::new(bytes)], 0).unwrap();
     let size = u32::try_from(bytes.len()).unwrap();
-    let mut scanner =
-        SegmentScanner::new(file, Offset(BASE), (0, Offset(BASE)), size, limit.map(Offset));
+    let mut scanner = SegmentScanner::new(
+        file,
+        Offset(BASE),
+        ScanStart::of_segment(Offset(BASE)),
+        size,
+        limit.map(Offset),
+    );
     let (mut good, mut damages) = (Vec::new(), Vec::new());
     while let Some(part) = scanner.next().unwrap() {
         match part {

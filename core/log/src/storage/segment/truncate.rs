@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use ottla_wire::base::{Offset, Tick};
 
-use super::{Segment, TimestampOffset, relative};
+use super::{Segment, TimestampOffset, Walk, relative};
 use crate::storage::index::LogLocation;
 use crate::storage::{ErrorClass, Problem, StorageError, names};
 
@@ -66,6 +66,13 @@ impl Segment {
         let first = self.next_step(location, &mut walk)?;
         self.first_timestamp = first.map(|step| step.max_timestamp);
         Ok(end)
+    }
+
+    /// The end offset of the batches that can be walked without an index, for reporting.
+    pub(crate) fn readable_end(&mut self, location: LogLocation<'_>) -> Offset {
+        let file = self.file(location).ok();
+        let offsets = file.and_then(|file| Walk::new(&*file, 0, self.size).offsets());
+        offsets.map_or(self.base_offset, |offsets| offsets.end().plus(1))
     }
 
     /// Recomputes the largest timestamp from the time index and the batches after the last index
@@ -138,20 +145,7 @@ impl Segment {
     ) -> Result<PathBuf, StorageError> {
         self.release();
         let from = location.path(self.base_offset, names::LOG);
-        let mut number = 0_u32;
-        let to = loop {
-            let mut to = from.clone().into_os_string();
-            to.push(names::ASIDE);
-            if number > 0 {
-                to.push(format!(".{number}"));
-            }
-            let to = PathBuf::from(to);
-            let there = location.disk.exists(&to);
-            if !there.map_err(|error| StorageError::io("stat", &to, error))? {
-                break to;
-            }
-            number += 1;
-        };
+        let to = unused_quarantine_path(location, self.base_offset)?;
         let renamed = location.disk.rename(&from, &to);
         renamed.map_err(|error| StorageError::io("rename", &from, error))?;
         for suffix in [names::INDEX, names::TIME_INDEX, names::TXN_INDEX, names::SNAPSHOT] {
@@ -197,4 +191,20 @@ impl Segment {
         let path = location.path(self.base_offset, names::TIME_INDEX);
         Err(StorageError::Corrupt { path, position: 0, problem: Problem::Index })
     }
+}
+
+/// The first of `<offset>.log.aside`, `.aside.1`, `.aside.2` and so on that does not exist, so that
+/// no quarantined file is ever replaced.
+pub(crate) fn unused_quarantine_path(
+    location: LogLocation<'_>,
+    first_offset: Offset,
+) -> Result<PathBuf, StorageError> {
+    let suffix = [names::LOG, names::ASIDE].concat();
+    let mut path = location.path(first_offset, &suffix);
+    let mut number = 0_u64;
+    while location.disk.exists(&path).map_err(|error| StorageError::io("stat", &path, error))? {
+        number += 1;
+        path = location.path(first_offset, &format!("{suffix}.{number}"));
+    }
+    Ok(path)
 }

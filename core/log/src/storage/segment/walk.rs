@@ -1,6 +1,7 @@
 //! Stepping from batch to batch in a segment file, reading headers only.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use ottla_wire::base::Offset;
@@ -121,6 +122,13 @@ impl<'a> Walk<'a> {
         self.position = step.end();
         self.floor = step.last_offset.plus(1);
         Ok(Some(step))
+    }
+
+    /// The first and the last offset of the batches before the end or the first invalid one.
+    pub(crate) fn offsets(mut self) -> Option<RangeInclusive<Offset>> {
+        let first = self.next().ok()??;
+        let last = std::iter::from_fn(|| self.next().ok()?).last().unwrap_or(first);
+        Some(first.base_offset..=last.last_offset)
     }
 
     fn skip_corruption(&mut self) {

@@ -166,7 +166,7 @@ fn sort_logs(
                 continue;
             }
             if let Some(first) = homes.insert(partition.clone(), &dir.path) {
-                return duplicate_partition(seen, partition, (first, &dir.path));
+                return duplicate_partition(seen, partition, first, &dir.path);
             }
         }
     }
@@ -205,7 +205,8 @@ fn name_conflicts(metadata: Option<&MetadataScan>, unknown: &[FoundLog]) -> Opti
 fn duplicate_partition(
     seen: &Inventory,
     partition: &TopicPartition,
-    (first, second): (&Path, &Path),
+    first: &Path,
+    second: &Path,
 ) -> Result<(), StartupConflict> {
     let image = seen.metadata.as_ref().map(|metadata| &metadata.image);
     let assigned = image

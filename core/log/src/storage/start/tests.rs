@@ -328,7 +328,11 @@ proptest! {
     /// The overrides that the error messages recommend do let the broker start.
     #[test]
     fn there_is_a_way_on((dirs, known) in worlds()) {
-        let asked = StartupSettings { unknown: UnknownLogsPolicy::TakeIn, missing: MissingLogsPolicy::MakeAnew, ..asked() };
+        let asked = StartupSettings {
+            unknown: UnknownLogsPolicy::TakeIn,
+            missing: MissingLogsPolicy::MakeAnew,
+            ..asked()
+        };
         match start(&asked, dirs, known) {
             Ok(_) | Err(StartupConflict::Twofold { .. }) => {}
             Err(refusal) => prop_assert!(false, "{refusal}"),

@@ -1,0 +1,160 @@
+//! Tests of which truncations of a follower keep their tail, and that the copy blocks no other log.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_log::partition::Leadership;
+use ottla_runtime::{ReplyFuture, ReplyPort, now};
+use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
+use ottla_wire::record::{BatchBuilder, BatchIter, Compression};
+
+use super::FollowerAction;
+use crate::partition::testing::{BROKER, Rig, batch, spec, until};
+use crate::partition::{PartitionSpec, Replicate};
+use crate::storage::replies::ReplicateReply;
+use crate::storage::slow_disk::SlowDisk;
+
+const EPOCH: LeaderEpoch = LeaderEpoch(3);
+const END: i64 = 10;
+
+fn name() -> TopicPartition {
+    TopicPartition::new("heavy", 0)
+}
+
+fn led_by(leader: BrokerId) -> PartitionSpec {
+    let replicas = vec![BROKER, BrokerId(2)];
+    let leadership = Leadership { leader, epoch: EPOCH, isr: replicas.clone(), replicas };
+    PartitionSpec { leadership, ..spec("heavy", 0) }
+}
+
+fn replicate(rig: &Rig, action: FollowerAction, committed: i64) -> ReplyFuture<ReplicateReply> {
+    let (reply, response) = ReplyPort::oneshot();
+    let (committed, leader_start) = (Offset(committed), Offset::NONE);
+    rig.partitions
+        .send(&name(), Replicate { epoch: EPOCH, action, committed, leader_start, reply });
+    response
+}
+
+/// Opens a follower and gives it [`END`] batches of one record, `committed` of them committed.
+async fn fill(rig: &Rig, committed: i64) {
+    rig.open(led_by(BrokerId(2))).await;
+    let batches = (0..END).flat_map(|offset| {
+        let mut batch = BatchBuilder::new();
+        batch.push(now().wall_ms, None, Some(b"value"), &[]);
+        batch.build(Offset(offset), EPOCH, Compression::None)
+    });
+    let action = FollowerAction::Append(batches.collect());
+    assert_eq!(replicate(rig, action, committed).await.expect("appended").end, Offset(END));
+}
+
+/// Applies a truncation that ends the log at `end`, stops the broker and returns the kept offsets.
+async fn kept_by(rig: Rig, path: &Path, action: FollowerAction, end: i64) -> Vec<i64> {
+    assert_eq!(replicate(&rig, action, 0).await.expect("truncated").end, Offset(end));
+    assert!(rig.close().await);
+    kept(path)
+}
+
+fn kept(path: &Path) -> Vec<i64> {
+    let files = std::fs::read_dir(path.join("heavy-0")).expect("listed");
+    let files = files.map(|entry| entry.expect("an entry").path());
+    let files = files.filter(|file| file.extension().is_some_and(|it| it == "aside"));
+    let bytes: Vec<u8> = files.flat_map(|file| std::fs::read(file).expect("read")).collect();
+    BatchIter::new(&bytes).map(|batch| batch.expect("whole").header.base_offset.0).collect()
+}
+
+fn diverge_at(offset: i64) -> FollowerAction {
+    FollowerAction::Truncate(EPOCH, Offset(offset))
+}
+
+async fn restarted_as_follower(path: &Path) -> Rig {
+    let rig = Rig::real(path);
+    assert_eq!(rig.open(led_by(BrokerId(2))).await.log_end, Offset(END));
+    rig
+}
+
+fn run(test: impl AsyncFnOnce(&Path)) {
+    let dir = tempfile::tempdir().expect("a directory");
+    actix_rt::System::new().block_on(test(dir.path()));
+}
+
+#[test]
+fn a_running_follower_keeps_a_tail_that_reaches_below_its_high_watermark() {
+    let restart_at = |offset| FollowerAction::TruncateFullyAndStartAt(Offset(offset));
+    let cases = [
+        (diverge_at(7), 7, vec![7, 8, 9]),
+        (diverge_at(8), 8, vec![]),
+        (restart_at(0), 0, (0..END).collect()),
+        (restart_at(6), 6, vec![6, 7, 8, 9]),
+        (restart_at(50), 50, vec![]),
+    ];
+    for (action, end, expected) in cases {
+        run(async |path| {
+            let rig = Rig::real(path);
+            fill(&rig, 8).await;
+            assert_eq!(kept_by(rig, path, action, end).await, expected);
+        });
+    }
+}
+
+#[test]
+fn doubt_about_the_high_watermark_outlasts_a_crash_and_a_clean_restart() {
+    for clean_restarts in 0..2 {
+        run(async |path| {
+            let rig = Rig::real(path);
+            fill(&rig, END).await;
+            rig.crash().await;
+            for _ in 0..clean_restarts {
+                assert!(restarted_as_follower(path).await.close().await);
+            }
+            let rig = restarted_as_follower(path).await;
+            assert_eq!(kept_by(rig, path, diverge_at(8), 8).await, [8, 9]);
+        });
+    }
+}
+
+#[test]
+fn a_follower_that_stopped_before_it_learned_of_a_commit_keeps_the_tail() {
+    run(async |path| {
+        let rig = Rig::real(path);
+        fill(&rig, 8).await;
+        assert!(rig.close().await);
+        let rig = restarted_as_follower(path).await;
+        assert_eq!(kept_by(rig, path, diverge_at(8), 8).await, [8, 9]);
+    });
+}
+
+#[test]
+fn a_leader_that_stopped_cleanly_drops_its_uncommitted_tail() {
+    run(async |path| {
+        let rig = Rig::real(path);
+        rig.open(led_by(BROKER)).await;
+        for _ in 0..END {
+            rig.append(&name(), 1, batch(1)).await.expect("appended");
+        }
+        assert!(rig.close().await);
+        let rig = restarted_as_follower(path).await;
+        assert!(kept_by(rig, path, diverge_at(0), 0).await.is_empty());
+    });
+}
+
+#[test]
+fn a_slow_copy_delays_no_other_log() {
+    run(async |path| {
+        let disk = SlowDisk::default();
+        let rig = Rig::on(Arc::new(disk.clone()), path);
+        fill(&rig, END).await;
+        disk.writes.set(true);
+        let truncated = replicate(&rig, diverge_at(8), 0);
+        until(async || *disk.writes.waiting.lock() > 0).await;
+        // Some of these logs share the follower's core.
+        for at in 0..8 {
+            rig.open(spec("small", at)).await;
+            rig.append(&TopicPartition::new("small", at), 1, batch(1)).await.expect("appended");
+        }
+        assert!(kept(path).is_empty(), "the copy is still blocked");
+        disk.writes.set(false);
+        assert_eq!(truncated.await.expect("truncated").end, Offset(8));
+        assert_eq!(kept(path), [8, 9]);
+        assert!(rig.close().await);
+    });
+}

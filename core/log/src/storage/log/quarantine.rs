@@ -1,0 +1,171 @@
+//! Keeping the tail that a truncation removes, because it may be the last copy of its records.
+//!
+//! The tail stays in the partition's directory as `<first offset>.log.aside[.N]`, one file per
+//! segment. The segment in which the tail starts is copied from there on, and the copy is durable
+//! before the log changes. Later segments are synced and then renamed by the truncation itself, so
+//! a tail of any length needs the time and space of one segment at most. At every moment, each
+//! record is in the log or in such a file.
+
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+
+use ottla_wire::base::Offset;
+
+use super::Log;
+use crate::storage::index::LogLocation;
+use crate::storage::names::{self, FileKind};
+use crate::storage::segment::{Segment, unused_quarantine_path};
+use crate::storage::{DiskFile, LogEnv, OpenMode, StorageError};
+
+/// The buffer size for copying.
+const COPY_CHUNK: u64 = 1 << 20;
+
+/// The part of a log that a truncation keeps.
+#[derive(Debug, Default)]
+pub(super) struct KeptTail {
+    /// The base offsets of the segments that are to be renamed instead of deleted, ascending.
+    pub(super) segments: Vec<Offset>,
+    /// The files that hold the tail so far, each with its first offset.
+    pub(super) files: Vec<KeptFile>,
+}
+
+/// A quarantined file.
+#[derive(Debug)]
+pub(super) struct KeptFile {
+    pub(super) first_offset: Offset,
+    pub(super) path: PathBuf,
+}
+
+/// The bytes to copy into a quarantined file.
+struct Source<'a> {
+    file: &'a dyn DiskFile,
+    path: &'a Path,
+    bytes: std::ops::Range<u64>,
+}
+
+impl Log {
+    /// Prepares to keep the batch that contains `from` and all later ones. The log is unchanged,
+    /// also after an error. Blocks on the copy and on fsync.
+    pub(super) fn keep_tail(&mut self, from: Offset) -> Result<KeptTail, StorageError> {
+        let env = self.env.clone();
+        let first = self.segment_for(from);
+        let (location, closed, active) = self.parts();
+        let mut segments = closed.iter_mut().chain([active]).skip(first);
+        let Some(partial) = segments.next() else { return Ok(KeptTail::default()) };
+        let mut kept = KeptTail::default();
+        // The copy comes last, so that a retry after a failed sync does not make a second one.
+        for whole in segments.filter(|segment| segment.size() > 0) {
+            let Some(file) = open_if_present(location, whole.base_offset())? else { continue };
+            let path = location.path(whole.base_offset(), names::LOG);
+            file.sync_data().map_err(|e| env.health.fail(StorageError::io("sync", &path, e)))?;
+            kept.segments.push(whole.base_offset());
+        }
+        kept.files.extend(copy_tail(&env, location, partial, from)?);
+        Ok(kept)
+    }
+
+    /// Copies this log's quarantined files to the directory of `future`, which is about to replace
+    /// it. Blocks on the copies and on fsync.
+    pub(crate) fn copy_quarantined_to(&self, future: &Self) -> Result<(), StorageError> {
+        let listed = self.env.disk.list(&self.dir);
+        for entry in listed.map_err(|error| StorageError::io("list", &self.dir, error))? {
+            let FileKind::Aside(first_offset) = names::classify(&entry.name) else { continue };
+            let path = self.dir.join(&entry.name);
+            let file = self.env.disk.open(&path, OpenMode::Read);
+            let file = file.map_err(|error| StorageError::io("open", &path, error))?;
+            let source = Source { file: &*file, path: &path, bytes: 0..entry.len };
+            let target = LogLocation { disk: &*future.env.disk, dir: &future.dir };
+            write_quarantined(&future.env, target, first_offset, &source)?;
+        }
+        Ok(())
+    }
+}
+
+/// Opens a segment's file; `None` if it was deleted externally, which leaves nothing to keep.
+fn open_if_present(
+    location: LogLocation<'_>,
+    base: Offset,
+) -> Result<Option<std::sync::Arc<dyn DiskFile>>, StorageError> {
+    match location.open(base, names::LOG, OpenMode::Write) {
+        Err(StorageError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+            Ok(None)
+        }
+        opened => opened.map(Some),
+    }
+}
+
+/// Copies a segment from the batch that contains `from`; `None` if there is no such batch.
+fn copy_tail(
+    env: &LogEnv,
+    location: LogLocation<'_>,
+    segment: &mut Segment,
+    from: Offset,
+) -> Result<Option<KeptFile>, StorageError> {
+    let base = segment.base_offset();
+    let (first_offset, position) = match segment.find(location, from) {
+        Ok(Some(found)) => (found.base_offset, found.position),
+        Ok(None) => return Ok(None),
+        // The batch cannot be located, so keep the whole segment.
+        Err(StorageError::Corrupt { .. }) => (base, 0),
+        Err(error) => return Err(error),
+    };
+    let Some(file) = open_if_present(location, base)? else { return Ok(None) };
+    let bytes = u64::from(position)..u64::from(segment.size());
+    let source = Source { file: &*file, path: &location.path(base, names::LOG), bytes };
+    let path = write_quarantined(env, location, first_offset, &source)?;
+    Ok(Some(KeptFile { first_offset, path }))
+}
+
+/// Durably writes a new quarantined file. It gets its name only when it is complete.
+fn write_quarantined(
+    env: &LogEnv,
+    location: LogLocation<'_>,
+    first_offset: Offset,
+    source: &Source<'_>,
+) -> Result<PathBuf, StorageError> {
+    let bytes = source.bytes.end.saturating_sub(source.bytes.start);
+    // A copy that cannot fit must not fill the disk for the other logs on every retry.
+    if !env.health.has_room_for(bytes) {
+        let why = format!(
+            "the disk has no room for a copy of {bytes} bytes whose records may exist nowhere \
+             else. The log stays as it is until space is freed"
+        );
+        let full = io::Error::new(io::ErrorKind::StorageFull, why);
+        return Err(StorageError::io("keep the tail of", source.path, full));
+    }
+    // Opening a log removes `.deleted` files, so a crash leaves no partial copy behind.
+    let suffix = [names::LOG, names::ASIDE, names::DELETED].concat();
+    let partial = location.path(first_offset, &suffix);
+    let written = copy(env, source, &partial).and_then(|()| {
+        let path = unused_quarantine_path(location, first_offset)?;
+        let renamed = env.disk.rename(&partial, &path);
+        renamed.map_err(|error| StorageError::io("rename", &partial, error))?;
+        Ok(path)
+    });
+    // If the removal fails too, the next attempt overwrites the file.
+    let path = written.inspect_err(|_| drop(env.disk.remove_file(&partial)))?;
+    let synced = env.disk.sync_dir(location.dir);
+    synced.map_err(|error| env.health.fail(StorageError::io("sync", location.dir, error)))?;
+    Ok(path)
+}
+
+fn copy(env: &LogEnv, source: &Source<'_>, to: &Path) -> Result<(), StorageError> {
+    let target = env.disk.open(to, OpenMode::Truncate);
+    let target = target.map_err(|error| StorageError::io("create", to, error))?;
+    let mut buffer = Vec::new();
+    let mut position = source.bytes.start;
+    while position < source.bytes.end {
+        buffer.resize((source.bytes.end - position).min(COPY_CHUNK) as usize, 0);
+        let read = source.file.read_at(&mut buffer, position);
+        buffer.truncate(read.map_err(|error| StorageError::io("read", source.path, error))?);
+        if buffer.is_empty() {
+            // The file was shortened externally.
+            break;
+        }
+        let written = target.write_at(&[IoSlice::new(&buffer)], position - source.bytes.start);
+        written.map_err(|error| StorageError::io("write", to, error))?;
+        env.health.record_written(buffer.len());
+        position += buffer.len() as u64;
+    }
+    target.sync_data().map_err(|error| env.health.fail(StorageError::io("sync", to, error)))
+}

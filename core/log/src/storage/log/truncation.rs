@@ -1,0 +1,111 @@
+//! Why a log is truncated, and the one log line that reports each truncation.
+
+use std::fmt;
+
+use ottla_wire::base::{Offset, TopicPartition};
+
+use super::quarantine::KeptFile;
+
+/// The most quarantined files that a log line names.
+const MAX_NAMED_FILES: usize = 8;
+
+/// Why a log is truncated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TruncationReason {
+    /// The log has records that the leader's log does not have.
+    Diverged,
+    /// The log ends in offsets whose records were lost, and a follower fetches them again.
+    LostTail,
+    /// The leader rejected the fetch offset as out of range.
+    OutOfRange,
+    /// The log is empty, and its start offset is inside the first batch fetched.
+    StartsInsideBatch,
+    /// A future replica does not match the log that it copies.
+    FutureReplica,
+    /// A snapshot covers more than the whole metadata log.
+    BehindSnapshot,
+    /// Recovery found segments after a range of lost records.
+    RecordsLost,
+    /// Recovery found that the log ends below its log start offset.
+    BelowLogStart,
+}
+
+impl fmt::Display for TruncationReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Diverged => "it diverges from the leader's log",
+            Self::LostTail => "its tail was lost and is fetched from the leader again",
+            Self::OutOfRange => "its end is outside the leader's log",
+            Self::StartsInsideBatch => "it is empty and starts inside the first fetched batch",
+            Self::FutureReplica => "this future replica does not match the current log",
+            Self::BehindSnapshot => "a snapshot replaces all of it",
+            Self::RecordsLost => "records before its last segments were lost",
+            Self::BelowLogStart => "it ends below its log start offset",
+        })
+    }
+}
+
+/// The reason for a truncation, and what decides whether the removed tail is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Truncation {
+    /// Why the log is truncated.
+    pub reason: TruncationReason,
+    /// The records below this offset are known to be committed.
+    pub high_watermark: Offset,
+    /// The records below this offset may be committed, although the high watermark is lower.
+    pub unconfirmed_end: Offset,
+}
+
+impl Truncation {
+    /// Whether a tail that starts at `from` must be kept.
+    pub(super) fn keeps(&self, from: Offset) -> bool {
+        from < self.high_watermark.max(self.unconfirmed_end)
+    }
+}
+
+impl From<TruncationReason> for Truncation {
+    /// A truncation that removes no committed record, or none that would then be lost.
+    fn from(reason: TruncationReason) -> Self {
+        Self { reason, high_watermark: Offset::ZERO, unconfirmed_end: Offset::ZERO }
+    }
+}
+
+/// A completed truncation.
+pub(super) struct Truncated<'a> {
+    pub(super) partition: &'a TopicPartition,
+    pub(super) cause: Truncation,
+    pub(super) old_end: Offset,
+    pub(super) new_end: Offset,
+    pub(super) kept: Vec<KeptFile>,
+}
+
+impl Truncated<'_> {
+    /// Logs the truncation: as a warning if records were kept, since an operator has to look.
+    pub(super) fn log(self) {
+        let Self { partition, cause, old_end, new_end, mut kept } = self;
+        let reason = cause.reason;
+        kept.sort_by_key(|file| file.first_offset);
+        let Some(first) = kept.first().map(|file| file.first_offset) else {
+            return tracing::info!(
+                %partition, old_log_end_offset = %old_end, new_log_end_offset = %new_end,
+                "truncated the log: {reason}"
+            );
+        };
+        let last = old_end.plus(-1).max(first);
+        let committed = match first < cause.high_watermark {
+            true => "include committed records",
+            false => "may include committed records",
+        };
+        let named = kept.iter().take(MAX_NAMED_FILES).map(|file| file.path.to_string_lossy());
+        let files = named.collect::<Vec<_>>().join(",");
+        let more = match kept.len().saturating_sub(MAX_NAMED_FILES) {
+            0 => String::new(),
+            more => format!(" (ottla doctor lists these files and {more} more)"),
+        };
+        tracing::warn!(
+            %partition, old_log_end_offset = %old_end, new_log_end_offset = %new_end,
+            "truncated the log: {reason}. Offsets {first} to {last} {committed} and were kept; \
+             read them with `ottla dump-log --print-data-log --files {files}`{more}"
+        );
+    }
+}
