@@ -7,7 +7,8 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::codec::LONGEST_TEXT;
 
 use super::ApiError;
-use super::decision::{Decision, DecisionContext};
+use super::decision::{Decision, DecisionContext, Draft};
+use super::elr::{MIN_ISR, clear_outdated_elrs};
 use super::image::{ConfigResource, ResourceType};
 use super::names::validate_topic_name;
 use super::record::{ConfigRecord, MetadataRecord};
@@ -56,7 +57,7 @@ pub fn alter_configs(
     for resource in resources {
         *count.entry((resource.kind, &resource.name)).or_default() += 1;
     }
-    let mut records = Vec::new();
+    let mut draft = Draft::new(context.image);
     let mut response = Vec::new();
     for resource in resources {
         let duplicated =
@@ -64,12 +65,15 @@ pub fn alter_configs(
         let outcome = if duplicated {
             invalid("the resource appears twice in the request")
         } else {
-            alter_one(context, resource).map(|mut new| records.append(&mut new))
+            alter_one(context, resource).map(|new| new.into_iter().for_each(|it| draft.push(it)))
         };
         response.push(outcome);
     }
+    let Draft { image, mut records } = draft;
     if validate_only {
         records.clear();
+    } else if !records.is_empty() {
+        records.extend(clear_outdated_elrs(context.image, &image));
     }
     Decision { records, response }
 }
@@ -109,6 +113,7 @@ fn alter_one(
         };
     }
     context.rules.validate(&resource, &after, &existing)?;
+    check_min_isr(&resource, &after, &existing)?;
     if kind == ResourceType::Topic && context.image.topic(&resource.name).is_none() {
         let text = format!("The topic '{}' does not exist.", resource.name);
         return Err(ApiError::new(ResponseError::UnknownTopicOrPartition, text));
@@ -127,6 +132,27 @@ fn alter_one(
         })
     };
     Ok(wanted.into_iter().filter(changed).map(record).collect())
+}
+
+/// Checks that all leaders and the controller go on using the same `min.insync.replicas`, as the ELR
+/// requires. Without the cluster-wide value each broker would fall back to its own property file.
+fn check_min_isr(
+    resource: &ConfigResource,
+    after: &BTreeMap<String, String>,
+    existing: &BTreeMap<String, String>,
+) -> Result<(), ApiError> {
+    let value = after.get(MIN_ISR);
+    if resource.kind != ResourceType::Broker || value == existing.get(MIN_ISR) {
+        return Ok(());
+    }
+    let text = match (resource.name.is_empty(), value) {
+        (true, None) => format!("the cluster-wide {MIN_ISR} cannot be deleted: set another value"),
+        (false, Some(_)) => {
+            format!("{MIN_ISR} cannot be set for one broker: set it cluster-wide or for a topic")
+        }
+        _ => return Ok(()),
+    };
+    Err(ApiError::new(ResponseError::InvalidConfig, text))
 }
 
 /// Checks that the values are short enough for every client to read back.

@@ -12,7 +12,7 @@ use super::image::{
     TopicImage, collision_key,
 };
 use super::record::{
-    BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, MetadataRecord,
+    BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit, MetadataRecord,
     PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 
@@ -204,6 +204,7 @@ impl MetadataImage {
             partition_epoch: r.partition_epoch,
             replicas: r.replicas.clone(),
             isr: r.isr.clone(),
+            isr_exits: r.isr_exits.clone(),
             removing_replicas: r.removing_replicas.clone(),
             adding_replicas: r.adding_replicas.clone(),
             leader_recovery_state: r.leader_recovery_state,
@@ -326,7 +327,13 @@ impl MetadataImage {
 /// change bumps the partition epoch. Epochs come from disk, so they saturate instead of wrapping.
 fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord) {
     if let Some(isr) = &r.isr {
-        partition.isr.clone_from(isr);
+        for replica in std::mem::replace(&mut partition.isr, isr.clone()) {
+            if !isr.contains(&replica) {
+                let directory = partition.directory_of(replica);
+                let partition_epoch = partition.partition_epoch;
+                partition.isr_exits.push(IsrExit { replica, partition_epoch, directory });
+            }
+        }
     }
     if let Some(leader) = r.leader {
         partition.leader = leader;
@@ -347,5 +354,7 @@ fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord) {
     if let Some(directories) = &r.directories {
         partition.directories.clone_from(directories);
     }
+    let PartitionImage { isr_exits, replicas, isr, .. } = partition;
+    isr_exits.retain(|exit| replicas.contains(&exit.replica) && !isr.contains(&exit.replica));
     partition.partition_epoch = partition.partition_epoch.saturating_add(1);
 }

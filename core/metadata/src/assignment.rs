@@ -30,8 +30,11 @@ pub(super) fn validate_manual(
     };
     let mut seen = BTreeSet::new();
     for id in &sorted {
-        if image.broker(*id).is_none() {
+        let Some(broker) = image.broker(*id) else {
             return invalid(format!("broker {id} is not registered"));
+        };
+        if !broker.has_broker_role() {
+            return invalid(format!("node {id} is only a controller and cannot host replicas"));
         }
         if !seen.insert(*id) {
             return invalid(format!("broker {id} appears twice in the replica assignment"));
@@ -67,6 +70,7 @@ pub(super) fn new_partition(
         replicas,
         isr,
         elr: Vec::new(),
+        isr_exits: Vec::new(),
         removing_replicas: Vec::new(),
         adding_replicas: Vec::new(),
         leader,

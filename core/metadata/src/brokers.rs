@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use super::api_error::ApiError;
 use super::decision::Decision;
+use super::elr::MIN_ISR;
 use super::image::{MetadataImage, ResourceType};
 use super::leaders::remove_from_isr;
 use super::names::is_internal_topic;
@@ -42,7 +43,7 @@ pub fn register_broker(
         records.push(MetadataRecord::Config(ConfigRecord {
             resource_type: ResourceType::Broker.code(),
             resource_name: String::new(),
-            name: "min.insync.replicas".to_owned(),
+            name: MIN_ISR.to_owned(),
             value: Some(min_insync_replicas.to_string()),
         }));
     }

@@ -1,6 +1,8 @@
 //! Tests of leaders and epochs when a broker registers or loses a log directory.
 
-use super::super::testing::{broker, placed};
+use super::super::assignment::validate_manual;
+use super::super::placement::Placer;
+use super::super::testing::{FixedRng, broker, placed};
 use super::super::{PartitionRecord, TopicRecord};
 use super::*;
 
@@ -138,4 +140,16 @@ fn a_broker_whose_disk_was_replaced_is_not_in_sync() {
     assert_eq!((partition.leader, &partition.isr), (BrokerId(2), &ids(&[2])));
     let lost = after(&image, &log_dirs_failed(&image, BrokerId(1), vec![DIR_A]));
     assert_eq!(lost.topic("t").unwrap().partitions[1].isr, ids(&[2]));
+}
+
+#[test]
+fn a_node_that_is_only_a_controller_gets_no_replicas() {
+    let controller = RegisterBrokerRecord { broker_id: BrokerId(9), ..Default::default() };
+    let image = after(&image(), &register_broker(&image(), controller.controller_only(), false, 1));
+    let rng = &mut FixedRng::default();
+    let mut placer = Placer::new(&image, rng);
+    assert_eq!(placer.place(2, rng).unwrap(), [BrokerId(1), BrokerId(2)]);
+    assert_eq!(placer.place(3, rng).unwrap_err().code, ResponseError::InvalidReplicationFactor);
+    let manual = validate_manual(&image, &[BrokerId(1), BrokerId(9)], None);
+    assert_eq!(manual.unwrap_err().code, ResponseError::InvalidReplicaAssignment);
 }

@@ -3,15 +3,44 @@
 
 use ottla_wire::base::{BrokerId, TopicId};
 
-use super::image::{MetadataImage, PartitionKey};
+use super::image::{ConfigResource, MetadataImage, PartitionKey};
 use super::partition_ref::PartitionRef;
-use super::record::PartitionChangeRecord;
+use super::record::{MetadataRecord, PartitionChangeRecord};
+
+/// The key of the setting on which the ELR depends.
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
+
+/// Returns the records that clear the ELR of each partition whose minimum ISR size differs between
+/// the images. Under another minimum the leader may commit records that the ELR lacks.
+pub(super) fn clear_outdated_elrs(
+    before: &MetadataImage,
+    after: &MetadataImage,
+) -> Vec<MetadataRecord> {
+    let clear = |key: &PartitionKey| {
+        let old = before.partition_ref(key.topic_id, key.partition)?;
+        let new = after.partition_ref(key.topic_id, key.partition)?;
+        (old.min_isr(&old.replicas) != new.min_isr(&new.replicas)).then(|| {
+            let isr = Some(new.isr.clone());
+            MetadataRecord::PartitionChange(PartitionChangeRecord {
+                isr,
+                elr: Vec::new(),
+                ..new.change()
+            })
+        })
+    };
+    after.elr.keys().filter_map(clear).collect()
+}
 
 impl MetadataImage {
     /// The partition's ELR: replicas outside the ISR that have all committed records.
     #[must_use]
     pub fn elr(&self, topic_id: TopicId, partition: i32) -> &[BrokerId] {
         self.elr.get(&PartitionKey { topic_id, partition }).map_or(&[], Vec::as_slice)
+    }
+
+    /// The dynamic setting `key` of `resource`.
+    fn setting<T: std::str::FromStr>(&self, resource: &ConfigResource, key: &str) -> Option<T> {
+        self.config(resource)?.get(key)?.trim().parse().ok()
     }
 }
 
@@ -26,22 +55,24 @@ impl<'a> PartitionRef<'a> {
         self.isr.iter().chain(self.elr()).copied()
     }
 
-    /// Returns the topic's setting, falling back to the cluster-wide default.
-    fn setting<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
-        let own = self.image.topic_config(&self.topic.name);
-        let own = own.get(key).and_then(|value| value.trim().parse().ok());
-        own.or_else(|| self.image.cluster_config()?.get(key)?.trim().parse().ok())
-    }
-
-    /// The minimum ISR size needed to commit a record if the partition has these `replicas`.
+    /// The smallest ISR with which any of `replicas` would commit a record as the leader. New
+    /// per-broker values are rejected, but the metadata may hold some from an earlier release.
     fn min_isr(&self, replicas: &[BrokerId]) -> usize {
-        self.setting("min.insync.replicas").unwrap_or(1).min(replicas.len())
+        let of = |resource| self.image.setting::<usize>(&resource, MIN_ISR);
+        let configured = of(ConfigResource::topic(&self.topic.name)).or_else(|| {
+            let cluster = of(ConfigResource::all_brokers()).unwrap_or(1);
+            replicas.iter().map(|id| of(ConfigResource::broker(*id)).unwrap_or(cluster)).min()
+        });
+        configured.unwrap_or(1).min(replicas.len())
     }
 
     /// Whether an out-of-sync replica may be elected when no other is alive, at the cost of data
     /// loss.
     pub(super) fn unclean_election_enabled(&self) -> bool {
-        self.setting("unclean.leader.election.enable").unwrap_or(false)
+        let of = |resource| self.image.setting(&resource, "unclean.leader.election.enable");
+        of(ConfigResource::topic(&self.topic.name))
+            .or_else(|| of(ConfigResource::all_brokers()))
+            .unwrap_or(false)
     }
 
     /// Puts `isr` and the ELR that follows from it into `record`, unless both are unchanged. Brokers
@@ -68,3 +99,7 @@ impl<'a> PartitionRef<'a> {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "elr_tests.rs"]
+mod tests;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId, TopicName};
 use uuid::Uuid;
 
-use super::record::BrokerEndpoint;
+use super::record::{BrokerEndpoint, CONTROLLER_ONLY, IsrExit};
 use super::shared_map::SharedMap;
 
 /// The state built from the metadata log up to one offset.
@@ -63,6 +63,8 @@ pub struct PartitionImage {
     pub replicas: Vec<BrokerId>,
     /// The in-sync replicas (ISR).
     pub isr: Vec<BrokerId>,
+    /// When the replicas outside the ISR left it, as far as that is known.
+    pub isr_exits: Vec<IsrExit>,
     /// The replicas that an ongoing reassignment removes.
     pub removing_replicas: Vec<BrokerId>,
     /// The replicas that an ongoing reassignment adds.
@@ -78,6 +80,12 @@ impl PartitionImage {
     #[must_use]
     pub fn has_leader(&self) -> bool {
         self.leader.0 >= 0
+    }
+
+    /// The log directory of the replica on `broker`; nil if it is unassigned or there is none.
+    pub(super) fn directory_of(&self, broker: BrokerId) -> Uuid {
+        let at = self.replicas.iter().position(|id| *id == broker);
+        at.and_then(|at| self.directories.get(at)).copied().unwrap_or_default()
     }
 }
 
@@ -109,6 +117,12 @@ impl BrokerImage {
     #[must_use]
     pub fn endpoint(&self, listener: &str) -> Option<&BrokerEndpoint> {
         self.endpoints.iter().find(|e| e.name == listener)
+    }
+
+    /// Whether the node can host replicas at all, unlike one that is only a controller.
+    #[must_use]
+    pub fn has_broker_role(&self) -> bool {
+        self.features.iter().all(|(name, ..)| name != CONTROLLER_ONLY)
     }
 
     /// Whether new replicas may be placed on this broker.
@@ -263,11 +277,6 @@ impl MetadataImage {
     #[must_use]
     pub fn config(&self, resource: &ConfigResource) -> Option<&Arc<BTreeMap<String, String>>> {
         self.configs.get(resource)
-    }
-
-    /// The cluster-wide dynamic broker defaults, if there are any.
-    pub(super) fn cluster_config(&self) -> Option<&Arc<BTreeMap<String, String>>> {
-        self.config(&ConfigResource { kind: ResourceType::Broker, name: String::new() })
     }
 
     /// The dynamic settings of the topic `name`; empty if it has none.

@@ -116,6 +116,7 @@ pub fn import_metadata(
                 replicas: vec![broker],
                 isr: vec![broker],
                 elr: Vec::new(),
+                isr_exits: Vec::new(),
                 removing_replicas: Vec::new(),
                 adding_replicas: Vec::new(),
                 leader: broker,

@@ -50,7 +50,8 @@ pub fn power_lost(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord
 
 /// Handles the permanent loss of the log directories `gone` of a broker (`None`: all of them). The
 /// broker loses leadership and stays out of the ISR until it has caught up. Where it had the only
-/// complete replica, another replica is elected, although it may lack the log tail.
+/// complete replica, the best of the others takes its place, although it may lack the log tail.
+/// If that one is down the partition waits for it, unless unclean elections are enabled.
 #[must_use]
 pub fn logs_lost(
     image: &MetadataImage,
@@ -59,16 +60,18 @@ pub fn logs_lost(
 ) -> Vec<MetadataRecord> {
     let mut records = power_lost(image, broker);
     for partition in image.partition_refs() {
-        let others: Vec<_> =
-            partition.replicas.iter().copied().filter(|id| *id != broker).collect();
-        if !was_in_dirs(partition, broker, gone)
-            || others.is_empty()
-            || !partition.complete_replicas().eq([broker])
-        {
+        if !was_in_dirs(partition, broker, gone) || !partition.complete_replicas().eq([broker]) {
             continue;
         }
-        let next = others.iter().copied().find(|id| image.is_alive(*id));
-        let isr = next.map_or(others, |next| vec![next]);
+        let best = partition.best_replicas(|id| id != broker);
+        if best.is_empty() {
+            continue;
+        }
+        let next = match partition.unclean_election_enabled() {
+            true => partition.best_live_replica(&[broker]),
+            false => best.iter().copied().find(|id| image.is_alive(*id)),
+        };
+        let isr = next.map_or(best, |next| vec![next]);
         let mut record = partition.change();
         record.leader = Some(next.unwrap_or(BrokerId(-1)));
         partition.set_isr(&mut record, &isr, &[broker]);
@@ -134,8 +137,10 @@ pub(super) fn remove_from_isr(
             candidates.find(|id| !gone.contains(id) && image.is_alive(**id)).copied()
         };
         let next = may_lead(&isr).or_else(|| {
-            let others = partition.unclean_election_enabled().then_some(&*partition.replicas);
-            let next = may_lead(partition.elr()).or_else(|| may_lead(others?))?;
+            let unclean = || {
+                partition.best_live_replica(gone).filter(|_| partition.unclean_election_enabled())
+            };
+            let next = may_lead(partition.elr()).or_else(unclean)?;
             isr = vec![next];
             Some(next)
         });
@@ -158,8 +163,7 @@ pub fn elect_preferred_leaders(image: &MetadataImage) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for partition in image.partition_refs() {
         if !partition.has_leader() && partition.unclean_election_enabled() {
-            let mut alive = partition.replicas.iter().filter(|id| image.is_alive(**id));
-            if let Some(next) = alive.next().copied() {
+            if let Some(next) = partition.best_live_replica(&[]) {
                 let mut record = partition.change();
                 record.leader = Some(next);
                 partition.set_isr(&mut record, &[next], &[]);

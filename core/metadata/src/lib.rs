@@ -9,6 +9,7 @@ mod api_error;
 mod apply;
 mod assignment;
 mod brokers;
+mod candidates;
 mod codec;
 mod create_partitions;
 mod create_topics;
@@ -67,7 +68,7 @@ pub use pipeline::{Pipeline, PipelineOutput};
 pub use placement::RandomSource;
 pub use reassignment::{PartitionAlteration, PartitionOperation, alter_partitions};
 pub use record::{
-    BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
+    BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 pub use record_codec::decode_records;

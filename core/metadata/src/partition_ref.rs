@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
-use ottla_wire::base::{BrokerId, TopicId};
-use uuid::Uuid;
+use ottla_wire::base::TopicId;
 
 use super::image::{MetadataImage, PartitionImage, TopicImage};
 use super::record::PartitionChangeRecord;
@@ -30,14 +29,6 @@ impl PartitionRef<'_> {
     /// Returns an empty change record for this partition.
     pub(super) fn change(&self) -> PartitionChangeRecord {
         PartitionChangeRecord::new(self.topic.id, self.index)
-    }
-}
-
-impl PartitionImage {
-    /// The log directory of the replica on `broker`; nil if it is unassigned or there is none.
-    pub(super) fn directory_of(&self, broker: BrokerId) -> Uuid {
-        let at = self.replicas.iter().position(|id| *id == broker);
-        at.and_then(|at| self.directories.get(at)).copied().unwrap_or_default()
     }
 }
 

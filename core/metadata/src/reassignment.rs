@@ -4,6 +4,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{BrokerId, TopicName};
 
 use super::api_error::ApiError;
+use super::assignment::validate_manual;
 use super::decision::{Decision, Draft};
 use super::image::MetadataImage;
 use super::partition_ref::PartitionRef;
@@ -69,7 +70,7 @@ fn find<'a>(
     })
 }
 
-/// Elects the preferred leader or, with `unclean`, any live replica of a leaderless partition.
+/// Elects the preferred leader or, with `unclean`, the best live replica of a leaderless partition.
 ///
 /// # Errors
 /// Fails if the partition does not exist, needs no election, or has no available candidate.
@@ -89,9 +90,8 @@ fn elect_leader(
             "no leader election is needed",
         ));
     }
-    let may_lead = |id: &&BrokerId| image.is_alive(**id);
     if !unclean {
-        let is_ready = may_lead(&&preferred) && partition.isr.contains(&preferred);
+        let is_ready = image.is_alive(preferred) && partition.isr.contains(&preferred);
         record.leader = is_ready.then_some(preferred);
         return match record.leader {
             Some(_) => Ok(MetadataRecord::PartitionChange(record)),
@@ -101,13 +101,13 @@ fn elect_leader(
             )),
         };
     }
-    let Some(next) = partition.replicas.iter().find(may_lead) else {
+    let Some(next) = partition.best_live_replica(&[]) else {
         let text = "all replicas are down";
         return Err(ApiError::new(ResponseError::EligibleLeadersNotAvailable, text));
     };
-    record.leader = Some(*next);
+    record.leader = Some(next);
     // The other replicas may have diverged, so none of them enters the ELR.
-    partition.set_isr(&mut record, &[*next], &partition.replicas);
+    partition.set_isr(&mut record, &[next], &partition.replicas);
     Ok(MetadataRecord::PartitionChange(record))
 }
 
@@ -139,18 +139,7 @@ fn reassign(
             ApiError::new(ResponseError::InvalidReplicaAssignment, text)
         });
     };
-    let wrong = |text: String| Err(ApiError::new(ResponseError::InvalidReplicaAssignment, text));
-    if target.is_empty() {
-        return wrong("a partition needs at least one broker".to_owned());
-    }
-    for (at, id) in target.iter().enumerate() {
-        if image.broker(*id).is_none() {
-            return wrong(format!("broker {id} is not registered"));
-        }
-        if target.iter().take(at).any(|other| other == id) {
-            return wrong(format!("broker {id} appears twice in the replica assignment"));
-        }
-    }
+    validate_manual(image, target, None)?;
     if keeps_count && target.len() != before.len() {
         let text = "the reassignment would change the replication factor";
         return Err(ApiError::new(ResponseError::InvalidReplicationFactor, text));

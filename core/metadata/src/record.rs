@@ -78,6 +78,21 @@ pub struct RegisterBrokerRecord {
     pub log_dirs: Vec<Uuid>,
 }
 
+/// The feature by which a node without the broker role is recognized. Such a node registers to
+/// publish the address of its controller listener.
+pub(super) const CONTROLLER_ONLY: &str = "ottla.controller.only";
+
+impl RegisterBrokerRecord {
+    /// Turns this into the registration of a node that is only a controller: it stays fenced and
+    /// gets no replicas.
+    #[must_use]
+    pub fn controller_only(mut self) -> Self {
+        self.fenced = true;
+        self.features.push((CONTROLLER_ONLY.to_owned(), 1, 1));
+        self
+    }
+}
+
 /// One listener of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerEndpoint {
@@ -113,6 +128,9 @@ pub struct PartitionRecord {
     pub isr: Vec<BrokerId>,
     /// The eligible leader replicas (ELR).
     pub elr: Vec<BrokerId>,
+    /// When former ISR members left it. Only snapshots have any: in the log they follow from the
+    /// ISR changes.
+    pub isr_exits: Vec<IsrExit>,
     /// The replicas that an ongoing reassignment removes.
     pub removing_replicas: Vec<BrokerId>,
     /// The replicas that an ongoing reassignment adds.
@@ -127,6 +145,17 @@ pub struct PartitionRecord {
     pub partition_epoch: i32,
     /// The log directory of each replica, in the order of `replicas`.
     pub directories: Vec<Uuid>,
+}
+
+/// When a replica that is now outside the ISR left it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IsrExit {
+    /// The replica's broker.
+    pub replica: BrokerId,
+    /// The last partition epoch in which the replica was in the ISR.
+    pub partition_epoch: i32,
+    /// The log directory that held the replica then.
+    pub directory: Uuid,
 }
 
 /// A change to a partition; `None` means unchanged.

@@ -12,11 +12,14 @@ use uuid::Uuid;
 
 use super::codec::{CodecError, Reader, Writer};
 use super::record::{
-    BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
+    BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 
 const FRAME_VERSION: u32 = 1;
+
+/// The tag of a partition's ISR exits, far above Kafka's tags. Readers skip tags they do not know.
+const ISR_EXITS_TAG: u32 = 10_000;
 
 /// Encodes `records` as consecutive frames.
 #[must_use]
@@ -167,6 +170,27 @@ fn uuids(w: &mut Writer, ids: &[Uuid]) {
     w.list(ids, |w, id| w.uuid(*id));
 }
 
+fn isr_exits(w: &mut Writer, exits: &[IsrExit]) {
+    w.list(exits, |w, exit| {
+        w.i32(exit.replica.0);
+        w.i32(exit.partition_epoch);
+        w.uuid(exit.directory);
+        w.no_tagged();
+    });
+}
+
+fn read_isr_exits(r: &mut Reader<'_>) -> Result<Vec<IsrExit>, CodecError> {
+    r.list(|r| {
+        let exit = IsrExit {
+            replica: BrokerId(r.i32()?),
+            partition_epoch: r.i32()?,
+            directory: r.uuid()?,
+        };
+        r.no_tagged()?;
+        Ok(exit)
+    })
+}
+
 fn field(write: impl FnOnce(&mut Writer)) -> Writer {
     let mut w = Writer::default();
     write(&mut w);
@@ -271,6 +295,9 @@ fn encode_partition(r: &PartitionRecord, w: &mut Writer) {
     if !r.elr.is_empty() {
         tags.push((1, field(|w| brokers(w, &r.elr))));
     }
+    if !r.isr_exits.is_empty() {
+        tags.push((ISR_EXITS_TAG, field(|w| isr_exits(w, &r.isr_exits))));
+    }
     w.tagged(tags);
 }
 
@@ -281,6 +308,7 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
         replicas: read_brokers(r)?,
         isr: read_brokers(r)?,
         elr: Vec::new(),
+        isr_exits: Vec::new(),
         removing_replicas: read_brokers(r)?,
         adding_replicas: read_brokers(r)?,
         leader: BrokerId(r.i32()?),
@@ -293,6 +321,7 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
         match tag {
             0 => record.leader_recovery_state = r.i8()?,
             1 => record.elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default(),
+            ISR_EXITS_TAG => record.isr_exits = read_isr_exits(r)?,
             _ => {}
         }
         Ok(())

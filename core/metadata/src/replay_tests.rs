@@ -51,6 +51,7 @@ fn partition(topic_id: Uuid, partition_id: i32) -> MetadataRecord {
         replicas: vec![BrokerId(1), BrokerId(2)],
         isr: vec![BrokerId(1)],
         elr: if partition_id == 2 { vec![BrokerId(2)] } else { Vec::new() },
+        isr_exits: Vec::new(),
         removing_replicas: Vec::new(),
         adding_replicas: vec![BrokerId(3)],
         leader: BrokerId(1),

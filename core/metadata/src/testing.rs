@@ -40,6 +40,7 @@ pub(super) fn placed(topic_id: TopicId, partition_id: i32, brokers: &[i32]) -> P
         topic_id,
         isr: replicas.clone(),
         elr: Vec::new(),
+        isr_exits: Vec::new(),
         leader: replicas.first().copied().unwrap_or(BrokerId(-1)),
         replicas,
         removing_replicas: Vec::new(),
@@ -51,7 +52,8 @@ pub(super) fn placed(topic_id: TopicId, partition_id: i32, brokers: &[i32]) -> P
     }
 }
 
-/// Config rules with just one list, `cleanup.policy`, and one number, `retention.ms`.
+/// Config rules with just one list, `cleanup.policy`, and the numbers `retention.ms` and
+/// `min.insync.replicas`.
 pub(super) struct FewRules;
 
 impl ConfigRules for FewRules {
@@ -64,7 +66,7 @@ impl ConfigRules for FewRules {
         for (key, value) in settings {
             let error = match key.as_str() {
                 "cleanup.policy" => continue,
-                "retention.ms" if value.parse::<i64>().is_ok() => continue,
+                "retention.ms" | "min.insync.replicas" if value.parse::<i64>().is_ok() => continue,
                 "retention.ms" => format!(
                     "Invalid value {value} for configuration {key}: expected a whole number"
                 ),

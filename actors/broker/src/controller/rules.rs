@@ -126,7 +126,8 @@ impl ControllerRules for SettingsRules {
         }
         let active = image.brokers().filter(|broker| broker.is_active()).count();
         // while others of the cluster start, one alone would keep all offsets to itself for good
-        let brokers = active.max(image.brokers().count().min(2));
+        let registered = image.brokers().filter(|broker| broker.has_broker_role()).count();
+        let brokers = active.max(registered.min(2));
         let wanted = settings.offsets_topic_replication_factor;
         let setting = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         AutoTopic {

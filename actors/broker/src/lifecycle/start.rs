@@ -213,16 +213,15 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
             security_protocol: protocol_id(listener.protocol),
         })
         .collect();
-    RegisterBrokerRecord {
+    let record = RegisterBrokerRecord {
         broker_id: node.broker_id,
         incarnation_id: new_id(),
         endpoints,
         rack: node.settings.broker_rack.clone(),
-        // it is known, and nothing is placed on it
-        fenced: !serves(node),
         log_dirs: usable(node),
         ..RegisterBrokerRecord::default()
-    }
+    };
+    if serves(node) { record } else { record.controller_only() }
 }
 
 /// Kafka's numbers (`SecurityProtocol.id`).

@@ -311,7 +311,7 @@ impl<'a> Hosted<'a> {
 
     fn cluster_view(&mut self) -> ClusterView {
         let mut cluster = ClusterView::default();
-        for broker in self.image.brokers() {
+        for broker in self.image.brokers().filter(|broker| broker.has_broker_role()) {
             let is_alive = self.image.is_alive(broker.id);
             *(if is_alive { &mut cluster.alive } else { &mut cluster.fenced }) += 1;
         }

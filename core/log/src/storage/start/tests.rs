@@ -35,6 +35,7 @@ fn metadata(topics: &[&[Uuid]]) -> MetadataScan {
                 replicas: vec![BrokerId(1)],
                 isr: vec![BrokerId(1)],
                 elr: Vec::new(),
+                isr_exits: Vec::new(),
                 removing_replicas: Vec::new(),
                 adding_replicas: Vec::new(),
                 leader: BrokerId(1),
