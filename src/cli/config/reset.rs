@@ -52,11 +52,19 @@ async fn remove_overrides(broker: &Broker, keys: &[String]) -> Result<String, Fa
             said += &format!("{key}: was {} for {whom}\n", shown(key, &changed[*key]));
         }
         if !back.is_empty() {
-            let delete = |key: &&String| ((*key).clone(), ConfigOperation::Delete);
+            // The cluster-wide minimum cannot be deleted, so it takes the value of the file.
+            let reset = |key: &&String| match key.as_str() {
+                "min.insync.replicas" if resource.name.is_empty() => {
+                    let value = node.settings.min_insync_replicas.to_string();
+                    ((*key).clone(), ConfigOperation::Set(value))
+                }
+                _ => ((*key).clone(), ConfigOperation::Delete),
+            };
+            let operations = back.iter().map(reset).collect();
             resources.push(ResourceAlteration {
                 kind: ResourceType::Broker.code(),
                 name: resource.name,
-                alteration: Ok(ConfigAlteration::Incremental(back.iter().map(delete).collect())),
+                alteration: Ok(ConfigAlteration::Incremental(operations)),
             });
         }
     }
