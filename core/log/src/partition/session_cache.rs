@@ -138,8 +138,7 @@ impl FetchSessions {
 
     /// Whether there are no sessions.
     #[must_use]
-    #[cfg(test)]
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
