@@ -134,8 +134,8 @@ fn alter_one(
     Ok(wanted.into_iter().filter(changed).map(record).collect())
 }
 
-/// Checks that all leaders and the controller go on using the same `min.insync.replicas`, as the ELR
-/// requires. Without the cluster-wide value each broker would fall back to its own property file.
+/// Checks that all leaders and the controller go on using the same `min.insync.replicas`, as the
+/// ELR requires. Without the cluster-wide value each broker would fall back to its property file.
 fn check_min_isr(
     resource: &ConfigResource,
     after: &BTreeMap<String, String>,

@@ -75,8 +75,8 @@ impl<'a> PartitionRef<'a> {
             .unwrap_or(false)
     }
 
-    /// Puts `isr` and the ELR that follows from it into `record`, unless both are unchanged. Brokers
-    /// in `lost` have lost data and are excluded from the ELR. New replicas must be set first.
+    /// Puts `isr` and the ELR that follows from it into `record`, unless both are unchanged.
+    /// Brokers in `lost` have lost data and stay out of the ELR. New replicas must be set first.
     pub(super) fn set_isr(
         &self,
         record: &mut PartitionChangeRecord,
