@@ -101,8 +101,8 @@ impl Requester {
             if policy.any(|it| it.value.as_deref() == Some("compact")) {
                 tracing::warn!(
                     topic = %name,
-                    "log compaction is not supported yet: all records of this topic are kept. \
-                     Set cleanup.policy=compact,delete to delete old records"
+                    "log compaction is not supported yet: this topic keeps all its records and \
+                     grows without limit"
                 );
             }
         }

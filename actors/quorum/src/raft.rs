@@ -339,6 +339,13 @@ impl RaftConsensus {
         &self.members
     }
 
+    /// The leader of the quorum and the epoch in which it was elected, if one is known.
+    pub fn leader_and_epoch(&self) -> Option<(BrokerId, u64)> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        metrics.current_leader.map(|leader| (broker_id(leader), metrics.current_term))
+    }
+
     /// Whether this node led other voters when it ended.
     pub fn has_led(&self) -> bool {
         self.has_led

@@ -104,6 +104,9 @@ fn levels_change_while_the_broker_runs() {
     assert!(loggers(&broker).contains("ottla_core.storage=DEBUG"), "{}", loggers(&broker));
     assert!(loggers(&broker).contains("ottla_core.group=INFO"), "{}", loggers(&broker));
     tool(&broker, &[&alter[..], &["--delete-config", "ottla_core.storage"]].concat());
+    tool(&broker, &[&alter[..], &["--add-config", "ottla_actors.protocol=DEBUG"]].concat());
+    wait_for("a debug line", LIMIT, || broker.log().contains("connection closed").then_some(()));
+    tool(&broker, &[&alter[..], &["--delete-config", "ottla_actors.protocol"]].concat());
 
     let defaults = ["configs", "--alter", "--broker-defaults"];
     let refused =
@@ -117,6 +120,16 @@ fn levels_change_while_the_broker_runs() {
     tool(&broker, &["topics", "--create", "--topic", "loud"]);
     only_line(&broker, "topic=loud");
     broker.stop();
+}
+
+#[test]
+fn the_warning_about_compaction_recommends_no_deletion() {
+    let broker = OttlaOptions::default().start();
+    let create = ["topics", "--create", "--topic", "state", "--config", "cleanup.policy=compact"];
+    tool(&broker, &create);
+    let line = only_line(&broker, "compaction");
+    // With "compact,delete", retention would remove the only record of an old key.
+    assert!(line.contains("keeps all its records") && !line.contains("delete"), "{line}");
 }
 
 #[test]

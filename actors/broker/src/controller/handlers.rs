@@ -2,8 +2,9 @@
 
 use actix::prelude::*;
 
+use super::ControllerActor;
+use super::events::Change;
 use super::messages::{Command, Next};
-use super::{ControllerActor, elections};
 
 impl Handler<Command> for ControllerActor {
     type Result = ();
@@ -24,7 +25,7 @@ impl StreamHandler<Next> for ControllerActor {
         if let Some(delta) = committed.delta.as_ref().filter(|_| self.cluster.is_some()) {
             let leader = self.consensus.as_ref().and_then(|consensus| consensus.leader());
             let leads = leader == Some(self.context.broker);
-            elections::tell(&self.given, &committed.image, delta, leads);
+            Change { before: &self.given, after: &committed.image, delta }.log(leads);
         }
         self.carry_out(committed.image, committed.delta, ctx);
     }

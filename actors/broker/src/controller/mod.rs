@@ -12,7 +12,7 @@ pub(crate) mod cluster;
 mod commands;
 pub(crate) mod config_entries;
 mod contacts;
-mod elections;
+mod events;
 pub(crate) mod founding;
 mod handle;
 mod handlers;

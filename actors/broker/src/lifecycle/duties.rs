@@ -2,7 +2,7 @@
 //! and whether it still hears the others.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use actix::Addr;
@@ -44,6 +44,22 @@ pub(super) fn begin(node: &Arc<Node>) {
     watch_for_twins(node);
     watch_for_other_cluster(node);
     balance_leaders(node);
+    log_controller_elections(node);
+}
+
+/// Logs each newly elected active controller, on every node: the log of any one of them then shows
+/// where to look for the cluster's events.
+fn log_controller_elections(node: &Arc<Node>) {
+    let logged_epoch = AtomicU64::new(0);
+    every(node, LOOK, async move |node| {
+        let voter = node.controller.cluster().and_then(|cluster| cluster.voter.load_full());
+        let Some((leader, epoch)) = voter.and_then(|voter| voter.leader_and_epoch()) else {
+            return;
+        };
+        if logged_epoch.swap(epoch, Ordering::Relaxed) != epoch {
+            tracing::info!(controller = leader.0, epoch, "active controller elected");
+        }
+    });
 }
 
 /// From now on this broker ends when another one has its id.

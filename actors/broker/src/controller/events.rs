@@ -1,0 +1,279 @@
+//! Logs the cluster events that operators search for, derived from two consecutive images.
+//!
+//! One metadata entry can change thousands of partitions, so partitions with the same event and
+//! cause share one line.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::{BrokerImage, ImageDelta, MetadataImage, PartitionImage, is_internal_topic};
+use ottla_wire::base::BrokerId;
+
+use crate::capped_list::CappedList;
+
+/// The images before and after one committed entry.
+#[derive(Clone, Copy)]
+pub(super) struct Change<'a> {
+    pub(super) before: &'a MetadataImage,
+    pub(super) after: &'a MetadataImage,
+    pub(super) delta: &'a ImageDelta,
+}
+
+/// What happened to a partition, and why.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Event {
+    ReassignmentStarted,
+    IsrExpanded { broker: BrokerId },
+    IsrShrank { broker: BrokerId, reason: &'static str },
+    LeaderChanged { reason: &'static str },
+    UncleanElection,
+    Offline,
+    ReassignmentCompleted,
+    ReassignmentCancelled,
+}
+
+/// The partitions to which one event applies.
+#[derive(Default)]
+struct Affected {
+    count: usize,
+    listed: CappedList,
+}
+
+/// Logs an event at `$level` on the active controller, so that the cluster reports it once, and at
+/// debug level on the other nodes.
+macro_rules! report {
+    ($is_active:expr, $level:ident, $($line:tt)+) => {
+        if $is_active { tracing::$level!($($line)+) } else { tracing::debug!($($line)+) }
+    };
+}
+
+impl Change<'_> {
+    /// Logs every event of this change. `is_active` says whether this node is the active
+    /// controller.
+    pub(super) fn log(self, is_active: bool) {
+        if !is_active && !tracing::enabled!(tracing::Level::DEBUG) {
+            return;
+        }
+        for id in &self.delta.changed_brokers {
+            let (before, after) = (self.before.broker(*id), self.after.broker(*id));
+            log_broker(before.map(|it| &**it), after.map(|it| &**it), is_active);
+        }
+        for (event, affected) in self.partition_events() {
+            log_partitions(event, &affected, is_active);
+        }
+    }
+
+    fn partition_events(self) -> BTreeMap<Event, Affected> {
+        let mut events: BTreeMap<Event, Affected> = BTreeMap::new();
+        // Internal topics come last, or their 50 partitions would fill every list.
+        let mut topics: Vec<_> = self.delta.changed_partitions.iter().collect();
+        topics.sort_by_key(|(topic, _)| is_internal_topic(topic));
+        for (topic, indexes) in topics {
+            let Some(id) = self.before.topic(topic).map(|topic| topic.id) else { continue };
+            for index in indexes {
+                let old = self.before.partition(topic, *index);
+                let Some((old, new)) = old.zip(self.after.partition(topic, *index)) else {
+                    continue;
+                };
+                for event in self.events_of(old, new, self.before.elr(id, *index)) {
+                    let affected = events.entry(event).or_default();
+                    affected.count += 1;
+                    affected.listed.add(|| format!("{topic}-{index}{}", detail(event, old, new)));
+                }
+            }
+        }
+        events
+    }
+
+    /// The events of one partition; `elr` is its ELR before the change.
+    fn events_of(self, old: &PartitionImage, new: &PartitionImage, elr: &[BrokerId]) -> Vec<Event> {
+        let mut events = reassignment_events(old, new);
+        let joined = new.isr.iter().filter(|id| !old.isr.contains(id));
+        events.extend(joined.map(|&broker| Event::IsrExpanded { broker }));
+        for &broker in old.isr.iter().filter(|id| !new.isr.contains(id)) {
+            let reason = self.removal_reason(broker, new).unwrap_or(match broker == old.leader {
+                true => "leader resigned",
+                false => "follower is lagging, or reported lost data",
+            });
+            events.push(Event::IsrShrank { broker, reason });
+        }
+        if old.leader != new.leader {
+            events.push(self.leader_event(old, new, elr));
+        }
+        events
+    }
+
+    fn leader_event(self, old: &PartitionImage, new: &PartitionImage, elr: &[BrokerId]) -> Event {
+        if !new.has_leader() {
+            return Event::Offline;
+        }
+        if !old.isr.contains(&new.leader) && !elr.contains(&new.leader) {
+            return Event::UncleanElection;
+        }
+        let is_preferred = new.replicas.first() == Some(&new.leader);
+        let reason = match self.removal_reason(old.leader, new) {
+            _ if !old.has_leader() => "an eligible replica came back",
+            Some(reason) => reason,
+            None if is_preferred && new.isr.contains(&old.leader) => "preferred leader election",
+            None => "leader resigned",
+        };
+        Event::LeaderChanged { reason }
+    }
+
+    /// Why `broker` lost its role in a partition, if the images show it.
+    fn removal_reason(self, broker: BrokerId, new: &PartitionImage) -> Option<&'static str> {
+        match (self.before.broker(broker), self.after.broker(broker)) {
+            _ if !new.replicas.contains(&broker) => Some("reassignment"),
+            (_, None) => Some("broker unregistered"),
+            (_, Some(now)) if now.fenced => Some("broker fenced"),
+            (Some(was), Some(now)) if was.epoch != now.epoch => Some("broker restarted"),
+            _ => None,
+        }
+    }
+}
+
+fn reassignment_events(old: &PartitionImage, new: &PartitionImage) -> Vec<Event> {
+    let (old_target, new_target) = (target(old), target(new));
+    match (is_reassigning(old), is_reassigning(new)) {
+        (_, true) if old_target != new_target => vec![Event::ReassignmentStarted],
+        (true, false) if is_reverted(old, new) => vec![Event::ReassignmentCancelled],
+        (true, false) => vec![Event::ReassignmentCompleted],
+        // A reassignment that copies nothing starts and completes in one entry.
+        (false, false) if old_target != new_target => {
+            vec![Event::ReassignmentStarted, Event::ReassignmentCompleted]
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn is_reassigning(partition: &PartitionImage) -> bool {
+    !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
+}
+
+/// Whether `new` has exactly the replicas that `old` had before its reassignment.
+fn is_reverted(old: &PartitionImage, new: &PartitionImage) -> bool {
+    old.replicas.iter().all(|id| new.replicas.contains(id) != old.adding_replicas.contains(id))
+}
+
+/// The replicas that a partition has once its reassignment, if any, completes.
+fn target(partition: &PartitionImage) -> Vec<BrokerId> {
+    let stays = |id: &BrokerId| !partition.removing_replicas.contains(id);
+    partition.replicas.iter().copied().filter(stays).collect()
+}
+
+/// The text after a partition's name in the list of an event.
+fn detail(event: Event, old: &PartitionImage, new: &PartitionImage) -> String {
+    let list = |ids: &[BrokerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    match event {
+        Event::IsrExpanded { .. } | Event::IsrShrank { .. } => format!("=[{}]", list(&new.isr)),
+        Event::LeaderChanged { .. } | Event::UncleanElection if old.has_leader() => {
+            format!("={}->{}", old.leader, new.leader)
+        }
+        Event::LeaderChanged { .. } | Event::UncleanElection => format!("=none->{}", new.leader),
+        Event::Offline => format!("={}->none", old.leader),
+        Event::ReassignmentStarted
+        | Event::ReassignmentCompleted
+        | Event::ReassignmentCancelled => format!("=[{}]", list(&target(new))),
+    }
+}
+
+fn log_broker(before: Option<&BrokerImage>, after: Option<&BrokerImage>, is_active: bool) {
+    match (before, after) {
+        (Some(was), None) => report!(is_active, info, broker = was.id.0, "broker unregistered"),
+        (_, Some(now)) if before.is_none_or(|was| was.epoch != now.epoch) => {
+            let reason = match before {
+                None => "joined the cluster",
+                Some(was) if was.incarnation_id != now.incarnation_id => "restarted",
+                Some(_) => "was fenced while running",
+            };
+            let endpoints = now.endpoints.iter();
+            let endpoints = endpoints.map(|it| format!("{}://{}:{}", it.name, it.host, it.port));
+            let listeners = endpoints.collect::<Vec<_>>().join(",");
+            let (broker, epoch) = (now.id.0, now.epoch);
+            report!(is_active, info, broker, epoch, listeners, reason, "broker registered");
+        }
+        (Some(was), Some(now)) if now.fenced && !was.fenced => {
+            report!(is_active, info, broker = now.id.0, epoch = now.epoch, "broker fenced");
+        }
+        _ => {}
+    }
+}
+
+fn log_partitions(event: Event, affected: &Affected, is_active: bool) {
+    let (count, partitions) = (affected.count, affected.listed.text().unwrap_or_default());
+    match event {
+        Event::IsrExpanded { broker: BrokerId(broker) } => {
+            let reason = "follower caught up";
+            report!(is_active, info, broker, reason, count, partitions, "ISR expanded");
+        }
+        Event::IsrShrank { broker: BrokerId(broker), reason } => {
+            report!(is_active, info, broker, reason, count, partitions, "ISR shrank");
+        }
+        Event::LeaderChanged { reason } => {
+            report!(is_active, info, reason, count, partitions, "leader changed");
+        }
+        Event::UncleanElection => {
+            let reason = "unclean election: acknowledged records may be lost";
+            report!(is_active, warn, reason, count, partitions, "leader changed");
+        }
+        Event::Offline => {
+            let reason = "no replica in the ISR or ELR is available";
+            report!(is_active, warn, reason, count, partitions, "partitions offline");
+        }
+        Event::ReassignmentStarted => {
+            report!(is_active, info, count, partitions, "reassignment started");
+        }
+        Event::ReassignmentCompleted => {
+            report!(is_active, info, count, partitions, "reassignment completed");
+        }
+        Event::ReassignmentCancelled => {
+            report!(is_active, info, count, partitions, "reassignment cancelled");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::base::LeaderEpoch;
+
+    use super::*;
+
+    fn ids(ids: &[i32]) -> Vec<BrokerId> {
+        ids.iter().copied().map(BrokerId).collect()
+    }
+
+    fn partition(replicas: &[i32], adding: &[i32], removing: &[i32]) -> PartitionImage {
+        PartitionImage {
+            leader: BrokerId(replicas[0]),
+            leader_epoch: LeaderEpoch(0),
+            partition_epoch: 0,
+            replicas: ids(replicas),
+            isr: ids(&replicas[..1]),
+            removing_replicas: ids(removing),
+            adding_replicas: ids(adding),
+            leader_recovery_state: 0,
+            directories: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn the_end_of_a_reassignment_is_a_completion_or_a_cancellation() {
+        let (start, moving) = (partition(&[1, 2], &[], &[]), partition(&[1, 3, 2], &[3], &[2]));
+        let done = partition(&[1, 3], &[], &[]);
+        assert_eq!(reassignment_events(&start, &moving), [Event::ReassignmentStarted]);
+        assert_eq!(reassignment_events(&moving, &moving), []);
+        assert_eq!(reassignment_events(&moving, &done), [Event::ReassignmentCompleted]);
+        assert_eq!(reassignment_events(&moving, &start), [Event::ReassignmentCancelled]);
+        let reordered = reassignment_events(&start, &partition(&[2, 1], &[], &[]));
+        assert_eq!(reordered, [Event::ReassignmentStarted, Event::ReassignmentCompleted]);
+    }
+
+    #[test]
+    fn a_leader_from_outside_the_isr_and_elr_is_an_unclean_election() {
+        let (image, delta) = (MetadataImage::default(), ImageDelta::default());
+        let change = Change { before: &image, after: &image, delta: &delta };
+        let (old, new) = (partition(&[1, 2], &[], &[]), partition(&[2, 1], &[], &[]));
+        assert_eq!(change.leader_event(&old, &new, &[]), Event::UncleanElection);
+        let clean = change.leader_event(&old, &new, &ids(&[2]));
+        assert!(matches!(clean, Event::LeaderChanged { .. }), "{clean:?}");
+    }
+}
