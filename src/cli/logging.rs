@@ -18,6 +18,7 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 
+use super::log_targets::resolve;
 use crate::cli::failure::Failure;
 
 /// Whether the broker is serving. A background broker's console then need not repeat its log files.
@@ -100,7 +101,7 @@ fn filter(text: &str) -> Result<(String, EnvFilter), String> {
     let meant = log_filter(text).map_err(|word| {
         format!("'{word}' is not a level: expected error, warn, info, debug, trace or off")
     })?;
-    let filter = EnvFilter::try_new(&meant).map_err(|error| error.to_string())?;
+    let filter = EnvFilter::try_new(resolve(&meant)).map_err(|error| error.to_string())?;
     Ok((meant, filter))
 }
 
@@ -159,7 +160,7 @@ struct Shared {
 impl Shared {
     fn put(&self, levels: &Levels) {
         // Every directive has already been validated.
-        if let Ok(filter) = EnvFilter::try_new(levels.directives()) {
+        if let Ok(filter) = EnvFilter::try_new(resolve(&levels.directives())) {
             (self.change)(filter);
         }
     }
