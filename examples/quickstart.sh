@@ -20,7 +20,7 @@ if [ -n "$archive" ]; then
 else
   command -v cargo >/dev/null || { echo "quickstart: install Rust first (rustup)" >&2; exit 1; }
   echo "--- building takes about 5 minutes on two cores, the first time"
-  cargo build --profile quick --locked --bin ottla
+  cargo build --profile quick --locked -p ottla --bin ottla
   ottla=$target/quick/ottla
 fi
 venv=$target/quickstart-venv
