@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use super::command_line;
 use super::tools::TOOLS;
 use crate::cli::failure::Failure;
 use crate::cli::output::print;
@@ -29,7 +28,10 @@ pub(crate) struct ManArguments {
 }
 
 /// Prints a shell completion script for `ottla` and for the links that `install-links` creates.
-pub(crate) fn completions(arguments: &CompletionArguments) -> Result<(), Failure> {
+pub(crate) fn completions(
+    arguments: &CompletionArguments,
+    mut command_line: clap::Command,
+) -> Result<(), Failure> {
     use clap_complete::Shell as Of;
     let shell = match arguments.shell {
         Shell::Bash => Of::Bash,
@@ -37,7 +39,7 @@ pub(crate) fn completions(arguments: &CompletionArguments) -> Result<(), Failure
         Shell::Fish => Of::Fish,
     };
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut command_line(), "ottla", &mut script);
+    clap_complete::generate(shell, &mut command_line, "ottla", &mut script);
     let script = String::from_utf8_lossy(&script);
     print(&format!("{}\n{}", script.trim_end(), links(arguments.shell)))
 }
@@ -86,16 +88,17 @@ fi
 }
 
 /// Writes a manual page for each command.
-pub(crate) fn man(arguments: &ManArguments) -> Result<(), Failure> {
+pub(crate) fn man(arguments: &ManArguments, command_line: clap::Command) -> Result<(), Failure> {
     let dir = &arguments.dir;
     let written =
-        std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command_line(), dir));
+        std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command_line, dir));
     written.map_err(|source| Failure::Write { what: dir.display().to_string(), source })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::command_line;
 
     #[test]
     fn every_link_is_completed_in_every_shell() {

@@ -12,6 +12,7 @@ mod completions;
 mod config;
 mod failure;
 mod headings;
+mod log_targets;
 mod logging;
 mod output;
 mod own;
@@ -110,13 +111,15 @@ pub(crate) fn run(begun: Instant) -> ExitCode {
         Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Top(arguments) => top::run(&arguments),
         Command::Cat(arguments) => return cat::run(&arguments),
-        Command::Completions(arguments) => completions::completions(&arguments).map(done),
+        Command::Completions(arguments) => {
+            completions::completions(&arguments, command_line()).map(done)
+        }
         Command::Context(arguments) => context::run(&arguments).map(done),
         Command::InstallLinks(arguments) => install_links::run(&arguments).map(|all| match all {
             true => ExitCode::SUCCESS,
             false => ExitCode::FAILURE,
         }),
-        Command::Man(arguments) => completions::man(&arguments).map(done),
+        Command::Man(arguments) => completions::man(&arguments, command_line()).map(done),
         Command::Sim(arguments) => sim::run(&arguments),
         Command::Version(arguments) => version::run(&arguments).map(done),
     };

@@ -1,10 +1,11 @@
 //! Every crate except this test crate can be packaged for other programs to depend on.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use crate::tidy::root;
 
-fn cargo() -> Command {
+pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(root());
     cargo
@@ -14,7 +15,8 @@ fn cargo() -> Command {
 fn every_crate_can_be_packaged() {
     let target = tempfile::tempdir().expect("a temporary directory");
     let mut cargo = cargo();
-    cargo.args(["package", "--workspace", "--exclude", "ottla-integration", "--no-verify"]);
+    cargo.args(["package", "--workspace", "--no-verify"]);
+    cargo.args(["--exclude", "ottla-integration", "--exclude", "ottla-features"]);
     // Include uncommitted files.
     cargo.args(["--allow-dirty", "--locked", "--target-dir"]).arg(target.path());
     let packaged = cargo.output().expect("cargo runs");
@@ -24,7 +26,21 @@ fn every_crate_can_be_packaged() {
     let mut crates: Vec<String> = names.filter(|name| name.ends_with(".crate")).collect();
     crates.sort();
     let version = env!("CARGO_PKG_VERSION");
-    let wanted = ["", "-actors", "-benches", "-config", "-core", "-sim"];
+    let wanted = [
+        "",
+        "-benches",
+        "-broker",
+        "-client",
+        "-config",
+        "-coordinator",
+        "-log",
+        "-metadata",
+        "-quorum",
+        "-runtime",
+        "-sim",
+        "-tools",
+        "-wire",
+    ];
     assert_eq!(crates, wanted.map(|part| format!("ottla{part}-{version}.crate")));
 }
 
@@ -35,7 +51,7 @@ fn the_engine_comes_without_what_only_the_program_needs() {
     let tree = cargo.args(["--edges", "normal", "--prefix", "none"]).output().expect("cargo runs");
     let tree = String::from_utf8_lossy(&tree.stdout);
     let has = |name: &&str| tree.lines().any(|line| line.starts_with(name));
-    assert!(has(&"ottla-actors"), "{tree}");
+    assert!(has(&"ottla-broker"), "{tree}");
     // clap itself is not listed, because openraft depends on it.
     let unwanted = [
         "clap_complete",
@@ -44,7 +60,32 @@ fn the_engine_comes_without_what_only_the_program_needs() {
         "mimalloc",
         "ottla-benches",
         "ottla-sim",
+        "ottla-tools",
+        "ottla-features",
         "ratatui",
     ];
     assert_eq!(unwanted.into_iter().find(has), None);
+}
+
+/// Each package that cargo builds for `selection`, with its features.
+fn features(selection: &[&str]) -> BTreeSet<String> {
+    let mut cargo = cargo();
+    cargo.args(["tree", "--locked", "--prefix", "none", "--format", "{p} {f}"]).args(selection);
+    let tree = cargo.output().expect("cargo runs");
+    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    let lines = String::from_utf8_lossy(&tree.stdout);
+    lines.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn every_selection_of_packages_has_the_same_features() {
+    let all = features(&["--workspace"]);
+    let own = all.iter().filter(|line| line.starts_with("ottla"));
+    let own = own.filter_map(|line| line.split(' ').next());
+    // The first is what a plain `cargo build` selects.
+    let selections = std::iter::once(["--edges", "no-dev"]).chain(own.map(|name| ["-p", name]));
+    for selection in selections {
+        let different: Vec<_> = features(&selection).difference(&all).cloned().collect();
+        assert!(different.is_empty(), "{selection:?}: add to features/Cargo.toml: {different:#?}");
+    }
 }

@@ -1,4 +1,4 @@
-//! Checks on the source tree: line width, module overviews, layering and the message map.
+//! Checks of the source itself: line width, overviews, banned calls and the message map.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -6,21 +6,6 @@ use std::process::Command;
 
 const MAX_COLUMNS: usize = 100;
 const MAX_BLOB_BYTES: u64 = 256 * 1024;
-
-/// The module layers of `ottla-core`, lowest first. A module may use only itself and lower layers.
-const CORE_LAYERS: &[&[&str]] = &[
-    &["base"],
-    &["record", "wire"],
-    &["partition", "group", "transaction", "controller", "client"],
-    &["storage"],
-];
-
-/// Words that must not be committed: they mark unfinished work or a debugging session.
-const BANNED: &[&str] = &["todo!(", "unimplemented!(", "dbg!(", "TODO", "FIXME", "XXX", "HACK"];
-
-pub(crate) fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("integration/ has a parent").to_owned()
-}
 
 /// Every tracked or untracked-but-not-ignored file, relative to the workspace root.
 pub(crate) fn files() -> Vec<String> {
@@ -34,7 +19,7 @@ pub(crate) fn files() -> Vec<String> {
     list.lines().filter(|path| root().join(path).is_file()).map(str::to_owned).collect()
 }
 
-fn rust_sources() -> Vec<(String, String)> {
+pub(crate) fn rust_sources() -> Vec<(String, String)> {
     files()
         .into_iter()
         .filter(|path| path.ends_with(".rs"))
@@ -45,7 +30,7 @@ fn rust_sources() -> Vec<(String, String)> {
         .collect()
 }
 
-fn fail_on(problems: Vec<String>) {
+pub(crate) fn fail_on(problems: Vec<String>) {
     assert!(problems.is_empty(), "\n{}\n", problems.join("\n"));
 }
 
@@ -104,42 +89,16 @@ fn no_large_file_is_committed() {
     fail_on(problems);
 }
 
-fn core_layer(room: &str) -> Option<usize> {
-    CORE_LAYERS.iter().position(|step| step.contains(&room))
-}
-
-#[test]
-fn core_rooms_use_only_what_stands_before_them() {
-    let mut problems = Vec::new();
-    for (path, text) in rust_sources() {
-        let Some(room) = path.strip_prefix("core/src/").and_then(|p| p.split('/').next()) else {
-            continue;
-        };
-        let Some(own_step) = core_layer(room) else { continue };
-        if path.contains("test") {
-            continue;
-        }
-        for (index, line) in text.lines().enumerate() {
-            let code = line.split("//").next().unwrap_or("");
-            for used in code.split("crate::").skip(1) {
-                let name: String =
-                    used.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                let climbs = core_layer(&name)
-                    .is_some_and(|step| step > own_step || step == own_step && name != room);
-                if climbs {
-                    problems.push(format!("{path}:{}: {room} must not use {name}", index + 1));
-                }
-            }
-        }
-    }
-    fail_on(problems);
+/// Whether a file belongs to the broker's or the client's actors.
+fn has_actors(path: &str) -> bool {
+    path.starts_with("actors/") && path.contains("/src/") || path.starts_with("client/src/")
 }
 
 #[test]
 fn only_the_runtime_sends_past_the_mailbox_bound() {
     let mut problems = Vec::new();
     for (path, text) in rust_sources() {
-        if path.starts_with("actors/src/runtime/") || path.ends_with("tests/all/tidy.rs") {
+        if path.starts_with("actors/runtime/") || path.ends_with("tests/all/tidy.rs") {
             continue;
         }
         for (index, line) in text.lines().enumerate() {
@@ -157,12 +116,12 @@ fn only_the_runtime_spawns_past_the_core_it_is_on() {
     let beside = ["spawn_blocking(", "tokio::spawn(", "tokio::task::spawn("];
     let mut problems = Vec::new();
     for (path, text) in rust_sources() {
-        let room = path.starts_with("actors/src/") && !path.starts_with("actors/src/runtime/");
+        let room = has_actors(&path) && !path.starts_with("actors/runtime/");
         let tested = path.ends_with("tests.rs") || path.contains("/tests/");
         for word in beside {
             if room && !tested && text.contains(word) {
                 let instead = "use runtime::blocking or actix_rt::spawn";
-                problems.push(format!("{path}: {word} is for actors/src/runtime: {instead}"));
+                problems.push(format!("{path}: {word} is for actors/runtime: {instead}"));
             }
         }
     }
@@ -170,21 +129,11 @@ fn only_the_runtime_spawns_past_the_core_it_is_on() {
 }
 
 #[test]
-fn nothing_outside_actors_names_the_actor_framework_in_core() {
-    for manifest in ["core/Cargo.toml", "config/Cargo.toml"] {
-        let text = std::fs::read_to_string(root().join(manifest)).expect("manifest");
-        for runtime in ["actix", "tokio"] {
-            assert!(!text.contains(runtime), "{manifest} must not depend on {runtime}");
-        }
-    }
-}
-
-#[test]
 fn the_message_map_names_every_handler() {
-    let map = std::fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
+    let map = std::fs::read_to_string(root().join("docs/messages.md")).expect("the message map");
     let mut missing = BTreeSet::new();
     for (path, text) in rust_sources() {
-        if !path.starts_with("actors/src/") || path.contains("test") {
+        if !has_actors(&path) || path.contains("test") {
             continue;
         }
         for line in text.lines() {
@@ -196,7 +145,7 @@ fn the_message_map_names_every_handler() {
             let row = map.lines().any(|l| l.contains(&format!("`{message}`")) && l.contains(actor));
             if !row {
                 missing
-                    .insert(format!("ARCHITECTURE.md: no row for `{message}` → {actor} ({path})"));
+                    .insert(format!("docs/messages.md: no row for `{message}` → {actor} ({path})"));
             }
         }
     }
