@@ -47,7 +47,8 @@ impl BrokerProcess {
     /// Starts a broker and waits until it responds at `address`.
     pub(crate) async fn start(
         command: Command,
-        (protocol, address): (Protocol, &str),
+        protocol: Protocol,
+        address: &str,
         timeout: f64,
         stop: &Stop,
     ) -> Result<Self, BenchError> {
@@ -63,13 +64,14 @@ impl BrokerProcess {
         let begun = now();
         let child = command.spawn().map_err(BenchError::system(format!("cannot run {program}")))?;
         let mut started = Self { child: Some(child), report: Report::new("startup") };
-        started.wait((protocol, address), begun, timeout, stop).await?;
+        started.wait(protocol, address, begun, timeout, stop).await?;
         Ok(started)
     }
 
     async fn wait(
         &mut self,
-        (protocol, address): (Protocol, &str),
+        protocol: Protocol,
+        address: &str,
         begun: u64,
         timeout: f64,
         stop: &Stop,
@@ -175,8 +177,9 @@ pub(crate) async fn run(
         // stdout is reserved for the result
         command.stdout(Stdio::null());
     }
-    let at = (protocol, options.common.bootstrap_server.as_str());
-    let mut started = BrokerProcess::start(command, at, options.timeout, stop).await?;
+    let address = &options.common.bootstrap_server;
+    let mut started =
+        BrokerProcess::start(command, protocol, address, options.timeout, stop).await?;
     if options.keep_running {
         started.detach();
     } else {

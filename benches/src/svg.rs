@@ -39,7 +39,7 @@ fn open(height: f64, title: &str) -> String {
     )
 }
 
-fn text(out: &mut String, (x, y): (f64, f64), anchor: &str, class: &str, words: &str) {
+fn text(out: &mut String, x: f64, y: f64, anchor: &str, class: &str, words: &str) {
     let words = escaped(words);
     _ = writeln!(
         out,
@@ -55,7 +55,7 @@ fn line(out: &mut String, from: (f64, f64), to: (f64, f64)) {
     );
 }
 
-fn rect(out: &mut String, (x, y): (f64, f64), width: f64, height: f64, series: usize) {
+fn rect(out: &mut String, x: f64, y: f64, width: f64, height: f64, series: usize) {
     _ = writeln!(
         out,
         "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" \
@@ -101,13 +101,13 @@ pub(crate) fn percentiles(title: &str, curves: &[(String, Vec<(f64, f64)>)]) -> 
     let mut out = open(HEIGHT, title);
     for step in steps(low, high) {
         line(&mut out, (left, y(step)), (right, y(step)));
-        text(&mut out, (left - 6.0, y(step) + 4.0), "end", "n", &time(step));
+        text(&mut out, left - 6.0, y(step) + 4.0, "end", "n", &time(step));
     }
     let marks = [(2.0, "50 %"), (10.0, "90 %"), (100.0, "99 %"), (1e3, "99.9 %"), (1e4, "99.99 %")];
     for (inverse, name) in marks {
         if inverse <= last {
             line(&mut out, (x(inverse), top), (x(inverse), bottom));
-            text(&mut out, (x(inverse), bottom + 16.0), "middle", "n", name);
+            text(&mut out, x(inverse), bottom + 16.0, "middle", "n", name);
         }
     }
     for (index, (name, points)) in curves.iter().enumerate() {
@@ -126,8 +126,8 @@ pub(crate) fn percentiles(title: &str, curves: &[(String, Vec<(f64, f64)>)]) -> 
 
 fn legend(out: &mut String, left: f64, y: f64, index: usize, name: &str) {
     let x = left + 150.0 * index as f64;
-    rect(out, (x, y - 10.0), 12.0, 12.0, index);
-    text(out, (x + 18.0, y), "start", "t", name);
+    rect(out, x, y - 10.0, 12.0, 12.0, index);
+    text(out, x + 18.0, y, "start", "t", name);
 }
 
 /// A bar and its label.
@@ -158,7 +158,7 @@ pub(crate) fn bars(chart: &Chart<'_>) -> String {
     let group = BAR * chart.series.len() as f64 + 12.0;
     let height = top + group * chart.rows.len() as f64 + 8.0;
     let mut out = open(height, chart.title);
-    text(&mut out, (16.0, 43.0), "start", "n", chart.note);
+    text(&mut out, 16.0, 43.0, "start", "n", chart.note);
     for (index, name) in chart.series.iter().enumerate() {
         legend(&mut out, left, 66.0, index, name);
     }
@@ -166,15 +166,15 @@ pub(crate) fn bars(chart: &Chart<'_>) -> String {
     for (position, (name, bars)) in chart.rows.iter().enumerate() {
         let y = top + group * position as f64;
         let middle = y + BAR * chart.series.len() as f64 / 2.0 + 3.0;
-        text(&mut out, (left - 10.0, middle), "end", "t", name);
+        text(&mut out, left - 10.0, middle, "end", "t", name);
         let longest = bars.iter().flatten().map(|bar| bar.value).fold(0.0, f64::max);
         for (index, bar) in bars.iter().enumerate() {
             let y = y + BAR * index as f64;
             let Some(bar) = bar else { continue };
             let share = if longest > 0.0 { (bar.value / longest).clamp(0.0, 1.0) } else { 0.0 };
             let width = ((right - left) * share).max(1.0);
-            rect(&mut out, (left, y), width, BAR - 2.0, index);
-            text(&mut out, (left + width + 5.0, y + 10.5), "start", "t", &bar.text);
+            rect(&mut out, left, y, width, BAR - 2.0, index);
+            text(&mut out, left + width + 5.0, y + 10.5, "start", "t", &bar.text);
         }
     }
     out + "</svg>\n"

@@ -34,7 +34,7 @@ pub(crate) async fn run(options: &TopicsOptions, stop: &Stop) -> Result<Report, 
     let begun = now();
     let work = async |client: &mut Client, topic: &RunTopic| {
         let created = seconds(now() - begun);
-        let mut report = written(options, client, topic, (memory, cpu)).await?;
+        let mut report = written(options, client, topic, memory, cpu).await?;
         report.number("create_to_leaders_s", created);
         Ok(report)
     };
@@ -49,7 +49,8 @@ async fn written(
     options: &TopicsOptions,
     client: &mut Client,
     topic: &RunTopic,
-    (memory, cpu): (Option<Memory>, Option<Cpu>),
+    memory: Option<Memory>,
+    cpu: Option<Cpu>,
 ) -> Result<Report, BenchError> {
     let pid = options.common.pid;
     let partitions = topic.partitions();

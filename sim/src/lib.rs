@@ -155,7 +155,7 @@ async fn simulate(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
     };
     let (known, trace_of) = (Rc::clone(&history), trace.clone());
     let env = Environment { world, net: net.clone(), trace: trace_of, history: known, config };
-    let machines = host_ids.map(|host_id| Machine::new((host_id, options.machines), &env));
+    let machines = host_ids.map(|host_id| Machine::new(host_id, options.machines, &env));
     let mut machines: Vec<_> = machines.collect();
     let logs = match run_workload(&mut machines, &clients, options.length, plan).await {
         Ok(logs) => logs,

@@ -64,7 +64,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn new((host_id, machines): (HostId, u8), env: &Environment) -> Self {
+    pub(crate) fn new(host_id: HostId, machines: u8, env: &Environment) -> Self {
         let Environment { world, net, trace, history, config } = env;
         Self {
             host_id,

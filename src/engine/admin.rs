@@ -207,7 +207,7 @@ impl Admin {
         let resource = ResourceAlteration { kind, name: name.clone(), alteration };
         let response = self.0.node()?.controller.alter_configs(vec![resource], false).await?;
         response.into_iter().try_for_each(|result| result)?;
-        Requester::embedded().altered((kind, &name), logged.into_iter());
+        Requester::embedded().altered(kind, &name, logged.into_iter());
         Ok(())
     }
 

@@ -139,7 +139,7 @@ impl Requester {
     }
 
     /// Logs changed settings of the resource with this type and name; see [`setting`].
-    pub fn altered(&self, (kind, name): (i8, &str), settings: impl Iterator<Item = String>) {
+    pub fn altered(&self, kind: i8, name: &str, settings: impl Iterator<Item = String>) {
         let settings = summarize(settings).unwrap_or_else(|| "none".to_owned());
         let Self { client, address } = self;
         let of = match ResourceType::from_code(kind) {

@@ -209,7 +209,7 @@ async fn filled(
         // rotate, so that no scenario always runs first
         order.rotate_left(round as usize % 3);
         for turn in order {
-            let Some(taken) = run_scenario(options, stop, (cold, hot), turn).await? else {
+            let Some(taken) = run_scenario(options, stop, cold, hot, turn).await? else {
                 report.set("interrupted", true);
                 break 'rounds;
             };
@@ -246,7 +246,8 @@ fn print_progress(line: &Value) {
 async fn run_scenario(
     options: &ColdOptions,
     stop: &Stop,
-    (cold, hot): (&RunTopic, &RunTopic),
+    cold: &RunTopic,
+    hot: &RunTopic,
     turn: Scenario,
 ) -> Result<Option<Report>, BenchError> {
     let files = Files::find(&options.log_dir, &cold.topic.name, options.cold_partitions)?;

@@ -290,8 +290,7 @@ async fn start(
     stop: &Stop,
     lines: &mut Vec<Value>,
 ) -> Result<Broker, BenchError> {
-    let at = (info.protocol, address.as_str());
-    let started = BrokerProcess::start(command, at, 120.0, stop).await?;
+    let started = BrokerProcess::start(command, info.protocol, &address, 120.0, stop).await?;
     let mut line = started.report.json();
     line["label"] = json!("startup");
     line["broker_name"] = json!(info.name);

@@ -8,13 +8,19 @@ use crate::report::{count, digits, time};
 use crate::svg::{self, Bar, Chart};
 
 /// The plotted value: a JSON pointer and its formatter.
-type Shown = (&'static str, fn(f64) -> String);
+#[derive(Clone, Copy)]
+struct Shown {
+    pointer: &'static str,
+    format: fn(f64) -> String,
+}
 
-const MESSAGES: Shown = ("/msgs_per_s", |n| format!("{}/s", count(n)));
-const MESSAGE_COST: Shown = ("/broker/cpu_us_per_msg", |n| format!("{} µs", digits(n)));
-const MEGABYTE_COST: Shown = ("/broker/cpu_us_per_mb", |n| format!("{} µs", count(n)));
-const PRODUCE_P99: Shown = ("/lat_us/p99", time);
-const DELIVERY_P99: Shown = ("/e2e_us/p99", time);
+const MESSAGES: Shown = Shown { pointer: "/msgs_per_s", format: |n| format!("{}/s", count(n)) };
+const MESSAGE_COST: Shown =
+    Shown { pointer: "/broker/cpu_us_per_msg", format: |n| format!("{} µs", digits(n)) };
+const MEGABYTE_COST: Shown =
+    Shown { pointer: "/broker/cpu_us_per_mb", format: |n| format!("{} µs", count(n)) };
+const PRODUCE_P99: Shown = Shown { pointer: "/lat_us/p99", format: time };
+const DELIVERY_P99: Shown = Shown { pointer: "/e2e_us/p99", format: time };
 
 /// A plot on the page: its file name suffix, title, plotted value, and the label prefixes of its
 /// rows.
@@ -149,7 +155,7 @@ fn row(
     lines: &[Value],
     label: &str,
     words: &str,
-    (pointer, shown): Shown,
+    Shown { pointer, format: shown }: Shown,
 ) -> Option<svg::Row> {
     let bar = |broker: &&str| {
         let figure = |line: &Value| line.pointer(pointer)?.as_f64();

@@ -187,8 +187,8 @@ async fn measured(
     streams: &RunStreams,
 ) -> Result<Report, BenchError> {
     let pairs = streams.names.len();
-    let (address, shape) = (&options.common.bootstrap_server, (options.record_size, &[][..]));
-    let tasks = publish::tasks(address, &streams.names, pairs, shape, None);
+    let address = &options.common.bootstrap_server;
+    let tasks = publish::tasks(address, &streams.names, pairs, options.record_size, &[], None);
     let window = Window::new(options.time.warmup, options.time.seconds);
     let plan = publish::plan(IN_FLIGHT, pairs, options.rate, window);
     let mut pairs = Pairs::start(options.common.threads);

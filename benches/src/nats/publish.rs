@@ -106,7 +106,8 @@ pub(super) fn tasks(
     address: &str,
     streams: &[String],
     connections: usize,
-    (size, headers): (usize, &[(String, String)]),
+    size: usize,
+    headers: &[(String, String)],
     quota: Option<u64>,
 ) -> Vec<Arc<Task>> {
     let payload = batch::random_bytes(size);
@@ -163,8 +164,14 @@ async fn measured(
 ) -> Result<Report, BenchError> {
     let before = streams.messages(client).await?;
     let (common, connections) = (&options.common, options.connections);
-    let shape = (options.record_size, &options.headers[..]);
-    let tasks = tasks(&common.bootstrap_server, &streams.names, connections, shape, None);
+    let tasks = tasks(
+        &common.bootstrap_server,
+        &streams.names,
+        connections,
+        options.record_size,
+        &options.headers,
+        None,
+    );
     let window = Window::new(options.time.warmup, options.time.seconds);
     let plan = plan(options.in_flight, connections, options.rate, window);
     let run = drive(&plan, &tasks, common, stop).await?;

@@ -79,7 +79,7 @@ impl Handler<Connect> for Publisher {
             // acknowledgement
             client.ping().await?;
             let (stream, inbox) = client.link.into_parts();
-            Pipe::new((stream, inbox), plan, task, &reply, recorder)
+            Pipe::new(stream, inbox, plan, task, &reply, recorder)
         };
         Box::pin(opened.into_actor(self).map(|pipe, actor, _| {
             actor.pipe = Some(pipe?);
@@ -166,7 +166,8 @@ struct Pipe {
 
 impl Pipe {
     fn new(
-        (stream, inbox): (TcpStream, Inbox),
+        stream: TcpStream,
+        inbox: Inbox,
         plan: Arc<Plan>,
         task: Arc<Task>,
         reply: &str,

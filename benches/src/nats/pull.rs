@@ -121,8 +121,14 @@ async fn fill(
     let address = &options.common.bootstrap_server;
     // at least one connection per stream
     let connections = streams.names.len().max(4);
-    let shape = (options.record_size, &[][..]);
-    let tasks = publish::tasks(address, &streams.names, connections, shape, Some(messages));
+    let tasks = publish::tasks(
+        address,
+        &streams.names,
+        connections,
+        options.record_size,
+        &[],
+        Some(messages),
+    );
     let plan = publish::plan(1000, connections, 0.0, Window::new(0.0, 600.0));
     let begun = now();
     let common = Common { pid: None, ..options.common.clone() };

@@ -84,8 +84,7 @@ impl Handler<StartLoad> for Puller {
                 let consumer = format!("ottla-{}-{}-{round}", std::process::id(), span.index);
                 client.create_consumer(&span.stream, &consumer, span.first).await?;
                 let pulls = Pulls::new(&span.stream, span.first, span.last);
-                let names = (consumer.as_str(), reply.as_str());
-                let read = read(&plan, &mut client, pulls, names, &recorder).await;
+                let read = read(&plan, &mut client, pulls, &consumer, &reply, &recorder).await;
                 client.delete_consumer(&span.stream, &consumer).await?;
                 read?;
                 round += 1;
@@ -172,7 +171,8 @@ async fn read(
     plan: &PullPlan,
     client: &mut Client,
     mut pulls: Pulls,
-    (consumer, reply): (&str, &str),
+    consumer: &str,
+    reply: &str,
     recorder: &SharedRecorder,
 ) -> Result<(), BenchError> {
     let stands = (plan.window.end().saturating_sub(now()) / SECOND).max(1) + 60;

@@ -18,23 +18,28 @@ const METRICS_KEY: &str = "ottla.metrics.listener";
 const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The listener sockets and their descriptions, in the same order.
-pub(super) type Bound = (Vec<TcpListener>, Vec<Arc<Listener>>);
+pub(super) struct Bound {
+    pub(super) sockets: Vec<TcpListener>,
+    pub(super) listeners: Vec<Arc<Listener>>,
+}
 
 /// Binds every configured client listener.
 ///
 /// # Errors
 /// The first listener that cannot be bound.
 pub(super) async fn bind_all(settings: &Settings) -> Result<Bound, StartError> {
-    let (mut sockets, mut listeners) = open(&settings.listeners, settings).await?;
+    let Bound { mut sockets, mut listeners } = open(&settings.listeners, settings).await?;
     // Spare ports are optional: another broker may already be using them.
-    if let Ok((spare, known)) = open(&settings.spare_listeners, settings).await {
+    if let Ok(Bound { sockets: spare, listeners: known }) =
+        open(&settings.spare_listeners, settings).await
+    {
         for listener in &known {
             tracing::info!("also listening on port {}", listener.bound.port());
         }
         sockets.extend(spare);
         listeners.extend(known);
     }
-    Ok((sockets, listeners))
+    Ok(Bound { sockets, listeners })
 }
 
 /// Binds the metrics listener, if one is configured.
@@ -94,7 +99,7 @@ async fn open(all: &[Configured], settings: &Settings) -> Result<Bound, StartErr
         listeners.push(Arc::new(describe(configured, address, settings, host_name()).await));
         sockets.push(socket);
     }
-    Ok((sockets, listeners))
+    Ok(Bound { sockets, listeners })
 }
 
 /// Binds the controller listener, if this node has one.
@@ -115,10 +120,7 @@ pub(super) async fn bind_controllers(settings: &Settings) -> Result<Option<Bound
 }
 
 /// Sets the advertised address of the controller listener.
-pub(super) fn with_advertised_address(
-    (sockets, listeners): Bound,
-    quorum: &QuorumSettings,
-) -> Bound {
+pub(super) fn with_advertised_address(mut bound: Bound, quorum: &QuorumSettings) -> Bound {
     let advertise = |listener: Arc<Listener>| {
         let mut advertised = Listener::clone(&listener);
         let own = quorum.listener.as_ref().map(|own| own.host.as_str());
@@ -133,7 +135,8 @@ pub(super) fn with_advertised_address(
         }
         Arc::new(advertised)
     };
-    (sockets, listeners.into_iter().map(advertise).collect())
+    bound.listeners = bound.listeners.into_iter().map(advertise).collect();
+    bound
 }
 
 /// Describes listeners that have no sockets, for a simulated network.
@@ -146,7 +149,7 @@ pub(super) async fn without_sockets(all: &[Configured], settings: &Settings) -> 
         let name = async { configured.host.clone() };
         listeners.push(Arc::new(describe(configured, address, settings, name).await));
     }
-    (Vec::new(), listeners)
+    Bound { sockets: Vec::new(), listeners }
 }
 
 /// Returns the limits that apply to each connection.

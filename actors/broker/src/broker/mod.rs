@@ -64,6 +64,14 @@ struct ClusterAccess {
     wires: Option<Arc<dyn VirtualNetwork>>,
 }
 
+/// The network endpoints of a starting broker. One that is used only in process has neither
+/// `clients` nor `cluster`.
+struct Network {
+    clients: Option<listen::Bound>,
+    metrics: Option<Metrics>,
+    cluster: Option<ClusterAccess>,
+}
+
 /// A running broker.
 pub struct Broker {
     node: Arc<Node>,
@@ -110,8 +118,9 @@ impl Broker {
         transport: Arc<dyn Transport>,
     ) -> Result<Self, StartError> {
         loop {
-            let parts = (Arc::clone(&settings), Arc::clone(&disk), Arc::clone(&transport));
-            if let Some(broker) = Self::start_once(parts, options.clone()).await? {
+            let (settings, disk) = (Arc::clone(&settings), Arc::clone(&disk));
+            let attempt = Self::start_once(settings, disk, options.clone(), Arc::clone(&transport));
+            if let Some(broker) = attempt.await? {
                 return Ok(broker);
             }
         }
@@ -121,8 +130,10 @@ impl Broker {
     /// met a voter that already has a cluster or a cluster id: it must then start again and join
     /// that.
     async fn start_once(
-        (settings, disk, transport): (Arc<Settings>, Arc<dyn Disk>, Arc<dyn Transport>),
+        settings: Arc<Settings>,
+        disk: Arc<dyn Disk>,
         options: StartOptions,
+        transport: Arc<dyn Transport>,
     ) -> Result<Option<Self>, StartError> {
         // Bind first, so that a port in use is reported before anything else is touched.
         let metrics = match listen::bind_metrics(&settings).await? {
@@ -132,11 +143,11 @@ impl Broker {
             }
             None => None,
         };
-        let bound =
-            if options.in_process_only { None } else { Some(listen::bind_all(&settings).await?) };
         if options.in_process_only {
-            return Self::start_with(settings, disk, options, (bound, metrics), None).await;
+            let network = Network { clients: None, metrics, cluster: None };
+            return Self::start_with(settings, disk, options, network).await;
         }
+        let clients = Some(listen::bind_all(&settings).await?);
         if let Some(metrics) = metrics.as_ref().filter(|_| settings.quorum.is_some()) {
             metrics.enter(Phase::Starting("discovering the cluster"));
         }
@@ -145,7 +156,8 @@ impl Broker {
         let found = find_cluster(&settings, &disk, &transport).await?;
         let controllers = listen::bind_controllers(&settings).await?;
         let access = ClusterAccess { found, controllers, transport, wires: None };
-        Self::start_with(settings, disk, options, (bound, metrics), Some(access)).await
+        let network = Network { clients, metrics, cluster: Some(access) };
+        Self::start_with(settings, disk, options, network).await
     }
 
     /// Starts a broker for a simulation: it runs on the caller's arbiter, uses `clock`, and
@@ -171,8 +183,8 @@ impl Broker {
         }
         let options = StartOptions { in_process_only: false, on_current_arbiter: true, clock };
         let access = ClusterAccess { found, controllers, transport, wires: Some(wires) };
-        let bound = (Some(listeners), None);
-        let started = Self::start_with(settings, disk, options, bound, Some(access)).await?;
+        let network = Network { clients: Some(listeners), metrics: None, cluster: Some(access) };
+        let started = Self::start_with(settings, disk, options, network).await?;
         started.ok_or(StartError::Interrupted)
     }
 
@@ -180,9 +192,9 @@ impl Broker {
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
         options: StartOptions,
-        (bound, metrics): (Option<listen::Bound>, Option<Metrics>),
-        mut access: Option<ClusterAccess>,
+        network: Network,
     ) -> Result<Option<Self>, StartError> {
+        let Network { clients: bound, metrics, cluster: mut access } = network;
         let started_at = Instant::now();
         let StartOptions { on_current_arbiter, clock, .. } = options;
         let placement = CorePlacement::of(&settings, on_current_arbiter)?;
@@ -199,8 +211,7 @@ impl Broker {
         if let Some(metrics) = &metrics {
             metrics.watch(&node);
         }
-        let mut listeners =
-            bound.as_ref().map_or_else(Vec::new, |(_, listeners)| listeners.clone());
+        let mut listeners = bound.as_ref().map_or_else(Vec::new, |it| it.listeners.clone());
         // A listener that is bound to two ports is advertised once.
         listeners.dedup_by(|spare, first| spare.name == first.name);
         // This is the only place that sets the listeners, so it cannot fail.
@@ -212,7 +223,8 @@ impl Broker {
             wires = access.wires;
             let is_reached = access.controllers.is_some();
             if is_reached || node.settings.quorum.as_ref().is_some_and(|it| !it.votes()) {
-                let listener = access.controllers.as_ref().and_then(|(_, it)| it.first()).cloned();
+                let listener =
+                    access.controllers.as_ref().and_then(|it| it.listeners.first()).cloned();
                 let known = if joins { None } else { Some(remembered) };
                 lifecycle::join_cluster(&node, known, access.transport, listener);
             }
@@ -409,9 +421,10 @@ fn duplicate_node_id_error(node: &Node, reason: &str) -> StartError {
 /// Starts a server on these listeners.
 fn serve(
     node: &Arc<Node>,
-    (sockets, listeners): listen::Bound,
+    bound: listen::Bound,
     wires: Option<&dyn VirtualNetwork>,
 ) -> Arc<Server> {
+    let listen::Bound { sockets, listeners } = bound;
     let bound = sockets.into_iter().zip(listeners.iter().cloned()).collect();
     let server = Arc::new(start_server(node, bound, listen::rules(&node.settings)));
     if let Some(wires) = wires {

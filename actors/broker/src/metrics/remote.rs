@@ -9,7 +9,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{
     BrokerId as WireId, FetchRequest, ListOffsetsRequest, TopicName as WireName,
 };
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::protocol::{Request, StrBytes, VersionRange};
 use ottla_client::{ClientError, Connection};
 use ottla_wire::base::{BrokerId, HashMap, Offset, TopicPartition};
 
@@ -23,8 +23,8 @@ const MAX_BYTES: i32 = 4 << 20;
 /// The per-partition fetch limit. A larger batch is returned only if it is first in its response.
 const BATCH_BYTES: i32 = 64 << 10;
 /// The API version ranges that identify topics by name.
-const LIST_OFFSETS: (i16, i16) = (4, 7);
-const FETCH: (i16, i16) = (4, 12);
+const LIST_OFFSETS: VersionRange = VersionRange { min: 4, max: 7 };
+const FETCH: VersionRange = VersionRange { min: 4, max: 12 };
 /// The ListOffsets timestamp that requests the latest offset.
 const LATEST: i64 = -1;
 
@@ -107,7 +107,7 @@ impl Remote {
         &mut self,
         node: &Node,
         broker: BrokerId,
-        (min, max): (i16, i16),
+        versions: VersionRange,
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let open = self.0.remove(&broker).filter(|connection| !connection.is_closed());
@@ -115,7 +115,7 @@ impl Remote {
             Some(open) => open,
             None => connect(node, broker).await?,
         };
-        let version = connection.version_within::<R>(min, max)?;
+        let version = connection.version_within::<R>(versions.min, versions.max)?;
         // A failed connection is dropped and reopened on the next scrape.
         let response = connection.call(version, request, TIMEOUT).await?;
         self.0.insert(broker, connection);

@@ -47,6 +47,13 @@ const AGAIN_MS: u64 = 100;
 /// How soon a broker that is not registered looks again: writes may wait for it.
 const UNREGISTERED: Duration = Duration::from_millis(20);
 
+/// The offsets that a leader reports in a fetch response; -1 where they are unknown.
+#[derive(Clone, Copy)]
+struct LeaderOffsets {
+    high_watermark: Offset,
+    log_start: Offset,
+}
+
 /// What is known of one partition.
 #[derive(Clone, Copy, Debug)]
 struct Followed {
@@ -218,8 +225,9 @@ impl Round {
         partition: &TopicPartition,
         epoch: LeaderEpoch,
         action: FollowerAction,
-        (committed, leader_start): (Offset, Offset),
+        leader: LeaderOffsets,
     ) -> ReplyFuture<ReplicateReply> {
+        let LeaderOffsets { high_watermark: committed, log_start: leader_start } = leader;
         let (reply, answer) = ReplyPort::oneshot();
         let replicate = Replicate { epoch, action, committed, leader_start, reply };
         self.handles.partitions.send(partition, replicate);
@@ -234,7 +242,7 @@ impl Round {
             (followed.rests_until_ms <= now_ms).then_some((partition, followed.order.epoch))
         });
         let asked = unknown.map(|(partition, epoch)| {
-            let none = (Offset::NONE, Offset::NONE);
+            let none = LeaderOffsets { high_watermark: Offset::NONE, log_start: Offset::NONE };
             let answer = self.step(partition, epoch, FollowerAction::ReportPosition, none);
             let partition = partition.clone();
             async move { (partition, answer.await) }
@@ -392,7 +400,10 @@ impl Round {
             for data in topic.partitions {
                 let partition = TopicPartition::new(Arc::clone(&name), data.partition_index);
                 let Some(followed) = self.followed.get(&partition).copied() else { continue };
-                let bounds = (Offset(data.high_watermark), Offset(data.log_start_offset));
+                let bounds = LeaderOffsets {
+                    high_watermark: Offset(data.high_watermark),
+                    log_start: Offset(data.log_start_offset),
+                };
                 let is_held = |limit: &&Limit<'_>| {
                     self.behind.contains(&partition) && limit.covers(&partition)
                 };

@@ -33,7 +33,7 @@ pub(crate) fn handle(mut request: Request) {
                 let kind = resource.resource_type;
                 let settings = resource.configs.iter();
                 let settings = settings.map(|it| setting(kind, &it.name, 0, it.value.as_deref()));
-                asker.altered((kind, &resource.resource_name), settings);
+                asker.altered(kind, &resource.resource_name, settings);
             }
             let response = AlterConfigsResourceResponse::default()
                 .with_resource_type(resource.resource_type)

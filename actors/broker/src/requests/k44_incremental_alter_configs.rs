@@ -44,7 +44,7 @@ pub(crate) fn handle(mut request: Request) {
                 let settings = resource.configs.iter();
                 let settings = settings
                     .map(|it| setting(kind, &it.name, it.config_operation, it.value.as_deref()));
-                asker.altered((kind, &resource.resource_name), settings);
+                asker.altered(kind, &resource.resource_name, settings);
             }
             let response = AlterConfigsResourceResponse::default()
                 .with_resource_type(resource.resource_type)

@@ -117,18 +117,15 @@ impl<W> Queue<W> {
         if let Some(identity) = identity
             && batch.sequence.is_none()
         {
-            batch.sequence = Some(self.take_sequence(identity, batch.len()));
+            let (producer_id, epoch) = identity;
+            batch.sequence = Some(self.take_sequence(producer_id, epoch, batch.len()));
             batch.send_index = self.next_send_index;
             self.next_send_index += 1;
         }
         self.sent.push((id, batch));
     }
 
-    fn take_sequence(
-        &mut self,
-        (id, epoch): (ProducerId, ProducerEpoch),
-        count: usize,
-    ) -> Sequence {
+    fn take_sequence(&mut self, id: ProducerId, epoch: ProducerEpoch, count: usize) -> Sequence {
         let next = self.next.filter(|next| next.id == id);
         let next = next.unwrap_or(Sequence { id, epoch, base: 0 });
         self.next = Some(after(next, count));

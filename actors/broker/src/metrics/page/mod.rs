@@ -55,7 +55,9 @@ struct Page<'a>(DescriptorEncoder<'a>);
 impl Page<'_> {
     fn family<T>(
         &mut self,
-        (name, help, kind): (&str, &str, MetricType),
+        name: &str,
+        help: &str,
+        kind: MetricType,
         values: impl IntoIterator<Item = T>,
         write: impl Fn(&mut MetricEncoder<'_>, T) -> fmt::Result,
     ) -> fmt::Result {
@@ -74,7 +76,7 @@ impl Page<'_> {
         help: &str,
         values: impl IntoIterator<Item = (L, V)>,
     ) -> fmt::Result {
-        self.family((name, help, MetricType::Gauge), values, |family, (labels, value)| {
+        self.family(name, help, MetricType::Gauge, values, |family, (labels, value)| {
             family.encode_family(&labels)?.encode_gauge(&value)
         })
     }
@@ -91,7 +93,7 @@ impl Page<'_> {
         help: &str,
         values: impl IntoIterator<Item = (L, V)>,
     ) -> fmt::Result {
-        self.family((name, help, MetricType::Counter), values, |family, (labels, value)| {
+        self.family(name, help, MetricType::Counter, values, |family, (labels, value)| {
             family.encode_family(&labels)?.encode_counter::<NoLabelSet, V, f64>(&value, None)
         })
     }
@@ -103,7 +105,7 @@ impl Page<'_> {
         help: &str,
         values: impl IntoIterator<Item = (L, &'t HistogramTotals)>,
     ) -> fmt::Result {
-        self.family((name, help, MetricType::Histogram), values, |family, (labels, times)| {
+        self.family(name, help, MetricType::Histogram, values, |family, (labels, times)| {
             let bounds = BOUNDS.iter().map(|micros| *micros as f64 / 1e6);
             let buckets: Vec<_> =
                 bounds.chain([f64::INFINITY]).zip(times.buckets.iter().copied()).collect();
