@@ -1,6 +1,7 @@
 //! Programs that use the public API, in one test executable: the examples, which assert what they
-//! show, and a program written against the releases.
+//! show, and programs written against the releases.
 
+mod released_cluster_program;
 mod released_program;
 
 #[path = "../../examples/deduplicate.rs"]
