@@ -37,20 +37,29 @@ impl OttlaCluster {
     /// Starts `count` brokers as quorum voters, all with `options`, and waits until all are ready.
     #[track_caller]
     pub fn start(count: usize, options: &OttlaOptions) -> Self {
-        Self::form(count, options, "controller.quorum.voters", |id| format!("{id}@"))
+        Self::start_each(&vec![options.clone(); count])
+    }
+
+    /// Like [`start`](Self::start), but with one set of options for each broker.
+    #[track_caller]
+    pub fn start_each(options: &[OttlaOptions]) -> Self {
+        Self::form(options, "controller.quorum.voters", |id| format!("{id}@"))
     }
 
     /// Like [`start`](Self::start), but configures the controllers' bootstrap addresses instead of
     /// a voter list.
     #[track_caller]
     pub fn start_by_addresses(count: usize, options: &OttlaOptions) -> Self {
-        Self::form(count, options, "controller.quorum.bootstrap.servers", |_| String::new())
+        Self::form(&vec![options.clone(); count], "controller.quorum.bootstrap.servers", |_| {
+            String::new()
+        })
     }
 
     /// Starts brokers that list all controllers in the setting `key`, with `prefix` before each
     /// address.
     #[track_caller]
-    fn form(count: usize, options: &OttlaOptions, key: &str, prefix: fn(u32) -> String) -> Self {
+    fn form(options: &[OttlaOptions], key: &str, prefix: fn(u32) -> String) -> Self {
+        let count = options.len();
         let ports = free_ports(count * 2);
         let (clients, controllers) = ports.split_at(count);
         let voters: Vec<_> = (1..)
@@ -60,7 +69,8 @@ impl OttlaCluster {
         let voters = voters.join(",");
         let started: Vec<_> = (1..)
             .zip(clients.iter().zip(controllers))
-            .map(|(id, (client, controller))| {
+            .zip(options)
+            .map(|((id, (client, controller)), options)| {
                 let listeners =
                     format!("PLAINTEXT://127.0.0.1:{client},CONTROLLER://127.0.0.1:{controller}");
                 let options = options

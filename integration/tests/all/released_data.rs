@@ -1,14 +1,18 @@
-//! Data written by the first release, `integration/fixtures/format-1.tar.gz`, must open intact.
+//! Data that a release wrote opens whole: the archives in `integration/fixtures`.
 //!
-//! `stopped` comes from a cleanly stopped broker and `killed` from a killed one. Each has topic
-//! `plain` with the numbers 1 to 600 over three partitions, topic `packed` with the numbers 1 to
-//! 200 in batches of every codec from an idempotent producer, and group `readers` committed at the
-//! end of `plain`.
+//! Each has a `stopped` and a `killed` state. Both hold the topic `plain` with the numbers 1 to 600
+//! over three partitions, `packed` with the numbers 1 to 200 from an idempotent producer in batches
+//! of every codec, and the group `readers` at the end of `plain`.
+//!
+//! `format-1.tar.gz` is a single broker. `format-2.tar.gz` has the directories `node-1` to `node-3`
+//! of a cluster whose metadata log also holds a deleted topic, a reassignment, a failover and the
+//! unregistration of broker 4. Its stopped state was shut down node by node, which fills the ELR.
 
 use std::path::Path;
 use std::process::Command;
 
-use ottla_integration::{OttlaOptions, OttlaProcess, binary};
+use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, binary};
+use tempfile::TempDir;
 
 use crate::cli::ottla;
 
@@ -45,11 +49,16 @@ fn assert_intact(broker: &OttlaProcess) {
     assert!(settings.contains("retention.ms=-1"), "{settings}");
 }
 
-fn assert_opens_intact(state: &str) {
+fn unpack(name: &str) -> TempDir {
     let dir = tempfile::tempdir().expect("a directory");
-    let archive = binary::workspace_dir().join("integration/fixtures/format-1.tar.gz");
+    let archive = binary::workspace_dir().join("integration/fixtures").join(name);
     let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(dir.path()).status();
     assert!(unpacked.expect("tar runs").success());
+    dir
+}
+
+fn assert_opens_intact(state: &str) {
+    let dir = unpack("format-1.tar.gz");
     let data: &Path = &dir.path().join(state);
     // The group has been empty since the fixture was made, so keep its offsets from expiring.
     let options = OttlaOptions::default().set("offsets.retention.minutes", i32::MAX);
@@ -71,4 +80,37 @@ fn what_a_stopped_broker_left_opens_whole() {
 #[test]
 fn what_a_killed_broker_left_opens_whole() {
     assert_opens_intact("killed");
+}
+
+fn cluster_opens_whole(state: &str) {
+    let dir = unpack("format-2.tar.gz");
+    let options = OttlaOptions::default().set("offsets.retention.minutes", i32::MAX);
+    let data = |id| dir.path().join(format!("{state}/node-{id}"));
+    let mut cluster =
+        OttlaCluster::start_each(&[1, 2, 3].map(|id| options.clone().data_dir(data(id))));
+    for topic in ["plain", "packed", "__consumer_offsets"] {
+        cluster.wait_for_isr(topic, 3);
+    }
+    assert_intact(cluster.node(1));
+    let topics = tool(cluster.node(1), "topics --list --exclude-internal");
+    assert_eq!(topics.lines().collect::<Vec<_>>(), ["packed", "plain"]);
+    let brokers = tool(cluster.node(1), "cluster list-endpoints --include-fenced-brokers");
+    assert_eq!(brokers.matches("127.0.0.1").count(), 3, "{brokers}");
+    // Node 1 led some partitions, so this reads the copies of other nodes.
+    cluster.node(1).stop();
+    assert_intact(cluster.node(2));
+    for id in 1..=3 {
+        let log = cluster.node(id).log();
+        assert!(!log.contains("ERROR") && !log.contains("aside"), "{log}");
+    }
+}
+
+#[test]
+fn what_a_stopped_cluster_left_opens_whole() {
+    cluster_opens_whole("stopped");
+}
+
+#[test]
+fn what_a_killed_cluster_left_opens_whole() {
+    cluster_opens_whole("killed");
 }
