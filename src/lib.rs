@@ -31,6 +31,11 @@ mod engine;
 #[doc = include_str!("../docs/embed.md")]
 struct Manual;
 
+/// Compiles the code of the manual's client page.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/client.md")]
+struct ClientManual;
+
 pub use engine::{
     Acks, Admin, Appended, Batch, Clock, ClusterBuilder, CommittedOffset, Delivery, Engine,
     EngineBuilder, EngineError, EphemeralCluster, Group, GroupDescription, GroupListing,

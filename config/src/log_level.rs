@@ -66,8 +66,8 @@ mod tests {
         }
         assert_eq!(log_filter("warning").as_deref(), Ok("warn,openraft=off"));
         assert_eq!(log_filter("trace").as_deref(), Ok("trace"));
-        let some = "INFO, ottla_coordinator::group=DEBUG";
-        let expected = "info,ottla_coordinator::group=debug,openraft=off";
+        let some = "INFO, ottla_core::group=DEBUG";
+        let expected = "info,ottla_core::group=debug,openraft=off";
         assert_eq!(log_filter(some).as_deref(), Ok(expected));
         assert_eq!(log_filter("info,openraft=debug").as_deref(), Ok("info,openraft=debug"));
         assert_eq!(log_filter("ottla_core").as_deref(), Ok("ottla_core"));

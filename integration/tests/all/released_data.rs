@@ -69,7 +69,7 @@ fn assert_opens_intact(state: &str) {
     assert_intact(&broker);
     broker.stop();
     let said = broker.log();
-    assert!(!said.contains("ERROR") && !said.contains("aside"), "{said}");
+    assert!(!said.contains("ERROR") && !said.contains("quarantin"), "{said}");
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn cluster_opens_whole(state: &str) {
     assert_intact(cluster.node(2));
     for id in 1..=3 {
         let log = cluster.node(id).log();
-        assert!(!log.contains("ERROR") && !log.contains("aside"), "{log}");
+        assert!(!log.contains("ERROR") && !log.contains("quarantin"), "{log}");
     }
 }
 

@@ -97,8 +97,7 @@ impl<K> TimerWheel<K> {
 
     /// Whether no timers are pending.
     #[must_use]
-    #[cfg(test)]
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 

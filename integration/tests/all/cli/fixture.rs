@@ -79,6 +79,8 @@ pub(super) fn run(dir: &Path, words: &str, stdin: &str) -> Output {
     command
         .args(words.split(' '))
         .env("XDG_CONFIG_HOME", dir)
+        // This variable is for the tests, and `doctor` would read it as a setting.
+        .env_remove("OTTLA_BIN")
         .current_dir(dir)
         .stdin(Stdio::piped());
     let mut child =
