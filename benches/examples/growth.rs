@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! cargo run --release -p ottla-benches -F measurements --example growth -- log DIR
-//! cargo run --release -p ottla-benches -F measurements --example growth -- broker target/release/ottla DIR
+//! cargo run --release -p ottla-benches -F measurements --example growth -- \
+//!     broker target/release/ottla DIR
 //! ```
 //!
 //! The 1 TB log is sparse: every segment has its full size and a complete index, but holds batches

@@ -29,7 +29,7 @@ pub(crate) trait LoadActor:
 {
 }
 
-impl<A> LoadActor for A where A: Actor<Context = Context<A>> + Handler<Connect> + Handler<StartLoad> {}
+impl<A: Actor<Context = Context<A>> + Handler<Connect> + Handler<StartLoad>> LoadActor for A {}
 
 /// The counters of all actors on one thread, read by the driver. They are shared because a
 /// histogram for each of thousands of connections would use more memory than the broker.

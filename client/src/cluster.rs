@@ -204,8 +204,14 @@ impl Cluster {
 
     async fn open_connection(&self, endpoint: &Endpoint) -> Result<Connection, ClientError> {
         let ClientConfig { transport, client_id, request_timeout, .. } = &self.config;
-        let address = (endpoint.host.as_str(), endpoint.port);
-        Connection::connect(&**transport, address, client_id, *request_timeout).await
+        Connection::connect(
+            &**transport,
+            &endpoint.host,
+            endpoint.port,
+            client_id,
+            *request_timeout,
+        )
+        .await
     }
 
     /// Refreshes the metadata of the given topics, or of all topics. Returns the topics that the

@@ -73,7 +73,8 @@ impl Connection {
     /// Connects to a listener and negotiates API versions with the broker.
     pub async fn connect(
         transport: &dyn Transport,
-        (host, port): (&str, u16),
+        host: &str,
+        port: u16,
         client_id: &str,
         timeout: Duration,
     ) -> Result<Self, ClientError> {

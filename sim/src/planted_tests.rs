@@ -12,8 +12,8 @@ use super::*;
 const SEEDS: u64 = 2_000;
 
 fn search(bug: Bug, (machines, faults): (u8, &[Fault])) -> Option<(u64, String)> {
-    // `StaleLatestOffset` shows only if a leader was elected just before the run ends, which is more likely
-    // with short runs
+    // `StaleLatestOffset` shows only if a leader was elected just before the run ends, which is
+    // more likely with short runs
     let length = Duration::from_secs(if bug == Bug::StaleLatestOffset { 10 } else { 60 });
     let options = Options { length, faults: faults.to_vec(), machines };
     (0..SEEDS).find_map(|seed| {

@@ -1,5 +1,6 @@
-//! All handles of one broker, for the code on top of its actors: request handlers, metrics, start-up
-//! and the embedded engine. Actors never see a [`Node`]: each is given only the handles it uses.
+//! All handles of one broker, for the code on top of its actors: request handlers, metrics,
+//! start-up and the embedded engine. Actors never see a [`Node`]: each is given only the handles it
+//! uses.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -72,7 +73,8 @@ impl Node {
         request: Request,
         done: impl FnOnce(Response) + Send + 'static,
     ) {
-        // A broker that may have been fenced does not know what another coordinator has stored since.
+        // A broker that may have been fenced does not know what another coordinator has stored
+        // since.
         if self.controller.cluster().is_some_and(|cluster| !cluster.is_in_touch()) {
             return done(request.error_response(ResponseError::NotCoordinator));
         }

@@ -264,7 +264,8 @@ fn restart<A: Actor<Context = Context<A>>>(
     reason: ExitReason,
     pause_ms: u64,
 ) {
-    tracing::error!(actor = &*supervised.child.name, %reason, pause_ms, "actor failed, restarting it");
+    let actor = &*supervised.child.name;
+    tracing::error!(actor, %reason, pause_ms, "actor failed, restarting it");
     let again = Arc::clone(supervised);
     supervised.supervisor.cores.run_on(supervised.child.core, move || {
         actix_rt::spawn(async move {

@@ -125,8 +125,7 @@ pub async fn paths(options: &PathsOptions, embedder: &dyn Embedder) -> Result<Pa
     let address = format!("127.0.0.1:{}", options.port);
     let mut command = ottla(options.port, &scratch.0)?;
     command.arg("--override").arg(format!("ottla.cores={}", options.cores));
-    let mut started =
-        BrokerProcess::start(command, (Protocol::Kafka, &address), 30.0, &stop).await?;
+    let mut started = BrokerProcess::start(command, Protocol::Kafka, &address, 30.0, &stop).await?;
     let pid = started.pid();
     for round in 1..=options.rounds.max(1) {
         let turn = Round { options, round, address: &address, pid, scratch: &scratch.0 };

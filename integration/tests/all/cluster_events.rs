@@ -34,7 +34,7 @@ fn each_event_is_logged_with_its_broker_and_cause() {
     cluster.wait_for_isr("orders", 3);
 
     cluster.node(4).kill();
-    grep(&mut cluster, &["fencing broker", "broker=4", "reason="]);
+    grep(&mut cluster, &["unresponsive broker fenced broker=4", "reason="]);
     grep(&mut cluster, &["broker fenced broker=4"]);
     grep(&mut cluster, &["ISR shrank broker=4", "broker fenced", "orders-0=[1,2]"]);
     grep(&mut cluster, &["leader changed", "broker fenced", "orders-0=4->1"]);

@@ -5,6 +5,8 @@ mod backups;
 mod bad_input;
 mod bench;
 mod cli;
+// The attribute lets clippy treat the helpers in this module as test code.
+#[cfg(test)]
 mod client;
 mod clients_go;
 mod clients_java;

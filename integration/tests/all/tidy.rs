@@ -7,6 +7,13 @@ use std::process::Command;
 const MAX_COLUMNS: usize = 100;
 const MAX_BLOB_BYTES: u64 = 256 * 1024;
 
+/// Words that must not be committed: they mark unfinished work or a debugging session.
+const BANNED: &[&str] = &["todo!(", "unimplemented!(", "dbg!(", "TODO", "FIXME", "XXX", "HACK"];
+
+pub(crate) fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("integration/ has a parent").to_owned()
+}
+
 /// Every tracked or untracked-but-not-ignored file, relative to the workspace root.
 pub(crate) fn files() -> Vec<String> {
     let out = Command::new("git")

@@ -1,13 +1,13 @@
 //! The framework shared by all Kafka-compatible commands.
 //!
 //! A command is a [`Tool`]: a name, a [`Spec`] that mirrors Kafka's option declarations, and a
-//! function. It lives in `src/cli/NAME.rs` (or a folder) and is registered with one line in
+//! function. It lives in `tools/src/kafka/NAME.rs` (or a folder) and is registered with one line in
 //! `src/cli/tools.rs`. Both `ottla NAME …` and a link called `kafka-NAME` or `kafka-NAME.sh` run
 //! it. Ottla's own commands (`doctor`, `top`, …) are plain clap commands in `src/cli/mod.rs`.
 //!
 //! ```ignore
 //! //! `kafka-log-dirs`: …
-//! use super::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
+//! use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 //!
 //! pub const TOOL: Tool =
 //!     Tool { name: "log-dirs", about: "Show how much …", spec, run };

@@ -1,9 +1,9 @@
 //! The other nodes of a cluster: the way to each, and what was heard of it.
 //!
 //! Controllers speak through a listener of their own. What one says to another is opaque here
-//! (`consensus/wire.rs`); it travels in Kafka's Envelope, with the cluster's id and the sender's,
-//! so that nobody takes part in another cluster's decisions by mistake. Brokers that do not vote
-//! have no such listener: they come and ask what there is for them (`visits.rs`).
+//! (`actors/quorum/src/wire.rs`); it travels in Kafka's Envelope, with the cluster's id and the
+//! sender's, so that nobody takes part in another cluster's decisions by mistake. Brokers that do
+//! not vote have no such listener: they come and ask what there is for them (`visits.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -395,17 +395,24 @@ impl Cluster {
         voter.ask_standing().await
     }
 
-    /// The brokers of `image` that have died since `since_ms`, as their machines say, or that were
-    /// not heard for a whole session.
-    pub(crate) fn gone(&self, image: &MetadataImage, since_ms: u64) -> Vec<BrokerId> {
+    /// The unfenced brokers that must be fenced, each with the reason. Silence counts from
+    /// `since_ms` at the earliest, when this node became the active controller.
+    pub(crate) fn unresponsive(
+        &self,
+        image: &MetadataImage,
+        since_ms: u64,
+    ) -> BTreeMap<BrokerId, &'static str> {
         let (now_ms, limit_ms) = (monotonic_ms(), self.session_ms());
-        let is_gone = |id: &BrokerId| {
-            let contact = self.contacts.of(*id);
+        let reason = |id: BrokerId| {
+            let contact = self.contacts.of(id);
             let last_ms = contact.heard_ms.max(since_ms);
-            contact.refused_ms > last_ms || now_ms.saturating_sub(last_ms) >= limit_ms
+            if contact.refused_ms > last_ms {
+                return Some("connection refused");
+            }
+            (now_ms.saturating_sub(last_ms) >= limit_ms).then_some("session timed out")
         };
         let alive = image.brokers().map(|broker| broker.id).filter(|id| image.is_alive(*id));
-        alive.filter(|id| *id != self.speaker.me && is_gone(id)).collect()
+        alive.filter(|id| *id != self.speaker.me).filter_map(|id| Some((id, reason(id)?))).collect()
     }
 
     /// A fetcher has lost its connection to a broker, or has one again. A node that does not lead

@@ -250,6 +250,7 @@ mod tests {
             isr: ids(&replicas[..1]),
             removing_replicas: ids(removing),
             adding_replicas: ids(adding),
+            isr_exits: Vec::new(),
             leader_recovery_state: 0,
             directories: Vec::new(),
         }

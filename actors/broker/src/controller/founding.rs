@@ -102,7 +102,7 @@ impl Introduction {
 
 /// Asks one controller where it belongs; why it does not say, if it does not.
 async fn ask(transport: &dyn Transport, host: &str, port: u16) -> Result<Introduction, String> {
-    let connection = Connection::connect(transport, (host, port), "ottla-controller", CONNECT);
+    let connection = Connection::connect(transport, host, port, "ottla-controller", CONNECT);
     let connection = timeout(CONNECT, connection).await.unwrap_or(Err(ClientError::TimedOut));
     let connection = connection.map_err(|error| error.to_string())?;
     let answer = connection.call(0, &EnvelopeRequest::default(), ANSWER).await;

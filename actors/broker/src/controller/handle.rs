@@ -146,7 +146,10 @@ impl ControllerHandle {
         if cluster.has_given_way() {
             return;
         }
-        if timeout(LEAVE, self.request(BrokerRequest::ControlledShutdown)).await != Some(true) {
+        tracing::info!("controlled shutdown started: transferring partition leadership");
+        if timeout(LEAVE, self.request(BrokerRequest::ControlledShutdown)).await == Some(true) {
+            tracing::info!("controlled shutdown completed");
+        } else {
             tracing::warn!(
                 "controlled shutdown failed: no response from the active controller; \
                  stopping without transferring partition leadership"

@@ -42,20 +42,17 @@ impl ControllerActor {
         let image = self.pipeline.tip();
         cluster.settle_members();
         cluster.look_for_late_visitors(image);
-        let gone = cluster.gone(image, since_ms);
-        if gone.is_empty() {
+        let unresponsive = cluster.unresponsive(image, since_ms);
+        if unresponsive.is_empty() {
             return;
         }
-        let records = fence_brokers(image, &gone);
-        let brokers = gone.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(", ");
-        // if it comes too late, the next look finds it again
+        let records = fence_brokers(image, &unresponsive.keys().copied().collect::<Vec<_>>());
+        // If another entry wins the race, the next check finds these brokers again.
         let told = move |outcome| {
             if outcome == Outcome::Done {
-                tracing::warn!(
-                    brokers,
-                    "brokers fenced (unreachable or session timed out): \
-                     electing new leaders for their partitions"
-                );
+                for (BrokerId(broker), reason) in unresponsive {
+                    tracing::warn!(broker, reason, "unresponsive broker fenced");
+                }
             }
             None
         };

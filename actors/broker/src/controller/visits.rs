@@ -341,7 +341,7 @@ impl Cluster {
 
     async fn reach(&self, address: &Address) -> Option<Connection> {
         let Address { host, port } = address;
-        let made = Connection::connect(self.transport(), (host, *port), "ottla-broker", CONNECT);
+        let made = Connection::connect(self.transport(), host, *port, "ottla-broker", CONNECT);
         timeout(CONNECT, made).await?.ok()
     }
 

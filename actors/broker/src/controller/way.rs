@@ -122,9 +122,9 @@ impl Way {
 
     /// Connects and says who this is: the connection, and the code that comes back.
     pub(super) async fn greet(&mut self) -> Result<(Connection, i16), ClientError> {
-        let place = (self.voter.host.as_str(), self.voter.port);
+        let (host, port) = (self.voter.host.as_str(), self.voter.port);
         let connection =
-            Connection::connect(&*self.speaker.transport, place, "ottla-controller", CONNECT);
+            Connection::connect(&*self.speaker.transport, host, port, "ottla-controller", CONNECT);
         let connection = connection.await?;
         // so that a mistake in the settings is said, and not only met
         let greeting = connection.call(0, &self.speaker.envelope(Bytes::new()), ANSWER).await?;

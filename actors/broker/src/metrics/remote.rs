@@ -128,9 +128,9 @@ async fn connect(node: &Node, broker: BrokerId) -> Result<Connection, ClientErro
     let listener = &node.settings.inter_broker_listener_name;
     let endpoint = image.broker(broker).and_then(|broker| broker.endpoint(listener));
     let endpoint = endpoint.ok_or(ClientError::Disconnected)?;
-    let address = (endpoint.host.as_str(), endpoint.port);
+    let (host, port) = (endpoint.host.as_str(), endpoint.port);
     let cluster = node.controller.cluster().ok_or(ClientError::Disconnected)?;
-    let opened = Connection::connect(cluster.transport(), address, "ottla-metrics", TIMEOUT);
+    let opened = Connection::connect(cluster.transport(), host, port, "ottla-metrics", TIMEOUT);
     tokio::time::timeout(TIMEOUT, opened).await.unwrap_or(Err(ClientError::TimedOut))
 }
 

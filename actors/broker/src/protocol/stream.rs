@@ -35,8 +35,8 @@ impl AnyStream {
         Self { inner, ended: watch::Sender::new(false) }
     }
 
-    /// Reads ahead and returns the number of bytes buffered. Unless that is already [`BASE_ALLOWANCE`], the
-    /// task is woken when more arrive or the stream ends.
+    /// Reads ahead and returns the number of bytes buffered. Unless that is already
+    /// [`BASE_ALLOWANCE`], the task is woken when more arrive or the stream ends.
     pub(super) fn read_ahead(&self, cx: &mut Context<'_>) -> usize {
         let Inner { stream, ahead } = &mut *self.inner.lock();
         while ahead.len() < BASE_ALLOWANCE && !self.has_ended() {

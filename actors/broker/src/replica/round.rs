@@ -378,11 +378,11 @@ impl Round {
         let endpoint =
             image.broker(self.source.leader).and_then(|broker| broker.endpoint(listener));
         let endpoint = endpoint.ok_or(ClientError::Disconnected)?;
-        let place = (endpoint.host.as_str(), endpoint.port);
+        let (host, port) = (endpoint.host.as_str(), endpoint.port);
         let cluster = self.handles.controller.cluster().ok_or(ClientError::Disconnected)?;
         // The leader keeps one session for each name.
         let name = format!("ottla-replica-{}", self.source.lane);
-        let opened = Connection::connect(cluster.transport(), place, &name, CONNECT);
+        let opened = Connection::connect(cluster.transport(), host, port, &name, CONNECT);
         timeout(CONNECT, opened).await.unwrap_or(Err(ClientError::TimedOut))
     }
 

@@ -54,9 +54,7 @@ pub(crate) fn handle(mut request: Request) {
         });
         let begun = all.zip(&done).filter(|(_, result)| result.is_ok());
         let begun = begun.map(|((topic, index), _)| format!("{topic}-{index}"));
-        request
-            .requester()
-            .partitions_changed("partition reassignment started or cancelled", begun);
+        request.requester().partitions_changed("reassignment request accepted", begun);
         let mut refusals = done.into_iter().map(Result::err);
         let mut one = |index| {
             let refusal = refusals.next().flatten();

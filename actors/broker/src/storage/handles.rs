@@ -1,8 +1,8 @@
 //! Bounds the file descriptors held by the logs of one storage actor: the least recently used log
 //! closes its files first, and reopens them on demand.
 //!
-//! A file with unsynced writes is fsynced before it is closed (`core/src/storage/unsynced.rs`), so
-//! logs without any are closed first.
+//! A file with unsynced writes is fsynced before it is closed (`core/log/src/storage/unsynced.rs`),
+//! so logs without any are closed first.
 
 use std::collections::VecDeque;
 

@@ -220,7 +220,8 @@ proptest! {
     #[test]
     fn members_never_hold_a_partition_together(mut group in groups(), seed in any::<u64>()) {
         let mut random = crate::machine::Random::new(seed);
-        let counts = subscribed_partitions(&group.partitions, &group.members.iter().collect::<Vec<_>>());
+        let members: Vec<_> = group.members.iter().collect();
+        let counts = subscribed_partitions(&group.partitions, &members);
         for partition in counts {
             let owner = random.below(group.members.len() as u64) as usize;
             group.members[owner].owned.push(partition);

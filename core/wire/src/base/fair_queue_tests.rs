@@ -117,7 +117,9 @@ proptest! {
         let mut granted = Vec::new();
         for step in steps {
             match step {
-                Step::Request(bytes) => waiting.push((queue.on_request(bytes, &mut granted), bytes)),
+                Step::Request(bytes) => {
+                    waiting.push((queue.on_request(bytes, &mut granted), bytes));
+                }
                 Step::Finish(at) if !held.is_empty() => {
                     queue.on_release(held.remove(at % held.len()), &mut granted);
                 }

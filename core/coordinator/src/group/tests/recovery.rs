@@ -168,7 +168,8 @@ proptest! {
         harness.hold = false;
         harness.finish_append(Ok(()));
         harness.advance(3_600_000);
-        let unanswered = (1..=harness.waiters).filter(|n| !harness.responses.contains_key(&Waiter(*n)));
+        let unanswered =
+            (1..=harness.waiters).filter(|n| !harness.responses.contains_key(&Waiter(*n)));
         prop_assert_eq!(unanswered.collect::<Vec<_>>(), Vec::<u64>::new());
         check(&harness)?;
     }

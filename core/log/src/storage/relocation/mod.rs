@@ -1,7 +1,7 @@
 //! Moving a replica to another log directory of the same broker (KIP-113).
 //!
 //! [`decide`] handles an AlterReplicaLogDirs request. A [`MoveProgress`] chooses the next step
-//! while a [`FutureReplicaView`] catches up in its own directory, until it replaces the current log:
+//! while a [`FutureLog`] catches up in its own directory, until it replaces the current log:
 //!
 //! ```text
 //! /data1/orders-0/                     the current log, which keeps taking appends
