@@ -358,3 +358,16 @@ fn a_wrong_value_in_a_file_is_named_with_its_line() {
     let error = load(file, &[], &[]).expect_err("refused").to_string();
     assert!(error.ends_with(", line 4)"), "{error}");
 }
+
+#[test]
+fn an_override_can_raise_the_minimum_isr_of_a_cluster_but_not_lower_it() {
+    let effective = |file: &str, given: &str| {
+        let settings = load(file, &[], &[given]).expect("valid").settings;
+        let cluster = [("min.insync.replicas".to_owned(), "2".to_owned())].into();
+        settings.with_dynamic(&cluster, &[].into()).expect("valid").min_insync_replicas
+    };
+    let node = "process.roles=broker\ncontroller.quorum.bootstrap.servers=a:9093\n";
+    assert_eq!(effective(node, "min.insync.replicas=1"), 2);
+    assert_eq!(effective(node, "min.insync.replicas=3"), 3);
+    assert_eq!(effective("", "min.insync.replicas=1"), 1);
+}

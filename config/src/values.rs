@@ -162,6 +162,13 @@ impl Values {
         self.pinned.get(key).is_some()
     }
 
+    /// Lets dynamic settings beat `--override` for `key`.
+    pub(crate) fn unpin(mut self, key: &str) -> Self {
+        self.pinned.retain(|pinned| pinned != key);
+        self.merge_layers();
+        self
+    }
+
     /// Unpins the command line overrides, so that dynamic settings take precedence.
     pub(crate) fn unpinned(mut self) -> Self {
         self.pinned = Source::default();

@@ -215,7 +215,13 @@ impl Settings {
         cluster: &BTreeMap<String, String>,
         broker: &BTreeMap<String, String>,
     ) -> Result<Self, SettingError> {
-        Self::of(self.values.with_dynamic(cluster, broker))
+        const MIN_ISR: &str = "min.insync.replicas";
+        let values = self.values.with_dynamic(cluster, broker);
+        // The controller keeps the ELR by the cluster's minimum. A leader with a lower one would
+        // commit records that the replicas in the ELR lack, so `--override` can only raise it.
+        let of_cluster = cluster.get(MIN_ISR).and_then(|text| text.trim().parse::<i32>().ok());
+        let lowers = of_cluster.is_some_and(|minimum| self.min_insync_replicas < minimum);
+        Self::of(if self.quorum.is_some() && lowers { values.unpin(MIN_ISR) } else { values })
     }
 
     /// Like [`Self::with_dynamic`], but leaves out each dynamic setting that is invalid, and passes

@@ -149,8 +149,10 @@ fn reassign(
     }
     // Every present replica stays until the reassignment completes, also one that an earlier target
     // was adding: it may be the leader, or the only replica with all records.
-    let (adding, removing) = (without(target, &before), without(&partition.replicas, target));
+    // Such a replica is both adding and removing, so that it never counts as an original one.
+    let removing = without(&partition.replicas, target);
     let replicas: Vec<_> = target.iter().chain(&removing).copied().collect();
+    let adding = without(&replicas, &before);
     let mut record = partition.change();
     set_replicas(partition, &mut record, &replicas);
     record.adding_replicas = Some(adding);
@@ -171,7 +173,8 @@ pub(super) fn maybe_complete_reassignment(
     try_set_replicas(partition, &target, isr)
 }
 
-/// Sets the partition's replicas to `target`, provided that all new replicas are in `isr`.
+/// Sets the partition's replicas to `target`, provided that all new replicas are in `isr`, and
+/// all of `target` if it lowers the replication factor.
 fn try_set_replicas(
     partition: PartitionRef<'_>,
     target: &[BrokerId],
@@ -181,6 +184,11 @@ fn try_set_replicas(
         |id: &BrokerId| !partition.replicas.contains(id) || partition.adding_replicas.contains(id);
     let isr: Vec<_> = isr.iter().copied().filter(|id| target.contains(id)).collect();
     if isr.is_empty() || target.iter().any(|id| is_new(id) && !isr.contains(id)) {
+        return None;
+    }
+    // Lowering the replication factor must not drop in-sync replicas in favour of lagging ones.
+    let original = partition.replicas.iter().filter(|id| !is_new(id)).count();
+    if target.len() < original && isr.len() < target.len() {
         return None;
     }
     let mut record = partition.change();

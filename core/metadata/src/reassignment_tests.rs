@@ -117,9 +117,33 @@ fn a_new_target_keeps_all_present_replicas_until_it_is_reached() {
     let second = retarget(&alone, &[4, 1]);
     let moving = partition(&second);
     assert_eq!((moving.leader, moving.replicas), (BrokerId(3), ids(&[4, 1, 3, 2])));
-    assert_eq!((moving.adding_replicas, moving.removing_replicas), (ids(&[4]), ids(&[3, 2])));
+    assert_eq!((moving.adding_replicas, moving.removing_replicas), (ids(&[4, 3]), ids(&[3, 2])));
     let moved = partition(&with_isr(&second, &[3, 4]));
     assert_eq!((moved.leader, moved.replicas, moved.isr), (BrokerId(4), ids(&[4, 1]), ids(&[4])));
+}
+
+#[test]
+fn a_replica_of_an_abandoned_target_never_counts_as_an_original() {
+    let retarget = |image: &MetadataImage, target: &[i32]| {
+        after(image, &reassign(image, "t", 0, Some(&ids(target)), true).expect("allowed"))
+    };
+    let second = retarget(&retarget(&image(), &[1, 3]), &[1, 4]);
+    // Broker 3 still has nothing, so returning to it must not drop broker 2.
+    let third = partition(&retarget(&second, &[1, 3]));
+    assert_eq!((third.isr, third.replicas), (ids(&[1, 2]), ids(&[1, 3, 4, 2])));
+    let cancel = reassign(&second, "t", 0, None, false).expect("in progress");
+    assert_eq!(partition(&after(&second, &cancel)).replicas, ids(&[1, 2]));
+}
+
+#[test]
+fn fewer_replicas_wait_until_those_that_stay_are_in_sync() {
+    let grow = reassign(&image(), "t", 0, Some(&ids(&[1, 2, 3])), false).expect("allowed");
+    let lagging = with_isr(&with_isr(&after(&image(), &grow), &[1, 2, 3]), &[1, 3]);
+    let shrink = reassign(&lagging, "t", 0, Some(&ids(&[1, 2])), false).expect("allowed");
+    let waiting = after(&lagging, &shrink);
+    assert_eq!(partition(&waiting).isr, ids(&[1, 3]));
+    let done = partition(&with_isr(&waiting, &[1, 3, 2]));
+    assert_eq!((done.replicas, done.isr), (ids(&[1, 2]), ids(&[1, 2])));
 }
 
 #[test]
