@@ -42,6 +42,7 @@ pub enum ClientError {
 
 impl ClientError {
     /// Converts a response's error code to a `Result`.
+    #[doc(hidden)]
     pub fn check(code: i16) -> Result<(), Self> {
         ResponseError::try_from_code(code).map_or(Ok(()), |error| Err(Self::Refused(error)))
     }

@@ -11,6 +11,13 @@ use ottla_config::{QuorumSettings, Settings, Voter, closest, log_filter, log_lev
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
+/// The messages of the client's actors can be named, although only the handles send them.
+#[expect(unused_imports, reason = "that the names resolve is the test")]
+mod message_names {
+    use ottla::client::consumer::messages::{Answered, Commit, End, Gone as _, Look, Question};
+    use ottla::client::producer::messages::{Abort, Finished, Flush, Gone, Hurry, Wake};
+}
+
 #[test]
 fn settings_of_a_quorum() -> Outcome {
     let settings = Settings::with([

@@ -21,7 +21,7 @@ use crate::machine::membership::Partitions;
 /// Consumer → ConsumerActor, tell, one for any number of changes: the shared state has changed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Look;
+pub struct Look;
 
 pub(super) type Work = Box<dyn FnOnce(Rc<Cluster>) -> LocalBoxFuture<'static, ()> + Send>;
 
@@ -29,12 +29,12 @@ pub(super) type Work = Box<dyn FnOnce(Rc<Cluster>) -> LocalBoxFuture<'static, ()
 /// returns through its own oneshot channel.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct Question(pub(super) Work);
+pub struct Question(pub(super) Work);
 
 /// Consumer → ConsumerActor, tell, once: the handle was dropped, so stop immediately.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Gone;
+pub struct Gone;
 
 /// The callback that receives the result of a commit.
 pub(super) type Committed = Box<dyn FnOnce(Result<(), ConsumerError>) + Send>;
@@ -43,7 +43,7 @@ pub(super) type Committed = Box<dyn FnOnce(Result<(), ConsumerError>) + Send>;
 /// the coordinator has responded.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct Commit {
+pub struct Commit {
     pub(super) offsets: Option<Offsets>,
     /// Whether retriable errors are retried.
     pub(super) retry: bool,
@@ -53,12 +53,12 @@ pub(crate) struct Commit {
 /// Consumer → ConsumerActor, tell, once: close the consumer. Completes when it is closed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct End(pub(super) oneshot::Sender<()>);
+pub struct End(pub(super) oneshot::Sender<()>);
 
 /// The actor's own task → ConsumerActor, tell: a request has completed.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct Answered(pub(super) Completion);
+pub struct Answered(pub(super) Completion);
 
 /// The rebalance listener, if any, as passed to the actor and back from a callback.
 pub(super) type Listener = Option<Box<dyn RebalanceListener>>;

@@ -167,7 +167,7 @@ pub struct Producer {
     buffer: Arc<Semaphore>,
     buffer_memory: usize,
     /// How long a send waits for buffer space.
-    pub max_block: Duration,
+    max_block: Duration,
 }
 
 impl Producer {

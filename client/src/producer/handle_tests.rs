@@ -1,4 +1,4 @@
-//! Tests of the inbox after the actor has stopped.
+//! Tests of the producer handle that need no broker.
 
 use super::*;
 
@@ -23,4 +23,23 @@ fn a_closed_inbox_gives_the_waiter_back_and_takes_nothing() {
     assert_eq!(third_delivery.0.try_recv().unwrap().unwrap_err(), ProduceError::Closed);
     assert_eq!(room.available_permits(), 3);
     assert!(inbox.take().is_empty() && inbox.close().is_empty());
+}
+
+#[actix::test]
+async fn a_producer_without_a_broker_waits_for_room_no_longer_than_asked() {
+    // The listener is dropped at once, so connections to its port are refused.
+    let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let mut config = ProducerConfig::new(&dead.to_string());
+    config.batching.max_block_ms = 3_600_000;
+    config.buffer_memory = 100;
+    let producer = Producer::start(config).unwrap();
+    let waits = producer.send(NewRecord::new("t", "v")).await.unwrap();
+    // Only this handle gets a short timeout, so the buffered record does not expire meanwhile.
+    let mut short = producer.clone();
+    short.max_block = Duration::from_millis(10);
+    let long = NewRecord::new("t", "v".repeat(50));
+    assert_eq!(short.send(long.clone()).await.unwrap_err(), ProduceError::BufferFull);
+    producer.close(Duration::from_millis(1)).await;
+    assert_eq!(waits.await.unwrap_err(), ProduceError::Closed);
+    assert_eq!(short.send(long).await.unwrap_err(), ProduceError::Closed);
 }

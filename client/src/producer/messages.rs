@@ -11,33 +11,33 @@ use crate::machine::accumulator::ProduceError;
 /// Producer → ProducerActor, tell: there are records in the inbox.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Wake;
+pub struct Wake;
 
 /// Producer → ProducerActor, tell: the buffer is full, so stop lingering.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Hurry;
+pub struct Hurry;
 
 /// Producer → ProducerActor, tell: send all records. Completes when each has its result.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Flush(pub(super) oneshot::Sender<()>);
+pub struct Flush(pub(super) oneshot::Sender<()>);
 
 /// Producer → ProducerActor, tell: fail all pending records.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Abort(pub(super) ProduceError);
+pub struct Abort(pub(super) ProduceError);
 
 /// Producer → ProducerActor, tell: the producer was closed or its last handle dropped. Stop as soon
 /// as every record has completed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Gone;
+pub struct Gone;
 
 /// The actor's own task → ProducerActor, tell: a request has completed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Finished(pub(super) Completion);
+pub struct Finished(pub(super) Completion);
 
 /// The result of a request.
 #[derive(Debug)]

@@ -267,7 +267,9 @@ fn a_node_that_was_away_for_long_catches_up() {
     send(&mut cluster, TOPIC, 2 * LINES, |_| {});
     cluster.node(3).start_again();
     cluster.wait_for_isr(TOPIC, 3);
-    wait_for_line("truncating fully: behind leader's start", || cluster.node(3).log());
+    wait_for_line("truncated the log: its end is outside the leader's log", || {
+        cluster.node(3).log()
+    });
     ottla(&["replica-verification", "--once", "--bootstrap-server", &bootstrap]);
     assert_has(&cluster, TOPIC, 2 * LINES..3 * LINES);
 }

@@ -160,9 +160,9 @@ async fn snapshot_broker(monitored: &Monitored, node: &Arc<Node>, lags: &mut Lag
     let leads = node.controller.cluster().is_none_or(|cluster| cluster.leads());
     let mut hosted = Hosted::new(node, &image, totals);
     logs.into_iter().for_each(|log| hosted.add_log(log));
-    let actor_failures = views.iter().filter_map(|view| hosted.add(view)).collect();
+    let high_watermarks = views.iter().filter_map(|view| hosted.add(view)).collect();
     let cluster = leads.then(|| hosted.cluster_view());
-    let lags = lags.of(node, &groups, actor_failures).await;
+    let lags = lags.of(node, &groups, high_watermarks).await;
     let partitions = hosted.lines(views, limit);
     let least_lag = min_lag(&lags, limit);
     let Hosted { topics, mut problems, led, count, .. } = hosted;

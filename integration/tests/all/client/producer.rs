@@ -96,23 +96,6 @@ fn a_full_buffer_blocks_or_fails() {
 }
 
 #[actix::test]
-async fn a_producer_without_a_broker_waits_for_room_no_longer_than_asked() {
-    let mut config = ProducerConfig::new(&dead_address().await);
-    config.batching.max_block_ms = 3_600_000;
-    config.buffer_memory = 100;
-    let producer = Producer::start(config).unwrap();
-    let waits = producer.send(record(None, "v")).await.unwrap();
-    // Only this handle gets a short timeout, so the buffered record does not expire meanwhile.
-    let mut short = producer.clone();
-    short.max_block = Duration::from_millis(10);
-    let long = record(None, &"v".repeat(50));
-    assert_eq!(short.send(long.clone()).await.unwrap_err(), ProduceError::BufferFull);
-    producer.close(Duration::from_millis(1)).await;
-    assert_eq!(waits.await.unwrap_err(), ProduceError::Closed);
-    assert_eq!(short.send(long).await.unwrap_err(), ProduceError::Closed);
-}
-
-#[actix::test]
 async fn a_producer_without_a_broker_gives_up_in_time() {
     let mut config = ProducerConfig::new(&dead_address().await);
     config.batching.max_block_ms = 50;

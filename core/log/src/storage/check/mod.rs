@@ -90,8 +90,8 @@ pub(crate) fn check_dir(disk: &dyn Disk, path: &Path) -> CheckReport {
     check_dir_with(disk, path, &|_| {})
 }
 
-/// Like [`check_dir`], but repeatedly calls `read` with the number of additional segment bytes
-/// processed.
+/// Checks everything in a log directory, and repeatedly calls `read` with the number of additional
+/// segment bytes processed.
 #[must_use]
 pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> CheckReport {
     let mut checked = CheckReport::default();
