@@ -52,7 +52,8 @@ struct Slot {
     retry_at: Option<Instant>,
 }
 
-/// The connection slots, by host, port and lane.
+/// The connection and reconnect backoff state for each broker host, port and `Lane` (the class of
+/// requests that the connection carries).
 type Slots = HashMap<(String, u16, Lane), Rc<Mutex<Slot>>>;
 
 /// One client's view of the cluster. Lives on one thread, shared by the tasks of one actor.
@@ -81,7 +82,8 @@ impl Cluster {
         self.metadata.borrow()
     }
 
-    /// Applies a leader hint from a response. Returns whether the metadata changed.
+    /// Applies a leader hint, the partition's current leader as a broker named it in a response, to
+    /// the cached metadata. Returns whether the metadata changed.
     pub(crate) fn apply_leader_hint(&self, hint: &LeaderHint) -> bool {
         self.metadata.borrow_mut().apply_hint(hint)
     }
@@ -98,7 +100,8 @@ impl Cluster {
         self.call_on(Lane::Main, route, max, timeout, build).await
     }
 
-    /// Like [`call`](Self::call), on the given lane.
+    /// Like [`call`](Self::call), but `lane` selects which of the connections to the broker carries
+    /// the request.
     pub(crate) async fn call_on<R: Request>(
         &self,
         lane: Lane,
@@ -233,7 +236,7 @@ impl Cluster {
             let every = (version == 0).then(Vec::new);
             let wanted = wanted.clone().or(every);
             let request = MetadataRequest::default().with_topics(wanted);
-            // Earlier versions lack this field.
+            // Metadata requests before version 4 lack the `allow_auto_topic_creation` field.
             if version >= 4 { request.with_allow_auto_topic_creation(create) } else { request }
         };
         let response = self.call_any(12, build).await?;

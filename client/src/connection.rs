@@ -64,7 +64,7 @@ impl Drop for Connection {
 fn close(pending: &RefCell<Pending>) {
     let mut pending = pending.borrow_mut();
     pending.closed = true;
-    // Dropping the senders wakes every waiting caller.
+    // Dropping the senders of the response channels wakes every caller that waits for a response.
     pending.waiting.clear();
     pending.ended.notify_waiters();
 }
@@ -114,7 +114,8 @@ impl Connection {
             .with_client_software_name(StrBytes::from_static_str("ottla"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         let mut body = self.round_trip(3, &request, timeout).await?;
-        // A broker that does not support the request version responds in version 0.
+        // A broker that does not support ApiVersions version 3 responds in version 0, so check the
+        // error code before decoding the rest.
         let error_code = body.clone().try_get_i16().ok();
         let response = if error_code == Some(ResponseError::UnsupportedVersion.code()) {
             let mut body = self.round_trip(0, &ApiVersionsRequest::default(), timeout).await?;
@@ -189,8 +190,8 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Bytes, ClientError> {
         let asked = async {
-            // Reserve queue capacity first, so that frames and waiters are enqueued in the same
-            // order.
+            // Reserve space in the write queue first. No `await` then separates queuing the frame
+            // from queuing its response channel, so both queues keep the same order.
             let permit = self.frames.reserve().await.map_err(|_| ClientError::Disconnected)?;
             let frame = self.frame(version, request)?;
             let (sender, response) = oneshot::channel();
@@ -236,7 +237,8 @@ impl Connection {
     }
 }
 
-/// The schema version used to encode and decode the given API version.
+/// The schema version used to encode and decode the given API version. An API version newer than
+/// the codec knows uses the codec's latest schema.
 fn schema_version<R: Request>(version: i16) -> i16 {
     version.min(R::VERSIONS.max)
 }
@@ -281,7 +283,8 @@ async fn write(
         if writer.write_all(&frame).await.is_err() {
             break;
         }
-        // The caller may have been cancelled.
+        // Ignore a failed notification: the caller that waited for the write may have been
+        // cancelled.
         if let Some(written) = written {
             _ = written.send(());
         }

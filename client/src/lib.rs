@@ -1,5 +1,6 @@
-//! The Kafka client behind `ottla::client`, which brokers also use among themselves. The decisions
-//! are made by the pure state machines in [`machine`]; actors execute them.
+//! The Kafka client behind `ottla::client`, which brokers also use to talk to each other. The state
+//! machines in [`machine`] do no I/O and decide what to send and when; actors carry out those
+//! decisions.
 //!
 //! Internal to Ottla: only what `ottla::client` re-exports is a stable API.
 //!

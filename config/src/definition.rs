@@ -101,11 +101,11 @@ pub enum MayBeEmpty {
 /// The importance of a key, as rated in Kafka's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Importance {
-    /// Should be reviewed first.
+    /// A key that an operator should review first.
     High,
-    /// Sometimes worth tuning.
+    /// A key that is sometimes worth tuning.
     Medium,
-    /// Rarely changed.
+    /// A key that is rarely changed.
     Low,
 }
 
@@ -205,17 +205,17 @@ pub struct Synonym {
     pub factor: i64,
 }
 
-/// A synonym with the same unit.
+/// A fallback broker key whose value has the same unit as the key that falls back on it.
 pub(crate) const fn same(name: &'static str) -> Synonym {
     Synonym { name, factor: 1 }
 }
 
-/// A synonym in minutes, for a key in milliseconds.
+/// A fallback broker key whose value is in minutes, for a key in milliseconds.
 pub(crate) const fn minutes(name: &'static str) -> Synonym {
     Synonym { name, factor: 60_000 }
 }
 
-/// A synonym in hours, for a key in milliseconds.
+/// A fallback broker key whose value is in hours, for a key in milliseconds.
 pub(crate) const fn hours(name: &'static str) -> Synonym {
     Synonym { name, factor: 3_600_000 }
 }
@@ -237,7 +237,8 @@ pub(crate) const fn key(name: &'static str, kind: Kind, doc: &'static str) -> De
     }
 }
 
-/// Marks all these keys as having no effect, with the same notice.
+/// Marks all these keys as having no effect in Ottla. `said` is the notice that is logged when one
+/// of them is set.
 pub(crate) const fn all_noted<const N: usize>(
     said: &'static str,
     mut keys: [Definition; N],
@@ -250,7 +251,8 @@ pub(crate) const fn all_noted<const N: usize>(
     keys
 }
 
-/// Defines a key of older releases that has no effect, with its notice.
+/// Defines a key of older Kafka releases that has no effect. `said` is the notice that is logged
+/// when the key is set.
 pub(crate) const fn old(
     name: &'static str,
     kind: Kind,

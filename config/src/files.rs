@@ -36,8 +36,8 @@ pub fn read_properties(path: &Path) -> Result<Vec<(String, String)>, SettingErro
 }
 
 /// [`read_properties`] for a broker. Directory names are decoded as Kafka decodes them (Latin-1),
-/// whatever the file's encoding, so that existing data is found. If a directory exists under
-/// another decoding of its name, that one is used.
+/// whatever the file's encoding, so that existing data is found. If a directory exists only under
+/// the UTF-8 or Windows-1252 decoding of its name, that name is used instead.
 pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
     let saved = FileContents::read(path).map_err(unreadable(path))?;
     let mut pairs = properties(path, &saved.text())?;
@@ -47,7 +47,8 @@ pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
     let readings = [
         decode_latin1(&saved.bytes),
         String::from_utf8_lossy(&saved.bytes),
-        // The first Ottla release decoded directory names this way.
+        // The first Ottla release decoded directory names as Windows-1252, so its directories may
+        // have such names.
         WINDOWS_1252.decode_without_bom_handling(&saved.bytes).0,
     ];
     let readings = readings.iter().map(|text| properties(path, text));
@@ -68,7 +69,7 @@ pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
 /// The number of the last line that sets `key` in a property file.
 #[must_use]
 pub fn line_of(path: &Path, key: &str) -> Option<usize> {
-    // A pipe cannot be read a second time.
+    // Read the file again only if it is a regular file: a pipe cannot be read a second time.
     let saved = path.is_file().then(|| FileContents::read(path))?.ok()?;
     let text = saved.text();
     let lines = PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8).map_while(Result::ok);
@@ -121,7 +122,8 @@ impl FileContents {
 }
 
 fn properties(path: &Path, text: &str) -> Result<Pairs, SettingError> {
-    // The added newline makes a trailing backslash an empty line continuation.
+    // Append a newline, so that a backslash at the very end of the file is parsed as a line
+    // continuation with nothing after it.
     let text = format!("{text}\n");
     let mut pairs = Vec::new();
     PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8)

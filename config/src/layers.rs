@@ -1,8 +1,10 @@
-//! The configuration layers, as sources that the `config` crate merges.
+//! The configuration layers (such as the defaults, the property file and the environment), as
+//! sources that the `config` crate merges.
 //!
-//! All keys live in one flat table: that crate treats a dot as a path separator, but Kafka has keys
-//! such as `broker.id` and `broker.id.generation.enable`, which do not nest. A value's origin
-//! records who set it: the layer name, followed for a file by a space and the path.
+//! All keys live in one flat table, because the `config` crate treats a dot as a path separator,
+//! but Kafka has keys such as `broker.id` and `broker.id.generation.enable`, which do not nest.
+//! Each value has an origin string that records where it was set: the layer name, followed for a
+//! file by a space and the path.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -24,7 +26,8 @@ static DEFAULTS: LazyLock<Source> = LazyLock::new(|| {
     Source::new(Layer::Default, None, defaults)
 });
 
-/// One layer, or the merge of several.
+/// The keys and values of one configuration layer (such as the property file or the environment),
+/// or of several merged layers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Source(Arc<Table>);
 
@@ -72,7 +75,8 @@ impl Source {
     pub(crate) fn merge(sources: impl IntoIterator<Item = Self>) -> Self {
         let filled = sources.into_iter().filter(|source| !source.0.is_empty());
         let builder = filled.fold(Config::builder(), |all, source| all.add_source(source));
-        // In-memory sources cannot fail. Without any source, the table is absent.
+        // Errors are ignored, because in-memory sources cannot fail. If there was no source, the
+        // merged table is absent and an empty one is used.
         let laid = builder.build().and_then(|all| all.cache.into_table());
         let table = laid.ok().and_then(|mut all| all.remove(TABLE)?.into_table().ok());
         Self(Arc::new(table.unwrap_or_default()))
@@ -99,7 +103,8 @@ impl Source {
         })
     }
 
-    /// Sets a key that is derived from `cause`, with the same origin.
+    /// Sets `key` to a value derived from the key `cause`, and records it as set in the same place
+    /// as `cause`.
     pub(crate) fn set_derived(&mut self, key: &str, text: &str, cause: &str) {
         let origin = self.0.get(cause).and_then(Value::origin).map(str::to_owned);
         let value = Value::new(origin.as_ref(), text);
@@ -118,7 +123,8 @@ fn read(value: &Value) -> Option<(&str, Layer)> {
 }
 
 impl Layer {
-    /// The layer that an origin names.
+    /// The layer named by the first word of a value's origin string, such as `file
+    /// /etc/server.properties`.
     fn of_origin(origin: &str) -> Self {
         let name = origin.split(' ').next();
         let found = Self::ALL.into_iter().find(|layer| Some(layer.name()) == name);

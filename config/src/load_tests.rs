@@ -82,7 +82,8 @@ fn what_others_put_into_the_environment_does_not_stop_the_start() {
     assert_eq!(said(&loaded).len(), 1, "{:?}", said(&loaded));
     assert!(services.iter().all(|(name, _)| said(&loaded)[0].contains(name)));
 
-    // Client settings: these are legacy broker keys, but the values are invalid for a broker.
+    // Variables meant for a client program: their names map to legacy broker keys, but their values
+    // are invalid for a broker, so they are ignored.
     let clients = [("KAFKA_PORT", "kafka:9092"), ("KAFKA_ZOOKEEPER_SESSION_TIMEOUT_MS", "6s")];
     let loaded = load("", &clients, &[]).expect("none of them is a setting");
     assert_eq!(loaded.settings.listeners, Settings::defaults().listeners);
@@ -233,7 +234,8 @@ fn nodes_know_where_the_controllers_are_and_whether_they_are_some() {
     assert_eq!(listener.to_string(), "CONTROLLER://127.0.0.1:9093");
     assert!(said(&loaded).is_empty(), "{:?}", said(&loaded));
 
-    // A single voter can be joined by others if it has a controller listener.
+    // A single voter with a controller listener gets quorum settings, so that other nodes can join
+    // it. A controller that is not the one listed voter runs standalone.
     let alone = load(&file(1, "1@a:9093"), &[], &[]).expect("valid").settings.quorum;
     assert_eq!(alone.expect("a controller").voters.len(), 1);
     let other = load(&file(2, "1@a:9093"), &[], &[]).expect("valid").settings.quorum;
@@ -300,7 +302,8 @@ fn an_error_names_a_key_that_somebody_gave() {
     assert!(error.to_string().starts_with(expected), "{error}");
 }
 
-/// The settings of the files that Kafka ships, release by release, in our own layout.
+/// The broker must start with the settings of the property files that each Kafka release ships. The
+/// fixtures hold those settings, in a layout of their own.
 #[test]
 fn the_files_that_kafka_ships_start_it() {
     for (name, text) in [

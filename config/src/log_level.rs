@@ -20,11 +20,12 @@ pub fn log_level(word: &str) -> Option<&'static str> {
 
 /// Converts a log level setting to a `tracing` filter.
 ///
-/// A bare level applies to Ottla only. The Raft library logs every step at info, and logs an error
-/// when a peer is down, which the broker already reports.
+/// A level without a module name does not enable the logs of the Raft library (`openraft`), unless
+/// it is `trace`. That library logs every step at info, and logs an error when a peer is down,
+/// which the broker already reports.
 ///
 /// # Errors
-/// The first item that is neither a level nor a module name.
+/// Returns the first item of the comma-separated list that is neither a level nor a module name.
 pub fn log_filter(text: &str) -> Result<String, &str> {
     let mut items = Vec::new();
     for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {

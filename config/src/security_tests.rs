@@ -46,7 +46,8 @@ fn load(via: Via, settings: &str) -> Result<Loaded, LoadError> {
     Settings::load(&sources)
 }
 
-/// In each configuration, the first key is the one that the error must name.
+/// Configurations that ask for security that Ottla lacks, and must be rejected. In each, the first
+/// key is the one that the error must name.
 const REJECTED: [&str; 14] = [
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "principal.builder.class=com.example.Builder",
@@ -58,11 +59,12 @@ const REJECTED: [&str; 14] = [
     "listeners=PLAINTEXT://:1,sasl_ssl://:2",
     "advertised.listeners=SASL_PLAINTEXT://a:1",
     "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,plaintext:ssl",
-    // A voter, and a standalone node that would leave the listener closed.
+    // A secured controller listener is rejected on a quorum voter, and also on a standalone node,
+    // which would not even open it.
     "listeners=PLAINTEXT://:1,C://:2 controller.listener.names=C controller.quorum.voters=1@a:2 \
      listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SSL",
     "listeners=PLAINTEXT://:1,SASL_SSL://:2 controller.listener.names=SASL_SSL",
-    // Brokers that only connect to the controller listener.
+    // A secured controller listener is also rejected on brokers that only connect to it.
     "controller.listener.names=C process.roles=broker controller.quorum.voters=2@a:2 \
      listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SASL_SSL",
     "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL process.roles=broker \
@@ -78,7 +80,8 @@ fn a_missing_protection_stops_the_start_from_every_source() {
             assert_eq!(error.error.key(), Some(key), "{via:?}: {error}");
             assert!(error.place.is_some(), "{via:?}: {error}");
         }
-        // The embedded engine builds its settings this way.
+        // The same settings must be rejected by `Settings::with`, which a broker embedded in
+        // another program uses.
         assert_eq!(Settings::with(pairs(settings)).expect_err(settings).key(), Some(key));
     }
 }
@@ -120,7 +123,8 @@ fn settings_that_ask_for_no_missing_protection_are_accepted() {
         "authorizer.class.name= security.inter.broker.protocol=PLAINTEXT",
         "ssl.keystore.location=/k.jks ssl.keystore.password=x ssl.client.auth=required",
         "sasl.enabled.mechanisms=PLAIN super.users=User:a allow.everyone.if.no.acl.found=false",
-        // A TLS proxy stands in front of this listener.
+        // A listener named `SSL` but mapped to PLAINTEXT is accepted, as used behind a proxy that
+        // terminates TLS.
         "listeners=SSL://:1 listener.security.protocol.map=SSL:PLAINTEXT",
     ] {
         for via in SOURCES {

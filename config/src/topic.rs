@@ -148,8 +148,9 @@ fn read<T: FromValue>(settings: &Settings, overrides: &BTreeMap<String, String>,
     own.or_else(inherited).or_else(default).expect("every topic key has a valid default")
 }
 
-/// The value that a key inherits from the broker's settings, with the broker key and layer that it
-/// comes from. `None` if none of its synonyms is set.
+/// The value that a topic key inherits from the broker's settings, with the broker key and the
+/// configuration layer that it comes from. `None` if none of the broker keys that it falls back on
+/// is set.
 pub(crate) fn inherited_text<'a>(
     settings: &Settings,
     definition: &'a Definition,

@@ -8,8 +8,8 @@ use crate::layers::Source;
 use crate::table;
 use crate::value::Value;
 
-/// The source of a value. Later variants take precedence, except that a broker's `--override` beats
-/// all others.
+/// The source of a value. Later variants take precedence, except that `--override` on a broker's
+/// command line also beats the dynamic settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Layer {
     /// The built-in default.
@@ -62,7 +62,7 @@ pub struct Given {
 /// All configured values, static and dynamic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Values {
-    /// The static settings, including those derived from them.
+    /// The static settings (those read at startup), including the keys derived from them.
     start: Source,
     /// The static settings, sorted by key.
     fixed: BTreeMap<String, Given>,
@@ -84,7 +84,9 @@ impl Default for Values {
 }
 
 impl Values {
-    /// Merges the static layers. `pinned` is the topmost, and also beats dynamic settings.
+    /// Merges the configuration layers that are read at startup, later ones taking precedence.
+    /// `pinned` holds the command line overrides, which beat all of `layers` and also the dynamic
+    /// settings.
     pub(crate) fn of(layers: impl IntoIterator<Item = Source>, pinned: Source) -> Self {
         let start = Source::merge(layers.into_iter().chain([pinned.clone()]));
         let mut values = Self {
@@ -162,7 +164,8 @@ impl Values {
         self.pinned.get(key).is_some()
     }
 
-    /// Unpins the command line overrides, so that dynamic settings take precedence.
+    /// Removes the precedence of the command line overrides over dynamic settings, so that a
+    /// dynamic setting wins.
     pub(crate) fn unpinned(mut self) -> Self {
         self.pinned = Source::default();
         self.merge_layers();
@@ -215,8 +218,8 @@ impl Values {
         self.fixed.iter().map(|(key, given)| (key.as_str(), given))
     }
 
-    /// Every configured key with its raw value. Derived keys follow the static keys that they come
-    /// from, so that an error is reported at its source.
+    /// Every configured key with its raw value. Keys that Ottla derived come after the static keys
+    /// that the user set, so that validation first reports an error for the key that the user set.
     pub(crate) fn every(&self) -> impl Iterator<Item = (&str, &str)> {
         let (given, following): (Vec<_>, Vec<_>) =
             self.fixed.iter().partition(|(key, _)| self.causes(key).is_empty());

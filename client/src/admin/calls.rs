@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use crate::cluster::{Cluster, Route};
 use crate::error::ClientError;
 
-/// The number of attempts for an unknown topic, which may have just been created.
+/// The number of attempts for a request that fails because its topic is unknown. The topic may have
+/// just been created, so a retry can succeed.
 const UNKNOWN_TOPIC_ATTEMPTS: u32 = 3;
 
 /// Retries a request until it succeeds or fails with a non-retriable error. `last` holds the error
@@ -114,7 +115,8 @@ where
     done
 }
 
-/// Makes one attempt. Returns a result for every partition.
+/// Sends one request to each leader of `partitions`, without retries. Returns a result for every
+/// partition.
 async fn attempt<R, T, B, F>(
     cluster: &Cluster,
     partitions: Vec<TopicPartition>,

@@ -142,8 +142,8 @@ impl Admin {
         synonyms: bool,
     ) -> Result<Vec<Settings>, ClientError> {
         let mut all = Vec::with_capacity(names.len());
-        // Only a broker itself knows its own settings; any broker can describe cluster-wide
-        // resources.
+        // Only a broker itself knows its own settings, so each broker gets a separate request. Any
+        // broker can describe cluster-wide resources, so those share one request.
         let step = if route(kind, names.first()) == Route::Any { names.len().max(1) } else { 1 };
         for some in names.chunks(step) {
             let resources = some.iter().map(|name| {

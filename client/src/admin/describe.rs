@@ -35,7 +35,7 @@ pub struct PartitionDescription {
     /// The eligible leader replicas (ELR, KIP-966), which left the ISR but may still be elected.
     /// `None` if the broker does not report them.
     pub eligible_leaders: Option<Vec<i32>>,
-    /// The last known ELR, if the broker reports it.
+    /// The last known eligible leader replicas (ELR, KIP-966), if the broker reports them.
     pub last_eligible_leaders: Option<Vec<i32>>,
 }
 
@@ -87,7 +87,8 @@ impl Admin {
         let mut found: Vec<DescribeTopicPartitionsResponseTopic> = Vec::new();
         let mut cursor: Option<Cursor> = None;
         loop {
-            // Topics before the cursor have already been returned.
+            // The response is paginated. Earlier pages already returned the topics that sort before
+            // the cursor, so leave those out.
             let from = cursor.as_ref().map(|cursor| cursor.topic_name.clone());
             let left =
                 requested.iter().filter(|t| from.as_ref().is_none_or(|from| t.name >= *from));
@@ -137,7 +138,7 @@ impl Admin {
     ) -> Result<Descriptions, ClientError> {
         let build = move |version: i16| {
             let request = MetadataRequest::default().with_topics(Some(topics.clone()));
-            // Earlier versions lack this field.
+            // Metadata requests before version 4 lack the `allow_auto_topic_creation` field.
             if version >= 4 { request.with_allow_auto_topic_creation(false) } else { request }
         };
         let response = self.request_with(Route::Any, i16::MAX, build, |_| 0).await?;

@@ -129,7 +129,8 @@ async fn attempt(cluster: &Cluster, group: &str) -> Result<Described, ClientErro
         let found = response.groups.into_iter().next().ok_or(ClientError::Refused(MISSING))?;
         match ResponseError::try_from_code(found.error_code) {
             None => return Ok(Ok(of_consumer_protocol(found, node))),
-            // The group may use the classic protocol.
+            // ConsumerGroupDescribe cannot describe a group that uses the classic protocol, so fall
+            // back to DescribeGroups.
             Some(ResponseError::GroupIdNotFound | ResponseError::UnsupportedVersion) => {}
             Some(_) => {
                 return Ok(Err(refusal(found.error_code, found.error_message.as_ref())));

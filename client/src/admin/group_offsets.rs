@@ -71,7 +71,7 @@ impl Admin {
         let code = |response: &OffsetFetchResponse| {
             response.groups.first().map_or(response.error_code, |group| group.error_code)
         };
-        // Version 10 returns topic ids instead of names.
+        // Use at most version 9, because OffsetFetch version 10 returns topic ids instead of names.
         let response =
             self.request_with(Route::Coordinator(group.to_owned()), 9, build, code).await?;
         ClientError::check(code(&response))?;
@@ -105,13 +105,14 @@ impl Admin {
             .with_group_id(text(group).into())
             .with_generation_id_or_member_epoch(-1)
             .with_topics(topics.collect());
-        // A retriable error concerns the coordinator, so every partition carries the same one.
+        // A retriable error concerns the coordinator, so every partition carries the same error
+        // code and checking the first partition is enough.
         let code = |response: &OffsetCommitResponse| {
             let mut all = response.topics.iter().flat_map(|topic| &topic.partitions);
             all.next().map_or(0, |partition| partition.error_code)
         };
         let route = Route::Coordinator(group.to_owned());
-        // Version 10 takes topic ids instead of names.
+        // Use at most version 9, because OffsetCommit version 10 takes topic ids instead of names.
         let response = self.request_with(route, 9, move |_| request.clone(), code).await?;
         let results = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|found| {

@@ -78,7 +78,8 @@ impl Admin {
             ClientError::check(response.error_code)?;
             groups.extend(response.groups);
         }
-        // A broker too old for the filter lists every group, and may omit the filtered fields.
+        // A broker too old for the filter lists every group, and may omit the filtered fields. So
+        // if a listed group does not match, report the filter as unsupported.
         if groups.iter().any(|group| !filter.matches(group)) {
             let since = filter.min_version();
             let (wanted, offered) = ((since, ListGroupsRequest::VERSIONS.max), (0, since - 1));

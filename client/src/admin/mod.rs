@@ -76,17 +76,18 @@ impl std::error::Error for Refusal {}
 
 type Work = Box<dyn FnOnce(Rc<Cluster>) -> LocalBoxFuture<'static, ()> + Send>;
 
-/// Admin → AdminActor, tell, at most 64 in flight: one call. The result returns through its own
-/// oneshot channel.
+/// A message from an `Admin` handle that makes the `AdminActor` run one admin call. It is sent
+/// without waiting for a reply; the result returns through the call's own oneshot channel. At most
+/// 64 calls are in flight.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Call(Work);
 
 /// The actor that owns the connections of one admin client.
 ///
-/// Lives on the thread that started it and is owned by its [`Admin`] handles; the mailbox holds 16
-/// messages. Never blocks: each call runs as its own task. It is not restarted: a panic fails the
-/// in-flight calls, each with an error.
+/// The actor lives on the thread that started it and is owned by its [`Admin`] handles; its mailbox
+/// holds 16 messages. It never blocks, because each call runs as its own task. It is not restarted:
+/// a panic fails the in-flight calls, each with an error.
 pub struct AdminActor {
     cluster: Rc<Cluster>,
 }
@@ -178,7 +179,7 @@ impl Admin {
         let (sender, response) = oneshot::channel();
         let work: Work = Box::new(move |cluster| {
             Box::pin(async move {
-                // The caller may have been cancelled.
+                // Ignore a failed send of the result: the caller may have been cancelled.
                 drop(sender.send(work(cluster).await));
                 drop(permit);
             })
@@ -190,7 +191,8 @@ impl Admin {
     /// Stops accepting calls and waits for those in flight.
     pub async fn close(self) {
         let all = u32::try_from(MAX_CALLS).unwrap_or(u32::MAX);
-        // An error means that the client is already closed.
+        // Holding every permit means that no call is in flight. Acquiring them fails only if the
+        // client is already closed.
         let idle = self.calls.acquire_many(all).await;
         self.calls.close();
         drop(idle);

@@ -55,7 +55,7 @@ impl OffsetSpec {
     }
 }
 
-/// The latest ListOffsets version. It has the same schema as the version before.
+/// The latest ListOffsets version. It has the same schema as version 10.
 const LATEST: i16 = 11;
 
 /// The result of an offset lookup.

@@ -19,7 +19,8 @@ use crate::{ClientError, Route};
 pub enum QuotaMatch {
     /// The entity with this name.
     Name(String),
-    /// The default entity, which applies to all that have no quota of their own.
+    /// The default entity, whose quotas apply to every entity of this type that has no quota of its
+    /// own.
     Default,
     /// Every entity that has a quota.
     Any,
@@ -28,7 +29,8 @@ pub enum QuotaMatch {
 /// The quotas of one entity, such as a user, or a client of a user.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Quotas {
-    /// Type (`user`, `client-id`, `ip`) and name of each part; no name means the default.
+    /// The components that identify the entity, each as a type (`user`, `client-id`, `ip`) and a
+    /// name. A name of `None` means the default entity of that type.
     pub entity: Vec<(String, Option<String>)>,
     /// The quotas by key.
     pub values: Vec<(String, f64)>,
@@ -45,7 +47,8 @@ pub struct ScramUser {
 }
 
 impl Admin {
-    /// Returns the quotas of the entities that have exactly these types.
+    /// Returns the quotas of the entities that match `entity`: they have exactly the listed entity
+    /// types (such as `user` or `client-id`), with matching names.
     ///
     /// # Errors
     /// No response was received. The inner error is the broker's rejection.

@@ -16,7 +16,7 @@ pub enum ConsumerError {
     Fetch(FetchError),
     /// The metadata request for a topic failed with a non-retriable error.
     Topic {
-        /// The affected topic.
+        /// The topic whose metadata request failed.
         topic: TopicName,
         /// The broker's error code.
         error: ResponseError,

@@ -104,8 +104,8 @@ impl ConsumerActor {
         self.poll_group(outputs);
     }
 
-    /// Passes new metadata to the membership. If it covers `all` topics, also updates a pattern
-    /// subscription.
+    /// Passes new metadata to the group membership state machine. If `all` is set, the metadata
+    /// covers every topic, so a pattern subscription is also matched against the topics again.
     pub(super) fn match_topics(&mut self, all: bool) {
         let Some(group) = &mut self.group else { return };
         let metadata = self.cluster.metadata();
@@ -133,7 +133,8 @@ impl ConsumerActor {
         group.membership.poll(now(), in_poll, last_poll_at, outputs);
     }
 
-    /// The next deadline of the membership or of auto-commit.
+    /// The next time at which the group membership state machine or auto-commit has work to do, in
+    /// monotonic milliseconds.
     pub(super) fn group_deadline(&self) -> Option<u64> {
         let group = self.group.as_ref()?;
         let (in_poll, last_poll_at) = {
@@ -180,7 +181,8 @@ impl ConsumerActor {
             if commits { offsets(state.fetcher.processed()) } else { Offsets::new() }
         };
         let mut listener = group.listener.take();
-        // The group waits for this member no longer than `max.poll.interval.ms`.
+        // Limit the commit before the revocation to `max.poll.interval.ms`, because a rebalancing
+        // group waits no longer than that for this member.
         let limit = Duration::from_millis(group.membership.config().max_poll_interval_ms);
         self.spawn_request(ctx, async move |cluster| {
             let (id, identity) = (&rebalance.group, &rebalance.identity);
@@ -290,7 +292,8 @@ impl ConsumerActor {
                 .with_generation_id(identity.generation)
                 .with_member_id(text(&identity.member_id))
                 .with_group_instance_id(identity.instance_id.as_deref().map(text));
-            // A heartbeat that outlasts the session timeout is useless.
+            // Cap the heartbeat's timeout at the session timeout: a later response is useless,
+            // because the session may have expired by then.
             let session = Duration::from_millis(config.session_timeout_ms);
             let timeout = cluster.config().request_timeout.min(session);
             let response = cluster.call(&route, i16::MAX, timeout, |_| request.clone()).await;
@@ -330,7 +333,9 @@ impl ConsumerActor {
         let identity = group.membership.identity();
         let done = {
             let state = self.hold.0.lock();
-            // The coordinator would reject a commit outside a generation.
+            // Skip this auto-commit while partitions are being revoked or assigned, or while a
+            // subscribed consumer has no group generation: the coordinator would reject a commit
+            // outside a generation.
             if state.changing_assignment || !state.manual && identity.generation < 0 {
                 return auto.skip(now());
             }

@@ -88,7 +88,8 @@ impl Consumer {
     pub fn unsubscribe(&self) {
         let subscribed = !self.shared.lock().manual;
         if subscribed {
-            // A subscription implies a group. The listener stays, to be told of the revocation.
+            // Only a consumer with a group can subscribe, so there is no need to check for one.
+            // Keep the rebalance listener, so that it is told when the partitions are revoked.
             self.change(|state| {
                 state.subscription.clear();
                 state.new_subscription = Some(SubscribedTopics::Names(BTreeSet::new()));
@@ -137,7 +138,7 @@ impl Consumer {
         offsets: Option<Offsets>,
     ) -> impl Future<Output = Result<(), ConsumerError>> {
         let (sender, response) = oneshot::channel();
-        // The caller may have been cancelled.
+        // Ignore a failed send of the result: the caller may have been cancelled.
         let done: Committed = Box::new(|result| drop(sender.send(result)));
         tell(&*self.actor, Commit { offsets, retry: true, done });
         async { response.await.unwrap_or(Err(ClientError::Closed.into())) }

@@ -22,11 +22,13 @@ use crate::machine::Fetcher;
 use crate::machine::fetcher::{ConsumerRecord, FetchError, IsolationLevel, Position, SeekTo};
 use crate::{ClientConfig, ClientError};
 
-/// The maximum number of in-flight lookups. Further callers wait.
+/// The maximum number of offset and metadata lookups that a consumer has in flight for the
+/// application. Further callers wait.
 const MAX_LOOKUPS: usize = 64;
 
-/// How long a poll waits before it reports corrupt records. Every poll reports them again, so an
-/// application that just polls in a loop would otherwise starve the other tasks on its thread.
+/// How long a poll waits before it reports corrupt records. Every poll reports the same corrupt
+/// records again, so without this wait, an application that polls in a loop would starve the other
+/// tasks on its thread.
 const CORRUPTION_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A handle to a consumer. Tasks may share it through an `Arc`; each record goes to one of them.
@@ -285,7 +287,8 @@ impl Consumer {
         &self,
         wanted: &BTreeMap<TopicPartition, i64>,
     ) -> Result<BTreeMap<TopicPartition, TimedOffset>, ConsumerError> {
-        // Negative timestamps are sentinels in ListOffsets.
+        // Clamp to zero, because ListOffsets gives negative timestamps special meanings, such as
+        // the earliest or latest offset.
         let wanted = wanted.iter().map(|(partition, at)| (partition.clone(), (*at).max(0)));
         self.offsets(wanted.collect()).await
     }
@@ -339,7 +342,7 @@ impl Consumer {
         let work: Work = Box::new(move |cluster| {
             Box::pin(async move {
                 let response = tokio::time::timeout(limit, work(cluster)).await;
-                // The caller may have been cancelled.
+                // Ignore a failed send of the result: the caller may have been cancelled.
                 drop(sender.send(response.unwrap_or(Err(ClientError::TimedOut))));
                 drop(permit);
             })
@@ -382,7 +385,8 @@ impl Consumer {
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        // Armed timers would keep the actor alive. After a close, this message is dropped.
+        // Stop the actor explicitly, because its pending timers would keep it alive. After `close`,
+        // the actor has already stopped and this message is dropped.
         tell(&*self.actor, Gone);
     }
 }

@@ -22,7 +22,8 @@ use crate::machine::{LeaderHint, membership};
 
 /// The time that a closing consumer has to commit and to leave its group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The metadata refresh interval while a topic of the group is missing, in milliseconds.
+/// The metadata refresh interval, in milliseconds, while this consumer leads its group and a topic
+/// that the group subscribes to is missing from the metadata.
 const MISSING_TOPIC_MS: u64 = 1_000;
 
 impl Handler<Look> for ConsumerActor {
@@ -92,14 +93,15 @@ impl Handler<End> for ConsumerActor {
             let sessions = shared.lock().fetcher.close();
             for (node, request) in sessions {
                 let (route, build) = (Route::Broker(node), |_| request.clone());
-                // Best effort: the broker evicts the session eventually anyway.
+                // Closing the fetch session is best effort, with a short timeout: the broker evicts
+                // the session eventually anyway.
                 let timeout = Duration::from_secs(1);
                 let said = cluster.call_on(Lane::Main, &route, 12, timeout, build);
                 if let Ok(Err(error)) = tokio::time::timeout(timeout, said).await {
                     tracing::debug!(%error, "failed to close fetch session");
                 }
             }
-            // The caller may have been cancelled.
+            // Ignore a failed notification: the caller of `close` may have been cancelled.
             _ = done.send(());
         });
         ctx.stop();
@@ -177,7 +179,8 @@ impl Handler<Answered> for ConsumerActor {
 }
 
 impl ConsumerActor {
-    /// Handles the completions that concern only the group membership.
+    /// Handles the results of the actor's tasks that concern only the group membership, such as a
+    /// join, a heartbeat or a rebalance listener callback.
     fn on_group_completion(&mut self, response: Completion, outputs: &mut membership::Outputs) {
         let tick = now();
         let Some(group) = &mut self.group else { return };
@@ -220,7 +223,8 @@ impl ConsumerActor {
         }
     }
 
-    /// Puts the listener back after a callback, unless it was replaced in the meantime.
+    /// Puts the rebalance listener back into the group state after one of its callbacks has run,
+    /// unless the application replaced the listener in the meantime.
     fn restore_listener(&mut self, listener: super::messages::Listener) {
         let Some(group) = &mut self.group else { return };
         if !std::mem::take(&mut group.replaced) {

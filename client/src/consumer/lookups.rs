@@ -86,7 +86,8 @@ fn collect_offsets(
     Ok(())
 }
 
-/// Groups the lookups by leader. Partitions without a known leader wait for the next round.
+/// Groups the offset lookups by partition leader. Partitions without a known leader are left out;
+/// the caller retries them after a backoff.
 async fn by_leader(
     cluster: &Cluster,
     wanted: &BTreeMap<TopicPartition, i64>,

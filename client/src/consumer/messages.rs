@@ -18,20 +18,23 @@ use crate::ClientError;
 use crate::cluster::Cluster;
 use crate::machine::membership::Partitions;
 
-/// Consumer → ConsumerActor, tell, one for any number of changes: the shared state has changed.
+/// Tells the `ConsumerActor` that the `Consumer` handle has changed the state that they share. One
+/// message covers any number of changes, and there is no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Look;
 
 pub(super) type Work = Box<dyn FnOnce(Rc<Cluster>) -> LocalBoxFuture<'static, ()> + Send>;
 
-/// Consumer → ConsumerActor, tell, at most 64 in flight: a lookup at the brokers. The result
-/// returns through its own oneshot channel.
+/// Makes the `ConsumerActor` run an offset or metadata lookup for the `Consumer` handle. The
+/// message has no reply; the result returns through the lookup's own oneshot channel. At most 64
+/// lookups are in flight.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Question(pub(super) Work);
 
-/// Consumer → ConsumerActor, tell, once: the handle was dropped, so stop immediately.
+/// Tells the `ConsumerActor` to stop immediately, because the `Consumer` handle was dropped. Sent
+/// once, with no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Gone;
@@ -39,8 +42,8 @@ pub(crate) struct Gone;
 /// The callback that receives the result of a commit.
 pub(super) type Committed = Box<dyn FnOnce(Result<(), ConsumerError>) + Send>;
 
-/// Consumer → ConsumerActor, tell: commit these offsets, or the current positions. Completes when
-/// the coordinator has responded.
+/// Makes the `ConsumerActor` commit `offsets`, or the current positions if that is `None`. Sent by
+/// the `Consumer` handle, with no reply; `done` is called when the coordinator has responded.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Commit {
@@ -50,12 +53,14 @@ pub(crate) struct Commit {
     pub(super) done: Committed,
 }
 
-/// Consumer → ConsumerActor, tell, once: close the consumer. Completes when it is closed.
+/// Makes the `ConsumerActor` close the consumer. Sent once by the `Consumer` handle, with no reply;
+/// the oneshot channel is notified when the consumer is closed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct End(pub(super) oneshot::Sender<()>);
 
-/// The actor's own task → ConsumerActor, tell: a request has completed.
+/// Tells the `ConsumerActor` that a request has completed. Sent by the task that the actor spawned
+/// for the request, with no reply.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Answered(pub(super) Completion);
@@ -90,7 +95,7 @@ pub(super) enum Completion {
         id: u64,
         response: Result<SyncGroupResponse, ClientError>,
     },
-    /// The result of a heartbeat sent in this generation.
+    /// The result of a heartbeat, with the group generation in which it was sent.
     Heartbeat {
         generation: i32,
         response: Result<i16, ClientError>,

@@ -1,4 +1,5 @@
-//! The consumer actor, which sends the requests that the shared state calls for.
+//! The consumer actor. It shares the consumer's state with the `Consumer` handle, and sends the
+//! broker requests that this state needs, such as fetches, commits and heartbeats.
 
 mod commit;
 mod config;
@@ -35,9 +36,10 @@ use crate::machine::membership;
 
 /// The actor behind one consumer.
 ///
-/// Lives on the thread that started it and is owned by its [`Consumer`] handle. The mailbox holds
-/// 16 messages; one message covers any number of changes to the shared state. Never blocks. It is
-/// not restarted: a panic closes the consumer, and every call on its handle then fails.
+/// The actor lives on the thread that started it and is owned by its [`Consumer`] handle. Its
+/// mailbox holds 16 messages; one wake-up message covers any number of changes to the state that it
+/// shares with the handle. The actor never blocks. It is not restarted: a panic closes the
+/// consumer, and every call on its handle then fails.
 pub struct ConsumerActor {
     hold: CloseGuard,
     cluster: Rc<Cluster>,
@@ -75,7 +77,8 @@ impl ConsumerActor {
         Self { hold: CloseGuard(shared), cluster, group, metadata, deadlines }
     }
 
-    /// Polls the state machines, applies their outputs, and arms the next timer.
+    /// Polls the group membership and fetch state machines, performs the actions that they output,
+    /// and sets a timer for the next deadline.
     fn drive(
         &mut self,
         mut outputs: Outputs,

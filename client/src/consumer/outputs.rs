@@ -1,4 +1,5 @@
-//! Applies the outputs of the consumer's state machines.
+//! Sends the broker requests that the consumer's state machines output, such as fetches and offset
+//! lookups.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,9 +1,9 @@
 //! The state shared by a consumer's handle and its actor. One lock guards it and is never held
 //! across an await.
 //!
-//! The application takes records and seeks directly on this state, without a message. A dropped
-//! poll has therefore taken nothing, and no record fetched before a seek is returned after it. The
-//! actor sends the requests that the state calls for.
+//! The application takes records and seeks directly on this state, without a message to the actor.
+//! So a cancelled poll has taken no records, and no record fetched before a seek is returned after
+//! that seek. The actor watches the state and sends the broker requests that it needs.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -33,7 +33,8 @@ pub(super) struct State {
     /// The number of tasks inside a poll, and when the last poll ended (monotonic milliseconds).
     pub(super) active_polls: u32,
     pub(super) last_poll_at: u64,
-    /// Whether the actor waits for the application to poll.
+    /// Whether the group membership cannot proceed until the application polls. If so, the next
+    /// poll wakes the actor.
     pub(super) awaited: bool,
     /// Whether partitions are being revoked or assigned. Polls return no records meanwhile.
     pub(super) changing_assignment: bool,
@@ -97,7 +98,8 @@ impl Shared {
     }
 }
 
-/// The actor's reference to the state. Dropping it marks the state closed and wakes all waiters.
+/// The actor's reference to the state that it shares with the consumer handle. Dropping this guard
+/// marks the state closed and wakes all tasks that wait for the state to change.
 pub(super) struct CloseGuard(pub(super) Arc<Shared>);
 
 impl Drop for CloseGuard {

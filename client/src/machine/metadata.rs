@@ -114,7 +114,8 @@ impl Metadata {
                 leader: (leader >= 0).then_some(BrokerId(leader)),
                 epoch: LeaderEpoch(partition.leader_epoch),
             };
-            // The cached epoch may be newer than that from a lagging broker.
+            // Keep the cached leader if its epoch is newer, because the response may come from a
+            // broker whose metadata lags.
             let known = known.and_then(|known| known.partitions.get(index));
             if let Some(known) = known.filter(|known| known.epoch > slot.epoch)
                 && partition.leader_epoch >= 0
@@ -159,7 +160,8 @@ impl Metadata {
         self.topics.get(name)
     }
 
-    /// The cached metadata of a topic, with the shared copy of its name.
+    /// The cached metadata of a topic, with the cache's own `TopicName`, which the caller can clone
+    /// instead of allocating the name again.
     #[must_use]
     pub(crate) fn named_topic(&self, name: &str) -> Option<(&TopicName, &TopicMetadata)> {
         self.topics.get_key_value(name)

@@ -41,7 +41,8 @@ fn a_leader_is_known_until_a_newer_one_is() {
     metadata.update(&answer(1, &[(2, 4), (1, 3)]), false);
     assert_eq!(metadata.leader(&partition(0)), Some(BrokerId(1)));
     assert_eq!(metadata.leader(&partition(1)), Some(BrokerId(1)));
-    // A recreated topic does reset it.
+    // A recreated topic has a new id, so its leader replaces the cached one despite the lower
+    // epoch.
     metadata.update(&answer(2, &[(2, 0)]), false);
     assert_eq!(metadata.leader(&partition(0)), Some(BrokerId(2)));
     assert_eq!(metadata.name_of(TopicId::from_u128(2)).map(|name| &**name), Some("t"));

@@ -5,7 +5,8 @@
 pub(crate) fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     const SEED: u32 = 0x9747_b28c;
-    // Java mixes in the length as 32 bits, which every key fits.
+    // Kafka's Java client mixes in the key length as a 32-bit number. Every key's length fits in 32
+    // bits.
     let mut hash = SEED ^ u32::try_from(data.len()).unwrap_or(u32::MAX);
     let (words, rest) = data.as_chunks::<4>();
     for word in words {

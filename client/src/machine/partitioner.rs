@@ -1,8 +1,8 @@
 //! Chooses the partition for a record.
 //!
 //! An explicit partition is used as is. A key is hashed as in Kafka's Java client. Records with
-//! neither stick to one partition for about one batch, then switch to a random partition; those
-//! with more queued batches are less likely to be picked (KIP-480 and KIP-794).
+//! neither stick to one partition for about one batch, then switch to a random partition.
+//! Partitions with more queued batches are less likely to be picked (KIP-480 and KIP-794).
 
 use ottla_wire::base::{HashMap, TopicName};
 
@@ -92,8 +92,9 @@ impl Partitioner {
         Some(partition)
     }
 
-    /// Counts the bytes sent to the sticky partition. `batch_is_full` means that switching now
-    /// would not leave a small batch behind.
+    /// Counts the bytes sent to the topic's sticky partition, and releases that partition once it
+    /// has received enough, so that the next record picks anew. `batch_is_full` means that
+    /// switching now would not leave a small batch behind.
     pub(crate) fn produced(
         &mut self,
         topic: &TopicName,
@@ -126,12 +127,14 @@ impl Partitioner {
                 return partition;
             }
         }
-        // No partition has a leader, so pick any; the record waits for one.
+        // No partition has a leader, so pick any partition; the record waits there until a leader
+        // is known.
         state.turn % count
     }
 }
 
-/// Picks a random partition, weighted against long queues.
+/// Picks a random partition. The more batches are queued for a partition, the less likely it is to
+/// be picked.
 fn pick_weighted(random: &mut Random, count: i32, waiting: impl Fn(i32) -> Option<usize>) -> i32 {
     let longest = (0..count).filter_map(&waiting).max();
     let Some(longest) = longest else {

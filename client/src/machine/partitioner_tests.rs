@@ -54,7 +54,8 @@ fn records_without_key_stick_and_spread_evenly() {
         moves += u32::from(partition != last);
         last = partition;
     }
-    // Ten records fill a batch, and one switch in four picks the same partition again.
+    // Ten records fill a batch, so a partition is picked 100,000 times. One pick in four repeats
+    // the previous partition, which leaves about 75,000 changes.
     assert!((70_000..80_000).contains(&moves), "{moves}");
     for (partition, count) in counts {
         assert!((237_500..262_500).contains(&count), "partition {partition}: {count}");

@@ -1,4 +1,4 @@
-//! A seeded RNG. The core crate takes no randomness from the OS.
+//! A seeded RNG, so that the client's state machines take no randomness from the OS.
 
 /// A small RNG, seeded by the owner of the state machine.
 #[derive(Clone, Debug)]

@@ -1,4 +1,5 @@
-//! The RNG and the hash that generated the fixtures from kafka-clients 4.3.
+//! The RNG and the hash function that were used to record the tests' expected values from the Java
+//! client, kafka-clients 4.3.
 
 /// Knuth's linear congruential generator, which is easy to reproduce in Java.
 pub(super) struct Lcg(pub(super) u64);

@@ -73,7 +73,8 @@ impl ProducerConfig {
     }
 }
 
-/// The destination of a record's result, and the buffer permits that the record holds.
+/// Where a record's result is delivered (a future or a callback), and the record's reservation of
+/// `buffer.memory`, held as semaphore permits.
 pub(super) struct Waiter {
     sink: ResultSink,
     _permit: OwnedSemaphorePermit,
@@ -87,7 +88,8 @@ enum ResultSink {
 impl Waiter {
     pub(super) fn done(self, result: Outcome) {
         match self.sink {
-            // The sender may have dropped the delivery future.
+            // Ignore a failed send of the result: the application may have dropped the `Delivery`
+            // future.
             ResultSink::Future(slot) => drop(slot.send(result)),
             ResultSink::Call(call) => call(result),
         }
@@ -107,8 +109,8 @@ fn memory_footprint(record: &NewRecord) -> usize {
     RECORD + FIELD + record.topic.len() + fields * FIELD + headers + record.weight()
 }
 
-/// The queue of records for the actor, bounded by the permits that they hold. Closed when the actor
-/// stops.
+/// The queue that passes records from the `Producer` handles to the actor. It is bounded because
+/// each record has reserved its size from `buffer.memory`. Closed when the actor stops.
 pub(super) struct Inbox(Mutex<Option<Vec<(NewRecord, Waiter)>>>);
 
 impl Inbox {
@@ -116,8 +118,9 @@ impl Inbox {
         Self(Mutex::new(Some(Vec::new())))
     }
 
-    /// Queues a record and returns whether the actor must be woken. Returns the waiter if the inbox
-    /// is closed.
+    /// Queues a record and returns whether the actor must be woken, which is when the inbox was
+    /// empty. If the inbox is closed, returns `waiter` as the error, so that the caller can fail
+    /// the record.
     fn put(&self, record: NewRecord, waiter: Waiter) -> Result<bool, Waiter> {
         let mut records = self.0.lock();
         let Some(records) = records.as_mut() else { return Err(waiter) };
@@ -153,7 +156,8 @@ struct Link(Addr<ProducerActor>);
 
 impl Drop for Link {
     fn drop(&mut self) {
-        // Armed timers would keep the actor alive. After a close, this message is dropped.
+        // Tell the actor that the last handle is gone, because its pending timers would keep it
+        // alive. If the actor has already stopped after `close`, this message is dropped.
         tell(&self.0, Gone);
     }
 }
@@ -259,13 +263,14 @@ impl Producer {
         match self.inbox.put(record, Waiter { sink, _permit: permit }) {
             Ok(true) => tell(&self.link.0, Wake),
             Ok(false) => {}
-            // The producer closed after the permits were acquired.
+            // The producer closed after buffer space was reserved for this record, so fail the
+            // record.
             Err(waiter) => waiter.done(Err(ProduceError::Closed)),
         }
     }
 
-    /// The permits that a record needs. Capped at the buffer size, so that a record whose payload
-    /// fits can always be sent, whatever its overhead.
+    /// The bytes of `buffer.memory` to reserve for a record, as semaphore permits. Capped at the
+    /// buffer size, so that a record whose payload fits can always be sent, whatever its overhead.
     fn permits(&self, record: &NewRecord) -> u32 {
         u32::try_from(memory_footprint(record).min(self.buffer_memory)).unwrap_or(u32::MAX)
     }

@@ -1,4 +1,4 @@
-//! Tests of the inbox after the actor has stopped.
+//! Tests of the inbox, the queue of records for the producer actor, after the actor has stopped.
 
 use super::*;
 

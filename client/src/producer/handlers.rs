@@ -60,7 +60,7 @@ impl Handler<Gone> for ProducerActor {
     fn handle(&mut self, _: Gone, ctx: &mut Context<Self>) {
         let mut outputs = Outputs::new();
         self.take_inbox(&mut outputs);
-        // No more records will arrive, so lingering is pointless.
+        // No more records will arrive, so send the open batches without waiting for `linger.ms`.
         self.machine.skip_linger();
         self.closing = true;
         self.drive(outputs, ctx);
@@ -122,7 +122,7 @@ impl ProducerActor {
         self.metadata.not_before = monotonic_ms().saturating_add(backoff);
         let failed = failed.unwrap_or_default();
         self.machine.on_metadata(now(), &self.cluster.metadata(), &failed, outputs);
-        // Request the topics that are still unresolved again.
+        // Schedule another metadata refresh for the topics that records are still waiting for.
         self.metadata.topics.extend(self.machine.unresolved_topics().cloned());
     }
 }

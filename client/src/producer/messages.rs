@@ -8,33 +8,38 @@ use tokio::sync::oneshot;
 use crate::ClientError;
 use crate::machine::accumulator::ProduceError;
 
-/// Producer → ProducerActor, tell: there are records in the inbox.
+/// Tells the `ProducerActor` that a `Producer` handle has queued records in the inbox that they
+/// share. There is no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Wake;
 
-/// Producer → ProducerActor, tell: the buffer is full, so stop lingering.
+/// Tells the `ProducerActor` that `buffer.memory` is full, so that it sends its batches without
+/// waiting for `linger.ms`. Sent by a `Producer` handle, with no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Hurry;
 
-/// Producer → ProducerActor, tell: send all records. Completes when each has its result.
+/// Makes the `ProducerActor` send all pending records. Sent by a `Producer` handle, with no reply;
+/// the oneshot channel is notified when each of those records has its result.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Flush(pub(super) oneshot::Sender<()>);
 
-/// Producer → ProducerActor, tell: fail all pending records.
+/// Makes the `ProducerActor` fail all pending records with this error. Sent by a `Producer` handle,
+/// with no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Abort(pub(super) ProduceError);
 
-/// Producer → ProducerActor, tell: the producer was closed or its last handle dropped. Stop as soon
-/// as every record has completed.
+/// Tells the `ProducerActor` that the producer was closed or its last handle dropped, so that it
+/// stops as soon as every record has completed. There is no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Gone;
 
-/// The actor's own task → ProducerActor, tell: a request has completed.
+/// Tells the `ProducerActor` that a request has completed. Sent by the task that the actor spawned
+/// for the request, with no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Finished(pub(super) Completion);

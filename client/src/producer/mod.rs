@@ -1,4 +1,5 @@
-//! The producer actor, which feeds the accumulator and applies its outputs.
+//! The producer actor. It passes records to the accumulator (the state machine that batches them),
+//! sends the resulting requests, and delivers each record's result.
 
 mod handle;
 mod handlers;
@@ -23,10 +24,11 @@ use crate::machine::accumulator::{Outputs, ProduceError};
 
 /// The actor behind one producer.
 ///
-/// Lives on the thread that started it, until it is closed or its last [`Producer`] handle is
-/// dropped, and every record has completed. The mailbox holds 16 messages; one message covers any
-/// number of records in the inbox. Never blocks. It is not restarted: a panic fails the future of
-/// every pending record.
+/// The actor lives on the thread that started it. It stops once the producer is closed or its last
+/// [`Producer`] handle is dropped, and every record has completed. Its mailbox holds 16 messages;
+/// records arrive through a separate queue (`Inbox`), and one wake-up message covers any number of
+/// them. The actor never blocks. It is not restarted: a panic fails the future of every pending
+/// record.
 pub struct ProducerActor {
     machine: Accumulator<Waiter>,
     cluster: Rc<Cluster>,
@@ -62,7 +64,8 @@ impl Actor for ProducerActor {
 impl Drop for ProducerActor {
     fn drop(&mut self) {
         let left = self.inbox.close();
-        // Do not run user callbacks while unwinding. Futures notice that their sender was dropped.
+        // Fail the records left in the inbox, but not during a panic, because failing a record may
+        // run a user callback. A delivery future still fails then, since its sender is dropped.
         if !std::thread::panicking() {
             left.into_iter().for_each(|(_, waiter)| waiter.done(Err(ProduceError::Closed)));
         }
@@ -104,7 +107,7 @@ impl ProducerActor {
         self.machine.poll(now, &self.cluster.metadata(), &mut outputs);
         self.apply_outputs(outputs, ctx);
         if self.closing && self.machine.is_idle() {
-            // An armed timer would keep the actor alive.
+            // Stop explicitly, because a pending timer would keep the actor alive.
             ctx.stop();
             return;
         }

@@ -1,4 +1,5 @@
-//! Applies the outputs of the accumulator.
+//! Performs the actions that the producer's batching state machine (`Accumulator`) outputs: sends
+//! requests and delivers results.
 
 use std::rc::Rc;
 
@@ -31,7 +32,7 @@ impl ProducerActor {
                 Output::NeedMetadata(topic) => self.metadata.topics.extend([topic]),
                 Output::NeedProducerId => self.init_producer_id(ctx),
                 Output::Flushed(token) => {
-                    // The caller may have been cancelled.
+                    // Ignore a failed notification: the caller of `flush` may have been cancelled.
                     if let Some(response) = self.flushes.remove(&token) {
                         _ = response.send(());
                     }
@@ -150,13 +151,14 @@ async fn init_producer_id(cluster: &Cluster) -> Result<InitProducerIdResponse, C
         .with_producer_id((-1).into())
         .with_producer_epoch(-1);
     let build = |version: i16| match version {
-        // Earlier versions lack the producer id and epoch fields.
+        // InitProducerId versions before 3 lack the producer id and epoch fields.
         0..3 => InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(i32::MAX),
         _ => request.clone(),
     };
-    // Version 6 only adds two-phase commit.
+    // Use at most version 5: version 6 only adds two-phase commit, which this producer does not
+    // use.
     cluster.call(&Route::Any, 5, cluster.config().request_timeout, build).await
 }
 

@@ -1,12 +1,12 @@
-//! Settings from the environment: `KAFKA_*` as Kafka's container image maps them, `CLUSTER_ID`, and
-//! `OTTLA_*` over both.
+//! Settings from the environment: `KAFKA_*` variables, mapped to keys as Kafka's container image
+//! does, `CLUSTER_ID`, and `OTTLA_*` variables, which take precedence over both.
 //!
 //! Other software sets variables with these names too: Kubernetes and Docker do for a service
 //! called `kafka`, and sidecar programs for their client settings. A variable that is not clearly
 //! meant for the broker causes a notice and never fails startup.
 //!
-//! `KAFKA_CFG_*` variables, which Bitnami's image reads, are not applied. They are collected so
-//! that those that ask for security can stop the start.
+//! `KAFKA_CFG_*` variables, which Bitnami's image reads, are not applied. They are still collected,
+//! so that startup fails if they ask for security that Ottla lacks.
 
 use super::notice::Notice;
 use crate::definition::Standing;
@@ -42,7 +42,8 @@ pub(super) struct Environment {
     pub(super) settings: Vec<(String, String)>,
     /// Notices about variables that look like settings but are not.
     pub(super) notices: Vec<Notice>,
-    /// The `KAFKA_CFG_*` variables.
+    /// The `KAFKA_CFG_*` variables of Bitnami's image. They are not applied, only checked for
+    /// security settings that Ottla lacks.
     pub(super) unapplied: Vec<Variable>,
 }
 
@@ -91,9 +92,10 @@ pub(super) fn read(variables: &[(String, String)]) -> Environment {
 }
 
 impl Environment {
-    /// Accepts a setting, unless Ottla does not directly act on the key and the value is invalid
-    /// for it. Such a variable is assumed to belong to another program. A request for a protection
-    /// is never dropped.
+    /// Adds the setting from an environment variable. If Ottla does not act on the key directly and
+    /// the value is invalid for that key, the variable is assumed to belong to another program, and
+    /// is ignored with a notice. A key that asks for security that Ottla lacks is never ignored, so
+    /// that validation can reject it.
     fn take(&mut self, variable: &str, key: String, value: &str) {
         let definition = definition_of(&key).map(|(_, definition)| definition);
         let foreign = definition.is_some_and(|definition| {
@@ -133,12 +135,14 @@ fn names_a_port(name: &str) -> bool {
     })
 }
 
-/// `_` is a dot, `__` an underscore, `___` a hyphen.
+/// Converts a variable name, without its prefix, to a lower-case property name: `_` becomes a dot,
+/// `__` an underscore, and `___` a hyphen.
 fn property_name(rest: &str) -> String {
     rest.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }
 
-/// Maps `OTTLA_X` to `ottla.x`, unless only Kafka's key `x` exists.
+/// Maps the variable `OTTLA_X` to the key `ottla.x`, or to Kafka's key `x` if that exists and
+/// `ottla.x` does not.
 fn own_name(rest: &str) -> String {
     let name = property_name(rest);
     let own = format!("ottla.{name}");

@@ -7,7 +7,8 @@ use crate::values::Values;
 pub(super) fn translate(values: &mut Values, notices: &mut Vec<Notice>) {
     address(values, "listeners", "host.name", "port", notices);
     address(values, "advertised.listeners", "advertised.host.name", "advertised.port", notices);
-    // KIP-937 split this key in two.
+    // KIP-937 split this legacy key into a `before` and an `after` limit. Copy its value to each of
+    // those that is not set.
     let old = "log.message.timestamp.difference.max.ms";
     let new = ["log.message.timestamp.before.max.ms", "log.message.timestamp.after.max.ms"];
     let Some(text) = values.given(old).map(|(text, _)| text.to_owned()) else { return };

@@ -35,7 +35,7 @@ pub struct Sources {
 pub struct Loaded {
     /// The effective settings.
     pub settings: Settings,
-    /// One notice for each key that Ottla does not act on.
+    /// Messages to log at startup: one for each configured key that Ottla does not act on.
     pub notices: Vec<Notice>,
 }
 
@@ -147,8 +147,9 @@ struct StaticLayers {
 }
 
 impl StaticLayers {
-    /// The security errors that these layers would have if the variables were applied. The operator
-    /// who set them expects that protection.
+    /// The errors for unsupported security settings that the configuration would have if the
+    /// `KAFKA_CFG_*` variables were applied. Ottla does not apply those variables, but an operator
+    /// who set them expects the security that they ask for.
     fn check_unapplied(&self, variables: &[Variable], file: Option<&Path>) -> Vec<LoadError> {
         if variables.is_empty() {
             return Vec::new();
@@ -172,10 +173,11 @@ impl StaticLayers {
     }
 }
 
-/// The errors in `values` besides `first`, which may be among them again.
+/// The further errors in `values` after `first` was found. The result may repeat `first`.
 fn other_errors(first: &SettingError, values: &Values) -> Vec<SettingError> {
     let mut more: Vec<_> = invalid_values(values).map(|it| values.attribute_error(it)).collect();
-    // Conflicts between keys only show once the invalid values are removed.
+    // Validation stops at an invalid value before it checks for conflicts between keys. So validate
+    // again without the invalid keys, to find such a conflict too.
     let wrong: Vec<&str> = more.iter().chain([first]).filter_map(SettingError::key).collect();
     let hidden = Settings::of(values.clone().without(&wrong)).err();
     more.extend(hidden);
@@ -188,7 +190,8 @@ fn known_pairs(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
     let pairs = read_settings(path)?;
     let is_known = |key: &str| {
         let is_plain = key.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
-        // A key that only looks like a setting gets a notice of its own.
+        // Also accept a misspelled key, or any plain dotted name: the file's format is then right,
+        // and the unknown key gets its own startup notice.
         definition_of(key).is_some()
             || notice::suggest_key(key).is_some()
             || is_plain && key.contains('.')

@@ -63,14 +63,17 @@ pub enum Notice {
 }
 
 impl Notice {
-    /// Returns the key if it has no effect only because Ottla does not need it. Files written for
-    /// Kafka have many such keys, and ignoring them loses nothing.
+    /// Returns the notice's key if the key has no effect only because Ottla does not need it,
+    /// rather than because a feature is missing. Files written for Kafka have many such keys, and
+    /// ignoring them loses nothing.
     #[must_use]
     pub fn not_needed(&self) -> Option<&str> {
         match self {
             Self::Noted { key, said } => {
-                // A Java class may have enforced a policy. Users of transactions get an error
-                // anyway.
+                // The operator may miss the key's effect if its notice says "yet" (a missing
+                // feature), or if it names a Java class, which may have enforced a policy.
+                // Transaction keys are the exception, because clients that use transactions get an
+                // error anyway.
                 let missed = said.contains("yet") || *said == NO_JAVA;
                 let missed = missed && *said != NO_TRANSACTIONS;
                 (!missed).then_some(key)
@@ -83,7 +86,8 @@ impl Notice {
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // A popular container image creates topics from this variable.
+            // A popular Kafka container image creates topics from `KAFKA_CREATE_TOPICS`. Ottla does
+            // not, so say how to create them.
             Self::Unknown { key, layer: Layer::Environment, .. } if key == "create.topics" => f
                 .write_str(
                     "KAFKA_CREATE_TOPICS has no effect; create topics with ottla topics --create",
@@ -166,7 +170,8 @@ pub(super) fn about_cluster(settings: &Settings, notices: &mut Vec<Notice>) {
     }
 }
 
-/// The key that was probably intended: the broker key for a topic key, or the fix for a typo.
+/// The key that was probably intended: if `key` is a topic-level key, its broker-level equivalent;
+/// otherwise a known key with a similar spelling.
 pub(super) fn suggest_key(key: &str) -> Option<&'static str> {
     if let Some(definition) = table::lookup(Scope::Topic, key) {
         return definition.synonyms.first().map(|synonym| synonym.name);

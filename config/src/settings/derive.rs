@@ -135,7 +135,8 @@ fn log_dirs(values: &Values) -> Result<Vec<PathBuf>, SettingError> {
     Ok(dirs.into_iter().map(PathBuf::from).collect())
 }
 
-/// The value of the finest-grained key that is set, in milliseconds.
+/// A duration in milliseconds, from the first of these keys that is set: `exact` (in milliseconds),
+/// `minutes`, then `hours`.
 fn milliseconds(
     values: &Values,
     exact: &str,
@@ -254,7 +255,8 @@ impl Addresses {
     }
 }
 
-/// Attributes a conflict about an unset key to `other`, if the user set that key.
+/// Returns a function that rewrites a conflict error about a key that the user did not set, so that
+/// it names the key `other` instead, provided that the user set `other`.
 fn attribute_to<'a>(
     values: &'a Values,
     other: &'static str,
@@ -299,7 +301,8 @@ fn read_listeners(
         .map(Some)
 }
 
-/// The connection limits of one listener. Without its own, only the broker-wide limits apply.
+/// One listener's limits on open connections and on the connection creation rate. A limit that is
+/// not set for the listener is `i32::MAX`, so that only the broker-wide limit applies.
 fn limits(values: &Values, name: &str) -> Result<(i32, i32), SettingError> {
     let read = |key: &str| {
         let prefixed = format!("listener.name.{}.{key}", name.to_ascii_lowercase());

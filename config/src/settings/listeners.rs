@@ -1,9 +1,9 @@
 //! Derives `listeners` when only `advertised.listeners` is set.
 //!
-//! Like Kafka's container image, Ottla then listens on the advertised ports on all interfaces:
-//! `PLAINTEXT://broker:29092,HOST://localhost:9092` opens ports 29092 and 9092. If a single
-//! PLAINTEXT address with a port other than 9092 is advertised, 9092 is opened as well, because a
-//! proxy or container runtime may forward to it.
+//! With only `advertised.listeners` set, Ottla listens on the advertised ports on all interfaces,
+//! like Kafka's container image: `PLAINTEXT://broker:29092,HOST://localhost:9092` opens ports 29092
+//! and 9092. If a single PLAINTEXT address with a port other than 9092 is advertised, 9092 is
+//! opened as well, because a proxy or container runtime may forward to that port.
 
 use crate::listener::Listener;
 use crate::values::Values;
@@ -43,7 +43,9 @@ fn name_and_port(text: &str) -> Option<(&str, u16)> {
     Some((name.trim(), if port == 0 { PORT } else { port }))
 }
 
-/// The additional listener on the default port, opened only if that port is free.
+/// An additional listener on port 9092, if the only listener is a PLAINTEXT one on another port
+/// that was derived from `advertised.listeners`. A proxy or container runtime may forward to 9092.
+/// It is opened only if that port is free.
 pub(super) fn spare(values: &Values, listeners: &[Listener]) -> Option<Listener> {
     let [one] = listeners else { return None };
     let other = one.name == "PLAINTEXT" && one.port != PORT;
@@ -79,7 +81,8 @@ mod tests {
         let told = ("advertised.listeners", "PLAINTEXT://localhost:29092");
         let own = ("listeners", "PLAINTEXT://:9192");
         assert_eq!(listeners(&[told, own]), ("PLAINTEXT://:9192".into(), vec![]));
-        // A controller listener is never derived.
+        // A controller listener in `advertised.listeners` is not copied into the derived
+        // `listeners`.
         let all = "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093";
         let names = ("controller.listener.names", "CONTROLLER");
         let pairs = [("advertised.listeners", all), names];

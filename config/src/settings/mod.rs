@@ -157,7 +157,8 @@ settings! {
         metadata_log_dir: PathBuf,
         /// The listeners to open, excluding KRaft controller listeners.
         listeners: Vec<Listener>,
-        /// Additional listeners that are opened only if their port is free.
+        /// Additional listeners that are opened only if their port is free: port 9092, when the
+        /// only listener was derived from `advertised.listeners` and has another port.
         spare_listeners: Vec<Listener>,
         /// The configured KRaft controller listeners that Ottla does not open.
         controller_listeners: Vec<String>,
@@ -168,7 +169,7 @@ settings! {
         advertised_listeners: Vec<Listener>,
         /// The metrics endpoint, if enabled: `ottla.metrics.listener`.
         metrics_listener: Option<Listener>,
-        /// `listener.security.protocol.map`
+        /// The security protocol of each listener name (`listener.security.protocol.map`).
         listener_security_protocol_map: ProtocolMap,
         /// The name of the inter-broker listener.
         inter_broker_listener_name: String,
@@ -219,8 +220,8 @@ impl Settings {
     }
 
     /// Like [`Self::with_dynamic`], but leaves out each dynamic setting that is invalid, and passes
-    /// its error to `rejected`. The metadata log may hold a setting that an earlier release
-    /// accepted, and that must not cancel the others, such as a retention time.
+    /// its error to `rejected`. The metadata log may hold an invalid setting that an earlier
+    /// release accepted. Such a setting must not disable the valid ones, such as a retention time.
     #[must_use]
     pub fn with_valid_dynamic(
         &self,
@@ -235,7 +236,8 @@ impl Settings {
                 Err(error) => error,
             };
             rejected(&error);
-            // A conflict that names a static key does not tell which dynamic setting caused it.
+            // Drop the dynamic setting that the error names, and try again. If the error names no
+            // dynamic key, the setting at fault is unknown, so keep the current settings.
             if error
                 .key()
                 .and_then(|key| broker.remove(key).or_else(|| cluster.remove(key)))
@@ -246,8 +248,8 @@ impl Settings {
         }
     }
 
-    /// Validates dynamic settings like [`Self::with_dynamic`], but without letting `--override`
-    /// mask them: they must also be valid after a restart without the override.
+    /// Validates dynamic settings like [`Self::with_dynamic`], but lets them take precedence over
+    /// `--override`, because they must also be valid after a restart without that override.
     ///
     /// # Errors
     /// [`SettingError`] for an invalid setting.
@@ -259,7 +261,8 @@ impl Settings {
         Self::of(self.values.with_dynamic(cluster, broker).unpinned())
     }
 
-    /// The key that locks out all clients under these settings, if any.
+    /// The connection limit key, if any, that is 0 under these settings and so prevents all clients
+    /// from connecting.
     #[must_use]
     pub fn locked_by(&self) -> Option<&'static str> {
         let limits = &self.max_connections_per_ip_overrides;
@@ -322,8 +325,8 @@ fn check_each(values: &Values) -> Result<(), SettingError> {
     invalid_values(values).next().map_or(Ok(()), Err)
 }
 
-/// An error for every value that has the wrong type, is out of range, or asks for a protection that
-/// Ottla lacks.
+/// An error for every value that has the wrong type, is out of range, or asks for a security
+/// feature that Ottla lacks.
 pub(crate) fn invalid_values(values: &Values) -> impl Iterator<Item = SettingError> {
     let malformed = values.every().filter_map(|(key, given)| {
         let (_, definition) = definition_of(key)?;

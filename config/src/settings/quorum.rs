@@ -13,9 +13,9 @@ pub(super) const DEFAULT_LISTENER_NAME: &str = "CONTROLLER";
 /// This node's controller listeners.
 #[derive(Clone, Copy)]
 pub(super) struct ControllerListeners<'a> {
-    /// Those in `listeners`.
+    /// The controller listeners in the `listeners` setting.
     pub(super) configured: &'a [Listener],
-    /// The first one in `advertised.listeners`.
+    /// The first controller listener in `advertised.listeners`.
     pub(super) advertised: Option<&'a Listener>,
 }
 
@@ -33,7 +33,7 @@ pub struct QuorumSettings {
     pub advertised: Option<(String, u16)>,
     /// The name of the controller listener.
     pub name: String,
-    /// `broker.session.timeout.ms`
+    /// How long a broker may miss heartbeats before it is fenced (`broker.session.timeout.ms`).
     pub session_timeout_ms: u64,
 }
 
@@ -104,8 +104,8 @@ impl QuorumSettings {
         let listener = controllers.configured.first().filter(|_| votes).cloned();
         let named: Vec<String> = values.read(VOTERS)?;
         let is_alone = votes && named.len() < 2;
-        // A lone controller is standalone if it has no controller listener or is not the listed
-        // voter.
+        // A controller with fewer than two configured voters runs standalone, without a quorum, if
+        // it has no controller listener or if the one listed voter is another node.
         let is_me = |text: &String| Voter::parse(text).is_some_and(|voter| voter.id == node_id);
         if is_alone && (listener.is_none() || !named.iter().all(is_me)) {
             return Ok(None);

@@ -3,8 +3,8 @@
 //!
 //! A setting is rejected if Kafka would encrypt, authenticate or restrict something because of it.
 //! The `ssl.*`, `sasl.*` and delegation token keys only configure secured listeners, and
-//! `super.users` only an authorizer. Without those they protect nothing in Kafka either, so they
-//! are accepted.
+//! `super.users` only configures an authorizer. Without a secured listener or an authorizer, these
+//! keys protect nothing in Kafka either, so they are accepted.
 //!
 //! The checks read raw text and skip what they cannot parse, because they also run on variables
 //! that are not otherwise validated (`KAFKA_CFG_*`).
@@ -17,8 +17,9 @@ use crate::values::Values;
 const MAP: &str = "listener.security.protocol.map";
 const CONTROLLER_NAMES: &str = "controller.listener.names";
 
-/// The keys that put listeners to use. The protocol map alone does not: Kafka's stock file maps all
-/// four protocols.
+/// The keys that name listeners that are actually in use. An entry in
+/// `listener.security.protocol.map` alone does not count as use, because Kafka's stock file maps
+/// all four protocols.
 const LISTENER_KEYS: [&str; 5] = [
     "listeners",
     "advertised.listeners",
@@ -27,10 +28,10 @@ const LISTENER_KEYS: [&str; 5] = [
     "control.plane.listener.name",
 ];
 
-/// A key that turns on a protection that Ottla lacks.
+/// A key that turns on a security feature that Ottla lacks, such as an authorizer.
 struct Protection {
     key: &'static str,
-    /// The values that leave the protection off, besides an empty one.
+    /// The values that leave the security feature off. An empty value always does.
     off: &'static [&'static str],
     /// The text after "expected" in the error.
     expected: &'static str,
@@ -71,7 +72,7 @@ const PROTECTIONS: [Protection; 5] = [
 ];
 
 impl Definition {
-    /// Whether the key turns on a protection that Ottla lacks, so that a value other than its
+    /// Whether the key turns on a security feature that Ottla lacks, so that a value other than its
     /// default is rejected.
     #[must_use]
     pub fn is_unsupported_protection(&self) -> bool {
@@ -83,8 +84,8 @@ fn protection(definition: &Definition) -> Option<&'static Protection> {
     PROTECTIONS.iter().find(|protection| protection.key == definition.name)
 }
 
-/// An error for each key that turns on a missing protection, and one for the first secured
-/// listener.
+/// An error for each key that turns on a security feature that Ottla lacks, and one for the first
+/// listener in use that needs TLS or SASL.
 pub(crate) fn unsupported_security(values: &Values) -> impl Iterator<Item = SettingError> {
     let protections = values.every().filter_map(|(key, text)| {
         let protection = protection(super::definition_of(key)?.1)?;
@@ -100,7 +101,8 @@ fn secured_listener(values: &Values) -> Option<SettingError> {
         let items = values.text(key).unwrap_or_default().split(',');
         items.map(move |item| (key, item.trim()))
     });
-    // Without a name for the controller listener, a cluster's brokers use this one.
+    // If `controller.listener.names` is not set, the nodes of a cluster use the listener name
+    // `CONTROLLER`, so check that name too.
     let has = |key| values.text(key).is_some_and(|text| !text.trim().is_empty());
     let in_cluster = has(super::quorum::VOTERS) || has(super::quorum::SERVERS);
     let implied = (in_cluster && !has(CONTROLLER_NAMES))
@@ -108,7 +110,8 @@ fn secured_listener(values: &Values) -> Option<SettingError> {
     named.chain(implied).find_map(|(key, item)| check_listener(values, key, item).err())
 }
 
-/// Checks one item of `key`: a listener name, or `NAME://host:port`.
+/// Fails if one item of the list `key`, a listener name or `NAME://host:port`, refers to a listener
+/// that uses TLS or SASL.
 fn check_listener(values: &Values, key: &str, item: &str) -> Result<(), SettingError> {
     let name = item.split_once("://").map_or(item, |(name, _)| name).trim().to_ascii_uppercase();
     let map = values.text(MAP).unwrap_or_default();
@@ -127,7 +130,9 @@ fn check_listener(values: &Values, key: &str, item: &str) -> Result<(), SettingE
         "listener {name} uses {protocol}{source}, which Ottla does not support yet: only \
          PLAINTEXT listeners can be opened or connected to"
     );
-    // Of the two keys, the one in the higher layer is the change that secured the listener.
+    // Name the protocol map in the error if it secures the listener and was set in a configuration
+    // layer of higher precedence than `key`: the map is then the change that caused the error.
+    // Otherwise name `key`.
     let layer = |key| values.given(key).map(|(_, layer)| layer);
     Err(match is_by_map && layer(MAP) > layer(key) {
         true => SettingError::conflict(MAP, map, reason),

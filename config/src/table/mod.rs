@@ -1,6 +1,8 @@
-//! The table of every key, one file for each area.
+//! The table of all configuration keys, with one file for each area, such as logs, groups or
+//! replication.
 
-/// Marks keys as having no effect, with the same notice.
+/// Marks keys as having no effect in Ottla. The first argument is the notice that is logged when
+/// one of them is set.
 macro_rules! noted {
     ($reason:expr, $($key:expr),+ $(,)?) => {
         &crate::definition::all_noted($reason, [$($key),+])
@@ -30,7 +32,8 @@ use std::sync::LazyLock;
 
 use crate::definition::{Definition, Scope};
 
-/// The broker keys, grouped by area and then by the reason why they have no effect.
+/// The broker keys, grouped by area. Within an area, keys that have no effect for the same reason
+/// form a group of their own.
 static BROKER: &[&[&[Definition]]] = &[
     node::KEYS,
     socket::KEYS,

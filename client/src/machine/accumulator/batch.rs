@@ -17,11 +17,14 @@ pub(super) struct Sequence {
 
 /// Records of one partition that are sent together.
 pub(super) struct Batch<W> {
-    /// The number of the first record, and the offset within the original batch after a split.
+    /// The batch's sort key within its partition: the number that its first record got on
+    /// acceptance, then 0. A part of a split batch keeps the original's number, followed by the
+    /// index at which the part starts in the original.
     key: (u64, usize),
     pub(super) created_ms: u64,
     builder: BatchBuilder,
-    /// The bytes and sequence of the last attempt. The builder is empty once this is set.
+    /// The encoded batch from the last send attempt, and the producer sequence that it was encoded
+    /// with. `builder` is empty once this is set.
     encoded: Option<(Bytes, Option<Sequence>)>,
     waiters: Vec<(W, i64)>,
     pub(super) is_open: bool,
@@ -54,7 +57,7 @@ impl<W> Batch<W> {
         self.key.0
     }
 
-    /// Batches of a partition are sent in the order of their keys.
+    /// The batch's sort key. The batches of a partition are sent in ascending order of this key.
     pub(super) fn key(&self) -> (u64, usize) {
         self.key
     }

@@ -11,8 +11,8 @@ pub struct AccumulatorConfig {
     pub batch_size: usize,
     /// How long a batch that is not full waits for more records (`linger.ms`).
     pub linger_ms: u64,
-    /// The deadline for delivering a record (`delivery.timeout.ms`). An in-flight request is still
-    /// awaited past it.
+    /// The time limit for delivering a record (`delivery.timeout.ms`). If the record is in flight
+    /// when the limit expires, the producer still waits for the response.
     pub delivery_timeout_ms: u64,
     /// The maximum number of retries per batch (`retries`).
     pub retries: u32,

@@ -11,8 +11,11 @@
 //!
 //! Guarantees: the records of a partition keep their order, even across retries. An idempotent
 //! producer writes each record once. No record is retried later than `delivery.timeout.ms` after it
-//! was accepted. Memory is bounded by permits that the waiter `W` carries: a record's permit is
-//! released once its waiter is returned.
+//! was accepted.
+//!
+//! The caller bounds memory. It passes in each record with a waiter, a value of type `W` that holds
+//! the record's permit for buffer memory. The permit is released once the waiter is handed back
+//! with the record's result.
 
 mod batch;
 mod config;
@@ -72,7 +75,8 @@ impl NewRecord {
     /// The estimated size of the record in bytes, slightly more than its encoded size.
     #[must_use]
     pub fn weight(&self) -> usize {
-        /// An allowance for lengths, deltas and attributes.
+        /// The bytes added to a record's estimated size for its length fields, offset and timestamp
+        /// deltas, and attributes.
         const OVERHEAD: usize = 32;
         let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter();
@@ -115,7 +119,8 @@ pub(crate) enum Output<W> {
     },
     /// A record has completed.
     Done {
-        /// The waiter that was passed in with the record.
+        /// The value that the caller passed in with the record, to identify who waits for its
+        /// result.
         waiter: W,
         /// The record's location, or the error.
         result: Result<RecordMetadata, ProduceError>,
@@ -171,13 +176,16 @@ pub(crate) struct Accumulator<W> {
     identity: ProducerIdState,
     next_number: u64,
     next_request: u64,
-    /// Counts the incomplete records and batches, by the number of their first record.
+    /// Counts the incomplete batches and unbatched records, keyed by the number of their first
+    /// record. Records are numbered in the order in which they were accepted.
     outstanding: BTreeMap<u64, usize>,
-    /// Records numbered below this do not linger.
+    /// Batches whose first record has a number below this are sent without waiting for `linger.ms`.
+    /// Records are numbered in the order in which they were accepted.
     no_linger_before: u64,
     /// The time of the last poll.
     polled_ms: u64,
-    /// Pending flushes as (record number, token). Each waits for all records below its number.
+    /// Pending flushes as (record number, the caller's flush token). A flush completes once all
+    /// records accepted before that record number have completed.
     flushes: Vec<(u64, u64)>,
 }
 
@@ -265,9 +273,9 @@ impl<W> Accumulator<W> {
         self.finish_flushes(out);
     }
 
-    /// Batches the records that wait for a topic, if its partition count has changed. Metadata may
-    /// arrive before [`Self::on_metadata`] is called, and new records must not overtake the waiting
-    /// ones.
+    /// Moves the records that wait for a topic's metadata into batches, if the topic's partition
+    /// count has changed. This also runs before each new record is appended: metadata may arrive
+    /// before [`Self::on_metadata`] is called, and new records must not overtake the waiting ones.
     fn append_waiting(&mut self, now: Tick, metadata: &Metadata, topic: &str) {
         let partitions = partitions_of(metadata, topic);
         let changed = self.unresolved.get(topic).is_some_and(|one| one.partitions != partitions);
@@ -371,7 +379,8 @@ impl<W> Accumulator<W> {
         queue.append(waiting.record, timestamp, waiting.waiter);
         let full = queue.close_full(self.config.batch_size);
         if joined {
-            // From here on, the record is tracked under the batch's number.
+            // The record joined an existing batch, which `outstanding` already counts under the
+            // number of its first record. So remove this record's own entry.
             self.untrack(number);
         }
         self.busy.insert(partition);

@@ -20,8 +20,8 @@ pub(super) struct Queue<W> {
     next: Option<Sequence>,
     /// The number of distinct batches sent so far, not counting retries.
     next_send_index: u64,
-    /// Whether the leader's sequence state differs, so that the epoch must be bumped once nothing
-    /// is in flight.
+    /// Whether the leader's record of this producer's sequences differs from the producer's own. If
+    /// so, the producer epoch must be bumped once no batch of this partition is in flight.
     pub(super) needs_epoch_bump: bool,
 }
 
@@ -51,7 +51,8 @@ impl<W> Queue<W> {
         self.waiting.front()
     }
 
-    /// Whether the last batch can take a record of this size. If not, the batch is closed.
+    /// Whether the last batch is open and can take a record of `weight` bytes without exceeding
+    /// `batch_size`. If the record does not fit, this closes the batch.
     pub(super) fn open_for(&mut self, weight: usize, batch_size: usize) -> bool {
         let Some(last) = self.waiting.back_mut().filter(|batch| batch.is_open) else {
             return false;
@@ -83,23 +84,27 @@ impl<W> Queue<W> {
         }
     }
 
-    /// Whether the ordering rules allow the oldest waiting batch to be sent.
+    /// Whether the oldest waiting batch can be sent now, given the batches in flight, without
+    /// risking reordered or duplicate records.
     pub(super) fn in_order(&self, max_in_flight: usize) -> bool {
         let Some(head) = self.waiting.front() else { return false };
         if self.sent.is_empty() {
             return true;
         }
-        // A retry may go out while newer batches are in flight, but not while older ones are.
+        // To keep the order, a retried batch may be sent while newer batches are in flight, but not
+        // while older ones are.
         let oldest = self.sent.iter().all(|(_, sent)| sent.key() > head.key());
-        // A retried batch may already be written. The leader detects the duplicate only while few
-        // batches follow it, so nothing new is sent behind a retry.
+        // A retried batch may already be in the log. The leader detects a duplicate only among the
+        // producer's last five batches, so no new batch is sent while a retry is in flight.
         let is_retry = |sent: &Batch<W>| sent.sequence.is_some() && sent.attempts > 1;
-        // Until the leader has seen the first batch it accepts any sequence, so a batch that
-        // overtook the first would stay out of order.
+        // The batch with sequence 0 is sent alone. A leader that has not seen this producer yet
+        // accepts any sequence, so it would write a later batch that arrived first, out of order.
         let first = |sent: &Batch<W>| sent.sequence.is_some_and(|sequence| sequence.base == 0);
         let alone = |(_, sent): &(u64, Batch<W>)| is_retry(sent) || first(sent);
-        // A batch that may be retried must stay within the leader's deduplication window, even if a
-        // new leader acknowledges later batches first.
+        // The leader detects a duplicate only among the producer's last `DEDUP_WINDOW` batches. So
+        // send no new batch that would push an in-flight batch, which may need a retry, out of that
+        // window. The in-flight limit does not ensure this, because a new leader may acknowledge
+        // later batches first.
         let forgotten = |(_, sent): &(u64, Batch<W>)| {
             sent.sequence.is_some() && self.next_send_index - sent.send_index >= DEDUP_WINDOW
         };

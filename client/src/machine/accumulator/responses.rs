@@ -129,8 +129,10 @@ impl<W> Accumulator<W> {
         self.complete_batch(partition, batch, result, out);
     }
 
-    /// Handles a sequence error. It is expected behind a batch that is being retried. For the
-    /// oldest batch it means that the leader's producer state differs, so the epoch must be bumped.
+    /// Handles a batch that the leader rejected for its sequence or producer state, and retries it.
+    /// Such an error is expected while an older batch is being retried. If no older batch is left,
+    /// the leader's producer state differs from the producer's own, so the producer epoch must be
+    /// bumped.
     fn out_of_order(
         &mut self,
         now: Tick,
@@ -157,7 +159,8 @@ impl<W> Accumulator<W> {
         if !batch.can_split() {
             return self.complete_batch(partition, batch, Err(ProduceError::Refused(error)), out);
         }
-        // Both halves are tracked under the original batch's number.
+        // Both halves keep the original batch's key in `outstanding`, so that entry now counts one
+        // more incomplete batch.
         *self.outstanding.entry(batch.number()).or_insert(0) += 1;
         batch.split().into_iter().for_each(|half| queue.reenqueue(half));
         self.busy.insert(partition.clone());

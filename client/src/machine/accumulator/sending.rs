@@ -50,8 +50,8 @@ impl<W> Accumulator<W> {
             let head = queue.head()?;
             let expiry = head.created_ms.saturating_add(self.config.delivery_timeout_ms);
             let ready = self.ready_at(queue.len(), head);
-            // A batch that was ready at the last poll needs no timer: it is waiting for a producer
-            // id, a leader, or an in-flight slot.
+            // A batch that was ready at the last poll but not sent is waiting for a producer id, a
+            // leader, or room under the in-flight limit. Only its delivery timeout needs a timer.
             let is_next = ready > self.polled_ms && queue.in_order(self.max_in_flight());
             Some(if is_next { ready.min(expiry) } else { expiry })
         });
@@ -100,7 +100,8 @@ impl<W> Accumulator<W> {
     fn maybe_bump_epochs(&mut self) {
         for queue in self.partitions.values_mut() {
             if queue.needs_epoch_bump && queue.in_flight() == 0 && !queue.bump_epoch() {
-                // The epochs are exhausted, so the next poll requests a new producer id.
+                // This producer id has no higher epoch left, so the next poll requests a new
+                // producer id.
                 self.identity = ProducerIdState::Missing;
             }
         }
@@ -126,7 +127,8 @@ impl<W> Accumulator<W> {
                 None => out.push(Output::NeedMetadata(partition.topic.clone())),
             }
         }
-        // Rotate the partitions so that none is always first.
+        // Rotate the partitions, so that the same ones are not always left out when a request
+        // reaches `max.request.size`.
         for partitions in ready.values_mut() {
             let turn = usize::try_from(self.next_request).unwrap_or(0) % partitions.len().max(1);
             partitions.rotate_left(turn);

@@ -25,7 +25,7 @@ pub struct Member {
     pub topics: BTreeSet<TopicName>,
     /// The partitions that the member owns.
     pub owned: Vec<TopicPartition>,
-    /// The generation in which they were assigned; -1 if unknown.
+    /// The group generation in which the `owned` partitions were assigned; -1 if unknown.
     pub generation: i32,
 }
 

@@ -17,7 +17,7 @@ use ottla_wire::codec;
 
 use super::{Assignor, Member};
 
-/// The version that is written, and the highest that is known.
+/// The consumer protocol version that this client writes, and the highest that it knows.
 const VERSION: i16 = 3;
 
 /// The protocol type of consumer groups in JoinGroup.
@@ -50,7 +50,7 @@ pub struct Subscription {
     pub topics: Vec<TopicName>,
     /// The partitions that the member owns.
     pub owned: Vec<TopicPartition>,
-    /// The generation in which they were assigned, or -1.
+    /// The group generation in which the `owned` partitions were assigned, or -1.
     pub generation: i32,
     /// The member's rack, if any.
     pub rack: Option<String>,
@@ -70,7 +70,8 @@ impl Subscription {
                 .with_topic(text(topic).into())
                 .with_partitions(partitions)
         });
-        // Eager members have revoked everything, so they own nothing.
+        // With a non-cooperative (eager) assignor, a member revokes all its partitions before it
+        // joins, so it reports none as owned.
         let owned = if assignor.is_cooperative() { owned.collect() } else { Vec::new() };
         let message = ConsumerProtocolSubscription::default()
             .with_topics(self.topics.iter().map(|topic| text(topic)).collect())
@@ -81,8 +82,8 @@ impl Subscription {
         with_version(&message)
     }
 
-    /// The user data of Java's sticky assignors: the previous assignment and its generation
-    /// (sticky), or only the generation (cooperative).
+    /// Encodes the subscription's `user_data` field as Java's sticky assignors do: the previous
+    /// assignment and its generation for `Sticky`, and only the generation for `CooperativeSticky`.
     fn user_data(
         &self,
         assignor: Assignor,
@@ -131,8 +132,8 @@ impl Subscription {
         Ok(subscription)
     }
 
-    /// Reads the user data. Malformed data is ignored, as in Java: the member then has no previous
-    /// assignment.
+    /// Reads a sticky assignor's `user_data` field into this subscription. Malformed data is
+    /// ignored, as in Java: the member then has no previous assignment.
     fn read_user_data(&mut self, assignor: Assignor, bytes: &[u8]) {
         match assignor {
             Assignor::Range | Assignor::RoundRobin => {}

@@ -6,7 +6,8 @@ use ottla_wire::base::{TopicName, TopicPartition};
 
 use super::{Assignment, Member, PartitionCounts, empty_assignment};
 
-/// `members` must already be in assignment order.
+/// Gives each member a contiguous range of each topic's partitions. `members` must already be
+/// sorted: static members first, by instance id, then the others by member id.
 pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assignment {
     let mut assignment = empty_assignment(members);
     let topics: BTreeSet<&TopicName> = members.iter().flat_map(|m| &m.topics).collect();
@@ -20,7 +21,7 @@ pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assig
         let (each, extra) = (count / subscribers.len(), count % subscribers.len());
         let mut next = 0;
         for (position, member) in subscribers.iter().enumerate() {
-            // The first members each take one of the remaining partitions.
+            // If the partitions do not divide evenly, the first `extra` members each take one more.
             let share = each + usize::from(position < extra);
             let taken = (next..next + share).filter_map(|index| i32::try_from(index).ok());
             let taken = taken.map(|index| TopicPartition::new(TopicName::clone(topic), index));

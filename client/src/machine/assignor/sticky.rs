@@ -1,9 +1,11 @@
-//! The sticky assignor: balanced, with as few moves as possible.
+//! The sticky assignor: a balanced assignment that moves as few partitions between members as
+//! possible.
 //!
-//! First, each member keeps its partitions, as far as balance allows. The rest go one by one to the
-//! least loaded member. With identical subscriptions, that is all. Otherwise, partitions then move
-//! to members that have at least two fewer, until no single move improves the balance. Each move
-//! lowers the sum of the squared loads, so this terminates.
+//! First, each member keeps its partitions, as far as balance allows. The remaining partitions go
+//! one by one to the member with the fewest. If all members subscribe to the same topics, the
+//! assignment is then complete. Otherwise, partitions move from their member to one that has at
+//! least two fewer, until no such move is left. This terminates, because each move lowers the sum
+//! of the squares of the members' partition counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +39,8 @@ impl Shares<'_> {
     }
 }
 
-/// `members` must already be in assignment order.
+/// Computes a balanced assignment that moves as few partitions as possible. `members` must already
+/// be sorted: static members first, by instance id, then the others by member id.
 pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assignment {
     let all = subscribed_partitions(partitions, members);
     let mut shares = Shares { members, held: retainable(&all, members) };
@@ -68,8 +71,9 @@ pub(super) fn assign(partitions: &PartitionCounts, members: &[&Member]) -> Assig
     ids.zip(shares.held).collect()
 }
 
-/// The partitions that each member may keep: they exist, it still subscribes to them, and no member
-/// of a later generation claims them. Two claims from the same generation cancel out.
+/// The owned partitions that each member may keep: the partition exists, the member still
+/// subscribes to its topic, and no member of a later generation claims to own it. If two members of
+/// the same generation claim a partition, neither keeps it.
 fn retainable(all: &[TopicPartition], members: &[&Member]) -> Vec<Vec<TopicPartition>> {
     let mut claims: BTreeMap<&TopicPartition, (i32, Option<usize>)> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
@@ -100,8 +104,8 @@ fn retainable(all: &[TopicPartition], members: &[&Member]) -> Vec<Vec<TopicParti
     kept.collect()
 }
 
-/// Trims each member to its even share. As many members as the division's remainder may keep one
-/// extra.
+/// Trims each member's partitions to an even share of `total`. If the division leaves a remainder,
+/// that many members may keep one extra partition.
 fn trim(shares: &mut Shares<'_>, total: usize) {
     let count = shares.members.len().max(1);
     let (least, mut extra) = (total / count, total % count);
@@ -124,8 +128,8 @@ fn even_out(shares: &mut Shares<'_>) {
     }
 }
 
-/// Moves partitions from one member to members that have at least two fewer. The most recently
-/// added go first, since the member has not started consuming them.
+/// Moves partitions from member `from` to members that have at least two fewer. The partitions most
+/// recently given to `from` move first, since it has not started consuming them.
 fn shed(shares: &mut Shares<'_>, from: usize) -> bool {
     let mut moved = false;
     let held = shares.held.get(from).cloned().unwrap_or_default();

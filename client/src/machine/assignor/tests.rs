@@ -66,7 +66,8 @@ fn the_embedded_protocol_is_javas() {
         generation: 5,
         rack: Some("r1".to_owned()),
     };
-    // ConsumerProtocol.serializeSubscription
+    // The bytes that Java's `ConsumerProtocol.serializeSubscription` produces for this
+    // subscription.
     let java =
         hex("000300000002000162000161000000040000000500000002000161000000010000000100016200000002\
          00000000000000030000000500027231");
@@ -76,14 +77,15 @@ fn the_embedded_protocol_is_javas() {
     assert_eq!(back, subscription);
     assert_eq!(subscription.encode(Assignor::CooperativeSticky), java);
 
-    // StickyAssignor.subscriptionUserData
+    // The bytes that Java's `StickyAssignor.subscriptionUserData` produces for the owned
+    // partitions.
     let java = hex("00000002000161000000010000000100016200000002000000030000000000000005");
     let encoded = Subscription { owned: owned(), ..subscription }.encode(Assignor::Sticky);
     assert!(encoded.windows(java.len()).any(|part| part == java));
     let back = Subscription::decode(&encoded, Assignor::Sticky).unwrap();
     assert_eq!((back.owned.len(), back.generation), (3, 5));
 
-    // ConsumerProtocol.serializeAssignment
+    // The bytes that Java's `ConsumerProtocol.serializeAssignment` produces for these partitions.
     let java = hex("0003000000020001620000000200000003000000000001610000000100000001ffffffff");
     assert_eq!(encode_assignment(&owned()), java);
     let mut back = decode_assignment(&java).unwrap();
@@ -158,7 +160,7 @@ fn check_complete(group: &Group, assignment: &Assignment) {
     }
 }
 
-/// Checks that no single move would improve the balance.
+/// Checks that moving any one partition to another member would not improve the balance.
 fn check_even(group: &Group, assignment: &Assignment) {
     for (id, partitions) in assignment {
         for partition in partitions {
@@ -226,7 +228,8 @@ proptest! {
             let owner = random.below(group.members.len() as u64) as usize;
             group.members[owner].owned.push(partition);
         }
-        // After two rounds all revocations are done, and every partition is assigned.
+        // Each round is one cooperative rebalance. After two rounds all revocations are done, and
+        // every partition is assigned.
         for round in 0..3 {
             let before: BTreeMap<_, BTreeSet<_>> = group
                 .members

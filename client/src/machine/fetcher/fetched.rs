@@ -108,7 +108,8 @@ impl Fetched {
         while let Some(rest) = bytes.get(self.at..).filter(|rest| !rest.is_empty()) {
             let batch = match BatchIter::new(rest).next() {
                 Some(Ok(batch)) => batch,
-                // A partial last batch is normal, unless it is the only one.
+                // The size limit of a response may cut off its last batch, which is then ignored. A
+                // cut-off first batch is an error, because nothing could be read.
                 Some(Err(RecordError::Truncated { .. })) if self.at > 0 => break,
                 Some(Err(error)) => return Err(error),
                 None => break,
@@ -133,7 +134,8 @@ impl Fetched {
         Ok(false)
     }
 
-    /// Advances past a batch, even if compaction has removed its last records.
+    /// Advances the next offset to the end of a batch as its header states it, which is past the
+    /// last record if compaction has removed the batch's final records.
     fn skip_batch(&mut self, header: &BatchHeader) {
         self.at += header.size_in_bytes();
         if header.next_offset() > self.next {

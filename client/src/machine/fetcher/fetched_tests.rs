@@ -101,8 +101,8 @@ fn markers_are_never_seen_and_move_the_position() {
 
 #[test]
 fn aborted_transactions_are_left_out_where_that_is_asked_for() {
-    // Producer 7 aborts 0 and 2, then writes 4. Producer 8 commits 1. Offset 6 is
-    // non-transactional.
+    // Producer 7 writes offsets 0 and 2, aborts that transaction, then writes offset 4. Producer 8
+    // writes offset 1 and commits. Offset 6 is non-transactional.
     let plain = batch(6, &["p"], Compression::None);
     let bytes = [
         transaction(0, 7, None),

@@ -9,10 +9,14 @@
 //! ```
 //!
 //! Each partition is prefetched from the end of its buffered data, so that the next bytes arrive
-//! while the application reads. Memory is bounded per partition and in total. A fetch goes to a
-//! broker only when all its partitions have buffer space; otherwise a full one would have to wait
-//! out the long poll for the others. Every seek or reset gives a partition a new version, and
-//! responses to older versions are dropped.
+//! while the application reads. Memory is bounded per partition and in total.
+//!
+//! A fetch goes to a broker only when all the partitions to fetch from that broker have buffer
+//! space. A full partition that was left out could not be fetched again until the long poll for the
+//! others had ended.
+//!
+//! Every seek or reset gives a partition a new version number, and responses to requests made under
+//! an older version are dropped.
 
 mod config;
 mod error;
@@ -108,7 +112,8 @@ pub(crate) type Outputs = Vec<Output>;
 #[derive(Debug)]
 struct InFlightRequest {
     node: Option<BrokerId>,
-    /// Each partition with its version and offset at the time of the request.
+    /// Each requested partition, with its version (a number that changes on every seek or reset)
+    /// and its offset at the time of the request.
     partitions: Vec<(TopicPartition, u64, Offset)>,
 }
 
@@ -240,15 +245,16 @@ impl Fetcher {
         known.filter_map(|(name, state)| Some((name.clone(), state.valid_position()?))).collect()
     }
 
-    /// The positions at the start of the application's last poll. Records before them count as
-    /// processed.
+    /// The positions at the start of the application's last poll. Records before these positions
+    /// count as processed, so auto-commit may commit them.
     #[must_use]
     pub(crate) fn processed(&self) -> BTreeMap<TopicPartition, Position> {
         let known = self.partitions.iter();
         known.filter_map(|(name, state)| Some((name.clone(), state.processed?))).collect()
     }
 
-    /// The consumer lag in a partition at this isolation level, according to the last response.
+    /// The consumer lag in a partition, according to the last fetch response: measured to the high
+    /// watermark, or to the last stable offset under `read_committed`.
     #[must_use]
     pub(crate) fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         let state = self.partitions.get(partition)?;
@@ -368,7 +374,8 @@ impl Fetcher {
         self.fetch(now, metadata, out);
     }
 
-    /// The time of the next poll if no event comes first, in monotonic milliseconds.
+    /// When this state machine must be polled next if no event comes first, in monotonic
+    /// milliseconds.
     #[must_use]
     pub(crate) fn next_deadline(&self, now: Tick) -> Option<u64> {
         let partitions = self.partitions.values().filter(|state| !state.lookup_in_flight);

@@ -27,15 +27,17 @@ impl Fetcher {
         }
     }
 
-    /// Starts validating positions after a leader change (KIP-320). The new leader may lack the
-    /// records before the position, or those buffered after it. The buffer is dropped and fetched
-    /// again, so that the position stays fixed during validation.
+    /// Starts validating the consumer's position in each partition whose leader has changed
+    /// (KIP-320). The new leader may lack records before the position, or records that are buffered
+    /// after it. So the partition's buffered records are dropped and fetched again later, which
+    /// also keeps the position fixed during validation.
     pub(super) fn check_leader_changes(&mut self, metadata: &Metadata, out: &mut Outputs) {
         let mut to_validate = Vec::new();
         for (partition, state) in &mut self.partitions {
             let known = metadata.partition(partition);
             if known.and_then(|known| known.leader).is_none() {
-                // A topic without a leader is refreshed again after the retry backoff.
+                // Request the metadata of a topic with a leaderless partition on every poll; the
+                // actor waits for the retry backoff between refreshes.
                 out.push(Output::NeedMetadata(TopicName::clone(&partition.topic)));
                 continue;
             }
@@ -118,8 +120,8 @@ impl Fetcher {
         id
     }
 
-    /// Removes an in-flight request. Returns its partitions whose version is unchanged, each with
-    /// the requested offset.
+    /// Removes an in-flight request. Returns its partitions, each with the requested offset, except
+    /// those that had a seek or reset since the request was sent.
     pub(super) fn finish_request(&mut self, id: u64) -> BTreeMap<TopicPartition, Offset> {
         let Some(request) = self.in_flight.remove(&id) else { return BTreeMap::new() };
         let mut answered = BTreeMap::new();
@@ -182,13 +184,16 @@ impl Fetcher {
                 let version = self.new_version();
                 let Some(state) = self.partitions.get_mut(&partition) else { continue };
                 if found.offset < 0 {
-                    // No record is that recent, so start at the end of the log.
+                    // No record has a timestamp at or after the requested one, so start at the end
+                    // of the log.
                     state.reset(Phase::Seek(SeekTo::End), version);
                     continue;
                 }
                 let epoch = LeaderEpoch(found.leader_epoch);
                 let leader = state.leader_epoch.max(epoch);
-                // An offset from the leader itself needs no validation.
+                // An offset that the leader itself returned needs no check for log truncation.
+                // `move_to` skips that check for a position without an epoch, so set the epoch
+                // afterwards.
                 state.move_to(Position::at(Offset(found.offset)), leader, version);
                 state.position.epoch = epoch;
                 state.processed = Some(state.position);
@@ -259,7 +264,8 @@ impl Fetcher {
         let (later, version) = (self.backoff_deadline(now), self.new_version());
         let Some(state) = self.partitions.get_mut(partition) else { return };
         state.not_before = later;
-        // UNSUPPORTED_FOR_MESSAGE_FORMAT and the like are permanent.
+        // Report a non-retriable error, such as UNSUPPORTED_FOR_MESSAGE_FORMAT, to the application.
+        // UNKNOWN_SERVER_ERROR is retried nevertheless.
         if !error.is_retriable() && error != ResponseError::UnknownServerError {
             state.reset(Phase::NoPosition, version);
             let partition = partition.clone();

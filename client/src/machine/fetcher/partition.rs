@@ -77,7 +77,8 @@ pub(super) enum Phase {
 #[derive(Debug)]
 pub(super) struct Partition {
     pub(super) phase: Phase,
-    /// Changes on every seek or reset, which invalidates earlier requests.
+    /// A number that changes on every seek or reset, so that responses to requests made before the
+    /// change are ignored.
     pub(super) version: u64,
     pub(super) paused: bool,
     /// The application's position; valid in the phases `Validate` and `Ready`.
@@ -94,7 +95,8 @@ pub(super) struct Partition {
     pub(super) not_before: u64,
     /// Set if the data is corrupt. The partition is not fetched until the application seeks.
     pub(super) broken: Option<FetchError>,
-    /// Whether the last response had no complete batch. Fetching stops until that data is consumed.
+    /// Whether the last response had data but no complete new batch. Another fetch would return the
+    /// same bytes, so fetching stops until that data is consumed.
     pub(super) halted: bool,
     /// The latest known leader epoch of the partition.
     pub(super) leader_epoch: LeaderEpoch,
@@ -138,7 +140,8 @@ impl Partition {
         }
     }
 
-    /// Moves to a position, which is validated if its epoch is known and older than the leader's.
+    /// Moves to a position. If the position's leader epoch is known and older than the current
+    /// leader's, the partition must first be checked for log truncation (`Phase::Validate`).
     pub(super) fn move_to(&mut self, position: Position, leader: LeaderEpoch, version: u64) {
         let needs_validation = position.epoch.0 >= 0 && leader > position.epoch;
         self.reset(if needs_validation { Phase::Validate } else { Phase::Ready }, version);

@@ -12,7 +12,8 @@ use super::partition::{Phase, SeekTo};
 use super::{FetchError, Fetcher, Output, Outputs};
 
 impl Fetcher {
-    /// Handles a Fetch response. Returns whether the application has something to take.
+    /// Handles a Fetch response. Returns whether there are now records or an error for the
+    /// application to take.
     pub(crate) fn on_fetched(
         &mut self,
         now: Tick,
@@ -32,7 +33,8 @@ impl Fetcher {
         let Some(known) = node.and_then(|node| self.nodes.get_mut(&node)) else { return false };
         known.fetching = false;
         if !known.session.on_response(response.error_code, response.session_id, &answered) {
-            // An evicted session is reopened immediately; other errors back off.
+            // If the broker has evicted the fetch session, open a new one immediately. After any
+            // other error, wait for the retry backoff.
             let gone = ResponseError::FetchSessionIdNotFound.code();
             known.not_before = if response.error_code == gone { 0 } else { later };
             return false;
@@ -65,7 +67,9 @@ impl Fetcher {
         state.last_stable = Offset(data.last_stable_offset);
         state.log_start = Offset(data.log_start_offset);
         let bytes = data.records.clone().unwrap_or_default();
-        // A position under validation is fetched again after it has been validated.
+        // Buffer the data only if it is not empty, starts at the partition's next fetch offset, and
+        // the position is not being checked for log truncation. Data dropped during that check is
+        // fetched again afterwards.
         if bytes.is_empty() || state.phase != Phase::Ready || state.next_fetch != from {
             return;
         }
@@ -74,7 +78,8 @@ impl Fetcher {
         let aborted = aborted.map(|a| (Offset(a.first_offset), ProducerId(a.producer_id.0)));
         match end.filter(|end| *end > from) {
             Some(end) => state.next_fetch = end,
-            // No complete new batch: another fetch would return the same bytes.
+            // The response has no complete new batch. Stop fetching this partition, because another
+            // fetch would return the same bytes.
             None => state.halted = true,
         }
         state.buffered = state.buffered.saturating_add(bytes.len());
@@ -96,7 +101,8 @@ impl Fetcher {
         state.not_before = later;
         match error {
             E::OffsetOutOfRange => {
-                // Buffered data is still valid, so reset only once the buffer is empty.
+                // The fetch offset is out of range, but the records already buffered are still
+                // valid. So reset the position only once the buffer is empty.
                 if state.buffered > 0 || state.next_fetch != from {
                     return;
                 }
@@ -137,7 +143,8 @@ impl Fetcher {
             known.not_before = later;
             known.session.on_no_response();
         }
-        // The leader of these partitions may be down.
+        // The broker that leads these partitions may be down, so refresh the metadata to find their
+        // current leaders.
         out.extend(topics.into_iter().map(Output::NeedMetadata));
     }
 }

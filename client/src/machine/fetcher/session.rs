@@ -101,8 +101,8 @@ impl Session {
         true
     }
 
-    /// Handles a lost request or response. The next request is full, which makes the broker close
-    /// the old session.
+    /// Handles a fetch whose request or response was lost. The next request is a full fetch rather
+    /// than an incremental one, which makes the broker close the old session.
     pub(super) fn on_no_response(&mut self) {
         self.epoch = 0;
     }

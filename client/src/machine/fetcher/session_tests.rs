@@ -61,7 +61,8 @@ fn a_session_that_is_lost_begins_anew() {
         session.request(asks(&[(0, 2), (1, 2)]));
         session
     };
-    // The broker does not know the session, so there is none to close.
+    // The broker does not know the session, so the next request opens a new one with session id 0,
+    // without naming an old one to close.
     let mut session = open();
     assert!(!session.on_response(ResponseError::FetchSessionIdNotFound.code(), 0, &all(0)));
     let request = session.request(asks(&[(0, 2), (1, 2)]));

@@ -44,7 +44,8 @@ impl AutoCommit {
         (!due.is_empty()).then_some(due)
     }
 
-    /// Skips a due commit, for when the member cannot commit.
+    /// Postpones a commit that is due by one interval. Used while the member cannot commit, such as
+    /// during a rebalance.
     pub(crate) fn skip(&mut self, now: Tick) {
         if now.monotonic_ms >= self.next_at {
             self.next_at = now.monotonic_ms.saturating_add(self.interval_ms);

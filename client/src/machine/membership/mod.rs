@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Partitions are revoked and assigned only while the application is inside a poll, never while it
-//! is processing records. In between, heartbeats keep the membership alive until the application
-//! has not polled for `max.poll.interval.ms`.
+//! is processing records. Between polls, heartbeats keep the membership alive, until the
+//! application has not polled for `max.poll.interval.ms`.
 
 mod commit;
 mod config;
@@ -125,7 +125,8 @@ pub(crate) struct Membership {
     owned: Partitions,
     /// The last assignment and its generation, which are reported to sticky assignors.
     last: (Partitions, i32),
-    /// Whether the member fell out of its generation, so that others may own its partitions.
+    /// Whether the member was dropped from its group generation, so that other members may already
+    /// own its partitions.
     lost: bool,
     rejoin: bool,
     /// Whether the application has exceeded `max.poll.interval.ms`.
@@ -135,8 +136,8 @@ pub(crate) struct Membership {
     retry_at: u64,
     heartbeat_at: u64,
     heartbeat_in_flight: bool,
-    /// For the group leader: the topics of the whole group, and their partition counts at the last
-    /// assignment.
+    /// Set only on the group leader: the topics that any member subscribes to, and their partition
+    /// counts at the last assignment.
     led: BTreeSet<TopicName>,
     counts: PartitionCounts,
     next_id: u64,
@@ -198,7 +199,8 @@ impl Membership {
         &self.topics
     }
 
-    /// The topics of the whole group, if this member is the group leader.
+    /// The topics that any member of the group subscribes to, if this member is the group leader;
+    /// otherwise none.
     pub(crate) fn led_topics(&self) -> impl Iterator<Item = &TopicName> {
         self.led.iter().filter(|_| self.is_leader)
     }
@@ -234,8 +236,8 @@ impl Membership {
         }
     }
 
-    /// Emits the actions that are due. `in_poll` is whether the application is waiting for records,
-    /// and `last_poll_at` is when it last did, in monotonic milliseconds.
+    /// Emits the actions that are due. `in_poll` is whether the application is inside a consumer
+    /// poll, and `last_poll_at` is when its last poll ended, in monotonic milliseconds.
     pub(crate) fn poll(&mut self, now: Tick, in_poll: bool, last_poll_at: u64, out: &mut Outputs) {
         if self.failed {
             return;
@@ -258,7 +260,8 @@ impl Membership {
         }
     }
 
-    /// The time of the next poll if no event comes first, in monotonic milliseconds.
+    /// When this state machine must be polled next if no event comes first, in monotonic
+    /// milliseconds.
     #[must_use]
     pub(crate) fn next_deadline(&self, in_poll: bool, last_poll_at: u64) -> Option<u64> {
         if self.failed || self.topics.is_empty() {
@@ -288,8 +291,9 @@ impl Membership {
         last_poll_at.saturating_add(self.config.max_poll_interval_ms)
     }
 
-    /// Leaves the group once `max.poll.interval.ms` is exceeded, so that others get the partitions.
-    /// A static member only stops its heartbeats, as it may return in time (KIP-345).
+    /// Leaves the group once the application has not polled for `max.poll.interval.ms`, so that
+    /// other members get the partitions. A static member only stops its heartbeats, because it may
+    /// return before its session expires (KIP-345).
     fn check_poll_interval(
         &mut self,
         now: Tick,
@@ -397,7 +401,8 @@ impl Membership {
         let id = self.id();
         self.joined_topics = self.topics.clone();
         let protocols = self.config.assignors.iter().map(|assignor| {
-            // The eager sticky assignor needs the partitions that were just revoked.
+            // The eager `Sticky` assignor needs the member's previous assignment. Those partitions
+            // were just revoked, so take them from `last` instead of `owned`.
             let (owned, generation) = match assignor {
                 Assignor::Sticky => (&self.last.0, self.last.1),
                 _ => (&self.owned, self.last.1),

@@ -99,7 +99,8 @@ impl Membership {
         let Ok(assigned) = protocol::decode_assignment(&response.assignment) else {
             return self.fail(ResponseError::InconsistentGroupProtocol, out);
         };
-        // The leader may have used an older subscription, so the assignment is taken as is.
+        // Accept the assignment without checking it against the current subscription: the group
+        // leader may have computed it from an older one.
         self.stage = Stage::Synced(assigned.into_iter().collect());
         self.heartbeat_at = now.monotonic_ms.saturating_add(self.config.heartbeat_interval_ms);
     }
@@ -165,7 +166,8 @@ impl Membership {
             E::CoordinatorNotAvailable | E::NotCoordinator => self.retry_join(now, true, out),
             E::RebalanceInProgress => {
                 self.retry_join(now, false, out);
-                // The membership changed, and the next generation is already forming.
+                // Rejoin without a backoff: the group's membership changed, and its next generation
+                // is already forming.
                 self.retry_at = now.monotonic_ms;
             }
             E::UnknownServerError => self.retry_join(now, false, out),
@@ -185,7 +187,8 @@ impl Membership {
 
     fn fail(&mut self, error: ResponseError, out: &mut Outputs) {
         self.failed = true;
-        // The coordinator would no longer accept this member's requests.
+        // Drop the generation and any rebalance in progress: the coordinator would no longer accept
+        // this member's requests.
         self.stage = Stage::Idle;
         self.generation = -1;
         self.is_leader = false;

@@ -95,7 +95,8 @@ impl World {
         std::mem::take(&mut self.out)
     }
 
-    /// Joins as a follower and is assigned `indexes`. Stops where the application must poll.
+    /// Joins the group as a member other than its leader, and receives the partitions `indexes` in
+    /// the SyncGroup response. The assignment is not applied until the application polls.
     #[track_caller]
     fn follows(&mut self, id: u64, generation: i32, assignor: Assignor, indexes: &[i32]) {
         let out = self.joined(id, &joined(generation, "other", assignor));
@@ -172,7 +173,8 @@ fn a_cooperative_member_gives_up_only_what_goes_to_others() {
     let added = set(&[2]);
     assert_eq!(world.given_up(), [Output::Assign { all: set(&[1, 2]), added }]);
     world.member.on_assigned();
-    // The next generation assigns the revoked partition to another member.
+    // The member joins again, so that the next generation can assign the revoked partition to
+    // another member.
     world.joins();
 }
 
@@ -297,7 +299,7 @@ fn a_refusal_that_does_not_pass_is_told_once() {
         assert_eq!(world.joined(id, &refused(error)), [Output::Fatal(error)]);
         assert_eq!(world.poll(), []);
         assert_eq!(world.member.next_deadline(true, 0), None);
-        // A different subscription allows another attempt.
+        // After a fatal error, changing the subscription makes the member try to join again.
         world.member.subscribe(topics(&["u"]));
         world.joins();
     }

@@ -1,4 +1,5 @@
-//! Tests of the accumulator: each rule, and the whole against a broker model.
+//! Tests of the producer's accumulator: each batching and retry rule on its own, and the whole
+//! state machine against a model of a broker.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 mod model;
@@ -51,7 +52,8 @@ impl Bench {
         Self { machine, metadata: metadata(1), now: Tick::at(1_000), out: Vec::new() }
     }
 
-    /// A producer that the leader already knows: its first record has been written.
+    /// A test producer whose first record has been written, so that the leader already has state
+    /// for its producer id.
     fn known() -> Self {
         let mut bench = Self::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
         assert_eq!(sent(&bench.record("first", 9)), [(0, 1, 0)]);
@@ -114,7 +116,8 @@ fn sent(outputs: &Outputs<u32>) -> Vec<(u64, i32, i32)> {
     headers.collect()
 }
 
-/// Each waiter with its offset, or -2 for an error.
+/// The id and offset of each record that completed in `outputs`. The offset is -2 if the record
+/// failed.
 fn results(outputs: &Outputs<u32>) -> Vec<(u32, i64)> {
     let done = outputs.iter().filter_map(|output| match output {
         Output::Done { waiter, result } => {
@@ -160,7 +163,8 @@ fn no_more_is_sent_than_a_leader_remembers_behind_one_without_an_answer() {
     for waiter in 0..7 {
         bench.record("a", waiter);
     }
-    // A new leader may acknowledge these while the old one has not responded.
+    // Requests 3 to 5 are acknowledged before request 1, as can happen after a leader change. No
+    // new batch may be sent yet, or request 1 would drop out of the leader's deduplication window.
     for (request, offset) in [(3, 3), (4, 4), (5, 5)] {
         assert_eq!(sent(&bench.respond(request, 0, offset)), []);
     }
@@ -202,7 +206,8 @@ fn retries_keep_the_order_and_the_sequence() {
     let not_leader = ResponseError::NotLeaderOrFollower.code();
     let outputs = bench.respond(1, not_leader, -1);
     assert_eq!(outputs, [Output::NeedMetadata("t".into())]);
-    // The later batches are then out of order, and wait to be retried in sequence.
+    // The leader rejects the two batches behind the failed one as out of order, so they wait to be
+    // retried in sequence.
     let out_of_order = ResponseError::OutOfOrderSequenceNumber.code();
     assert_eq!(bench.respond(2, out_of_order, -1), []);
     assert_eq!(bench.respond(3, out_of_order, -1), []);

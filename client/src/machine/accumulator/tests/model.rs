@@ -209,8 +209,8 @@ fn each_once_and_in_order(seed: u64) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// A batch is written, its response is lost, and its retry is rejected. Later batches must not push
-/// it out of the leader's deduplication window.
+/// With this seed, a batch is written, its response is lost, and its retry is rejected. Later
+/// batches must not push that batch out of the leader's deduplication window.
 #[test]
 fn nothing_new_goes_behind_a_batch_that_is_sent_again() {
     each_once_and_in_order(17_644_865_285_686_606_902).unwrap();

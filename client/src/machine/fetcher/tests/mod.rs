@@ -169,7 +169,8 @@ fn a_partition_begins_where_the_policy_says() {
         assert_eq!(fetcher.position(&tp(0)).map(|p| p.offset), Some(Offset(7)));
         assert_eq!(the_fetch(&poll(&mut fetcher, 1_003, &leaders)).1, [(0, 7)]);
     }
-    // No record is that recent, so start at the end.
+    // No record is as recent as the reset policy's duration requires, so the fetcher looks up the
+    // end of the log instead.
     let mut fetcher = fetcher(ResetPolicy::ByDuration(1));
     fetcher.assign(&set(&[0]), false);
     let (id, _) = the_lookup(&poll(&mut fetcher, 1_000, &leaders));
@@ -244,7 +245,8 @@ fn a_partition_that_is_full_is_waited_for() {
     let response = fetched(1, vec![data(0, 0, Some(records(0, 3))), data(1, 0, None)]);
     fetcher.on_fetched(Tick::at(0), *id, &response, &mut Outputs::new());
     fetcher.on_fetched(Tick::at(0), *other, &fetched(1, vec![data(2, 0, None)]), &mut vec![]);
-    // Partition 1 is not fetched alone from broker 1: its long poll would delay partition 0.
+    // Partition 0's buffer is full, so broker 1 gets no fetch at all: a long poll for partition 1
+    // alone would delay the next fetch of partition 0.
     let out = poll(&mut fetcher, 0, &leaders);
     assert!(matches!(&out[..], [Output::Fetch { node: BrokerId(2), .. }]), "{out:?}");
     // A paused partition does not block the others.
@@ -306,7 +308,7 @@ fn a_new_leader_is_asked_whether_the_log_is_the_same() {
         fetcher.on_epoch_ends(Tick::at(102), *id, &epoch_end(0, epoch, end), &mut Outputs::new());
         assert_eq!(the_fetch(&poll(&mut fetcher, 102, &new)).1, [(0, goes_on_at)]);
     }
-    // Without a reset policy, the application gets the error.
+    // Without a reset policy, the log truncation is reported to the application as an error.
     let (mut fetcher, _) = reading(ResetPolicy::None, &old);
     let out = poll(&mut fetcher, 1, &new);
     let [Output::EpochEnds { id, .. }] = &out[..] else { panic!("{out:?}") };
@@ -329,13 +331,13 @@ fn broken_records_are_told_until_the_application_seeks_past_them() {
     let (broken, good) = (Some(bytes.into()), Some(records(0, 2)));
     let response = fetched(3, vec![data(0, 0, broken), data(1, 0, good)]);
     fetcher.on_fetched(Tick::at(0), id, &response, &mut Outputs::new());
-    // The readable records of both partitions come first.
+    // The readable records of both partitions are returned before the corrupt batch is reported.
     assert_eq!(taken(&mut fetcher, 9), [0, 0, 1]);
     for _ in 0..2 {
         let error = fetcher.take(9).unwrap_err();
         assert!(matches!(error, FetchError::Broken { offset: Offset(1), .. }), "{error}");
     }
-    // The other partition is still fetched.
+    // Partition 1, which has no corrupt batch, is still fetched.
     assert_eq!(the_fetch(&poll(&mut fetcher, 0, &leaders)).1, [(1, 2)]);
     assert!(fetcher.seek(&tp(0), Position::at(Offset(2))));
     assert!(taken(&mut fetcher, 9).is_empty());

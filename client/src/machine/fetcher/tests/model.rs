@@ -95,7 +95,8 @@ impl World {
             if leader != node {
                 return data(*index, ResponseError::NotLeaderOrFollower.code(), None);
             }
-            // Whole batches of five records.
+            // The model's log consists of batches of five records. Like a real broker, return whole
+            // batches, starting with the one that contains the fetch offset.
             let base = from - from % 5;
             let batches = (base..(base + count * 5).min(LENGTH)).step_by(5);
             let bytes =
@@ -184,7 +185,8 @@ proptest! {
         for index in 0..PARTITIONS {
             world.step(Step::Pause(index, false));
         }
-        // In the end, all records are consumed.
+        // With all partitions resumed and no more failures, the application must consume every
+        // record.
         for _ in 0..500 {
             world.poll();
             while !world.in_flight.is_empty() {
