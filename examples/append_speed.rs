@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use ottla::{Acks, Batch, Engine, EngineBuilder, EngineError, Partition};
 
 const SINGLES: usize = 20_000;
-/// The number of appends that each follow a pause, during which the CPUs may go to sleep.
+/// The number of appends in the measurement that pauses before each append. The CPUs may go to
+/// sleep during a pause.
 const RESTED: usize = 1_000;
 const REST: Duration = Duration::from_millis(1);
 const BATCHES: usize = 20_000;

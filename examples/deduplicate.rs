@@ -92,7 +92,8 @@ fn main() -> Outcome<()> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("till.db");
     System::new().block_on(async {
-        // With the clock held, no offsets are auto-committed.
+        // `held_clock` stops the engine's clock, so the timer that auto-commits offsets never
+        // fires.
         let engine = Engine::ephemeral().without_listener().held_clock().start().await?;
         let sent = pay(&engine).await?;
         let group = engine.group("cashiers");

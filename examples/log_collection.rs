@@ -79,7 +79,8 @@ async fn collect(directory: &Path, log: &Topic, die_after: usize) -> Outcome<usi
                 let headers = [(END, Some(end.as_bytes()))];
                 batch.push_at(now, Some(name.as_bytes()), Some(line), &headers);
             }
-            // A batch is appended atomically, and the position with it.
+            // A batch is appended atomically, so each line is stored together with its file
+            // position, or not at all.
             log.append(batch).await?;
             *position = *last;
             sent += found.len();

@@ -58,7 +58,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             engine.stop().await;
             return Ok(());
         };
-        // The consumer receives these as they are appended.
+        // kcat, which is already running, receives these two orders as they are appended.
         order(7, "flat white").await??;
         order(4, "cake").await??;
         let read = tokio::task::spawn_blocking(|| reader.wait_with_output()).await??;

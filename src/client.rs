@@ -35,7 +35,8 @@
 //! # }
 //! ```
 
-// This list is the public API. Whatever else `ottla-client` exports is for the broker.
+// This list is the client's public API. Everything else that `ottla-client` exports is only for the
+// broker's own use.
 pub use ottla_client::{
     Acks, Admin, ByteStream, ClientConfig, ClientError, Compression, Consumer, ConsumerConfig,
     ConsumerError, ConsumerRecord, Delivery, FetchError, Header, Identity, IsolationLevel,

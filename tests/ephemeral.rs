@@ -89,7 +89,8 @@ fn a_thousand_engines_leave_nothing_behind() {
         println!("{:?} for {} engines", begun.elapsed(), ENGINES - ENGINES / 4);
         assert_eq!(settled(&before).await, before);
         let grown = resident().saturating_sub(memory);
-        // A single engine takes several times the limit below.
+        // The limit on memory growth below is about 11 KiB per engine. A leaked engine would hold
+        // at least several times that.
         println!("{grown} KiB more");
         assert!(grown < 8 * 1024, "{grown} KiB more after {ENGINES} engines");
 

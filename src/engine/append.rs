@@ -165,8 +165,9 @@ async fn append(
     })
 }
 
-/// Acquires the permits for a batch and puts it into its partition's mailbox. Calls are serialized,
-/// so that a batch waiting for permits is not overtaken.
+/// Takes one of the topic handle's in-flight slots, reserves the batch's size from the memory
+/// budget, and puts the batch into its partition's mailbox. Calls run one at a time, so that a
+/// batch that waits for a slot or for memory is not overtaken.
 async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sent, EngineError> {
     let key = batch.key().map(<[u8]>::to_vec);
     let records = batch.into_records(topic.shared().clock());
@@ -182,7 +183,8 @@ async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sen
     let bytes = records.size();
     let memory = topic.shared().admit(bytes).await?;
     let (sender, receiver) = oneshot::channel();
-    // The permits are held until the append completes, even if the caller is gone.
+    // The reply callback holds the in-flight slot and the memory reservation until the append
+    // completes, even if the caller is gone.
     let reply = ReplyPort::new(move |response| {
         drop((slot, memory));
         drop(sender.send(response));

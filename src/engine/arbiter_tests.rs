@@ -91,7 +91,8 @@ fn the_application_gets_its_turns_while_another_thread_keeps_the_engine_busy() {
             }
         })
         .await;
-        // Many more than one poll per round.
+        // The application's task must have been polled many times in each of the 20 rounds of
+        // appends.
         assert!(turns.get() - begun > 100, "{} polls", turns.get() - begun);
         task.abort();
         assert_eq!(topic.partition(0).latest().await, Ok(Offset(2_001)));
@@ -179,7 +180,7 @@ fn an_actor_that_panics_is_started_again_and_the_application_lives_on() {
         let (turns, task) = count_turns();
         for (moment, value) in [(Moment::Before, "b"), (Moment::After, "c")] {
             fault::panic_next("partition falls-0", moment);
-            // The append that hits the fault may or may not be written.
+            // The append that triggers the injected panic may or may not be written.
             _ = topic.append(Batch::value("met")).await;
             while let Err(error) = topic.append(Batch::value(value)).await {
                 assert!(error.is_retriable(), "{error}");
@@ -229,7 +230,8 @@ fn what_it_keeps_is_there_at_the_next_start_in_order_or_not() {
         assert!(directory.path().join(".kafka_cleanshutdown").exists());
         let engine = start().await.expect("started");
         engine.topic("t").append(Batch::value("b")).await.expect("appended");
-        // The arbiter ends before the drop can shut the engine down cleanly.
+        // `engine` is dropped here without `stop`, and the arbiter ends before the background
+        // shutdown can close the logs cleanly.
     });
     assert!(!directory.path().join(".kafka_cleanshutdown").exists());
     on_arbiter(async {

@@ -118,8 +118,8 @@ impl Batch {
         self
     }
 
-    /// Adds a record stamped with the current time or, if the engine's clock is held, with the time
-    /// of its append. A record without a value is a tombstone.
+    /// Adds a record stamped with the current time or, if the engine has a clock that tests can
+    /// advance, with that clock's time at the append. A record without a value is a tombstone.
     pub fn push(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> &mut Self {
         self.add(now().wall_ms, key, value, &[]);
         self

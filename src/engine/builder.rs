@@ -174,7 +174,8 @@ impl EngineBuilder {
         let directory = tempfile::Builder::new().prefix(&prefix).tempdir();
         let directory = directory.map_err(StartError::TemporaryDirectory)?;
         let path = directory.path().display().to_string();
-        // Insert first, so that the test's own `log.dirs` still wins.
+        // Insert at the front: a later value for the same key wins, so the test's own `log.dirs`
+        // overrides this one.
         self.pairs.insert(0, ("log.dirs".to_owned(), path));
         Ok(directory)
     }

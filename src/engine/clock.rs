@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::EngineError;
 use super::shared::Shared;
 
-/// The round trips through all cores after an advance, because work that a timer triggers passes
-/// through other actors.
+/// How many times `advance` waits for every core after moving the clock. Once is not enough,
+/// because work that a timer triggers passes through other actors.
 const ROUNDS: usize = 3;
 
 /// The clock that an engine uses.
@@ -68,7 +68,8 @@ impl Clock {
         clock.advance(duration).await;
         for _ in 0..ROUNDS {
             for core in 0..node.cores.count() {
-                // A stopped core has nothing left to do.
+                // The result is ignored: the call fails only on a stopped core, which has no work
+                // left to wait for.
                 _ = node.cores.call_on(core, || ()).await;
             }
         }

@@ -22,8 +22,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// Runs `test` with two engines whose clocks are held: one on its own thread, one on the test's
-/// arbiter.
+/// Runs `test` with two engines whose clocks move only when the test advances them: one on its own
+/// thread, one on the test's arbiter.
 fn with_held(test: impl AsyncFn(&Engine)) {
     System::new().block_on(async {
         let apart = Engine::ephemeral().without_listener().held_clock();
@@ -60,7 +60,8 @@ fn records_have_the_time_of_the_engine() {
         log.append(own).await.expect("appended");
         let read = log.read(Offset(0)).await.expect("read");
         let times: Vec<i64> = read.records.iter().map(|record| record.timestamp).collect();
-        // One explicit timestamp keeps all timestamps of its batch unchanged.
+        // A batch with one explicit timestamp is not restamped with the engine's clock, so record
+        // "d" keeps its timestamp 7.
         assert_eq!(times[..4], [begun, begun, begun + 2 * 86_400_000, 7]);
     });
 }
@@ -88,7 +89,8 @@ fn a_reader_of_an_older_segment_does_not_wait_for_more() {
         for _ in 0..2 {
             log.append(Batch::value(vec![7; 700_000])).await.expect("appended");
         }
-        // `min_bytes` cannot be reached, and no time passes.
+        // `min_bytes` cannot be reached and the clock stands still, so a read that waited would
+        // never return.
         let options = ReadOptions { min_bytes: 5_000_000, ..ReadOptions::wait(HOUR) };
         let read = log.read_with(Offset(0), options).await.expect("read");
         assert_eq!(read.records.len(), 1);
@@ -250,7 +252,7 @@ fn each_engine_has_a_clock_of_its_own() {
         pass(&held, 8 * DAY).await;
         assert_eq!(logs[0].earliest().await, Ok(Offset(1)));
         assert_eq!(logs[1].earliest().await, Ok(Offset(0)));
-        // A clock that is not held runs by itself.
+        // An ephemeral engine's clock runs by itself unless it was built with `held_clock`.
         tokio::time::sleep(Duration::from_millis(20)).await;
         assert!((20..86_400_000).contains(&(flowing.clock().now_ms() - before)));
         pass(&flowing, 8 * DAY).await;

@@ -214,7 +214,7 @@ impl EphemeralCluster {
     }
 }
 
-/// The network between the nodes, with its partitions.
+/// The network between the nodes, which tracks the links that a test has cut.
 #[derive(Default)]
 struct Net {
     state: Mutex<State>,

@@ -83,7 +83,8 @@ impl EngineError {
     /// Whether the same call may succeed later, by the rules of Kafka's clients.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
-        // Corruption is permanent. Kafka's consumer reports it too, although its code is retriable.
+        // Corruption is permanent, although its error code is retriable. Kafka's consumer also
+        // reports it instead of retrying.
         !matches!(self, Self::Partition(PartitionError::Damaged { .. }))
             && self.code().is_retriable()
     }

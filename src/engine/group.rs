@@ -25,8 +25,9 @@ use uuid::Uuid;
 use super::EngineError;
 use super::shared::Shared;
 
-/// The request versions whose rules the coordinator applies. Later JoinGroup versions make a member
-/// join twice, which only guards against broken connections.
+/// The API versions that in-process group requests claim, which select the coordinator's rules.
+/// JoinGroup uses an older one: later versions make a new member join twice, which only guards
+/// against broken connections.
 const VERSION: i16 = 8;
 const JOIN_VERSION: i16 = 3;
 

@@ -106,7 +106,7 @@ impl Admin {
         let request = Request::List { states: Vec::new(), types: Vec::new() };
         let caller = caller_of(&request);
         let (sender, receiver) = oneshot::channel();
-        // The caller may be gone.
+        // The send result is ignored because the caller may have stopped waiting.
         let done = move |listed| drop(sender.send(listed));
         self.shared().node()?.groups.list(caller, Vec::new(), Vec::new(), done);
         let listed = receiver.await.map_err(|_| EngineError::Stopped)?;

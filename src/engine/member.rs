@@ -34,7 +34,8 @@ use super::{Delivery, EngineError, Group, Partition, ReadOptions, SubscriptionEn
 const SESSION_MS: i32 = 45_000;
 /// The rebalance timeout: how long members may take to finish their work and rejoin.
 const REBALANCE_MS: i32 = 60_000;
-/// How long this member waits for in-flight deliveries, which leaves time to rejoin.
+/// How long this member waits for its subscriber to finish in-flight deliveries. Shorter than the
+/// rebalance timeout, so that there is time left to rejoin.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The heartbeat interval, which is also the offset commit interval.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -183,7 +184,7 @@ impl Membership {
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        // Dropping the task's `Member` notifies the coordinator.
+        // Aborting the task drops its `Member`, which sends LeaveGroup to the coordinator.
         self.task.abort();
     }
 }
@@ -191,7 +192,7 @@ impl Drop for Membership {
 /// The offset at which each partition's next delivery starts.
 type Positions = Arc<Mutex<BTreeMap<TopicPartition, Offset>>>;
 
-/// Why a period of consuming ended.
+/// Why a group member stopped consuming its assigned partitions.
 enum StopReason {
     /// The group is rebalancing.
     Rejoin,
@@ -444,8 +445,8 @@ impl Member {
         Ok(begin)
     }
 
-    /// Commits the offsets delivered since the last commit. Records that cannot be committed are
-    /// redelivered.
+    /// Commits the positions that have advanced since the last commit. If the commit fails, the
+    /// records may be delivered again.
     async fn commit(
         &self,
         positions: &Positions,

@@ -110,7 +110,8 @@ fn the_numbers_are_those_of_the_topics_and_groups() {
         let page = Page::of(&engine).await;
         let records = "kafka_server_brokertopicmetrics_messagesin_total";
         assert_eq!(page.value(&format!("{records}{{topic=\"t\"}}")), 13.0);
-        // Each committed offset is a record too.
+        // The total over all topics also counts the two committed offsets, which are records in
+        // `__consumer_offsets`.
         assert_eq!(page.value(records), 15.0);
         assert_eq!(page.value("ottla_topic_records{topic=\"t\"}"), 13.0);
         assert!(page.value("ottla_topic_log_bytes{topic=\"t\"}") > 0.0);
@@ -148,7 +149,7 @@ fn requests_connections_and_what_is_read_are_counted() {
         let admin = Admin::start(ClientConfig::new(&address)).expect("started");
         let offsets = BTreeMap::from([(0, Offset(0))]);
         engine.group("other").commit("t", &offsets).await.expect("committed");
-        // This group does not exist.
+        // Deleting a group that does not exist produces an error for the metrics to count.
         let request = messages::DeleteGroupsRequest::default()
             .with_groups_names(vec![messages::GroupId("g".into())]);
         admin.ask(Route::Any, request).await.expect("answered");
@@ -308,8 +309,8 @@ fn the_board_and_the_manual_name_what_is_there() {
 #[test]
 fn a_broker_that_waits_for_its_cluster_is_not_ready() {
     System::new().block_on(async {
-        // The voters must be known before any listens, so the ports are fixed. The address is
-        // unique to this process.
+        // The voters' addresses must be configured before any of them listens, so the ports are
+        // fixed. To avoid conflicts, the loopback address is derived from the process id.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let host = format!("127.77.{high}.{low}");
         let starting = Engine::ephemeral()
@@ -343,7 +344,7 @@ fn a_broker_that_waits_for_its_cluster_is_not_ready() {
         assert_eq!(ask("/healthz").await, (200, "alive\n".to_owned()));
         assert!(ask("/metrics").await.1.contains("\nottla_ready 0\n"));
         starting.abort();
-        // Aborting the start also removes its directory.
+        // Aborting the engine's startup also removes its temporary directory.
         assert!(starting.await.is_err());
     });
 }

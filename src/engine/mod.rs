@@ -12,10 +12,10 @@
 //!
 //! This module holds no broker state: every call is one message to the actor that owns the state.
 //!
-//! Appends take the same memory permits as requests, and a `Topic` has the same in-flight limit as
-//! a connection. A batch built in this process (`BuiltBatch`) is not validated or checksummed
-//! again. A subscription runs one task per partition, which reads on once the actor has handled the
-//! previous `Delivery`.
+//! Appends reserve bytes from the same memory budget as network requests, and a `Topic` has the
+//! same in-flight limit as a connection. A batch built in this process (`BuiltBatch`) is not
+//! validated or checksummed again. A subscription runs one task per partition, which reads again
+//! once the subscribing actor has handled the previous `Delivery`.
 
 mod admin;
 mod append;
@@ -94,7 +94,7 @@ pub use topic::{Partition, Topic};
 /// ```
 pub struct Engine {
     shared: Arc<Shared>,
-    /// `None` once shutdown has begun.
+    /// The broker and its temporary directory; `None` once shutdown has begun.
     running: Option<Running>,
 }
 
@@ -235,8 +235,8 @@ impl Engine {
         self.running.as_ref().map_or(Duration::ZERO, |running| running.broker.ready_after())
     }
 
-    /// Resolves on a fatal error: all log directories have failed, or the metadata has. The only
-    /// remedy is [`Engine::stop`] and a new start. [`Engine::why_lost`] gives the cause.
+    /// Resolves on a fatal error: all log directories have failed, or the metadata log has failed.
+    /// The only remedy is [`Engine::stop`] and a new start. [`Engine::why_lost`] gives the cause.
     pub async fn lost(&self) {
         if let Some(running) = &self.running {
             running.broker.fatal_error().await;

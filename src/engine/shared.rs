@@ -17,7 +17,7 @@ use super::EngineError;
 pub(super) struct Shared {
     node: Arc<Node>,
     stopped: AtomicBool,
-    /// When offsets were last committed by a non-member of their group.
+    /// Rate-limits the log line for offset commits by non-members of a group.
     pub(super) set_by_hand: ManualCommitLimiter,
 }
 
@@ -44,8 +44,8 @@ impl Shared {
         }
     }
 
-    /// Waits for a memory permit for a request of `bytes`, under the same limits as network
-    /// requests.
+    /// Reserves `bytes` from the broker's memory budget, waiting if necessary, under the same
+    /// limits as network requests.
     pub(super) async fn admit(&self, bytes: usize) -> Result<MemoryPermit, EngineError> {
         let node = self.node()?;
         let limit = usize::try_from(node.settings.socket_request_max_bytes).unwrap_or(0);

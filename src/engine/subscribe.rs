@@ -290,7 +290,8 @@ impl Drop for Subscription {
 /// The state shared by the tasks of one subscription.
 struct Pump {
     topic: Topic,
-    /// Shared rather than cloned, because each clone of a recipient raises the mailbox's capacity.
+    /// The subscribing actor. It is shared through an `Arc` rather than cloned, because each clone
+    /// of a `Recipient` raises the capacity of the actor's mailbox.
     subscriber: Arc<Recipient<Delivery>>,
     positions: Positions,
 }

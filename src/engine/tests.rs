@@ -112,7 +112,7 @@ fn a_key_has_its_partition() {
 fn appends_keep_the_order_in_which_they_began() {
     with_engine(async |engine| {
         let partition = engine.topic("t").partition(0);
-        // More appends than a handle may have in flight.
+        // Start more appends than one `Topic` handle may have in flight, so that some must queue.
         let tasks: Vec<_> = (0..500)
             .map(|n: i64| actix::spawn(partition.append(Batch::value(n.to_string()))))
             .collect();
@@ -248,7 +248,7 @@ impl Handler<Delivery> for Slow {
 
     fn handle(&mut self, delivery: Delivery, _: &mut Context<Self>) -> Self::Result {
         let (done, is_done) = oneshot::channel();
-        // The test may have stopped listening.
+        // The send result is ignored because the test may have dropped the receiver.
         drop(self.seen.send((delivery, done)));
         Box::pin(async move { drop(is_done.await) })
     }
@@ -298,7 +298,7 @@ impl Handler<Delivery> for Fragile {
     fn handle(&mut self, delivery: Delivery, _: &mut Context<Self>) {
         let fatal = |record: &Record| record.value.as_deref() == Some(b"panic");
         assert!(!delivery.records.iter().any(fatal), "deliberate panic");
-        // The test may have stopped listening.
+        // The send result is ignored because the test may have dropped the receiver.
         drop(self.0.send(delivery));
     }
 }
@@ -411,7 +411,7 @@ impl Handler<Delivery> for Quick {
     type Result = ();
 
     fn handle(&mut self, delivery: Delivery, _: &mut Context<Self>) {
-        // The test may have stopped listening.
+        // The send result is ignored because the test may have dropped the receiver.
         drop(self.0.send(delivery));
     }
 }

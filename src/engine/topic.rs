@@ -50,7 +50,8 @@ struct Inner {
     shared: Arc<Shared>,
     name: TopicName,
     in_flight: Arc<Semaphore>,
-    /// Held from acquiring permits until sending, which keeps appends in order.
+    /// An append holds this lock from before it waits for an in-flight slot and memory until it is
+    /// sent to its partition, which keeps appends in order.
     gate: Mutex<()>,
     turn: AtomicUsize,
 }

@@ -1,5 +1,5 @@
 //! Programs that use the public API, in one test executable: the examples, which assert what they
-//! show, and programs written against the releases.
+//! show, and programs written against released versions of this crate.
 
 mod released_cluster_program;
 mod released_program;

@@ -41,13 +41,14 @@ impl Display for Address {
 }
 
 /// Rate-limits the log line for offset commits by non-members of a group, which some clients make
-/// constantly. Holds the time of the last such commit in monotonic milliseconds plus 1; 0 means
-/// never.
+/// constantly. Holds the time of the last such commit in monotonic milliseconds, plus 1 so that 0
+/// can mean "never".
 #[derive(Debug, Default)]
 pub struct ManualCommitLimiter(AtomicU64);
 
 impl ManualCommitLimiter {
-    /// Records a commit at `now_ms`. Returns true if there was none in the last minute.
+    /// Records an offset commit by a non-member of the group at `now_ms`. Returns true if there was
+    /// no such commit in the last minute.
     pub fn should_log(&self, now_ms: u64) -> bool {
         let before_ms = self.0.swap(now_ms + 1, Ordering::Relaxed);
         before_ms == 0 || now_ms.saturating_sub(before_ms) > 60_000

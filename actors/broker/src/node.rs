@@ -34,7 +34,7 @@ pub struct Node {
     pub dynamic: Arc<ArcSwap<Settings>>,
     /// The cluster metadata: immutable, replaced atomically.
     pub image: Arc<ArcSwap<MetadataImage>>,
-    /// The arbiters.
+    /// The cores: the actix arbiters that the broker's actors run on.
     pub cores: Arc<Cores>,
     /// The supervisor, which starts and restarts actors.
     pub supervisor: Supervisor,
@@ -73,8 +73,8 @@ impl Node {
         request: Request,
         done: impl FnOnce(Response) + Send + 'static,
     ) {
-        // A broker that may have been fenced does not know what another coordinator has stored
-        // since.
+        // A broker that is out of touch with the controller may have been fenced, and another
+        // broker may have become the group's coordinator and stored newer state.
         if self.controller.cluster().is_some_and(|cluster| !cluster.is_in_touch()) {
             return done(request.error_response(ResponseError::NotCoordinator));
         }

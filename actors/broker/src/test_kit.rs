@@ -1,4 +1,4 @@
-//! A node for tests: real cores, an empty image, no controller.
+//! A `Node` for tests: real cores (actix arbiters), an empty metadata image, no controller.
 
 use std::sync::{Arc, OnceLock};
 

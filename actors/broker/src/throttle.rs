@@ -1,11 +1,14 @@
-//! How fast replicas that are not in sync may be copied, where somebody has set that (KIP-73).
+//! Replication throttling (KIP-73): limits how fast out-of-sync replicas are copied, if a rate is
+//! configured.
 //!
-//! `leader.replication.throttled.rate` and `follower.replication.throttled.rate` are bytes a second
-//! of a broker. They count for what the settings of a topic name:
-//! `leader.replication.throttled.replicas` and its counterpart are `*`, or pairs of a partition and
-//! a broker. Replicas in sync are never held up: producers wait for them.
+//! `leader.replication.throttled.rate` and `follower.replication.throttled.rate` are in bytes per
+//! second per broker. They apply to the replicas listed in the topic settings
+//! `leader.replication.throttled.replicas` and `follower.replication.throttled.replicas`, which
+//! hold `*` or `partition:broker` pairs. In-sync replicas are never throttled, because producers
+//! wait for them.
 //!
-//! `replica.alter.log.dirs.io.max.bytes.per.second` does the same for copies between directories.
+//! `replica.alter.log.dirs.io.max.bytes.per.second` throttles copies between the log directories of
+//! one broker.
 
 use std::time::Duration;
 
@@ -14,17 +17,18 @@ use ottla_runtime::monotonic_ms;
 use ottla_wire::base::{BrokerId, TopicPartition};
 use parking_lot::{Mutex, MutexGuard};
 
-/// Who is held up.
+/// The kind of replication traffic that is throttled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Leader,
     Follower,
-    /// Copies between the log directories of one broker, of whatever topic.
+    /// Copies between the log directories of one broker, for all topics.
     Directories,
 }
 
 impl Side {
-    /// The settings of the broker and of the topic.
+    /// Returns the keys of two settings: the broker's throttle rate, and the topic's list of
+    /// throttled replicas.
     fn keys(self) -> (&'static str, &'static str) {
         match self {
             Self::Leader => {
@@ -38,7 +42,7 @@ impl Side {
     }
 }
 
-/// What one broker has copied beyond its rate.
+/// Tracks how many bytes one broker has copied in excess of its throttle rate.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     side: Side,
@@ -51,7 +55,7 @@ struct Ahead {
     at_ms: u64,
 }
 
-/// The rate in force now.
+/// A throttle together with its currently configured rate, in bytes per second.
 pub(crate) struct Limit<'a> {
     throttle: &'a Throttle,
     image: &'a MetadataImage,
@@ -64,7 +68,7 @@ impl Throttle {
         Self { side, ahead: Mutex::default() }
     }
 
-    /// What `broker` has to keep to; none if nobody has set a rate.
+    /// Returns the rate limit for `broker`, or `None` if no rate is configured.
     pub(crate) fn limit<'a>(
         &'a self,
         image: &'a MetadataImage,
@@ -73,13 +77,13 @@ impl Throttle {
         let of = |resource| image.config(&resource)?.get(self.side.keys().0)?.parse::<f64>().ok();
         let own = of(ConfigResource::broker(broker));
         let rate = own.or_else(|| of(ConfigResource::all_brokers()))?;
-        // one that is set to 0 stops copies until it is changed
+        // A rate of 0 is a valid limit: it stops throttled copying until the rate is changed.
         Some(Limit { throttle: self, image, broker, rate })
     }
 }
 
 impl Limit<'_> {
-    /// Whether a partition's settings name it for this broker.
+    /// Whether the topic's settings list this broker's replica of `partition` as throttled.
     pub(crate) fn covers(&self, partition: &TopicPartition) -> bool {
         let config = self.image.config(&ConfigResource::topic(&partition.topic));
         let listed = config.and_then(|config| config.get(self.throttle.side.keys().1));
@@ -92,21 +96,24 @@ impl Limit<'_> {
         listed.is_some_and(|listed| listed.split(',').any(names))
     }
 
-    /// How long copies have to wait, if they have to.
+    /// Returns how long throttled copying must pause before checking again, or `None` if it may
+    /// proceed.
     pub(crate) fn wait(&self) -> Option<Duration> {
         const LOOK_AGAIN: f64 = 1.0;
         let seconds = (self.settled().bytes / self.rate).min(LOOK_AGAIN);
-        // without a rate there is nothing to divide by, and nothing to copy
+        // A rate of 0 allows no copying and makes the division meaningless, so wait for the longest
+        // pause.
         let seconds = if self.rate > 0.0 { seconds } else { LOOK_AGAIN };
         (seconds > 0.0).then(|| Duration::from_secs_f64(seconds.max(0.001)))
     }
 
-    /// So many bytes were copied.
+    /// Counts `bytes` that were copied against the throttle rate.
     pub(crate) fn spend(&self, bytes: usize) {
         self.settled().bytes += bytes as f64;
     }
 
-    /// What is left of what was copied beyond the rate.
+    /// Locks and returns the count of excess bytes, after subtracting what the rate has allowed
+    /// since the last call.
     fn settled(&self) -> MutexGuard<'_, Ahead> {
         let now_ms = monotonic_ms();
         let mut ahead = self.throttle.ahead.lock();

@@ -23,8 +23,8 @@ use super::StartError;
 use crate::controller::{Drafts, Introduction};
 use crate::storage::free_space_rules;
 
-/// A safety margin for producer ids that may have been allocated but appear in no file that was
-/// read.
+/// Added to the highest known producer id when lost metadata is rebuilt, because higher ids may
+/// have been allocated but appear in no file that was read.
 const PRODUCER_ID_MARGIN: i64 = 1_000_000;
 
 /// Open log directories and the cluster they belong to.
@@ -38,15 +38,18 @@ pub(super) struct Opened {
     pub(super) metadata_dir: PathBuf,
     /// Log directories that are permanently lost.
     pub(super) lost_dirs: BTreeSet<Uuid>,
-    /// Whether there was no metadata and all configured log directories could be opened.
+    /// Whether the node starts without metadata and could open all of its configured log
+    /// directories.
     pub(super) is_fresh_start: bool,
-    /// State that is missing from the metadata and must be imported into it again.
+    /// State found on disk, such as topics, that is missing from the metadata and must be imported
+    /// into it again.
     pub(super) imported: Option<MetadataImport>,
     /// The metadata image as of the last shutdown.
     pub(super) last_image: Arc<MetadataImage>,
 }
 
-/// The results of discovery, before the log directories are opened.
+/// What the node found out about its cluster, from its disks or from other nodes, before opening
+/// the log directories.
 #[derive(Default)]
 pub(super) struct Discovered {
     /// The scan of the log directories, if one was made and it identifies this node's cluster.
@@ -75,9 +78,9 @@ pub fn startup_settings(settings: &Settings) -> StartupSettings {
     }
 }
 
-/// Scans the log directories and returns the result if it identifies this node's cluster. A node
-/// that stopped before it replicated any metadata also has a metadata log, but must run discovery
-/// again.
+/// Scans the log directories and returns the result if it identifies this node's cluster. A
+/// metadata log alone is not enough: a node that stopped before it replicated any metadata has one
+/// too, but must ask the other nodes for the cluster again.
 ///
 /// # Errors
 /// The directories cannot be read.
@@ -127,7 +130,8 @@ fn open_blocking(
     let has_begun = cluster.as_ref().is_some_and(|it| it.has_begun);
     let wanted = settings.ottla_cluster_id.clone().or(cluster.map(|it| it.cluster));
     if is_open && wanted.is_some() && wanted != known {
-        // Clear the owner of all directories first, so that a crash cannot leave two cluster ids.
+        // The node has no data yet and switches to another cluster id. Remove the old id from all
+        // directories first, so that a crash cannot leave directories with different ids.
         for dir in scan.dirs.iter().filter(|dir| dir.meta.is_some()) {
             LogDir::disown(&**disk, &dir.path).map_err(StartError::LogDir)?;
         }
@@ -154,7 +158,8 @@ fn open_blocking(
             }
             // A broker cannot run without its metadata directory.
             Err(error) if *path == plan.metadata_dir => return Err(StartError::LogDir(error)),
-            // A joining node reports its lost logs only once, and they may be in this directory.
+            // A node that joins a cluster reports only once which of its logs are lost. It cannot
+            // tell without this directory, which may hold some of them.
             Err(error) if joins => {
                 tracing::error!("all log directories must be usable for a node to join a cluster");
                 return Err(StartError::LogDir(error));
@@ -274,7 +279,8 @@ fn apply_plan(
     warn_about(plan.recreate.iter().collect(), "logs are missing and were recreated empty");
     let notes = notes(disk, seen, dirs);
     for dir in dirs {
-        // The notes only improve later error messages, so a failure does not stop the startup.
+        // The recorded directory locations only improve later error messages, so a failure to write
+        // them does not stop the startup.
         if let Err(error) = write_dir_locations(&*dir.env().disk, dir.path(), &notes) {
             tracing::warn!(%error, "cannot record the locations of the log directories");
         }

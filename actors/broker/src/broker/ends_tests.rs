@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const ACTORS: [(&str, Remaining); 8] = [
     ("controller", Remaining::Nothing),
     ("replica manager", Remaining::Nothing),
-    // This is the only log directory.
+    // A failed storage actor is fatal here because the test broker has only one log directory.
     ("storage", Remaining::Nothing),
     ("partition t-0", Remaining::AllBut("t")),
     ("partition __consumer_offsets-0", Remaining::All),
@@ -105,7 +105,7 @@ async fn greet(broker: &Broker) -> std::io::Result<()> {
 }
 
 /// Sends one request of each kind, so that every actor is polled. Returns true if all succeeded,
-/// except those that must be rejected.
+/// except for an append to the topic `but`, which must be rejected.
 async fn works(broker: &Broker, but: Option<&str>) -> bool {
     let node = broker.node();
     let name = format!("n{}", new_id().simple());
@@ -122,7 +122,7 @@ async fn works(broker: &Broker, but: Option<&str>) -> bool {
         in_time("ListGroups", answer).await
     };
     let greeted = greet(broker).await;
-    // Group clients are covered by the group tests.
+    // These two results are ignored: the group tests check what group clients see.
     _ = (to_groups, listed);
     appended == expected && created.is_ok() && to_new.is_ok() && greeted.is_ok()
 }

@@ -79,7 +79,8 @@ impl fmt::Display for StartError {
 
 impl StartError {
     /// Returns the key of the setting that caused the error, if any; `settings` are those of the
-    /// startup. For a derived value, returns the key that the user actually set.
+    /// startup. If that setting's value was derived from another setting, returns the key that the
+    /// user actually set.
     #[must_use]
     pub fn key(&self, settings: &Settings) -> Option<String> {
         let key = match self {
@@ -93,7 +94,8 @@ impl StartError {
         };
         let of_port = matches!(self, Self::Listen { source, .. } if is_about_port(source));
         let mut key = key.to_owned();
-        // A listener may be derived from separate host and port keys, listed in that order.
+        // A listener may be derived from separate host and port keys. `causes` lists the host key
+        // first and the port key last.
         let follows_from = |key: &str| {
             let causes = settings.values().causes(key);
             if of_port { causes.last() } else { causes.first() }
@@ -162,7 +164,8 @@ fn advice(listener: &str, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
             let another = match (key_of_listener(listener), listener.split_once("://")) {
-                // One of several listeners: an override would have to repeat all of them.
+                // This is one of several listeners, so do not suggest `--override`: it would have
+                // to repeat all of them.
                 ("listeners", Some((name, _))) if name != "PLAINTEXT" => {
                     format!("another port for {name} in listeners")
                 }

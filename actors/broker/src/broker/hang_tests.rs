@@ -60,7 +60,8 @@ fn a_leader_whose_disk_hangs_gives_way_and_is_back_when_it_thaws() {
         let admin = Admin::start(ClientConfig::new(&address)).unwrap();
         let topic = NewTopic { assignments: vec![vec![2, 1, 3]; 2], ..NewTopic::new(TOPIC, -1) };
         assert_eq!(admin.create_topics(&[topic], false).await.unwrap()[0].1, Ok(()));
-        // Avoid the control core: a hang there would stop the heartbeats even without a watchdog.
+        // Use the partition on core 1. A hang on core 0, the control core, would stop the broker's
+        // heartbeats even without the watchdog that detects hung cores.
         let mut both = (0..2).map(|index| TopicPartition::new(TOPIC, index));
         let core = |at: &TopicPartition| second.node.partitions.route(at).map(|route| route.core);
         until("both partitions are started", || both.clone().all(|at| core(&at).is_some())).await;

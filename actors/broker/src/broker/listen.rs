@@ -29,7 +29,8 @@ pub(super) struct Bound {
 /// The first listener that cannot be bound.
 pub(super) async fn bind_all(settings: &Settings) -> Result<Bound, StartError> {
     let Bound { mut sockets, mut listeners } = open(&settings.listeners, settings).await?;
-    // Spare ports are optional: another broker may already be using them.
+    // Spare listeners, which serve a configured listener on an additional port, are optional:
+    // another broker may already be using that port.
     if let Ok(Bound { sockets: spare, listeners: known }) =
         open(&settings.spare_listeners, settings).await
     {
@@ -162,8 +163,8 @@ pub(super) fn rules(settings: &Settings) -> ConnectionRules {
     }
 }
 
-/// Buffer sizes that are not set are left to the kernel's auto-tuning; Kafka's default of 100 KiB
-/// would throttle distant consumers.
+/// Returns the options for listener sockets. Buffer sizes that are not configured are left to the
+/// kernel's auto-tuning; Kafka's default of 100 KiB would throttle distant consumers.
 fn socket_options(settings: &Settings) -> SocketOptions {
     let buffer = |key: &str, bytes: i32| match settings.layer(key) {
         Layer::Default => None,
@@ -184,7 +185,7 @@ async fn bind_one(
     if configured.host.is_empty() {
         let every = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
         return match bind(every, options) {
-            // This machine has no IPv6.
+            // Assume that this machine has no IPv6, and fall back to IPv4.
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
                 bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)), options)
             }

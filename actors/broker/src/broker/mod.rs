@@ -88,7 +88,7 @@ impl Broker {
     /// system.
     ///
     /// # Errors
-    /// The cause of the failed startup, with advice.
+    /// Returns the cause of the failed startup, with advice for the operator.
     pub async fn start(settings: Arc<Settings>, disk: Arc<dyn Disk>) -> Result<Self, StartError> {
         Self::start_with_options(settings, disk, StartOptions::default()).await
     }
@@ -97,7 +97,7 @@ impl Broker {
     /// running actix system.
     ///
     /// # Errors
-    /// The cause of the failed startup, with advice.
+    /// Returns the cause of the failed startup, with advice for the operator.
     pub async fn start_with_options(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
@@ -110,7 +110,7 @@ impl Broker {
     /// cluster through `transport`.
     ///
     /// # Errors
-    /// The cause of the failed startup, with advice.
+    /// Returns the cause of the failed startup, with advice for the operator.
     pub async fn start_with_transport(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
@@ -127,8 +127,8 @@ impl Broker {
     }
 
     /// Makes one startup attempt. Returns `None` if, while waiting to bootstrap a cluster, the node
-    /// met a voter that already has a cluster or a cluster id: it must then start again and join
-    /// that.
+    /// met a voter that already has a cluster or a cluster id: the node must then start again and
+    /// join that voter's cluster.
     async fn start_once(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
@@ -151,8 +151,8 @@ impl Broker {
         if let Some(metrics) = metrics.as_ref().filter(|_| settings.quorum.is_some()) {
             metrics.enter(Phase::Starting("discovering the cluster"));
         }
-        // The controller listener stays closed during discovery, so that two discovering nodes
-        // never wait for each other.
+        // The controller listener stays closed while this node looks for a cluster to join, so that
+        // two nodes that are both looking never wait for each other.
         let found = find_cluster(&settings, &disk, &transport).await?;
         let controllers = listen::bind_controllers(&settings).await?;
         let access = ClusterAccess { found, controllers, transport, wires: None };
@@ -164,7 +164,7 @@ impl Broker {
     /// connects through the simulated network `wires`.
     ///
     /// # Errors
-    /// The cause of the failed startup, with advice.
+    /// Returns the cause of the failed startup, with advice for the operator.
     pub async fn start_without_sockets(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
@@ -216,8 +216,8 @@ impl Broker {
         listeners.dedup_by(|spare, first| spare.name == first.name);
         // This is the only place that sets the listeners, so it cannot fail.
         drop(node.listeners.set(listeners));
-        // Open the controller listener first: other nodes may need this one before it has the
-        // metadata.
+        // Open the controller listener first: other nodes may need this node for their quorum
+        // before it has the metadata itself.
         let (mut controllers, mut wires) = (None, None);
         if let Some(access) = access {
             wires = access.wires;
@@ -275,7 +275,7 @@ impl Broker {
         Ok(Some(Self { node, server, controllers, metrics, ready_after: started_at.elapsed() }))
     }
 
-    /// The broker's node.
+    /// The handles of this broker's actors and shared state.
     #[must_use]
     pub fn node(&self) -> &Arc<Node> {
         &self.node
@@ -455,7 +455,7 @@ async fn stop_cores(node: &Node) {
     node.cores.stop().await;
 }
 
-/// Where the cores run.
+/// Where the broker's actors run: on this many threads of their own, or on the caller's arbiter.
 #[derive(Clone, Copy)]
 enum CorePlacement {
     Threads(usize),
@@ -495,8 +495,8 @@ fn make_node(
         Arc::new(RequestCounts::new(cores.count()))
     });
     let mut options = StorageOptions::from_settings(&settings);
-    // Half of the file descriptors are left for connections, indexes and fsyncs; see
-    // `listen::rules`.
+    // Log files may use half of the file descriptors. The rest are left for connections, indexes
+    // and fsyncs; see `listen::rules`.
     options.open_files = files / 2;
     let broker_id = BrokerId(settings.node_id);
     let slots = settings.max_incremental_fetch_session_cache_slots;

@@ -21,8 +21,8 @@ use super::messages::{GroupCall, Resign, ResponsePort, ScanGroups, TopicsDeleted
 use super::offsets_partition::OffsetsPartition;
 use crate::partition::Partitions;
 
-/// A coordinator's mailbox capacity. A connection has one request in flight, which sends at most a
-/// small window of calls at a time, so it takes hundreds of connections to fill it.
+/// A coordinator's mailbox capacity. A connection has one group request in flight, which sends only
+/// a few calls to coordinators at a time, so it takes hundreds of connections to fill the mailbox.
 const MAILBOX: usize = 16_384;
 
 /// The result of listing groups.
@@ -68,7 +68,8 @@ impl GroupsHandle {
         self.start(supervisor, settings, index, Arc::new(log));
     }
 
-    /// Starts a coordinator over any log.
+    /// Starts the coordinator for partition `index` of `__consumer_offsets` over the given `log`,
+    /// unless it is already running.
     pub(super) fn start(
         &self,
         supervisor: &Supervisor,
@@ -172,7 +173,7 @@ impl GroupsHandle {
 
     /// Lists the groups of every coordinator, filtered by `states` and `types` if those are not
     /// empty. Fails if a coordinator is still loading, since the list would be incomplete; a
-    /// coordinator that has moved away is skipped.
+    /// coordinator whose partition this broker no longer leads is skipped.
     pub fn list(
         &self,
         caller: Caller,
@@ -231,7 +232,8 @@ impl GroupsHandle {
     }
 }
 
-/// Merges the ListGroups responses of all coordinators, skipping those that have moved away.
+/// Merges the ListGroups responses of all coordinators, skipping those whose partition this broker
+/// no longer leads.
 pub(crate) fn merge_listings(responses: Vec<Option<Response>>) -> ListResult {
     let mut groups = Vec::new();
     for response in responses {

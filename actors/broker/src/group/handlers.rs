@@ -1,4 +1,5 @@
-//! One handler per message: translate it, call the state machine, apply its outputs.
+//! The group coordinator's message handlers: each translates its message, calls the state machine
+//! and applies the outputs.
 
 use actix::{ActorContext, Context, Handler};
 use ottla_coordinator::group::{AppendFailure, Call, Outputs, Waiter};
@@ -53,7 +54,7 @@ impl Handler<TopicsDeleted> for GroupCoordinatorActor {
     }
 }
 
-/// The maximum number of groups and offsets visited per page.
+/// The maximum number of groups and offsets visited for one `ScanGroups` reply.
 const SCAN_PAGE_SIZE: usize = 1_000;
 
 impl Handler<ScanGroups> for GroupCoordinatorActor {

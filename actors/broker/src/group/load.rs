@@ -14,14 +14,14 @@ use super::{GroupCoordinatorActor, LogBatch};
 /// The backoff after a failed read; the partition is probably starting or restarting.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The number of reads for which an unknown partition is not logged, since its log may still be
-/// being created.
+/// How many failed reads may report an unknown partition before that is logged as an error. The
+/// partition's log may still be being created.
 const QUIET_READS: u32 = 50;
 
 /// The number of skipped records and batches that are logged individually; the rest are counted.
 const MAX_LOGGED_SKIPS: u64 = 100;
 
-/// The progress of loading.
+/// A coordinator's progress in replaying its log.
 #[derive(Debug, Default)]
 pub(super) struct Loading {
     /// The log start offset when loading began; `None` before the first read.
@@ -91,7 +91,8 @@ impl GroupCoordinatorActor {
         from: Offset,
         error: ResponseError,
     ) {
-        // A partition that is still opening returns NOT_LEADER_OR_FOLLOWER.
+        // A partition that is still opening its log returns NOT_LEADER_OR_FOLLOWER, so that error
+        // does not count as a failed read.
         if error != ResponseError::NotLeaderOrFollower {
             self.machine.on_log_read(false);
             self.loading.failed_reads = self.loading.failed_reads.saturating_add(1);

@@ -1,8 +1,9 @@
 //! Consumer groups: one coordinator actor for each partition of `__consumer_offsets`.
 //!
-//! The unit is the partition because the log is: every decision of a coordinator becomes a record
-//! there, one log gives one order, and loading it restores all of its groups at once. A single
-//! group has no log to recover from, and thousands of groups would be thousands of actors.
+//! There is one actor per partition, not per group, because the partition is the log: every
+//! decision of a coordinator becomes a record there, one log gives one order, and loading it
+//! restores all of its groups at once. A single group has no log to recover from, and thousands of
+//! groups would be thousands of actors.
 //!
 //! [`GroupsHandle`] finds the coordinator of a group; [`GroupCoordinatorActor`] carries out what
 //! `ottla_coordinator::group` decides.
@@ -53,8 +54,8 @@ pub(crate) struct GroupCoordinatorActor {
 }
 
 impl GroupCoordinatorActor {
-    /// Creates a coordinator over `log` that accounts its members' memory in `held`. It starts
-    /// loading as soon as it is started.
+    /// Creates a coordinator over `log`. The memory that its group members use is counted in
+    /// `held`. The coordinator loads the log as soon as the actor starts.
     pub(crate) fn new(
         partition: i32,
         log: Arc<dyn OffsetsLog>,

@@ -62,7 +62,8 @@ impl OffsetsLog for OffsetsPartition {
         let partition = self.partition.clone();
         let reply = ReplyPort::new(move |done: Result<Offset, PartitionError>| match done {
             Ok(start) => tracing::debug!(%partition, %start, "trimmed the offsets log"),
-            // The log keeps its size until the next rewrite.
+            // The log just keeps its size until the coordinator next rewrites its state and trims
+            // again.
             Err(refusal) => tracing::warn!(%partition, %refusal, "cannot trim the offsets log"),
         });
         self.partitions.send(&self.partition, TrimLog { before, reply });

@@ -1,4 +1,5 @@
-//! Applies the state machine's outputs. This is the only code in the module that sends them.
+//! Applies the outputs of the coordinator's state machine. No other code in the module sends its
+//! replies or log writes.
 
 use actix::Context;
 use ottla_coordinator::group::{EncodedRecord, Output, Outputs};

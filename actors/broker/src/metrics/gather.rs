@@ -28,7 +28,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct MetricsSnapshot {
     pub(super) ready: bool,
     pub(super) process: Process,
-    /// The broker's data; `None` while there is no node yet or the broker is stopping.
+    /// The broker's metrics; `None` until startup has created the `Node`, and while the broker is
+    /// stopping.
     pub(super) broker: Option<Broker>,
 }
 
@@ -52,7 +53,8 @@ pub(super) struct Broker {
     pub(super) problem_counts: [usize; PartitionProblem::ALL.len()],
     pub(super) groups: Vec<GroupView>,
     pub(super) lags: Vec<GroupLag>,
-    /// The minimum lag that gets a per-partition series; the topic's sum includes smaller lags too.
+    /// The minimum consumer lag, in records, that gets a per-partition series; the topic's sum
+    /// includes smaller lags too.
     pub(super) min_lag: i64,
     pub(super) dirs: Vec<DirView>,
     pub(super) requests: Vec<(kafka_protocol::messages::ApiKey, HistogramTotals)>,
@@ -64,8 +66,8 @@ pub(super) struct Broker {
     pub(super) memory: (u64, u64, u64),
     pub(super) actors: Vec<KindView>,
     pub(super) actor_failures: Vec<ActorFailure>,
-    /// Per core, in seconds: the total busy time, and the latency of this scrape's probe if it
-    /// responded.
+    /// Per core, in seconds: the total busy time, and how long the core took to run an empty task
+    /// sent by this scrape (`None` on timeout).
     pub(super) cores: Vec<(f64, Option<f64>)>,
     /// Per actor kind, the highest response latency during this scrape, in seconds.
     pub(super) actor_latencies: Vec<(&'static str, f64)>,
@@ -202,18 +204,20 @@ async fn snapshot_broker(monitored: &Monitored, node: &Arc<Node>, lags: &mut Lag
     }
 }
 
-/// The number of unhealthy partitions that can always be listed, regardless of settings.
+/// The minimum cap on the number of unhealthy partitions listed on the metrics page, even if the
+/// configured limit is lower.
 const MIN_LISTED_PROBLEMS: usize = 20;
 
-/// Returns the minimum lag that gets a per-partition series: 0 if there are at most `limit`
-/// entries, otherwise a positive threshold that at most `limit` entries reach.
+/// Returns the minimum consumer lag that gets a per-partition series: 0 if `lags` has at most
+/// `limit` entries, otherwise a positive threshold that at most `limit` entries reach.
 fn min_lag(lags: &[GroupLag], limit: usize) -> i64 {
     if lags.len() <= limit {
         return 0;
     }
     let mut all: Vec<i64> = lags.iter().map(GroupLag::records).collect();
     all.sort_unstable_by(|one, other| other.cmp(one));
-    // Entries that tie with the first excluded one are excluded too.
+    // Set the threshold just above the largest lag that exceeds the limit on entries, so that equal
+    // lags are all excluded.
     all.get(limit).map_or(1, |first_out| first_out + 1)
 }
 
@@ -285,7 +289,8 @@ impl<'a> Hosted<'a> {
         self.logs.push(log);
     }
 
-    /// Adds a partition. Returns its high watermark if this broker leads it.
+    /// Adds a partition to the counts and records its problems. Returns its high watermark if this
+    /// broker leads it.
     fn add(&mut self, view: &PartitionView) -> Option<(TopicPartition, Offset)> {
         self.count += 1;
         let partition = &view.partition;
@@ -329,8 +334,8 @@ impl<'a> Hosted<'a> {
         cluster
     }
 
-    /// Returns the partitions that this broker leads, sorted; empty if it hosts more than `limit`,
-    /// not counting internal topics.
+    /// Returns the data for per-partition series: the non-internal partitions that this broker
+    /// leads, sorted. Empty if the broker hosts more than `limit` non-internal partitions.
     fn lines(&mut self, views: Vec<PartitionView>, limit: usize) -> Vec<PartitionLine> {
         let is_own = |view: &PartitionView| is_internal_topic(&view.partition.topic);
         if self.count > limit + views.iter().filter(|view| is_own(view)).count() {

@@ -40,7 +40,8 @@ impl GroupLag {
     }
 }
 
-/// The state that is cached between scrapes.
+/// What the consumer lag calculation keeps between scrapes: record timestamps and connections to
+/// other brokers.
 #[derive(Default)]
 pub(super) struct Lags {
     /// The timestamps of the records at the committed offsets, in milliseconds since the Unix
@@ -118,7 +119,7 @@ async fn timestamp_at(node: &Node, partition: &TopicPartition, offset: Offset) -
     let read = |fetch_offset| {
         let (reply, response) = ReplyPort::oneshot();
         let request = ReadRequest::at(fetch_offset, Isolation::ReadUncommitted);
-        // The first batch is always returned, whatever its size.
+        // `max_bytes: 1` is enough, because a read always returns the first batch whole.
         node.partitions
             .send(partition, Read { request, max_bytes: 1, allows_follower: false, reply });
         response

@@ -1,8 +1,9 @@
 //! Prometheus metrics and health checks, served over HTTP on a dedicated thread.
 //!
-//! Nothing is precomputed. The rest of the broker counts with relaxed atomics, mostly per core; a
-//! page is built on each scrape from in-memory state and a few queries to actors. A frequent or
-//! slow scraper costs the cores only those queries, one page at a time.
+//! Nothing is precomputed. The rest of the broker counts with relaxed atomics, mostly per core; the
+//! metrics page is built on each scrape from in-memory state and a few queries to actors. Pages are
+//! built one at a time, so a frequent or slow scraper adds no load to the cores beyond those
+//! queries.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -40,7 +41,8 @@ pub(crate) enum Phase {
     Stopping,
 }
 
-/// The parts of the monitored broker that exist so far.
+/// The parts of the monitored broker that have been started so far. The metrics server starts
+/// before them.
 pub(crate) struct Monitored {
     phase: Mutex<Phase>,
     node: OnceLock<Arc<Node>>,
@@ -80,7 +82,7 @@ impl Metrics {
         *self.watched.phase.lock() = phase;
     }
 
-    /// Registers the node once it exists.
+    /// Gives the metrics server the broker's `Node`, once startup has created it.
     pub(crate) fn watch(&self, node: &Arc<Node>) {
         // This is called once per broker, so it cannot fail.
         drop(self.watched.node.set(Arc::clone(node)));

@@ -33,7 +33,8 @@ impl Process {
     }
 }
 
-/// Indexes of the fields after the name in `/proc/PID/stat`: the `proc(5)` number minus three.
+/// Indexes into the fields that follow the process name in `/proc/PID/stat`. Each is the field's
+/// number in `proc(5)` minus three.
 const UTIME: usize = 11;
 const STIME: usize = 12;
 const THREADS: usize = 17;
@@ -54,8 +55,8 @@ fn resident() -> Option<u64> {
     Some(kilobytes * 1024)
 }
 
-/// Linux 6.2 and later report the count as the directory size; on older kernels the entries are
-/// counted.
+/// Returns the number of open file descriptors. Linux 6.2 and later report it as the size of
+/// `/proc/self/fd`; on older kernels the entries are counted.
 fn open_files() -> Option<u64> {
     let size = fs::metadata("/proc/self/fd").ok()?.len();
     if size > 0 {

@@ -1,5 +1,5 @@
-//! Lag data for partitions that are led elsewhere but consumed by groups coordinated here. Their
-//! leaders are queried with ordinary client requests.
+//! Consumer lag data for partitions that other brokers lead but that groups coordinated by this
+//! broker consume. The leaders are queried with ordinary client requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -116,7 +116,8 @@ impl Remote {
             None => connect(node, broker).await?,
         };
         let version = connection.version_within::<R>(versions.min, versions.max)?;
-        // A failed connection is dropped and reopened on the next scrape.
+        // If the call fails, the connection is not put back into the cache, so the next call opens
+        // a new one.
         let response = connection.call(version, request, TIMEOUT).await?;
         self.0.insert(broker, connection);
         Ok(response)

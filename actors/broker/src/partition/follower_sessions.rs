@@ -37,7 +37,7 @@ pub(crate) struct OpenSession {
     epoch: i32,
     /// The per-partition state of the session.
     pub(crate) session: FollowerSession,
-    /// The partitions that have signaled a change.
+    /// The partitions that have signaled a change, such as new records, and must be read again.
     pub(crate) ready: Arc<ReadyPartitions>,
     /// Whether the connection of the last request has closed.
     pub(crate) disconnected: bool,
@@ -48,8 +48,9 @@ pub(crate) struct OpenSession {
 pub(crate) struct FollowerSessions(Mutex<Vec<CachedSession>>);
 
 impl FollowerSessions {
-    /// Takes the session of a follower's request and applies the request to it; a full fetch gets a
-    /// new session. The session must be [released](Self::release) afterwards.
+    /// Takes the fetch session that a follower's request names out of the cache and applies the
+    /// request's partition changes; a full fetch gets a new session. The session must be
+    /// [released](Self::release) afterwards.
     ///
     /// # Errors
     /// The session is unknown or its epoch does not match.
@@ -80,7 +81,8 @@ impl FollowerSessions {
         };
         drop(kept);
         open.epoch = request.epoch.checked_add(1).unwrap_or(1);
-        // A partition that moved away and came back may be both forgotten and added.
+        // Remove forgotten partitions before adding new ones: a partition whose leadership moved
+        // away and came back may be in both lists.
         for (topic, partition) in request.forgotten {
             open.session.forget(topic, partition);
         }
@@ -103,7 +105,8 @@ impl FollowerSessions {
     /// Advances idle times by `passed_ms` and returns the followers whose fetchers have all
     /// disconnected or been idle for `idle_timeout_ms`. A session is closed after `forget_ms`.
     ///
-    /// No clock is read, so that a stall of this broker is not blamed on its followers.
+    /// The caller passes the elapsed time and no clock is read here, so that a stall of this broker
+    /// does not make its followers look idle.
     pub(crate) fn absent(
         &self,
         passed_ms: u64,

@@ -68,8 +68,8 @@ pub(crate) struct FollowerAbsent(pub(crate) BrokerId);
 #[rtype(result = "()")]
 pub(crate) struct LeaseExpired(pub(crate) bool);
 
-/// Replica fetcher → partition, offer: apply a follower action. Replies when it is done and, if the
-/// topic's flush settings require it, fsynced.
+/// Replica fetcher → partition, offer: apply `action`, such as an append or a truncation, to this
+/// follower's log. Replies when it is done and, if the topic's flush settings require it, fsynced.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Replicate {
@@ -119,7 +119,8 @@ impl Handler<FollowerRead> for PartitionActor {
     fn handle(&mut self, msg: FollowerRead, ctx: &mut Context<Self>) {
         let FollowerRead { replica, broker_epoch, request, max_bytes, reply } = msg;
         let (me, epoch, end) = (ctx.address(), self.machine.leader_epoch(), request.fetch_offset);
-        // Only storage can tell whether the follower's log diverges from this one.
+        // Only the storage actor can tell whether the follower's log diverges from this one, so
+        // count the follower's progress only after the read has replied.
         let reply = ReplyPort::new(move |response: ReadReply| {
             if response.as_ref().is_ok_and(|read| read.diverging.is_none()) {
                 tell(&me, FollowerFetched { replica, broker_epoch, epoch, end });
@@ -149,8 +150,8 @@ impl Handler<ShrinkIsr> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: ShrinkIsr, ctx: &mut Context<Self>) {
-        // Write the batch that marks a lost log tail first, or no follower can reach the log end
-        // offset.
+        // If the log lost its tail, first write the batch that marks the lost offsets. Without it
+        // no follower can reach the log end offset, and all would seem to lag.
         self.begin_epoch(true);
         self.machine.maybe_shrink_isr(now(), msg.0, &mut self.out);
         self.run(ctx);
@@ -260,9 +261,10 @@ impl PartitionActor {
         }
     }
 
-    /// Starts this broker's leader epoch in the log, if the partition has followers. A broker that
-    /// has just started may have stale metadata, so `writes` is set only once the cluster has
-    /// confirmed its leadership.
+    /// Starts this broker's leader epoch in the log, if the partition has followers. `writes`
+    /// allows the log to append a batch that marks a lost log tail. Callers set it only once the
+    /// cluster has confirmed the leadership, because a broker that has just started may have stale
+    /// metadata.
     pub(super) fn begin_epoch(&mut self, writes: bool) {
         let has_others = self.cell.spec.load().leadership.replicas.len() > 1;
         if has_others && self.machine.serves() && self.log().is_ok() {

@@ -1,4 +1,5 @@
-//! One handler per message: translate it, call the state machine, forward the result.
+//! The partition actor's message handlers: each translates its message, calls the state machine and
+//! forwards the result.
 
 use std::sync::Arc;
 
@@ -129,7 +130,7 @@ impl Handler<Unwatch> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, Unwatch(wait): Unwatch, _: &mut Context<Self>) {
-        // The watcher may already have been woken.
+        // The result is ignored: the watcher may already have been woken and removed.
         drop(self.machine.on_request_finished(wait.id()));
     }
 }
@@ -240,7 +241,9 @@ impl Handler<SpecChanged> for PartitionActor {
         }
         let is_settled = Arc::strong_count(&self.in_flight_actions) == 1;
         if !is_settled && self.machine.is_promoted_by(&spec.leadership) {
-            // Promoted with follower actions in flight: fail what waits for the log, and reattach.
+            // This broker became the leader while writes that it fetched as a follower are still in
+            // flight, so the log end offset is uncertain. Fail the requests that wait for the log,
+            // and attach to the log again.
             self.relocation = None;
             self.machine.on_detached(&mut self.out);
             self.attach(ctx);
@@ -292,7 +295,8 @@ impl Handler<Attached> for PartitionActor {
         match msg.log {
             Some(AttachedLog { id: log, bounds }) => {
                 self.log = Some(log);
-                // A log that only changed its directory still matches the state machine.
+                // If the log only moved to another directory, the state machine's offsets are still
+                // right and need no reset.
                 let is_moved = self.relocation.is_some();
                 self.finish_relocation(Relocated::Done);
                 if !is_moved {

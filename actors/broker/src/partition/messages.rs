@@ -120,7 +120,7 @@ pub(crate) struct DescribeProducers {
     pub reply: ReplyPort<DescribeProducersReply>,
 }
 
-/// Partitions → partition, tell: the partition's spec (leader, settings) has changed.
+/// Partitions → partition, tell: the partition's `PartitionSpec` (leader, settings) has changed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct SpecChanged;

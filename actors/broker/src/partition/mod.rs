@@ -4,8 +4,9 @@
 //! comes back; the state machine decides when to reply. A fetch arrives as [`messages::Read`] and
 //! is answered by the storage actor, or directly if there is nothing to read.
 //!
-//! A long poll is woken only by an append that brings enough bytes, by its deadline, or by its
-//! client disconnecting. It then removes its watchers.
+//! A long poll (a fetch that waits for records) ends only when appends bring enough bytes, its
+//! deadline passes, or its client disconnects. It then removes the watchers that it registered with
+//! its partitions.
 
 mod follower_sessions;
 mod following;
@@ -81,7 +82,8 @@ pub struct PartitionActor {
     stopping: Option<Stop>,
     driver: DeadlineDriver,
     proposals: IsrProposals,
-    /// Counts in-flight follower actions: each holds a clone until the log has applied it.
+    /// Its reference count tracks the writes from the replica fetcher (`Replicate`) that are in
+    /// flight: each holds a clone until the log has applied it.
     in_flight_actions: Arc<()>,
     exit_notice: ExitNotice,
 }
@@ -126,8 +128,9 @@ impl PartitionActor {
         }
         let spec = self.cell.spec.load().log_spec();
         let me: Arc<dyn LogOwner> = Arc::new(ctx.address());
-        // If the storage actor is restarting, this message is lost. Its next incarnation then tells
-        // every partition registered here to attach again.
+        // If the storage actor is restarting, the `Attach` message is lost. So register with the
+        // directory first: the restarted storage actor tells every registered partition to attach
+        // again.
         let dir = self.cell.dir.load();
         dir.attach(self.core, &spec.partition, &me);
         self.storage = dir.storage(self.core);
@@ -149,7 +152,8 @@ impl PartitionActor {
         }
     }
 
-    /// If a stop was requested, releases the log and stops, once the log is open or has failed.
+    /// If a stop was requested, releases the log and stops the actor. Does nothing while the log is
+    /// still opening or moving to another directory.
     fn stop_if_requested(&mut self, ctx: &mut Context<Self>) {
         if self.relocation.is_some() || self.log.is_none() && !self.failed {
             return;
@@ -174,8 +178,8 @@ impl Actor for PartitionActor {
     }
 }
 
-/// The timer callback. Requests still parked when the partition stops are failed by their reply
-/// ports.
+/// The timer callback: lets the state machine expire waiting requests. Requests that still wait
+/// when the partition stops get an error when their reply ports are dropped.
 fn deadline(partition: &mut PartitionActor, ctx: &mut Context<PartitionActor>) {
     partition.driver.fired();
     partition.machine.on_tick(now(), &mut partition.out);

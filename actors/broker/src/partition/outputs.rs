@@ -13,7 +13,8 @@ impl PartitionActor {
             for output in out.drain(..) {
                 self.apply_output(output);
             }
-            // Parking a watcher again may have produced further outputs.
+            // `apply_output` may register a watcher with the state machine again, which can produce
+            // further outputs.
             std::mem::swap(&mut out, &mut self.out);
         }
         self.out = out;
@@ -29,7 +30,8 @@ impl PartitionActor {
                 port.reply.send(result.map(|()| port.info).map_err(Into::into));
             }
             Output::ProposeIsr(proposal) => self.propose_isr_change(proposal),
-            // Dropping a follower's watcher notifies its session.
+            // Dropping a follower's watcher tells the follower's fetch session to read this
+            // partition again.
             Output::Wake { watcher: Watcher::Follower(watcher), .. } => drop(watcher),
             Output::Wake { watcher: Watcher::Fetch(watcher), reason } => match reason {
                 WakeReason::Data { bytes, from } => {

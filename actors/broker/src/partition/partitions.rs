@@ -27,10 +27,12 @@ use crate::storage::replies::AppendRejected;
 use crate::storage::{Evict, StorageDir};
 
 /// A partition's mailbox capacity: enough for one request from each of thousands of clients that
-/// all produce to it. Only queued messages use memory, and their data is bounded by memory permits.
+/// all produce to it. Only queued messages use memory, and their data is already reserved from the
+/// broker's memory budget.
 const MAILBOX: usize = 16_384;
 
-/// The backoff before releasing a dead partition's log again, if the storage actor died too.
+/// The backoff between attempts to release the log of a dead partition actor, if the storage actor
+/// died too.
 const RELEASE_BACKOFF: Duration = Duration::from_millis(20);
 
 /// A message that can be rejected without reaching its partition.
@@ -62,8 +64,8 @@ impl Refusable for Append {
         self.reply.send(Err(refusal.into()));
     }
 
-    /// Uses a non-retriable code and a message that producers display: after a storage error they
-    /// would retry until their timeout.
+    /// Replies with a non-retriable code and a message that producers display. With a storage
+    /// error, which is retriable, they would retry until their timeout.
     fn refuse_permanently(self) {
         self.reply.send(Err(AppendRejected {
             code: ResponseError::UnknownServerError,
@@ -89,7 +91,8 @@ refusable!(
 );
 
 impl Refusable for Relocate {
-    /// Returns the future replica, so that the move is retried.
+    /// Hands the future replica back to the sender, so that the move to another log directory is
+    /// retried.
     fn refuse(self, _: PartitionError) {
         self.reply.send(Some(Relocated::RetryLater(self.copy)));
     }
@@ -102,12 +105,13 @@ impl Refusable for Watch {
 }
 
 impl Refusable for FollowerWatch {
-    /// Dropping the watcher notifies its session.
+    /// Just drops the message: dropping its watcher tells the follower's fetch session to read the
+    /// partition again.
     fn refuse(self, _: PartitionError) {}
 }
 
 impl Refusable for Unwatch {
-    /// A watcher that is not removed expires at its deadline.
+    /// Does nothing: a watcher that is not removed expires at its deadline.
     fn refuse(self, _: PartitionError) {}
 }
 
@@ -240,7 +244,7 @@ impl Partitions {
         }
     }
 
-    /// Returns a partition's current spec.
+    /// Returns a partition's current leadership and settings.
     #[must_use]
     pub fn spec(&self, partition: &TopicPartition) -> Option<Arc<PartitionSpec>> {
         self.cells.get(partition).map(|cell| cell.spec.load_full())
@@ -306,7 +310,7 @@ impl Partitions {
         self.cells.is_empty()
     }
 
-    /// Returns the generation of a partition's running actor.
+    /// Returns the generation of a partition's running actor, which increases with each restart.
     #[must_use]
     #[cfg(test)]
     pub(crate) fn generation(
@@ -339,7 +343,8 @@ impl Partitions {
     }
 }
 
-/// Closes or deletes the log of a dead partition, unless its directory is offline.
+/// Closes or deletes the log of a partition whose actor has died. Retries until that is done or the
+/// log directory is offline.
 async fn release_log(cell: &PartitionCell, core: usize, partition: &TopicPartition, delete: bool) {
     let delay_ms = cell.spec.load().log.file_delete_delay_ms;
     while cell.dir.load().is_online() {

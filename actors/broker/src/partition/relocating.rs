@@ -1,5 +1,6 @@
-//! Moving a log to another log directory. From the swap with the future replica until the log is
-//! open there, messages for it are queued here in order.
+//! Moving a partition's log to another log directory. The log is first copied to a future replica,
+//! which then replaces it. From that swap until the log is open in the new directory, the partition
+//! actor queues messages for the log in order.
 
 use std::sync::Arc;
 
@@ -50,15 +51,16 @@ pub(crate) enum Relocated {
 
 type QueuedMessage = Box<dyn FnOnce(LogId, &Addr<StorageActor>) + Send>;
 
-/// The messages that are queued while a log is being moved.
+/// The messages that are queued while a log is being moved to another directory, and the reply port
+/// of the `Relocate` request.
 pub(super) struct PendingRelocation {
     waiting: Vec<QueuedMessage>,
     reply: ReplyPort<Option<Relocated>>,
 }
 
 impl PartitionActor {
-    /// Sends a message about the log to its storage actor; during a move, queues it until the log
-    /// is open again.
+    /// Sends a message about the log to its storage actor. While the log is moving to another
+    /// directory, queues the message until the log is open again.
     pub(super) fn tell_log<M>(&mut self, message: impl FnOnce(LogId) -> M + Send + 'static)
     where
         StorageActor: Handler<M>,
@@ -73,7 +75,8 @@ impl PartitionActor {
         }
     }
 
-    /// Finishes a move, successful or not: forwards the queued messages to the open log.
+    /// Finishes moving the log to another directory, successfully or not: forwards the queued
+    /// messages to the open log.
     pub(super) fn finish_relocation(&mut self, outcome: Relocated) {
         let Some(PendingRelocation { waiting, reply }) = self.relocation.take() else { return };
         if let (Some(log), Some(storage)) = (self.log, &self.storage) {
@@ -137,7 +140,8 @@ impl Handler<SwapResult> for PartitionActor {
             return;
         }
         match msg {
-            // `Attached` follows.
+            // The move is finished when the storage actor of the new directory replies with
+            // `Attached`.
             SwapResult::Swapped => self.attach(ctx),
             SwapResult::RetryLater(leaving) => {
                 self.finish_relocation(Relocated::RetryLater(leaving.copy));

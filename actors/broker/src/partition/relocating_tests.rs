@@ -59,7 +59,8 @@ fn appends_and_reads_wait_for_a_log_on_its_way() {
             assert!(!here.log_dir().has_partition_dir(&a0).expect("asked"));
             let expected: Vec<i64> = (0..end / 2).map(|at| at * 2).collect();
             assert_eq!(rig.offsets(&a0).await, expected);
-            // After a panic, either actor finds the log in its new directory.
+            // After a panic, both the partition actor and the storage actor must find the log in
+            // its new directory.
             if turn == 1 {
                 tell(&rig.partitions.route(&a0).expect("it runs").addr, PanicNow);
             }

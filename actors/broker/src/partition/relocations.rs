@@ -14,7 +14,8 @@ use crate::throttle::{Side, Throttle};
 /// Further ones are ignored.
 const MAX_PREFERRED_DIRS: usize = 100_000;
 
-/// The number of concurrent copies. More would only slow each of them down.
+/// The maximum number of replicas copied between log directories at once. More would only slow each
+/// copy down.
 const MAX_CONCURRENT_COPIES: usize = 2;
 
 /// The replicas of this broker that are to move to other log directories.
@@ -22,9 +23,9 @@ pub(crate) struct Relocations {
     in_progress: Mutex<HashMap<TopicPartition, Arc<Relocation>>>,
     /// The preferred log directories of partitions that are not hosted here yet.
     preferred_dirs: Mutex<HashMap<TopicPartition, Arc<StorageDir>>>,
-    /// Limits the number of concurrent copies.
+    /// Limits how many replicas are copied between log directories at once.
     pub(crate) copy_permits: Arc<Semaphore>,
-    /// The throttle shared by all copies.
+    /// The throttle shared by all copies between log directories.
     pub(crate) throttle: Throttle,
 }
 
@@ -39,12 +40,12 @@ impl Default for Relocations {
     }
 }
 
-/// One replica move in progress.
+/// One replica's move to another log directory, in progress.
 pub(crate) struct Relocation {
     target: Mutex<Arc<StorageDir>>,
     /// The size of the future replica in bytes.
     bytes: AtomicU64,
-    /// The future replica's offset lag.
+    /// How many offsets the future replica is behind the current log.
     offset_lag: AtomicI64,
 }
 
@@ -57,8 +58,8 @@ pub(crate) struct FutureReplicaView {
 }
 
 impl Relocations {
-    /// Sets a replica's target directory, replacing any earlier target. Returns the move if it is
-    /// new, in which case the caller must drive it.
+    /// Sets a replica's target directory, replacing any earlier target. Returns the `Relocation` if
+    /// none was in progress, in which case the caller must carry it out.
     pub(crate) fn set_target(
         &self,
         partition: &TopicPartition,
@@ -78,7 +79,7 @@ impl Relocations {
         Some(relocation)
     }
 
-    /// Whether a replica is being moved.
+    /// Whether a replica is being moved to another log directory.
     pub(crate) fn is_in_progress(&self, partition: &TopicPartition) -> bool {
         self.in_progress.lock().contains_key(partition)
     }
@@ -90,8 +91,8 @@ impl Relocations {
         }
     }
 
-    /// Ends the move to `target`, successful or not. Returns false if the target has changed in the
-    /// meantime.
+    /// Ends a replica's move to the directory `target`, successful or not. Returns false, and keeps
+    /// the move in progress, if the target has changed in the meantime.
     pub(crate) fn end(&self, partition: &TopicPartition, target: &StorageDir) -> bool {
         let mut in_progress = self.in_progress.lock();
         let is_last = in_progress.get(partition).is_none_or(|it| it.target().id() == target.id());

@@ -40,7 +40,7 @@ impl FetchSessionCache {
         }
     }
 
-    /// Resolves a request against its session to the partitions to read.
+    /// Applies a fetch request to its session and returns the partitions to read.
     ///
     /// # Errors
     /// The request names an unusable session.

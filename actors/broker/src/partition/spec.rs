@@ -1,4 +1,5 @@
-//! A partition's spec: kept outside its actor so that it survives restarts.
+//! A partition's leadership and settings (`PartitionSpec`), kept outside its actor so that they
+//! survive actor restarts.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -144,7 +145,7 @@ fn validation_rules(topic: &TopicConfig) -> ValidationRules {
     }
 }
 
-/// The state shared by all incarnations of one partition's actor.
+/// The state of one partition that is kept across restarts of its actor.
 pub(super) struct PartitionCell {
     pub(super) spec: ArcSwap<PartitionSpec>,
     /// The directory that holds the log.

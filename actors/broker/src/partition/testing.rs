@@ -162,7 +162,7 @@ pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
     panic!("timed out waiting for the condition");
 }
 
-/// Returns how many replies and long polls a partition has parked.
+/// Returns how many acks=all replies and how many long polls are waiting in a partition.
 pub(crate) async fn parked(partitions: &Partitions, partition: &TopicPartition) -> (usize, usize) {
     let (reply, response) = ReplyPort::oneshot();
     let route = partitions.route(partition).expect("it runs");
@@ -170,7 +170,7 @@ pub(crate) async fn parked(partitions: &Partitions, partition: &TopicPartition) 
     response.await.expect("it lives")
 }
 
-/// Test → partition, tell: count the parked replies and long polls.
+/// Test → partition, tell: count the acks=all replies and the long polls that are waiting.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CountParked(ReplyPort<Option<(usize, usize)>>);

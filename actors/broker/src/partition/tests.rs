@@ -87,7 +87,8 @@ fn a_long_poll_is_woken_by_enough_bytes_and_not_before() {
         let watcher = FetchWatcher { wait: Arc::clone(&wait), index: 7, deadline_ms };
         rig.partitions.send(&a0(), Watch { seen: Offset(0), watcher });
         rig.append(&a0(), 1, batch(1)).await.expect("appended");
-        // The reply is sent before watchers are checked; this read is queued behind both.
+        // The append is acknowledged before the partition checks its watchers. This read is queued
+        // behind both steps, so the check is over when it returns.
         rig.read(&a0(), 0).await.expect("readable");
         assert!(woken.try_recv().is_err());
         let sent = Instant::now();
@@ -191,7 +192,7 @@ fn a_panicked_storage_actor_is_rebuilt_and_loses_nothing() {
                 tell(storage, StoragePanicNow);
             }
             acked.extend(load(&rig, 50).await);
-            // Wait for all storage actors, including those on idle cores.
+            // Wait until all storage actors have restarted, including those on idle cores.
             until(async || {
                 let now = rig.storage.dirs()[0].storages();
                 now.iter().zip(&before).all(|(now, before)| **now != **before)

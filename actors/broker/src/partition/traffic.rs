@@ -97,13 +97,15 @@ pub(crate) struct PartitionView {
     pub(crate) offline: bool,
 }
 
-/// The totals of partitions that have left this broker while their topic still exists, so that
-/// topic counters never decrease. `None` until the first scrape.
+/// The traffic totals, by topic, of partitions that have left this broker while their topic still
+/// exists. They are kept so that topic counters never decrease. `None` until the first metrics
+/// scrape.
 #[derive(Debug, Default)]
 pub(super) struct RemovedTotals(Mutex<Option<HashMap<TopicName, Totals>>>);
 
 impl RemovedTotals {
-    /// Adds a partition's `traffic` to the totals and runs `leave`, which removes the partition.
+    /// Adds a partition's `traffic` to its topic's totals for removed partitions, and runs `leave`,
+    /// which removes the partition.
     pub(super) fn note<T>(
         &self,
         partition: &TopicPartition,

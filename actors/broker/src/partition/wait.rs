@@ -1,7 +1,7 @@
 //! Watchers that wait for new records in a partition: long polls and followers.
 //!
-//! A long poll is shared by all partitions that a request watches and ends with that request. A
-//! follower's watchers persist across requests.
+//! A long poll (`FetchWait`) is shared by all partitions that a fetch request watches and ends with
+//! that request. A follower's watchers persist across requests.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use tokio::sync::{Notify, oneshot};
 /// The wait of one fetch request for a number of bytes, summed over all its partitions.
 #[derive(Debug)]
 pub struct FetchWait {
-    /// A serial number; a memory address would differ between runs of a simulation.
+    /// The unique id of this wait. It is a serial number because a memory address would differ
+    /// between runs of a simulation.
     id: u64,
     state: Mutex<State>,
 }
@@ -29,7 +30,7 @@ struct State {
     wake: Option<oneshot::Sender<()>>,
 }
 
-/// The outcome of a wait.
+/// Which partitions changed while a fetch request waited for records.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct WaitOutcome {
     /// The indexes of the partitions that have changed, without duplicates.
@@ -48,8 +49,9 @@ impl FetchWait {
         (Arc::new(Self { id: serial(), state: Mutex::new(state) }), woken)
     }
 
-    /// Ends the wait. Unless the deadline has passed, send an [`Unwatch`](super::messages::Unwatch)
-    /// to each partition whose watcher may still be parked.
+    /// Ends the wait. Unless the deadline has passed, the caller must send an
+    /// [`Unwatch`](super::messages::Unwatch) to each partition that may still hold a watcher for
+    /// this wait.
     #[must_use]
     pub fn close(&self) -> WaitOutcome {
         let mut state = self.state.lock();
@@ -87,7 +89,7 @@ impl FetchWait {
 /// A fetch request's watch on one partition.
 #[derive(Clone, Debug)]
 pub struct FetchWatcher {
-    /// The request's shared wait.
+    /// The fetch request's wait for bytes, shared by the watchers of all its partitions.
     pub wait: Arc<FetchWait>,
     /// The partition's index in the request.
     pub index: u32,
@@ -96,7 +98,8 @@ pub struct FetchWatcher {
 }
 
 impl FetchWatcher {
-    /// The long poll for the records from `seen` on.
+    /// Converts this watcher into the long poll that the partition's state machine holds, waiting
+    /// for records from offset `seen` on.
     pub(super) fn into_poll(self, seen: Offset) -> LongPoll<Watcher> {
         let (deadline_ms, request) = (self.deadline_ms, self.wait.id());
         LongPoll { seen, deadline_ms, request, watcher: Watcher::Fetch(self) }
@@ -114,8 +117,8 @@ impl FetchWatcher {
     }
 }
 
-/// The changed partitions of a follower's session: each entry is a partition number and the serial
-/// of its watcher.
+/// The partitions of a follower's fetch session that have changed. Each entry is the partition's
+/// number in the session and the serial number of the watcher that reported the change.
 #[derive(Debug)]
 pub(crate) struct ReadyPartitions {
     id: u64,
@@ -141,20 +144,23 @@ impl ReadyPartitions {
     }
 }
 
-/// A follower's watch on one partition. It notifies on drop: when there are new records, when the
-/// partition's state changes, and when the partition's actor dies.
+/// A follower's watch on one partition. Dropping it adds the partition to the changed partitions of
+/// the follower's fetch session. It is dropped when there are new records, when the partition's
+/// state changes, and when the partition's actor dies.
 #[derive(Debug)]
 pub(crate) struct FollowerWatcher {
-    /// The session's list to notify.
+    /// The fetch session's list of changed partitions, to which this watcher adds its partition on
+    /// drop.
     pub(crate) ready: Arc<ReadyPartitions>,
     /// The partition's number in the session.
     pub(crate) number: u32,
-    /// This watcher's serial number.
+    /// Distinguishes this watcher from earlier watchers of the same partition.
     pub(crate) serial: u32,
 }
 
 impl FollowerWatcher {
-    /// Returns the session's id; a session has one watcher per partition.
+    /// Returns the id of the fetch session's `ready` list. That identifies the watcher within a
+    /// partition, because a session has one watcher per partition.
     pub(super) fn id(&self) -> RequestId {
         RequestId(self.ready.id)
     }

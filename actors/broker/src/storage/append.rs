@@ -1,5 +1,6 @@
-//! Appends. Those queued in the mailbox for one log are written together: the first sends a write
-//! message to this same actor, and all that arrive before that message join the write.
+//! Appends. Those queued in the mailbox for one log are written together: the first append makes
+//! the storage actor send `WriteOut` to itself, and all appends that arrive before that message
+//! join the same write.
 
 use actix::{Context, Handler};
 use kafka_protocol::error::ResponseError;
@@ -52,8 +53,9 @@ impl StorageActor {
         }
     }
 
-    /// Writes the first group of a log's queued appends, so that other logs get a turn between
-    /// groups. If the disk is slow, offloads all of them to a worker instead.
+    /// Writes as many of a log's queued appends as fit into one write, so that other logs get a
+    /// turn before the rest. If the disk is slow, hands the log to a worker thread to write all of
+    /// them instead.
     pub(super) fn write_some(&mut self, id: LogId) {
         let now = now();
         let should_offload = self.should_offload(now);
@@ -61,7 +63,8 @@ impl StorageActor {
         if slot.dirty.is_held || slot.inbox.is_empty() {
             return;
         }
-        // Offset commits do not count as append activity: they are small and never stop.
+        // Only client appends count as append activity, which throttles reads from disk. Offset
+        // commits are small and never stop, so they would throttle such reads permanently.
         if slot.inbox.iter().any(|append| append.context.origin.is_client()) {
             self.appending.note(now);
         }
@@ -122,7 +125,8 @@ pub(super) struct Written {
 }
 
 impl Slot {
-    /// Writes the first group of queued appends and replies; `outcomes` is an empty scratch buffer.
+    /// Writes as many queued appends as fit into one write, and replies to them; `outcomes` is an
+    /// empty scratch buffer.
     fn write(&mut self, now: Tick, outcomes: &mut Vec<AppendOutcome>) -> Written {
         match self.inbox.len() {
             1 => self.write_one(now),
@@ -151,7 +155,8 @@ impl Slot {
         written
     }
 
-    /// Writes the first group of queued appends together.
+    /// Combines the first queued appends into one write, up to `MAX_APPENDS_PER_WRITE` and
+    /// `MAX_BYTES_PER_WRITE`.
     fn write_together(&mut self, now: Tick, outcomes: &mut Vec<AppendOutcome>) -> Written {
         let mut written = Written::default();
         let mut bytes = 0;

@@ -1,8 +1,9 @@
 //! Which records of a log may be committed although they are above its high watermark.
 //!
-//! A follower keeps the tail that it truncates if that tail reaches below its high watermark. But
-//! the high watermark can understate what was committed, above all after a restart, when it comes
-//! from a checkpoint. Records in doubt are kept too.
+//! When a follower truncates its log below its high watermark, it saves the removed tail in a
+//! separate file. But the high watermark can understate what was committed, above all after a
+//! restart, when it comes from a checkpoint. So a tail is also saved if its records may be
+//! committed.
 
 use ottla_log::storage::{Truncation, TruncationReason};
 use ottla_wire::base::Offset;
@@ -17,13 +18,15 @@ pub(crate) struct CommitEvidence {
 }
 
 impl CommitEvidence {
-    /// The high watermark may lag for the records below `end`.
+    /// Notes that records below `end` may be committed even if the high watermark does not cover
+    /// them.
     pub(super) fn distrust_below(&mut self, end: Offset) {
         self.unconfirmed_end = self.unconfirmed_end.max(end);
     }
 
-    /// The log matches the leader's up to `end`. The partition actor learns the leader's high
-    /// watermark, `committed`, only from the reply, which it ignores after a leader change.
+    /// Notes that the log matches the leader's up to `end`, and that the leader's high watermark is
+    /// `committed`. This is tracked here because the partition actor learns `committed` only from
+    /// the storage actor's reply, and ignores that reply after a leader change.
     pub(super) fn replicated(&mut self, end: Offset, committed: Offset) {
         self.replicated_end = end;
         self.distrust_below(committed.min(end));
@@ -35,7 +38,8 @@ impl CommitEvidence {
         self.replicated_end = self.replicated_end.min(end);
     }
 
-    /// Describes a truncation of the log, whose high watermark may be unknown.
+    /// Builds the `Truncation` that tells the log which records may be committed. If the high
+    /// watermark is unknown, all records up to `log_end` may be.
     pub(super) fn truncation(
         &self,
         reason: TruncationReason,
@@ -49,8 +53,9 @@ impl CommitEvidence {
         }
     }
 
-    /// Whether the next start may trust `high_watermark`. The leader can commit replicated records
-    /// above it while this broker is down.
+    /// Whether the next broker start may trust `high_watermark` to cover all committed records of
+    /// this log. It may not if there are replicated records above it, because the leader can commit
+    /// those while this broker is down.
     pub(super) fn confirms(&self, high_watermark: Offset) -> bool {
         high_watermark >= self.unconfirmed_end.max(self.replicated_end)
     }

@@ -20,8 +20,8 @@ impl From<FindOffset> for AwaitingScan {
 }
 
 impl StorageActor {
-    /// Parks a request if a scan of the segment may change its error; otherwise returns the
-    /// request.
+    /// If `error` suggests corruption, holds the request until the segment has been scanned and
+    /// returns `None`. Otherwise hands the request back.
     pub(super) fn defer_for_scan<T: Into<AwaitingScan>>(
         &mut self,
         id: LogId,

@@ -29,7 +29,8 @@ impl StorageActor {
     /// Reads once the data is in the page cache; a worker thread does the waiting for the disk.
     pub(super) fn read_when_warm(&mut self, mut msg: ReadLog) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
-        // On an error, go on: the read itself hits it again and handles it.
+        // If the check for uncached data fails, read anyway: the read hits the same error and
+        // handles it.
         let cold = slot.log.cold_read(now(), msg.start, msg.max_bytes, self.appending);
         let Ok(cold) = cold else { return self.read(msg, None) };
         msg.short |= cold.max_bytes < msg.max_bytes;
@@ -39,8 +40,9 @@ impl StorageActor {
         self.push_job(Job::Prefetch(range, Box::new(msg)));
     }
 
-    /// Continues a read after a prefetch. After an index it checks again for cold data; after
-    /// records it does not, and the read itself faults in whatever has been evicted since.
+    /// Continues a read after a worker thread has prefetched `range` into the page cache. If the
+    /// range was part of an index, checks again for uncached data. If it held records, reads
+    /// without another check, even if pages have been evicted since.
     pub(super) fn read_warmed(&mut self, range: &ColdRange, msg: ReadLog) {
         let slot = self.slots.get_mut(msg.log);
         if slot.is_some_and(|slot| slot.log.warmed(range)) {
@@ -90,8 +92,9 @@ impl StorageActor {
         }
     }
 
-    /// Handles a read of a log that is not open here. If the log moved to another directory during
-    /// the prefetch, its partition retries there.
+    /// Handles a read of a log that is not open here. If the log moved to another directory while
+    /// the read's data was being prefetched, sends the read back to the partition actor, which
+    /// retries it there.
     fn read_unopened(&self, msg: ReadLog) {
         match self.moved.iter().find(|(log, _)| *log == msg.log) {
             Some((_, partition)) => partition.notify(msg),
@@ -170,8 +173,8 @@ impl StorageActor {
             return self.move_log_start(msg);
         }
         let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
-        // Only one is pending at a time: a later one goes further, and the earlier gets the lost
-        // reply.
+        // Only one advance of the log start offset is pending at a time. A later one goes further,
+        // so it replaces the earlier one, whose dropped reply port sends an error.
         let id = msg.log;
         slot.pending_log_start = Some((slot.log.log().log_end_offset(), msg));
         self.flush(id);

@@ -25,7 +25,8 @@ pub(crate) struct StorageDir {
     actors: Vec<ArcSwapOption<Addr<StorageActor>>>,
     /// For each core, the partitions whose logs its storage actor has, or had before a restart.
     attached: Vec<Mutex<HashMap<TopicPartition, Arc<dyn LogOwner>>>>,
-    /// The logs opened since the process started; when reopened, they no longer count as clean.
+    /// The logs opened since the process started. If one is opened again, the directory's
+    /// clean-shutdown marker no longer applies to it.
     opened: Mutex<HashSet<TopicPartition>>,
     /// The partitions whose logs have moved from here to another directory.
     moved_out: Mutex<HashSet<TopicPartition>>,
@@ -37,7 +38,8 @@ pub(crate) struct StorageDir {
 }
 
 impl StorageDir {
-    /// Creates the shared state. Once `dirty` bytes await write-back, logs wait for the disk.
+    /// Creates the directory's shared state. `dirty` is the limit on bytes that await write-back;
+    /// at that limit, appends wait for the disk.
     pub(super) fn new(log_dir: Arc<LogDir>, cores: usize, dirty: u64) -> Arc<Self> {
         Arc::new(Self {
             slow_disk_detector: SlowDiskDetector::of(Arc::clone(&log_dir.env().disk)),

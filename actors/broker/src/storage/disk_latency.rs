@@ -1,8 +1,9 @@
 //! Slow-disk detection, based on how long file operations take.
 //!
-//! An operation is also slow when its thread waits for a CPU. Offloading would only make that
-//! worse, and the workers would then be slow too. So an operation counts only if its thread slept.
-//! Checking that costs a system call, which is skipped as long as nothing is slow.
+//! A file operation also takes long when its thread waits for a CPU. Moving writes to worker
+//! threads would only make that worse, and the workers would then seem slow too. So a long
+//! operation is blamed on the disk only if its thread slept. That check costs a system call, so it
+//! is skipped unless an operation has recently taken long.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +18,8 @@ pub(super) const SLOW_MS: u64 = 8;
 /// The disk counts as slow for this many milliseconds after the last slow operation.
 const COOLDOWN_MS: u64 = 1_000;
 
-/// Thread sleeps are counted for this many milliseconds after a long operation.
+/// For this many milliseconds after a long file operation, each operation checks whether its thread
+/// slept, to tell a slow disk from a busy CPU.
 const WATCH_MS: u64 = 30_000;
 
 /// Detects from the storage actors' file operations whether a directory's disk is slow.

@@ -48,7 +48,7 @@ where
 pub(crate) struct Attached {
     /// The log id and its offsets; `None` if the log permanently cannot be opened.
     pub(crate) log: Option<AttachedLog>,
-    /// Who owns it.
+    /// The storage actor that sent this reply and owns the log.
     pub(crate) storage: Arc<Addr<StorageActor>>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct AttachedLog {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct NotOpenYet {
-    /// Who owns it.
+    /// The storage actor that tried to open the log.
     pub(crate) storage: Arc<Addr<StorageActor>>,
 }
 

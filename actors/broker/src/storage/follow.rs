@@ -1,7 +1,8 @@
 //! Follower logs: append what the leader has, and truncate what it does not.
 //!
-//! Every truncation here goes through [`Slot::truncate`] or [`Slot::truncate_fully`], which keep a
-//! tail that may be committed, and runs on a worker thread.
+//! Every truncation here runs on a worker thread and goes through [`Slot::truncate`] or
+//! [`Slot::truncate_fully`], which save the removed tail in a separate file if it may hold
+//! committed records.
 
 use actix::{Context, Handler, Message};
 use bytes::Bytes;
@@ -49,7 +50,8 @@ pub(crate) struct FollowLog {
 pub(crate) struct BeginEpoch {
     pub(crate) log: LogId,
     pub(crate) epoch: LeaderEpoch,
-    /// Whether the log may also write the batch that marks a lost tail.
+    /// Whether the log may also append the batch that marks the offsets of records lost from its
+    /// end, for example in a power failure.
     pub(crate) writes: bool,
 }
 
@@ -78,7 +80,8 @@ impl Handler<BeginEpoch> for StorageActor {
 
 impl StorageActor {
     fn begin_epoch(&mut self, msg: &BeginEpoch) {
-        // Write the appends that were queued earlier first.
+        // Write the queued appends first, so that they come before the start of the new leader
+        // epoch.
         self.write_out(msg.log);
         let Some(slot) = self.slots.get_mut(msg.log) else { return };
         slot.log.begin_epoch(msg.epoch);
@@ -109,12 +112,13 @@ impl StorageActor {
         self.write_out(id);
         let should_offload = self.should_offload(now);
         let Some(slot) = self.slots.get_mut(id) else { return msg.reply.send(Err(NOT_OPEN)) };
-        // With a full disk, report no position: the leader would count on this replica as soon as
-        // it did.
+        // With a full disk, fail instead of reporting the log position: the follower would then
+        // fetch, and the leader would treat this replica as able to store records.
         if slot.log.check_free_space().is_err() {
             return msg.reply.send(Err(NOT_OPEN));
         }
-        // Truncation waits for fsyncs and may copy a segment, so it is offloaded.
+        // Truncation waits for fsyncs and may copy a segment, so every action that may truncate
+        // runs on a worker thread.
         let waits = match &msg.action {
             FollowerAction::Truncate(..) | FollowerAction::TruncateFullyAndStartAt(_) => true,
             FollowerAction::Append(records) => slot.log.begins_inside(records).is_some(),
@@ -130,7 +134,8 @@ impl StorageActor {
         self.followed(id, followed);
     }
 
-    /// Does the follow-up work after a follower action, and replies.
+    /// Replies to the partition after a `FollowerAction` was applied, and starts an fsync or
+    /// write-back if one is due.
     pub(super) fn followed(&mut self, id: LogId, followed: Option<Followed>) {
         let Some(Followed { message, result, rolled }) = followed else { return };
         let result = match result {
@@ -164,7 +169,8 @@ impl Slot {
     pub(super) fn follow(&mut self, dir: &LogDir) -> Option<Followed> {
         let message = self.following.take()?;
         let (now, mut rolled) = (now(), false);
-        // Truncate a tail that was lost in a power failure; it is fetched from the leader again.
+        // If records at the end of the log were lost in a power failure, first truncate to where
+        // the loss begins, so that they are fetched from the leader again.
         let lost_end = self.log.log().lost_tail_start();
         let begun =
             lost_end.map_or(Ok(()), |end| self.truncate(dir, end, TruncationReason::LostTail));

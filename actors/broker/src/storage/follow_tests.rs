@@ -1,4 +1,5 @@
-//! Tests of which truncations of a follower keep their tail, and that the copy blocks no other log.
+//! Tests of when a truncating follower saves the removed tail in a separate file, and that copying
+//! the tail blocks no other log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -47,7 +48,8 @@ async fn fill(rig: &Rig, committed: i64) {
     assert_eq!(replicate(rig, action, committed).await.expect("appended").end, Offset(END));
 }
 
-/// Applies a truncation that ends the log at `end`, stops the broker and returns the kept offsets.
+/// Applies a truncation that ends the log at `end`, stops the broker and returns the offsets of the
+/// removed batches that were saved in `.aside` files.
 async fn kept_by(rig: Rig, path: &Path, action: FollowerAction, end: i64) -> Vec<i64> {
     assert_eq!(replicate(&rig, action, 0).await.expect("truncated").end, Offset(end));
     assert!(rig.close().await);

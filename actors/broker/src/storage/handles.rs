@@ -1,8 +1,8 @@
 //! Bounds the file descriptors held by the logs of one storage actor: the least recently used log
 //! closes its files first, and reopens them on demand.
 //!
-//! A file with unsynced writes is fsynced before it is closed (`core/log/src/storage/unsynced.rs`),
-//! so logs without any are closed first.
+//! A file with unsynced writes must be fsynced before it is closed
+//! (`core/log/src/storage/unsynced.rs`), so files without such writes are closed first.
 
 use std::collections::VecDeque;
 
@@ -21,17 +21,18 @@ pub(super) struct Handles {
     limit: usize,
     /// The limit while the process has enough file descriptors.
     max_limit: usize,
-    /// The process's count of file descriptor shortages at the last check.
+    /// The process-wide count of file descriptor shortages at the last check; an increase lowers
+    /// `limit`.
     shortages: u64,
     order: VecDeque<LogId>,
 }
 
-/// The eviction state of one log.
+/// The state that decides when one log's open files are closed to save file descriptors.
 #[derive(Default)]
 pub(super) struct HandleUse {
     /// The number of open files at the last count.
     counted: usize,
-    /// Whether the log was used since the clock hand last passed it.
+    /// Whether the log was used since the second-chance (CLOCK) eviction last visited it.
     used: bool,
     /// Whether the log is in the eviction queue.
     listed: bool,
@@ -93,7 +94,8 @@ impl Handles {
     }
 
     fn enforce_limit(&mut self, slots: &mut Slots) {
-        // Two passes: a recently used log gets a second chance.
+        // Go through the eviction queue twice, because the first visit to a recently used log only
+        // clears its `used` flag.
         for _ in 0..self.order.len() * 2 {
             if self.open <= self.limit {
                 return;
@@ -108,8 +110,8 @@ impl Handles {
         }
     }
 
-    /// Closes the files of the log at the clock hand; files with unsynced writes only if `unsynced`
-    /// is set.
+    /// Closes the files of the first log in the eviction queue, or requeues the log if it was used
+    /// recently. Files with unsynced writes are closed only if `unsynced` is set.
     fn close_oldest(&mut self, slots: &mut Slots, unsynced: bool) {
         let Some(oldest) = self.order.pop_front() else { return };
         let Some(slot) = slots.get_mut(oldest) else {

@@ -1,4 +1,5 @@
-//! Jobs that run on worker threads. Each kind has its own lane, so that no kind waits for another.
+//! Blocking file operations (jobs) that a storage actor runs on worker threads. Each kind has its
+//! own queue (a `Lane`), so that no kind waits for another.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -15,20 +16,21 @@ use ottla_wire::base::Offset;
 use super::messages::{Attach, Closing, Job, JobDone, LaneName, Opened};
 use super::{StorageActor, StorageDir};
 
-/// The concurrent cold reads per directory and core. One keeps a fast disk busy; four would take
-/// CPU from producers.
+/// The maximum number of concurrent reads from disk into the page cache, per directory and core.
+/// One keeps a fast disk busy; four would take CPU from producers.
 const MAX_PREFETCHES: usize = 1;
 
 /// The concurrent write-backs per directory and core: enough to keep the disk busy without delaying
 /// other I/O for long.
 const MAX_WRITE_BACKS: usize = 4;
 
-/// The concurrently offloaded logs per directory and core. The kernel may throttle each heavy
-/// writer for a long time, and other logs must not queue behind it.
+/// The maximum number of logs that worker threads write at once, per directory and core. It is high
+/// because the kernel may throttle each heavy writer for a long time, and other logs must not queue
+/// behind it.
 const MAX_OFFLOADS: usize = 64;
 
-/// The jobs of one storage actor. They are bounded by its logs, each with at most one fsync and one
-/// open outstanding, and by the requests that wait for cold reads.
+/// The queues of one storage actor's work for worker threads. They need no size limit: each log has
+/// at most one fsync and one open outstanding, and each prefetch belongs to a waiting read request.
 pub(super) struct Jobs {
     opens: Lane,
     write_backs: Lane,
@@ -68,7 +70,8 @@ impl Jobs {
         lane.start(me, dir);
     }
 
-    /// Records a finished job and starts the next one in its lane.
+    /// Records that a job in the queue `lane` has finished on its worker thread, and starts the
+    /// next one from that queue.
     pub(super) fn done(
         &mut self,
         lane: LaneName,
@@ -93,7 +96,7 @@ impl Jobs {
 }
 
 impl JobDone {
-    /// The lane of the finished job.
+    /// Returns the queue that the finished job came from.
     pub(super) fn lane(&self) -> LaneName {
         match self {
             Self::Opened(_) => LaneName::Open,
@@ -173,7 +176,8 @@ impl Job {
             }
             Self::Release(job, reply) => {
                 if let Some(job) = job {
-                    // A failed fsync has already taken the directory offline.
+                    // The error can be ignored: a failed fsync has already taken the directory
+                    // offline.
                     drop(job.run());
                 }
                 JobDone::Released(reply)
@@ -202,7 +206,8 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
         exists = false;
     }
     let mut state = log_dir.state_of(&spec.partition);
-    // A log that this process opened before can be trusted only up to its last checkpoint.
+    // The clean-shutdown marker applies only to the first open of a log in this process. After
+    // that, the log can be trusted only up to its last checkpoint.
     state.clean &= dir.first_open(&spec.partition);
     let mut open = OpenLog {
         env: log_dir.env().clone(),
@@ -213,7 +218,8 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
         now: now(),
         progress: log_dir.progress(),
     };
-    // Offsets of deleted records are not reused, even if the directory is gone.
+    // The partition's directory is missing, so the log starts empty. Keep its checkpointed log
+    // start offset, so that the offsets of deleted records are not reused.
     if !exists {
         log_dir.clear_stale_checkpoints(&spec.partition)?;
         open.state.end = Offset::ZERO;

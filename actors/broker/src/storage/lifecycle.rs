@@ -45,7 +45,8 @@ impl StorageActor {
             }
             Ok(None) => self.release_synced(id),
             Err(_) => {
-                // The shortage may be transient: retry on the next tick.
+                // The fsync could not be started, perhaps because of a transient resource shortage.
+                // Retry on the next housekeeping tick.
                 if !self.sweep.flush_retries.contains(&id) {
                     self.sweep.flush_retries.push(id);
                 }
@@ -248,7 +249,8 @@ impl StorageActor {
         }
         if let Some((id, slot)) = known.and_then(|id| Some((id, self.slots.get_mut(id)?))) {
             let bounds = slot.log.bounds(slot.high_watermark.get());
-            // A restarted partition actor has forgotten its high watermark.
+            // A restarted partition actor has forgotten its high watermark, so any record in the
+            // log may be committed.
             slot.commits.distrust_below(bounds.log_end);
             let same = slot.topic_id == msg.spec.topic_id;
             slot.partition = Arc::clone(&msg.partition);
@@ -339,7 +341,8 @@ impl Handler<Evict> for StorageActor {
                 .run_or_defer(id, move |this| this.release_open(id, delete.is_some(), reply));
         }
         if let Some(later) = self.opening.get_mut(&msg.partition) {
-            // Any partition actor with a later attach request is dead too.
+            // Drop any attach request that is queued behind this open: the partition actor that
+            // sent it is dead too.
             *later = None;
             self.evicted.insert(msg.partition.clone(), msg);
             return;

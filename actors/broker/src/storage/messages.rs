@@ -1,5 +1,5 @@
-//! The messages that a storage actor handles: from the partitions on its arbiter, its own jobs and
-//! its owner.
+//! The messages that a storage actor handles: from the partitions on its arbiter, from its worker
+//! threads, and from `Storage`, which owns it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -249,7 +249,7 @@ pub(crate) struct DirectoryFailed;
 #[rtype(result = "()")]
 pub(crate) struct PanicNow;
 
-/// The result that a job returns to its storage actor.
+/// The result that a `Job` on a worker thread returns to its storage actor.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) enum JobDone {
@@ -269,9 +269,9 @@ pub(super) enum JobDone {
     Prefetched(ColdRange, Box<ReadLog>),
     /// A segment was scanned for corruption.
     Scanned(LogId, Box<ScanResult>),
-    /// A worker returns an offloaded log.
+    /// A worker thread has finished its task on a log and hands the log back.
     OffloadDone(OffloadJob, OffloadResult),
-    /// A job panicked.
+    /// A job from this queue panicked on its worker thread.
     Panicked(LaneName),
 }
 
@@ -296,18 +296,18 @@ pub(super) struct Closing {
     pub(super) commits: CommitEvidence,
 }
 
-/// A job queue. Jobs wait only for others in the same lane.
+/// Names a queue (lane) of jobs for worker threads. A job waits only for others in the same queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LaneName {
     /// Opening logs.
     Open,
     /// Write-back of dirty data.
     WriteBack,
-    /// Prefetching cold records into the page cache.
+    /// Reading records from disk into the page cache.
     Prefetch,
     /// Scanning segments for corruption.
     Scan,
-    /// Tasks on offloaded logs.
+    /// Tasks for which a whole log is handed to a worker thread.
     Offload,
     /// Everything else.
     Other,
@@ -323,7 +323,7 @@ pub(super) enum Job {
     Prefetch(ColdRange, Box<ReadLog>),
     /// Scan a segment for corruption.
     Scan(LogId, ScanJob),
-    /// Run a task on an offloaded log.
+    /// Run a task on a log that is handed to the worker thread for that time.
     Offload(OffloadJob),
     /// Fsync a log.
     Flush(LogId, FlushJob),
@@ -331,7 +331,7 @@ pub(super) enum Job {
     Sweep(Vec<DeleteJob>, bool),
     /// Close and fsync all logs for a clean shutdown.
     Close(Vec<Closing>, bool, ReplyPort<Option<bool>>),
-    /// Fsync a released log.
+    /// Fsync a log that was closed because its partition stopped.
     Release(Option<FlushJob>, ReplyPort<Option<()>>),
 }
 

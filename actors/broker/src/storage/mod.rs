@@ -1,19 +1,21 @@
 //! One storage actor per log directory and arbiter, which owns the logs of the partitions there.
 //!
 //! Appends and reads are plain calls into an owned
-//! [`PartitionLog`](ottla_log::storage::PartitionLog); what takes long (opening with recovery,
-//! syncs, deleting files) runs as a job on a thread that may block. A write that fails takes the
+//! [`PartitionLog`](ottla_log::storage::PartitionLog). Slow work (opening with recovery, fsyncs,
+//! deleting files) runs as a `Job` on a worker thread, which may block. A failed write takes the
 //! whole directory offline: every partition in it answers KAFKA_STORAGE_ERROR from then on, and the
-//! rest of the broker serves on.
+//! rest of the broker keeps serving.
 //!
-//! At most one fsync per log is in flight. A log is offloaded to a worker once a core has waited 8
-//! ms for the disk, until no operation has been slow for a second (`offload.rs`). After a panic, an
-//! offloaded log is not reopened before its worker has returned it.
+//! At most one fsync per log is in flight. Once a core has waited 8 ms for the disk, logs are
+//! handed to worker threads for their writes ("offloaded"), until no operation has been slow for a
+//! second (`offload.rs`). After the storage actor panics, an offloaded log is not reopened before
+//! its worker is done with it.
 //!
 //! Only a real I/O failure takes a directory offline (see `ErrorClass`). On a full disk, appends
 //! fail with a retriable error and leave nothing behind, while the broker's own writes use the
-//! reserve file. A shortage of file descriptors, memory or threads is transient: workers wait it
-//! out, and cores reject what they cannot do now.
+//! space that a reserve file has set aside. A shortage of file descriptors, memory or threads is
+//! transient: worker threads wait until it is over, and the actors reject the requests that they
+//! cannot serve now.
 
 mod append;
 mod commit_evidence;
@@ -80,14 +82,16 @@ pub(crate) struct StorageActor {
     jobs: Jobs,
     handles: handles::Handles,
     sweep: sweep::Sweep,
-    /// The logs that most recently moved to other directories; their in-flight work still returns
-    /// here.
+    /// The logs that most recently moved to other directories, with their partition actors. Work
+    /// that was in flight for such a log still returns to this actor, which must redirect it.
     moved: VecDeque<(messages::LogId, Arc<dyn LogOwner>)>,
     /// A scratch buffer, reused between writes.
     outcomes: Vec<AppendOutcome>,
-    /// Tracks recent appends, so that cold reads can yield to them.
+    /// Tracks recent appends, so that reads of data that is not in the page cache can be throttled
+    /// in favor of appends.
     appending: AppendActivity,
-    /// A pending clean shutdown, deferred until every offloaded log is back.
+    /// A pending clean shutdown, deferred until worker threads have returned every log that was
+    /// offloaded to them.
     close_later: Option<CloseAll>,
     closed: bool,
     _exit_notice: ExitNotice,

@@ -22,8 +22,8 @@ use super::messages::{HighWatermark, Job, LogId, LogSize};
 use super::slot::Slot;
 use super::{StorageActor, StorageDir};
 
-/// The logs that are offloaded. A worker may still write to a log after its storage actor has
-/// panicked, so the log is not reopened until the worker is done.
+/// The logs that worker threads currently hold. A worker may still write to a log after its storage
+/// actor has panicked, so the log is not reopened until the worker is done.
 #[derive(Default)]
 pub(super) struct OffloadedLogs {
     names: Mutex<HashSet<TopicPartition>>,
@@ -44,10 +44,10 @@ impl OffloadedLogs {
     }
 }
 
-/// The placeholder for an offloaded log.
+/// What the storage actor keeps in place of a log while a worker thread holds the log.
 pub(super) struct Offloaded {
     pub(super) partition: Arc<dyn LogOwner>,
-    /// The operations queued for the log in the meantime, in order.
+    /// The operations that arrived while the worker thread held the log, in order.
     deferred: VecDeque<Deferred>,
     bytes: u64,
     end: Offset,
@@ -67,7 +67,8 @@ impl Offloaded {
         }
     }
 
-    /// Runs the queued operations after the log is gone, so that they fail.
+    /// Runs the queued operations when the log will not come back from its worker thread. Each
+    /// finds no open log and fails its request.
     pub(super) fn fail_deferred(self, storage: &mut StorageActor) {
         for waiting in self.deferred {
             waiting(storage);
@@ -106,7 +107,8 @@ pub(super) struct OffloadJob {
     id: LogId,
     slot: Box<Slot>,
     task: OffloadTask,
-    /// Declared after the log, so that it is dropped last.
+    /// Prevents the log from being reopened while this job holds it. Declared after `slot`, so that
+    /// it is dropped only after the log.
     claim: Claim,
 }
 
@@ -149,12 +151,14 @@ impl OffloadJob {
 }
 
 impl StorageActor {
-    /// Whether file operations should be offloaded.
+    /// Whether file operations should run on a worker thread: the disk is slow and no shutdown is
+    /// pending.
     pub(super) fn should_offload(&self, now: Tick) -> bool {
         self.close_later.is_none() && self.dir.slow_disk_detector().is_slow(now)
     }
 
-    /// Runs an operation on a log immediately or, if it is offloaded, when it returns.
+    /// Runs an operation on a log immediately or, if a worker thread holds the log, once the worker
+    /// hands it back.
     pub(super) fn run_or_defer(&mut self, id: LogId, act: impl FnOnce(&mut Self) + 'static) {
         match self.slots.offloaded(id) {
             Some(offloaded) => offloaded.deferred.push_back(Box::new(act)),

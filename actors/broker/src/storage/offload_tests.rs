@@ -22,8 +22,9 @@ fn heavy() -> TopicPartition {
     TopicPartition::new("heavy", 0)
 }
 
-/// Sets up a log whose write has blocked its core once, so that the disk counts as slow, plus its
-/// neighbours; further writes to it block. With `short` it retains one segment of one record.
+/// Opens the log `heavy` and a few small logs. One write to `heavy` blocks its core, so that the
+/// disk counts as slow, and further writes to `heavy` block too. With `short`, `heavy` retains only
+/// one segment of one record.
 async fn stuck(path: &Path, short: bool) -> (Rig, SlowDisk) {
     let disk = SlowDisk::default();
     let options = StorageOptions { retention_check_ms: 1, ..StorageOptions::default() };
@@ -67,7 +68,7 @@ fn who_writes_to_a_slow_disk_lets_no_other_log_wait() {
         let (rig, disk) = stuck(path, false).await;
         let mut appends: Vec<_> = (0..5).map(|_| rig.append(&heavy(), -1, batch(2))).collect();
         until(async || *disk.writes.waiting.lock() > 0).await;
-        // Messages for the log are queued in order meanwhile.
+        // While the write is blocked, further messages for the log are queued in order.
         appends.push(rig.append(&heavy(), 1, batch(2)));
         let name = heavy();
         let mut read = Box::pin(rig.read(&name, 0));

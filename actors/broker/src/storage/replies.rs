@@ -1,5 +1,5 @@
-//! Results of operations on a log. Both the partition and the storage actor can complete a
-//! request, so the types live in the lower of the two.
+//! Results of operations on a log. Both the partition actor and the storage actor can complete a
+//! request. The types live here because `partition` imports `storage`, not the reverse.
 
 use kafka_protocol::error::ResponseError;
 use ottla_log::partition::{PartitionError, ReadPlan};
@@ -12,7 +12,7 @@ pub type AppendReply = Result<AppendInfo, AppendRejected>;
 /// Why an append was rejected, ready for the produce response.
 #[derive(Clone, Debug)]
 pub struct AppendRejected {
-    /// Returns the Kafka error code.
+    /// The Kafka error code.
     pub code: ResponseError,
     /// The error message, for errors that have one in Kafka.
     pub message: Option<String>,
@@ -80,22 +80,22 @@ impl ReadOutcome {
     }
 }
 
-/// The answer to `ListOffset`; none if no record is like that.
+/// The answer to `ListOffset`; `None` if no record matches.
 pub type ListOffsetReply = Result<Option<FoundOffset>, PartitionError>;
 
 /// The answer to `DeleteRecords`: the low watermark.
 pub type DeleteRecordsReply = Result<Offset, PartitionError>;
 
-/// The answer to `EpochEnd`: the largest epoch not above the one asked for and where it ends;
-/// none if that is not known.
+/// The answer to `EpochEnd`: the largest leader epoch not above the requested one, and its end
+/// offset; `None` if unknown.
 pub(crate) type EpochEndReply = Result<Option<(LeaderEpoch, Offset)>, PartitionError>;
 
 /// The state of one producer in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerInfo {
-    /// Its id.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
     /// The sequence number of the producer's last record; -1 if none.
     pub last_sequence: i32,

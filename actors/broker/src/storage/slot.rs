@@ -34,16 +34,18 @@ pub(super) struct Slot {
     pub(super) inbox: Vec<AppendLog>,
     /// This log's share of the directory's dirty bytes.
     pub(super) dirty: DirtyShare,
-    /// Whether the log is listed for the next checkpoint.
+    /// Whether the log is in `Sweep::touched`, the list of logs whose checkpoint entries must be
+    /// updated.
     pub(super) touched: bool,
-    /// Whether the log is listed for the next `flush.ms` check.
+    /// Whether the log is in `Sweep::unsynced`, the list of logs that `flush.ms` will fsync.
     pub(super) unsynced: bool,
     /// A pending advance of the log start offset, applied once the log is fsynced up to this
     /// offset.
     pub(super) pending_log_start: Option<(Offset, MoveLogStart)>,
     /// The requests that wait for a corruption scan.
     pub(super) awaiting_scan: Vec<AwaitingScan>,
-    /// The pending follower action.
+    /// The message from the replica fetcher (such as an append or a truncation) that is about to be
+    /// applied to this log.
     pub(super) following: Option<FollowLog>,
     /// The future replica that is about to replace this log.
     pub(super) pending_swap: Option<Box<PendingSwap>>,
@@ -120,20 +122,20 @@ impl Slot {
     }
 }
 
-/// The slots, by id and by partition.
+/// The open logs of one storage actor, by `LogId` and by partition.
 #[derive(Default)]
 pub(super) struct Slots {
     slots: Vec<Option<(u64, SlotState)>>,
     free: Vec<u32>,
     names: HashMap<TopicPartition, LogId>,
-    /// The number of offloaded slots.
+    /// The number of logs that worker threads currently hold.
     offloaded: usize,
 }
 
-/// Whether a slot is on the core or offloaded.
+/// Whether the storage actor or a worker thread holds an open log.
 enum SlotState {
     Here(Box<Slot>),
-    /// The slot is with a worker thread.
+    /// A worker thread holds the log; this is its placeholder.
     Offloaded(Box<Offloaded>),
 }
 
@@ -161,7 +163,7 @@ impl Slots {
         }
     }
 
-    /// Returns the slot, unless it is removed or offloaded.
+    /// Returns the open log with this id, unless it was removed or a worker thread holds it.
     pub(super) fn get_mut(&mut self, id: LogId) -> Option<&mut Slot> {
         match self.state_mut(id) {
             Some(SlotState::Here(slot)) => Some(slot),
@@ -169,7 +171,7 @@ impl Slots {
         }
     }
 
-    /// Returns the placeholder of an offloaded slot.
+    /// Returns the placeholder of a log that a worker thread holds.
     pub(super) fn offloaded(&mut self, id: LogId) -> Option<&mut Offloaded> {
         match self.state_mut(id) {
             Some(SlotState::Offloaded(offloaded)) => Some(offloaded),
@@ -177,12 +179,12 @@ impl Slots {
         }
     }
 
-    /// Whether any slot is offloaded.
+    /// Whether a worker thread holds any of the logs.
     pub(super) fn any_offloaded(&self) -> bool {
         self.offloaded > 0
     }
 
-    /// Takes a slot out for offloading and leaves a placeholder.
+    /// Takes a log out to hand it to a worker thread, and leaves a placeholder.
     pub(super) fn take_for_offload(&mut self, id: LogId) -> Option<Box<Slot>> {
         let state = self.state_mut(id)?;
         let SlotState::Here(slot) = state else { return None };
@@ -192,8 +194,8 @@ impl Slots {
         Some(slot)
     }
 
-    /// Puts an offloaded slot back and returns its placeholder. Returns the slot as the error if
-    /// the placeholder is gone.
+    /// Puts back a log that a worker thread has returned, and returns its placeholder. Returns the
+    /// log's `Slot` as the error if the placeholder is gone.
     pub(super) fn put_back(
         &mut self,
         id: LogId,
@@ -213,7 +215,7 @@ impl Slots {
         self.names.get(partition).copied()
     }
 
-    /// Removes a slot; `None` if it is already removed or is offloaded.
+    /// Removes an open log; `None` if it is already removed or a worker thread holds it.
     pub(super) fn remove(&mut self, id: LogId) -> Option<Slot> {
         self.get_mut(id)?;
         let (_, SlotState::Here(slot)) = self.slots.get_mut(id.index as usize)?.take()? else {
@@ -224,7 +226,7 @@ impl Slots {
         Some(*slot)
     }
 
-    /// Removes all slots and the placeholders of the offloaded ones.
+    /// Removes all open logs, and the placeholders of those that worker threads hold.
     pub(super) fn drain(&mut self) -> (Vec<Slot>, Vec<Offloaded>) {
         self.names.clear();
         self.free.clear();

@@ -15,7 +15,8 @@ use super::offload::OffloadTask;
 use super::slot::Slot;
 use super::{StorageActor, StorageDir};
 
-/// The number of moved logs that are remembered. Their in-flight work returns within seconds.
+/// How many logs that moved to another directory are remembered, so that work still in flight for
+/// them can be redirected. Such work finishes within seconds.
 const MAX_MOVED_LOGS: usize = 64;
 
 /// Partition → storage, tell: replace the log with its future replica; the reply is `SwapResult`.
@@ -55,14 +56,16 @@ impl StorageActor {
         let Some(slot) = self.slots.get_mut(id) else { return };
         let ends_in_a_gap = slot.log.log().lost_tail_start().is_some();
         if slot.pending_log_start.is_some() || !slot.awaiting_scan.is_empty() || ends_in_a_gap {
-            // Requests that wait on this log must complete first, and an append must close the gap.
+            // Retry later: requests that wait on this log must complete first. And if the log lost
+            // its tail, an append must first close the resulting gap in its offsets.
             return slot.partition.notify(SwapResult::RetryLater(pending_swap));
         }
         slot.pending_swap = Some(pending_swap);
         self.offload(id, OffloadTask::Swap);
     }
 
-    /// Does the follow-up work after a swap, successful or not.
+    /// Tells the partition whether its log was replaced by the future replica. On success, deletes
+    /// the old log.
     pub(super) fn swap_done(&mut self, id: LogId, result: Result<(), StorageError>) {
         if let Err(error) = result {
             let Some(slot) = self.slots.get_mut(id) else { return };
@@ -75,7 +78,8 @@ impl StorageActor {
         self.moved.truncate(MAX_MOVED_LOGS - 1);
         self.moved.push_front((id, Arc::clone(&slot.partition)));
         self.handles.remove(&slot);
-        // Everything these replies wait for is already fsynced on the new disk.
+        // Send the replies that wait for an fsync: their records are already fsynced in the new
+        // directory.
         for synced in slot.waiting.drain(..) {
             synced.reply.send(&*slot.partition);
         }
@@ -94,7 +98,8 @@ impl Slot {
         copy.promote(&mut self.log, from.log_dir(), high_watermark, now())?;
         let partition = self.log.log().partition();
         to.mark_moved_in(partition);
-        // The clean-shutdown state of the new directory does not apply to this log.
+        // Count the log as already opened in the new directory, so that the directory's
+        // clean-shutdown marker is not applied to it.
         to.first_open(partition);
         on_swapped();
         from.mark_moved_out(partition);

@@ -1,5 +1,5 @@
-//! Housekeeping, once a second: time-based fsyncs, retention, checkpoints and deletions. Logs are
-//! processed in slices, so that thousands of them never stall the arbiter.
+//! Housekeeping, once a second: time-based fsyncs, retention, checkpoints and deletions. Each tick
+//! processes a limited number of logs, so that thousands of them never stall the arbiter.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,7 +36,8 @@ pub(super) struct Sweep {
     pub(super) flush_retries: Vec<LogId>,
     /// The partitions whose logs failed to open with a transient error.
     pub(super) reopen: Vec<Arc<dyn LogOwner>>,
-    /// Whether a sweep job is running on a worker thread.
+    /// Whether a `Job::Sweep`, which deletes files and writes checkpoints, is running on a worker
+    /// thread.
     pub(super) running: bool,
 }
 
@@ -61,7 +62,8 @@ impl Sweep {
         self.retention_at = now.monotonic_ms.saturating_add(interval_ms.clamp(1, 30_000));
     }
 
-    /// Marks a log as changed. Only changed logs are checked, since most of thousands are idle.
+    /// Lists a log as changed, for the next checkpoint and `flush.ms` check. Those visit only
+    /// changed logs, because a broker may have thousands and most are idle.
     pub(super) fn touched(&mut self, id: LogId, slot: &mut Slot) {
         if !std::mem::replace(&mut slot.touched, true) {
             self.touched.push(id);
@@ -124,7 +126,8 @@ impl StorageActor {
         }
     }
 
-    /// Applies retention to a log; offloads it if the disk is slow, since renames may block.
+    /// Applies retention to a log. If the disk is slow, a worker thread does it, because renaming
+    /// segments may block.
     fn retain_log(&mut self, id: LogId) {
         let now = now();
         if self.should_offload(now) {
@@ -185,7 +188,8 @@ impl StorageActor {
             self.note_touched();
             self.write_back_idle_logs();
         }
-        // Core 0 is responsible for the directory's own files.
+        // Every core has a storage actor for this directory. Only the one on core 0 writes the
+        // directory's checkpoints and runs its pending deletions.
         let writes = self.core == 0;
         if writes {
             deletions.extend(log_dir.take_deletions(due));
@@ -212,7 +216,8 @@ impl StorageActor {
             if high.is_some() {
                 log_dir.update_checkpoint(Checkpoint::HighWatermark, log.partition(), high);
             }
-            // The high watermark will still advance, so check this log again.
+            // If the high watermark is unknown or below the log end offset, it will still advance,
+            // so keep the log listed for the next checkpoint.
             slot.touched = high.is_none_or(|high| high < log.log_end_offset());
             if slot.touched {
                 self.sweep.touched.push(id);

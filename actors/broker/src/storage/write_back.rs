@@ -1,9 +1,10 @@
 //! Starts write-back early and steadily.
 //!
 //! On its own, the kernel accumulates dirty pages and throttles every writer once there are too
-//! many. So when a directory has accumulated some, its logs write back a few megabytes at a time; a
-//! short burst causes no disk I/O. If the disk is slower than the incoming data, only the heavy
-//! logs wait for it, each holding its own appends; the other logs and the core do not.
+//! many. So when a directory's dirty bytes reach half of its limit, its logs write back a few
+//! megabytes at a time; a short burst causes no disk I/O. If the disk is slower than the incoming
+//! data, only the heavily written logs wait for it, by delaying their own appends; the other logs
+//! and the core keep running.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +17,7 @@ use super::messages::{Job, LogId};
 /// The dirty bytes per log that start a write-back: enough for good throughput, yet done quickly.
 const STEP: u64 = 4 << 20;
 
-/// The maximum bytes per write-back, so that held appends do not wait long.
+/// The maximum bytes per write-back, so that appends that wait for the write-back do not wait long.
 const MAX_WRITE_BACK_BYTES: u32 = 8 << 20;
 
 /// The dirty bytes of a directory: written by its logs but possibly not on disk yet.
@@ -26,7 +27,8 @@ pub(super) struct Dirty {
 }
 
 impl Dirty {
-    /// Creates a counter with `limit` dirty bytes per directory; each log may exceed it slightly.
+    /// Creates a directory's counter of dirty bytes with this `limit`. Each log may push the count
+    /// slightly past the limit.
     pub(super) fn new(limit: u64) -> Arc<Self> {
         Arc::new(Self { bytes: AtomicU64::new(0), limit })
     }
@@ -35,7 +37,8 @@ impl Dirty {
         STEP.min(self.limit / 32).max(16)
     }
 
-    /// The accounting granularity: a log's growth below this is ignored.
+    /// Returns the accounting granularity in bytes: a log's dirty bytes are counted again only once
+    /// they have grown by this much.
     fn grain(&self) -> u64 {
         self.step() / 16
     }
@@ -48,8 +51,8 @@ impl Dirty {
         self.bytes.load(Ordering::Relaxed) >= self.limit / 4 * 3
     }
 
-    /// Returns the dirty bytes at which a log starts write-back. It drops as the directory fills,
-    /// because many small writers add up.
+    /// Returns how many dirty bytes a log must have to start a write-back. The threshold drops as
+    /// the directory nears its limit on dirty bytes, because many small writers add up.
     fn due(&self) -> u64 {
         if self.is_near_limit() {
             self.grain()
@@ -105,8 +108,8 @@ impl StorageActor {
         self.write_back_if_due(id, due);
     }
 
-    /// If the directory is near its limit, writes back all logs: idle ones would otherwise keep
-    /// their share forever.
+    /// If the directory is near its limit on dirty bytes, writes back all logs. The dirty bytes of
+    /// idle logs would otherwise count against the limit forever.
     pub(super) fn write_back_idle_logs(&mut self) {
         if !self.dir.dirty().is_near_limit() {
             return;
@@ -125,7 +128,8 @@ impl StorageActor {
         let share = &mut slot.dirty;
         let begins = !share.running && share.counted >= due;
         share.running |= begins;
-        // Held appends resume when the write-back completes.
+        // At the directory's limit on dirty bytes, hold this log's appends until its write-back
+        // completes.
         share.is_held = share.running && share.of.is_full();
         if begins {
             let job = slot.log.take_write_back_job(MAX_WRITE_BACK_BYTES);

@@ -82,7 +82,7 @@ fn versions(key: ApiKey) -> std::ops::RangeInclusive<i16> {
     api.min..=api.max
 }
 
-/// Returns the version of `key` to use in round `round`.
+/// Returns the supported version of the API `key` that is closest to `round`.
 fn at(key: ApiKey, round: i16) -> i16 {
     round.clamp(*versions(key).start(), *versions(key).end())
 }
