@@ -44,7 +44,8 @@ pub(crate) fn completions(
     print(&format!("{}\n{}", script.trim_end(), links(arguments.shell)))
 }
 
-/// Returns the script that completes a link's arguments like those of the command it stands for.
+/// Returns the shell script that completes the arguments of each `kafka-NAME` symlink like those of
+/// `ottla NAME`.
 fn links(shell: Shell) -> String {
     let names = TOOLS.iter().map(|tool| tool.name);
     let both: Vec<[String; 2]> =

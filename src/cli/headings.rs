@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use clap::Command;
 
-/// Lists each command once. Within a heading, the most used come first.
+/// The headings of `ottla --help` and the commands under each. Every command appears once, and
+/// within a heading the most used come first.
 const HEADINGS: [(&str, &[&str]); 6] = [
     (
         "Broker",

@@ -1,9 +1,11 @@
-//! Maps the logger names of the manual to the modules that write their lines.
+//! Maps the logger names that the manual documents to the Rust modules that write the log lines.
 //!
-//! The names appear in settings and scripts, so they stay the same when code moves between crates.
+//! Logger names appear in users' settings and scripts, so they must stay the same when code moves
+//! between crates.
 
-/// A logger name, and the modules that it stands for. The first match applies, and whatever follows
-/// the name is appended to the first module.
+/// Each logger name with the Rust modules that it stands for; the first matching entry applies. A
+/// longer name, such as `LOGGER::x`, resolves only to the entry's first module, with `::x`
+/// appended.
 const LOGGERS: [(&str, &[&str]); 14] = [
     ("ottla::cli", &["ottla::cli", "ottla_tools"]),
     ("ottla_actors::client", &["ottla_client"]),
@@ -24,10 +26,11 @@ const LOGGERS: [(&str, &[&str]); 14] = [
     ("ottla_core", &["ottla_wire", "ottla_coordinator", "ottla_log", "ottla_metadata"]),
 ];
 
-/// Rewrites a comma-separated list of `tracing` directives so that it names modules.
+/// Replaces the logger names in a comma-separated list of `tracing` directives with the module
+/// paths that they stand for.
 pub(super) fn resolve(directives: &str) -> String {
-    // Two loggers can stand for one module, and then the later directive wins: sort the more
-    // specific name behind the less specific one.
+    // Two logger names can resolve to the same module, and `tracing` then applies the later
+    // directive. Sort the more specific name last so that it wins.
     let mut directives: Vec<&str> = directives.split(',').collect();
     if !directives.iter().any(|directive| directive.contains('{')) {
         directives.sort_by_key(|directive| name_of(directive).matches("::").count());

@@ -21,7 +21,8 @@ use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 use super::log_targets::resolve;
 use crate::cli::failure::Failure;
 
-/// Whether the broker is serving. A background broker's console then need not repeat its log files.
+/// Whether the broker is serving clients. While it is, a broker running in the background writes
+/// only warnings and errors to the console, because its log files have every line.
 static IS_SERVING: AtomicBool = AtomicBool::new(false);
 
 /// While `serving` is set, a background broker logs only warnings and errors to the console.
@@ -55,8 +56,8 @@ pub(crate) fn start(settings: &Settings, background_dir: Option<PathBuf>) -> Res
         }
     };
     let is_terminal = std::io::stdout().is_terminal() && settings.ottla_log_dir.is_none();
-    // The reader of the log may be gone, and stderr with it. That must not cause a panic, which
-    // would prevent a clean shutdown.
+    // Do not report failed log writes on stderr. If the process that reads the log has exited,
+    // stderr may be closed too, and the resulting panic would prevent a clean shutdown.
     let lines = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter);
     let lines = lines.with_writer(writer);
     let change: Box<ReloadFilter> = if settings.ottla_log_format == "json" {
@@ -65,7 +66,8 @@ pub(crate) fn start(settings: &Settings, background_dir: Option<PathBuf>) -> Res
         lines.init();
         Box::new(move |filter| drop(handle.reload(filter)))
     } else {
-        // The module is omitted from text; developers can find it in the JSON format.
+        // Text lines omit the name of the Rust module that logged them; developers can find it in
+        // the JSON format.
         let lines = lines.fmt_fields(OneLine).with_ansi(is_terminal).with_target(false);
         let lines = lines.with_filter_reloading();
         let handle = lines.reload_handle();
@@ -140,7 +142,8 @@ impl Levels {
             }
             None => Some((0, log_level(item)?)),
         });
-        // Among equally long directives the last wins, and the iterator is reversed.
+        // The longest matching directive wins, and among equally long ones the last. `named`
+        // iterates in reverse, so a tie keeps the one seen first.
         let found = named.fold(None, |best: Option<(usize, &str)>, it| match best {
             Some(best) if best.0 >= it.0 => Some(best),
             _ => Some(it),
@@ -152,14 +155,16 @@ impl Levels {
 /// The log levels, which clients and settings can change at run time.
 struct Shared {
     levels: Mutex<Levels>,
-    /// Whether RUST_LOG is in effect, which overrides the setting.
+    /// Whether the filter comes from `RUST_LOG`, in which case changes to `ottla.log.level` are
+    /// ignored.
     is_fixed: bool,
     change: Box<ReloadFilter>,
 }
 
 impl Shared {
     fn put(&self, levels: &Levels) {
-        // Every directive has already been validated.
+        // Parsing is not expected to fail, because every directive was validated before it was
+        // stored.
         if let Ok(filter) = EnvFilter::try_new(resolve(&levels.directives())) {
             (self.change)(filter);
         }
@@ -190,7 +195,7 @@ impl LogLevels for Shared {
         }
         let mut levels = self.levels.lock();
         if let Ok((base, _)) = filter(setting) {
-            // Log this first, because the new level may suppress it.
+            // Log the change before applying it, because the new level may suppress this line.
             tracing::info!(setting, "ottla.log.level has changed");
             levels.base = base;
             self.put(&levels);
@@ -224,8 +229,8 @@ impl FormatTime for SimulatedTime {
     }
 }
 
-/// Formats an event's message and fields on one line. Names come from clients and must not be able
-/// to inject log lines or terminal escapes.
+/// Formats a log event's message and fields on one line, escaping control characters. Fields can
+/// hold names chosen by clients, which must not be able to inject log lines or terminal escapes.
 struct OneLine;
 
 impl<'w> FormatFields<'w> for OneLine {

@@ -43,12 +43,14 @@ impl Arguments {
         settings
     }
 
-    /// Loads all settings layers.
+    /// Loads the settings from the defaults, the properties file, this process's environment and
+    /// the overrides.
     pub(crate) fn load(&self) -> Result<Loaded, Failure> {
         self.load_in(&ProcessEnv::current())
     }
 
-    /// Loads all settings layers as a process with this environment would.
+    /// Loads the settings as a process with the working directory and environment variables in
+    /// `there` would.
     pub(crate) fn load_in(&self, there: &ProcessEnv) -> Result<Loaded, Failure> {
         let file = self.file.as_ref().map(|file| there.dir.join(file));
         let (environment, overrides) = (there.environment.clone(), self.overrides.clone());

@@ -1,4 +1,5 @@
-//! `ottla config`: prints every effective setting and the layer it comes from.
+//! `ottla config`: prints every effective setting and its source (layer), such as the default or
+//! the properties file.
 
 mod manual_page;
 mod reset;
@@ -88,8 +89,9 @@ fn row(settings: &Settings, key: &str) -> Row {
     Row { key: key.to_owned(), value, layer: settings.layer(key), definition }
 }
 
-/// Formats the rows. On a terminal, settings without effect are marked; for scripts, each line ends
-/// with the layer.
+/// Formats the settings as text, each with its source. On a terminal, settings that Ottla ignores
+/// are marked "no effect"; otherwise the mark is left out, so that scripts find the source at the
+/// end of the line.
 fn text(rows: &[Row], all: bool, is_terminal: bool) -> String {
     let mut out = String::new();
     for row in rows {

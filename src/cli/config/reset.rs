@@ -1,7 +1,8 @@
 //! `ottla config --reset-dynamic KEY`: removes dynamic setting overrides offline.
 //!
-//! A dynamic setting may be the very reason why no client can connect. So the broker is started
-//! briefly on its own data, without listeners, and the change is undone in its metadata log.
+//! A dynamic setting may be the very reason why no client can connect to undo it. So this command
+//! briefly starts the broker on its data directory, without listeners, and removes the override
+//! through the metadata log.
 
 use std::sync::Arc;
 
@@ -52,7 +53,8 @@ async fn remove_overrides(broker: &Broker, keys: &[String]) -> Result<String, Fa
             said += &format!("{key}: was {} for {whom}\n", shown(key, &changed[*key]));
         }
         if !back.is_empty() {
-            // The cluster-wide minimum cannot be deleted, so it takes the value of the file.
+            // The cluster-wide `min.insync.replicas` cannot be deleted, so set it to the value from
+            // the broker's static settings instead.
             let reset = |key: &&String| match key.as_str() {
                 "min.insync.replicas" if resource.name.is_empty() => {
                     let value = node.settings.min_insync_replicas.to_string();

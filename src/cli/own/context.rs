@@ -61,7 +61,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
                 .map(str::trim)
                 .try_for_each(check_address)
                 .map_err(Failure::Context)?;
-            // Updating the addresses must not drop the protection.
+            // Re-adding an existing context, for example to change its addresses, keeps it
+            // protected even without `--protected`.
             let protected = *protected || contexts.all.get(name).is_some_and(|it| it.protected);
             let context = Context {
                 bootstrap_server: address.to_owned(),
@@ -88,7 +89,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         Action::List => return arguments.output.print(&table(&contexts), &json(&contexts)),
     };
     contexts.save().map_err(Failure::Context)?;
-    // Scripts rely on stdout being empty.
+    // The confirmation goes to stderr, because scripts rely on stdout being empty.
     eprintln!("{done}");
     arguments.output.print("", &json(&contexts))
 }

@@ -1,4 +1,5 @@
-//! Adapts the engine as an in-process broker for the benchmarks.
+//! Lets the benchmarks run an in-process broker, by implementing their traits for the embeddable
+//! `Engine`.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use ottla_benches::{
     AppendPayload, Appender, BrokerThreads, Embedded, Embedder, Ephemeral, LocalFuture,
 };
 
-/// Starts engines for the benchmarks.
+/// Starts in-process brokers (`Engine`s) for the benchmarks.
 pub(crate) struct Engines;
 
 type Started = Result<Box<dyn Embedded>, String>;
@@ -23,7 +24,8 @@ impl Embedder for Engines {
                 None => tempfile::tempdir(),
             };
             let directory = directory.map_err(|error| error.to_string())?;
-            // Use the settings of a production broker, not those of a test engine.
+            // Start from `Engine::builder`, which has the settings of a production broker, rather
+            // than from `Engine::ephemeral`, which is meant for tests.
             let builder =
                 Engine::builder().config("log.dirs", directory.path().display()).without_listener();
             let builder = match place {
@@ -45,7 +47,7 @@ impl Embedder for Engines {
     }
 }
 
-/// An ephemeral engine, as tests use it.
+/// A throwaway in-process broker from `Engine::ephemeral`, the kind that tests use.
 struct EphemeralEngine(Engine);
 
 impl Ephemeral for EphemeralEngine {

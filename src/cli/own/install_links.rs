@@ -34,7 +34,8 @@ enum LinkOutcome {
 
 /// Creates a link for every command, with and without `.sh`, and reports each outcome.
 ///
-/// The exit code is 1 if a name was already taken.
+/// Returns `false`, which becomes exit code 1, if a name belongs to another program and was left in
+/// place.
 pub(crate) fn run(arguments: &Arguments) -> Result<bool, Failure> {
     let cannot = |what: &Path, source| Failure::Write { what: what.display().to_string(), source };
     let program =
@@ -83,7 +84,8 @@ fn link(program: &Path, path: &Path, force: bool) -> io::Result<LinkOutcome> {
         Ok(_) if !force && !is_stale_link(path) => Ok(LinkOutcome::Kept),
         Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
         Ok(_) => {
-            // Create the link under a temporary name and rename it, so that the name always exists.
+            // Create the link under a temporary name and rename it over `path`, so that `path` is
+            // never missing.
             let mut fresh = path.as_os_str().to_owned();
             fresh.push(format!(".{}", std::process::id()));
             symlink(program, &fresh)?;
@@ -130,9 +132,10 @@ mod tests {
         };
         assert_eq!(link_over(&old), LinkOutcome::Replaced);
         assert_eq!(fs::read_link(&path).expect("a link"), program);
-        // Also dangling, but it never pointed to ottla.
+        // This link dangles too, but its target is not named `ottla`, so it is kept.
         assert_eq!(link_over(&dir.path().join("kafka/bin/kafka-topics.sh")), LinkOutcome::Kept);
-        // A working link is the user's choice.
+        // A link to another `ottla` binary that still exists is kept, because the user may have
+        // chosen it.
         fs::create_dir(dir.path().join("old")).expect("a directory");
         fs::write(&old, "").expect("a file");
         assert_eq!(link_over(&old), LinkOutcome::Kept);

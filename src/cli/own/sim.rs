@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
     output: Output,
 }
 
-/// More than a year in one run is assumed to be a typo.
+/// The upper limit of `--minutes`: one year. A larger value is assumed to be a typo.
 const MAX_MINUTES: f64 = 525_600.0;
 
 fn minutes(text: &str) -> Result<f64, String> {
@@ -53,7 +53,7 @@ fn minutes(text: &str) -> Result<f64, String> {
     minutes.ok_or_else(|| format!("expected a number above 0 and at most {MAX_MINUTES}"))
 }
 
-/// Parses the broker count. The limit is the largest useful number of voters.
+/// Parses the broker count. The limit of 5 is the largest useful number of Raft voters.
 fn brokers(text: &str) -> Result<u8, String> {
     let brokers = text.parse().ok().filter(|brokers| (1..=5).contains(brokers));
     brokers.ok_or_else(|| "1 to 5 brokers can be simulated".to_owned())
@@ -122,7 +122,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         arguments.output.print(&summary(only, &seeds, took), &result(true, only))?;
         return Ok(ExitCode::SUCCESS);
     };
-    // Do not minimise the run if its log is being read: the report must match the log.
+    // Minimising reruns the failing seed with fewer faults. Skip that with `--log`, so that the
+    // report describes the same run as the log.
     let shown = match arguments.log {
         Some(_) => broken,
         None => ottla_sim::minimize(broken, &options),

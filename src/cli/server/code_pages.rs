@@ -6,12 +6,13 @@ use std::{fs, io};
 
 use rustix::mm::{Advice, madvise};
 
-/// Unmaps the executable's code pages. Code still in use is faulted back in from the page cache, 64
-/// KiB at a time. The code for the command line, the settings and log recovery, which is most of
-/// it, is not. This saves a mostly idle broker about half of its memory.
+/// Drops the executable's code pages from resident memory. Code that is still in use is faulted
+/// back in from the page cache, 64 KiB at a time. Most of the code (command line, settings, log
+/// recovery) runs only at startup and stays out, which about halves the memory of a mostly idle
+/// broker.
 pub(crate) fn release() {
     if let Err(error) = unmap_code() {
-        // Only the reported memory usage depends on this.
+        // A failure is harmless: it only leaves the process's reported memory usage higher.
         tracing::debug!(%error, "cannot unmap the code pages");
     }
 }
@@ -48,7 +49,8 @@ mod tests {
         let line = "5600f0000000-5600f0003000 r-xp 0001e000 fe:00 42   /opt/ottla";
         assert_eq!(code_range(line, "/opt/ottla"), Some(0x5600_f000_0000..0x5600_f000_3000));
         assert_eq!(code_range(line, "/lib/libc.so.6"), None);
-        // Unmapping this range would lose relocated data.
+        // A read-only, non-executable mapping must be left alone: it can hold relocated data, which
+        // dropping its pages would lose.
         assert_eq!(code_range(&line.replace("r-xp", "r--p"), "/opt/ottla"), None);
         assert_eq!(code_range("nonsense", "nonsense"), None);
     }

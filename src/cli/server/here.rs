@@ -92,7 +92,8 @@ impl LocalBroker {
         ExitCode::from(NOT_RUNNING)
     }
 
-    /// Returns an error if the directory is held by a process that is not a manageable broker.
+    /// Returns an error if the data directory is locked by a process that these commands cannot
+    /// manage: one that is not a broker, or one that is not visible from here.
     pub(crate) fn foreign_holder_error(&self) -> Option<Failure> {
         let place = self.dirs_text();
         let text = match &self.holder {

@@ -156,8 +156,8 @@ fn show(source: &Source, lines: Option<usize>, follow: bool) -> io::Result<()> {
         file.seek(SeekFrom::Start(from))?;
     }
     loop {
-        // Check for a newer file before reading: if one exists, this read gets the rest of the old
-        // file.
+        // Look for a newer log file before reading the current one. If there is one, the broker has
+        // finished with the current file, so the read below gets all its remaining lines.
         let newest = source.newest();
         let copied = io::copy(&mut file, &mut out)?;
         out.flush()?;
@@ -173,7 +173,8 @@ fn show(source: &Source, lines: Option<usize>, follow: bool) -> io::Result<()> {
                 path = newer;
             }
             None => {
-                // The file was truncated.
+                // If the file is now shorter than the read position, it was truncated: start again
+                // from its beginning.
                 if file.metadata()?.len() < file.stream_position()? {
                     file.rewind()?;
                 }
@@ -186,7 +187,8 @@ fn show(source: &Source, lines: Option<usize>, follow: bool) -> io::Result<()> {
 /// Returns the position at which the last `lines` lines of the file start.
 fn last_lines(file: &File, lines: usize) -> io::Result<u64> {
     let mut end = file.metadata()?.len();
-    // The last line ends with a newline too.
+    // Search backwards for one newline more than `lines`, because the file's final newline only
+    // ends the last line.
     let mut ends = lines.saturating_add(1);
     while end > 0 {
         let from = end.saturating_sub(CHUNK);

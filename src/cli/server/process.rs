@@ -51,7 +51,8 @@ impl Holder {
             let Some(id) = holder(&file)? else { return Ok(Self::Nobody) };
             let Some(id) = id else { return Ok(Self::Hidden) };
             let process = Process::of(id.as_raw_pid());
-            // The pidfd refers to the holder only if the same pid still holds the lock.
+            // The lock holder may have exited and its pid been reused before the pidfd was opened.
+            // Check that the same pid still holds the lock, and retry if not.
             if holder(&file)? != Some(Some(id)) {
                 continue;
             }
@@ -97,7 +98,8 @@ impl Process {
         let handle = pidfd_open(id, PidfdFlags::empty()).ok()?;
         let dir = Self::dir_of(pid);
         let words = words(&fs::read(dir.join("cmdline")).ok()?);
-        // Another user's executable link is unreadable, but the command line is readable.
+        // `/proc/PID/exe` is unreadable for another user's process, so fall back to the first word
+        // of its command line.
         let program = fs::read_link(dir.join("exe")).ok();
         let program = program.or_else(|| words.first().map(PathBuf::from))?;
         let own = std::env::current_exe().ok()?;

@@ -19,8 +19,8 @@ pub(crate) const CONSOLE: &str = "kafkaServer.out";
 
 /// How long `-daemon` waits for the broker to open its logs before returning anyway.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same wait for a broker that needs other voters. Setting and port errors have surfaced by
-/// then.
+/// How long `-daemon` waits for a broker that cannot become ready until other quorum voters start.
+/// Errors in its settings or ports have surfaced by then.
 const CLUSTER_START_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to poll the starting broker.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -121,9 +121,11 @@ fn daemon(given: &ParsedArgs, file: &str) -> Result<(), Stop> {
     for value in &overrides {
         command.args(["--override", value]);
     }
-    // A broker in a cluster waits for the others, which may be started after it.
+    // A broker in a cluster is not ready until the other nodes are up, and they may be started
+    // later. So only a standalone broker gets the full wait.
     let is_alone = is_standalone(file, overrides);
-    // The broker writes the port file once it is ready.
+    // Detect readiness through the port file, which the broker writes once it is ready. `own` is a
+    // temporary path for it, used if `--port-file` is not given.
     let own = dir.join(format!(".started-{}", std::process::id()));
     let port_file = given.value("port-file")?.map(PathBuf::from);
     let ready = port_file.clone().or_else(|| is_alone.then(|| own.clone()));
@@ -137,7 +139,8 @@ fn daemon(given: &ParsedArgs, file: &str) -> Result<(), Stop> {
     let timeout = if is_alone { START_TIMEOUT } else { CLUSTER_START_TIMEOUT };
     let ended = wait(broker, timeout, || of_ready() != before);
     if port_file.is_none() {
-        // The file does not exist if the broker has exited.
+        // Ignore a failure to remove the temporary port file: it does not exist if the broker
+        // exited before becoming ready.
         drop(fs::remove_file(&own));
     }
     let Some(code) = ended else { return Ok(()) };

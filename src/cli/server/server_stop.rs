@@ -46,12 +46,14 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
                 stopped = true;
             }
             Ok(false) => {}
-            // This may not be the targeted broker, so it must not keep the others from being
-            // stopped.
+            // This broker's settings are unreadable, so it may not be the one to stop. Remember the
+            // error and go on to the other brokers.
             Err(error) => unreadable = Some(error),
         }
     }
-    // Several brokers may have the same role.
+    // Unreadable settings are an error unless the broker with the requested `--node-id` was found
+    // and stopped. With `--process-role` they always are, because several brokers may have that
+    // role.
     unreadable.filter(|_| !stopped || id.is_none()).map_or(Ok(()), Err)
 }
 

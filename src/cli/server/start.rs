@@ -82,8 +82,8 @@ impl Arguments {
         load(&settings, self.port)
     }
 
-    /// Returns the option that set this key, if any. --port counts only after all other settings
-    /// have been validated.
+    /// Returns the command-line option (`--port` or `--data`) that set this key, if any. `port` is
+    /// `None` until the other settings have been validated, because `--port` is applied only then.
     fn option(&self, key: &str, port: Option<u16>) -> Option<&'static str> {
         match key {
             "listeners" if port.is_some() => Some("by --port"),
@@ -110,9 +110,10 @@ impl Arguments {
         let option = self.option(&key, self.port).map(str::to_owned);
         let place = option.or_else(|| settings.values().place(&key))?;
         match error {
-            // The error already names the key.
+            // The error message already names the setting, so the hint only says where it was set.
             StartError::Setting(_) => Some(format!("set {place}")),
-            // Data directory errors name the key too; `doctor` prints the same text.
+            // No hint if the data directory error already names the setting; `ottla doctor` prints
+            // the same message.
             StartError::LogDir(StorageError::Refused(it)) if it.to_string().contains(&key) => None,
             _ => Some(format!("{key} is set {place}")),
         }
@@ -152,9 +153,10 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
             Failure::Start { error, hints: beside.into_iter().flatten().collect() }
         })?,
         name = signals.next() => {
-            // Let a nearly started broker close its logs. Otherwise exit at once: the other voters
-            // may never come, and recovery restarts at the next start. Nothing has been served yet,
-            // so nothing is lost.
+            // A signal arrived during startup. Give the broker a short grace period to finish
+            // starting, so that it can close its logs cleanly, unless it waits for other voters,
+            // which may never come. Exiting without that loses nothing: no client has been served
+            // yet, and log recovery runs again at the next start.
             let grace = if waits_for_others { Duration::ZERO } else { STARTUP_GRACE };
             if let Ok(Ok(engine)) = timeout(grace, starting).await {
                 engine.stop().await;
@@ -185,7 +187,8 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
         begun.elapsed().as_millis()
     );
     logging::set_serving(true);
-    // Write the port file last: a process that waits for it may read the log immediately.
+    // Write the port file only after logging the startup line: a process that waits for the file
+    // may read the broker's log immediately.
     if let Some(path) = &arguments.port_file {
         write_port_file(path, engine.listeners())?;
     }
@@ -232,7 +235,8 @@ fn address(listener: &Listener, unnamed: &BTreeSet<String>) -> String {
         true => format!("*:{}", listener.bound.port()),
         false => listener.bound.to_string(),
     };
-    // `localhost` is usable only if both its IPv4 and IPv6 addresses reach this listener.
+    // Show `localhost` for a listener without an advertised host only if it is bound to an IPv6
+    // address: `localhost` is usable only if both its IPv4 and IPv6 addresses reach the listener.
     match unnamed.contains(name) && listener.bound.is_ipv6() {
         false => format!("{name}://{told} (listening on {bound})"),
         true if listener.advertised_host == HERE => {
@@ -283,8 +287,8 @@ impl Signals {
         let on = |kind| {
             signal(kind).map_err(|source| Failure::Write { what: "signal handlers".into(), source })
         };
-        // By default SIGXFSZ kills the process when a file exceeds `ulimit -f`. The write fails
-        // anyway.
+        // Install a no-op handler for SIGXFSZ, which by default kills the process when a file
+        // exceeds `ulimit -f`. The write then just fails with an error.
         _ = on(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;
         Ok(Self {
             terminate: on(SignalKind::terminate())?,

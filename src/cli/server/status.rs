@@ -45,7 +45,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
 fn describe(broker: &Process) -> String {
     let ports: Vec<String> = broker.ports().iter().map(u16::to_string).collect();
     match &ports[..] {
-        // The broker is still recovering its logs, or belongs to another user.
+        // No listening port is known: the broker is still recovering its logs, or belongs to
+        // another user.
         [] => format!("process {}", broker.pid),
         [port] => format!("process {}, port {port}", broker.pid),
         _ => format!("process {}, ports {}", broker.pid, ports.join(", ")),

@@ -227,7 +227,8 @@ impl<'a> Reading<'a> {
             if self.ends.get(&partition).is_some_and(|end| end.next.is_some()) {
                 continue;
             }
-            // A partition that has been revoked again has no position.
+            // `position` fails if the partition has been revoked since `assignment` was read; the
+            // next offset then stays unknown.
             let next = consumer.position(&partition).await.ok().map(|offset| offset.0);
             let end = PartitionState { known: i64::MAX, next, end_reported: false, stopped: false };
             self.ends.insert(partition, end);
@@ -321,11 +322,15 @@ impl<'a> Reading<'a> {
                 continue;
             };
             if let Some(lag) = lag {
-                // In a group, the end offset is unknown until the first fetch response.
+                // For a group member, `end.known` is `i64::MAX` (unknown) until the first fetch
+                // response. Replace that placeholder, then raise the end offset to the position
+                // plus the lag.
                 let known = Some(end.known).filter(|known| *known < i64::MAX).unwrap_or(next);
                 end.known = known.max(next.saturating_add(lag));
             }
-            // Transaction markers are never delivered, but the position advances past them.
+            // Transaction markers are never delivered, so `next` can stay below the end offset. The
+            // consumer's position does advance past them, so a lag of zero also means that the end
+            // is reached.
             let passed = lag == Some(0);
             if next < end.known && !passed {
                 continue;

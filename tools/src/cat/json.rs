@@ -92,7 +92,7 @@ impl Json {
     }
 }
 
-/// The envelope of a message (`-J`).
+/// Formats a message and its metadata as the JSON object that `-J` prints.
 pub(super) fn envelope(message: &Message<'_>) -> Vec<u8> {
     let mut json = Json::default();
     json.open(b'{');

@@ -158,9 +158,9 @@ fn work(
     }
 }
 
-/// Chooses the address in the same order as the other commands: `-b` or `-X`, `--context`, a config
-/// file, the current context, the default. Adds the settings of the context in use below
-/// `properties`.
+/// Chooses the bootstrap servers with the same precedence as the other commands: `-b` or `-X`,
+/// `--context`, a config file, the current context, the default. If a context (a saved cluster
+/// connection) is used, its client settings are added to `properties` as defaults.
 fn address(
     options: &Options,
     properties: &mut Properties,
@@ -170,7 +170,8 @@ fn address(
     let mut given = properties.get("bootstrap.servers").map(str::to_owned);
     let is_inline = settings::has_inline_address(options);
     if is_inline && given.is_none() {
-        // An empty address, as from an unset shell variable, must not select another cluster.
+        // An empty `-b` or `-X` address, as from an unset shell variable, is an error. Falling back
+        // to the current context or the default could select the wrong cluster.
         return Err(missing());
     }
     let named = options.context.as_deref();

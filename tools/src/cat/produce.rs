@@ -108,7 +108,7 @@ fn read(mut input: Box<dyn Read + Send>, delimiter: Vec<u8>, most: usize) -> mps
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => {
                     let text = format!("Unable to read message: {error}");
-                    // The receiver may have stopped.
+                    // Ignore a send error: it only means that the receiver has stopped.
                     _ = to.blocking_send((Vec::new(), Some(text)));
                     return;
                 }
@@ -174,8 +174,9 @@ pub(super) async fn produce(
     if sender.failed.load(Ordering::Relaxed) == 0 { Ok(()) } else { Err(Stop::Exit(1)) }
 }
 
-/// Whether the topic exists but lacks the requested partition. The producer would wait for it as
-/// long as for a topic that is being created.
+/// Whether the topic exists but lacks the requested partition. This is checked up front, because
+/// the producer would otherwise wait for the partition as long as it waits for a topic that is
+/// being created.
 async fn lacks_partition(options: &Options, client: ClientConfig) -> Result<bool, Stop> {
     let (Some(topic), Some(partition)) = (options.topic.as_deref(), options.partition) else {
         return Ok(false);
@@ -318,7 +319,8 @@ impl Sender {
 fn produce_error_text(error: &ProduceError) -> String {
     match error {
         ProduceError::TooLarge { .. } => "Broker: Message size too large".to_owned(),
-        // The producer has already waited for the whole message timeout.
+        // Reported as a timeout, because the producer has already waited the whole message timeout
+        // for the partition to appear.
         ProduceError::UnknownPartition => "Local: Message timed out".to_owned(),
         ProduceError::BufferFull => "Local: Queue full".to_owned(),
         ProduceError::TimedOut(None) => "Local: Message timed out".to_owned(),

@@ -25,8 +25,8 @@ pub(super) fn properties(options: &Options) -> Result<Properties, Stop> {
     for (name, value) in &options.properties {
         set(&mut properties, name, value).map_err(|error| fatal(&error))?;
     }
-    // This client has a separate request timeout; in librdkafka the message timeout bounds a
-    // request.
+    // In librdkafka, the message timeout (`delivery.timeout.ms`) also bounds a request. This client
+    // has separate timeouts for blocking and for requests, so derive them from the message timeout.
     let limit = properties.number::<u64>("delivery.timeout.ms")?.unwrap_or(300_000);
     properties.set("max.block.ms", &limit.to_string());
     if properties.get("request.timeout.ms").is_none() {

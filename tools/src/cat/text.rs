@@ -1,4 +1,5 @@
-//! kcat's text syntaxes: delimiters, format strings and unpack specifications.
+//! kcat's text syntaxes: delimiters (`-D`, `-K`), format strings (`-f`) and the letters that unpack
+//! binary keys and values (`-s`).
 
 use std::fmt;
 
@@ -26,13 +27,15 @@ pub(super) enum TextError {
     Formatter(char),
     /// `\x` without a number.
     Hex(String),
-    /// An empty unpack specification.
+    /// An empty `-s` argument (the letters that say how to unpack a binary key or value).
     EmptyPack(&'static str),
-    /// An unknown letter in an unpack specification.
+    /// An unknown letter in the `-s` argument, which says how to unpack a binary key or value.
     PackToken(char, &'static str),
-    /// The field has fewer bytes than an unpack letter needs.
+    /// The key or value has fewer bytes left than the next letter of the `-s` unpack specification
+    /// needs.
     Truncated { what: &'static str, needed: usize, token: char, left: usize },
-    /// Bytes remain where the field should end.
+    /// Bytes remain in the key or value where `$` in the `-s` unpack specification requires its
+    /// end.
     NotAtEnd { what: &'static str, left: usize },
 }
 
@@ -265,7 +268,7 @@ fn headers(headers: &[(&[u8], Option<&[u8]>)], out: &mut Vec<u8>) {
     }
 }
 
-/// Validates an unpack specification.
+/// Validates the argument of `-s`: the letters that say how to unpack a binary key or value.
 pub(super) fn check_pack(what: &'static str, pack: &str) -> Result<(), TextError> {
     if pack.is_empty() {
         return Err(TextError::EmptyPack(what));

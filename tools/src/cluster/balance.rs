@@ -48,7 +48,8 @@ pub(crate) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
             }
         }
     }
-    // Even an empty replica has a cost, so add the mean replica size to every weight.
+    // A partition's weight for balancing is its size plus the mean partition size, because even an
+    // empty replica puts load on a broker.
     let mean = sizes.values().sum::<u64>() / sizes.len().max(1) as u64;
     cluster.weights = sizes.iter().map(|(at, size)| (at.clone(), size + mean)).collect();
     let before = placement(admin).await?;
@@ -105,7 +106,8 @@ pub(crate) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         let reassignment = throttles::Reassignment { before: &before, after: &targets };
         throttles::set(admin, reassignment, rate, out).await?;
     }
-    // Adding missing replicas changes the replication factor, so that must be allowed.
+    // Pass `false` so that changes of the replication factor are not forbidden: the plan may add
+    // missing replicas.
     let begun = start_reassignments(admin, &targets, false, out).await;
     print_plan(given, [&current, &proposed], begun.is_ok(), out)?;
     if rate.is_none() {
@@ -113,7 +115,8 @@ pub(crate) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         return out.line("`ottla reassign-partitions --list` shows the reassignments in progress");
     }
     out.line("Waiting for the reassignments to complete before removing the throttle")?;
-    // Some reassignments may have started even if others were rejected.
+    // Wait even if `begun` is an error: some reassignments may have started although others were
+    // rejected.
     while admin.all_reassignments().await?.iter().any(|it| targets.contains_key(&it.partition)) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }

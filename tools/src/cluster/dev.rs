@@ -46,7 +46,8 @@ pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         return Err(given.usage(&format!("--port {port} is too high for {count} brokers")));
     }
     let dir = PathBuf::from(given.value("data")?.unwrap_or("dev-cluster"));
-    // With fewer brokers than before, the started ones would wait for the missing voters.
+    // Refuse to start fewer brokers than the directory has data for: they would wait for the
+    // missing quorum voters.
     let has_data = |id: &u16| dir.join(id.to_string()).join("meta.properties").exists();
     if let Some(before) = (count + 1..=MAX_BROKERS).rfind(has_data) {
         let dir = dir.display();
@@ -64,8 +65,8 @@ pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             watched = watch(&mut brokers, out) => watched,
             () = interrupted() => Ok(()),
         };
-        // Signal all brokers before waiting for any: each waits a while for the others during
-        // shutdown.
+        // Signal all brokers before waiting for any of them to exit: during shutdown each broker
+        // waits a while for the others, so stopping them one by one would be slow.
         brokers.iter().for_each(Broker::terminate);
         brokers.iter_mut().for_each(Broker::wait);
         watched

@@ -182,7 +182,8 @@ impl Remote {
         let mut child =
             command.spawn().map_err(|error| format!("cannot run {program}: {error}"))?;
         if let Some(mut stdin) = child.stdin.take() {
-            // If the script does not read its input, its own output explains why.
+            // Ignore a failed write: if the script exits without reading stdin, its exit status and
+            // stderr, collected below, say why.
             _ = stdin.write_all(input);
         }
         let Output { status, stdout, stderr } =

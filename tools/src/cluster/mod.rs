@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, left, widest};
 
-/// The command.
+/// The definition of `ottla cluster`, also run as `kafka-cluster`.
 pub const TOOL: Tool = Tool {
     name: "cluster",
     about: "Start, inspect and balance a cluster; unregister brokers",

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::kit::{Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
-/// The command.
+/// The definition of `ottla broker-api-versions`, also run as `kafka-broker-api-versions`.
 pub const TOOL: Tool = Tool {
     name: "broker-api-versions",
     about: "Show the API versions that each broker supports",

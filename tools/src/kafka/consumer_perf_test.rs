@@ -14,8 +14,7 @@ use crate::clients::producing::{now_ms, number};
 use crate::kit::times::date;
 use crate::kit::{Kind, Out, ParsedArgs, Progress, Spec, Stop, Tool, block_on, interrupted};
 
-/// `ottla consumer-perf-test`, `kafka-consumer-perf-test`.
-/// The command.
+/// The definition of `ottla consumer-perf-test`, also run as `kafka-consumer-perf-test`.
 pub const TOOL: Tool =
     Tool { name: "consumer-perf-test", about: "Measure consumer throughput", spec, run };
 
@@ -110,7 +109,7 @@ fn consumer(given: &ParsedArgs) -> Result<ConsumerConfig, Stop> {
     let mut properties = given.properties()?;
     let group = match given.value("group")? {
         Some(group) => group.to_owned(),
-        // The current time is random enough here.
+        // Without `--group`, generate a group id. The current time is random enough for its suffix.
         None => format!("perf-consumer-{}", now_ms().rem_euclid(100_000)),
     };
     properties.set("group.id", &group);
@@ -231,7 +230,7 @@ async fn consume(
     let mut read = Consumed { at_ms: begun_ms, ..Consumed::default() };
     let mut reported = read;
     let mut last_ms = begun_ms;
-    // The detailed statistics already show the progress.
+    // No progress bar with `--show-detailed-stats`, whose periodic lines already show the progress.
     let total = u64::try_from(run.records).ok().filter(|_| !run.detailed);
     let mut bar = Progress::of_records(total);
     while read.records < run.records && read.at_ms - last_ms <= run.timeout_ms {

@@ -10,8 +10,7 @@ use crate::kit::{
     JsonFile, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, exception,
 };
 
-/// The command.
-/// The command.
+/// The definition of `ottla delete-records`, also run as `kafka-delete-records`.
 pub const TOOL: Tool = Tool {
     name: "delete-records",
     about: "Delete records up to the offsets in a JSON file; see also trim",

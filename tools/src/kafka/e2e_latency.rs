@@ -14,8 +14,7 @@ use serde_json::{Value, json};
 use crate::clients::producing::{configure, start};
 use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on};
 
-/// `ottla e2e-latency`, `kafka-e2e-latency`.
-/// The command.
+/// The definition of `ottla e2e-latency`, also run as `kafka-e2e-latency`.
 pub const TOOL: Tool = Tool {
     name: "e2e-latency",
     about: "Measure end-to-end latency from producer to consumer",
@@ -158,7 +157,8 @@ impl Run {
         })
     }
 
-    /// Builds record `number`. The fill letter changes with each record.
+    /// Builds the record with this sequence number. Its key, value and headers are filled with one
+    /// letter, which changes from record to record.
     fn record(&self, number: usize) -> NewRecord {
         let letter = b'A' + u8::try_from(number % 26).unwrap_or(0);
         let bytes = |size: usize| Bytes::from(vec![letter; size]);

@@ -10,8 +10,7 @@ use serde_json::json;
 use super::topics::filter::Filter;
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, exception};
 
-/// The command.
-/// The command.
+/// The definition of `ottla get-offsets`, also run as `kafka-get-offsets`.
 pub const TOOL: Tool = Tool {
     name: "get-offsets",
     about: "Print partition offsets: earliest, latest or by timestamp",
@@ -95,7 +94,8 @@ async fn list(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Returns the partitions that match any rule.
+/// Returns the cluster's partitions that match at least one of the topic and partition filters in
+/// `rules`.
 async fn partitions(
     admin: &Admin,
     mut rules: Vec<Rule>,

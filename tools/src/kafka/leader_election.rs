@@ -5,8 +5,7 @@ use serde_json::{Value, json};
 
 use crate::kit::{JsonFile, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, exception};
 
-/// The command.
-/// The command.
+/// The definition of `ottla leader-election`, also run as `kafka-leader-election`.
 pub const TOOL: Tool = Tool {
     name: "leader-election",
     about: "Trigger a preferred or unclean leader election",

@@ -12,8 +12,7 @@ use crate::kit::{
     Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, exception, left, times, widest,
 };
 
-/// The command.
-/// The command.
+/// The definition of `ottla log-dirs`, also run as `kafka-log-dirs`.
 pub const TOOL: Tool = Tool {
     name: "log-dirs",
     about: "Show the disk usage of the brokers' log directories",
@@ -117,7 +116,8 @@ async fn sizes(
         }
     }
     for (at, first) in admin.offsets(&requested).await? {
-        // For a partition without a leader, only the size is known.
+        // Ignore a failed offset lookup: a partition without a leader still counts towards the
+        // size, but has no known oldest record.
         let first = first.ok().flatten().map(|first| first.timestamp);
         if let Some(size) = sizes.get_mut(&*at.topic) {
             size.oldest = [size.oldest, first].into_iter().flatten().min();
@@ -169,7 +169,8 @@ fn parts(list: Option<&str>) -> impl Iterator<Item = &str> {
     list.unwrap_or_default().split(',').filter(|part| !part.is_empty())
 }
 
-/// Returns the ids in the iteration order of a Java `HashSet`.
+/// Returns the broker ids in the iteration order of a Java `HashSet`, to match the output of
+/// Kafka's tool.
 fn in_order(ids: &BTreeSet<i32>) -> Vec<i32> {
     hash_order(16, ids.iter().copied().collect(), |id| *id)
 }
@@ -178,7 +179,8 @@ fn listed(ids: &BTreeSet<i32>) -> String {
     in_order(ids).iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// Builds the JSON document, with fields and entries in the order of Java's hash maps.
+/// Builds the JSON document, with fields and entries in the order of Java's hash maps, to match the
+/// output of Kafka's tool.
 fn json(brokers: Vec<(i32, Vec<LogDirDescription>)>, topics: &BTreeSet<&str>) -> String {
     let brokers: Vec<String> = brokers
         .into_iter()

@@ -15,8 +15,7 @@ use crate::kit::{
     left, widest,
 };
 
-/// The command.
-/// The command.
+/// The definition of `ottla metadata-quorum`, also run as `kafka-metadata-quorum`.
 pub const TOOL: Tool = Tool {
     name: "metadata-quorum",
     about: "Describe the metadata quorum; add or remove controllers",
@@ -58,7 +57,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let Some((command, subcommand)) = given.command() else { return Ok(()) };
     given.reject_bootstrap_controller()?;
     let config = match command {
-        // The file is the new controller's own config, so most of its keys are not client settings.
+        // Here `--command-config` is the new controller's own properties file. Most of its keys are
+        // not client settings, so build the client without warning about unused ones.
         "add-controller" => given.client_with(&given.properties()?)?,
         _ => given.client()?,
     };
@@ -120,7 +120,8 @@ async fn describe(
         ("CurrentObservers:", nodes(&quorum, &partition.observers)),
     ];
     let fields = lines.iter().map(|(name, value)| {
-        // The node lists are already JSON.
+        // Embed values that are valid JSON, such as the voter and observer lists, as JSON; the
+        // others become strings.
         let value = serde_json::from_str(value).unwrap_or_else(|_| Value::from(value.as_str()));
         (name.trim_end_matches(':').to_owned(), value)
     });

@@ -15,8 +15,7 @@ use crate::reassignment::placement_file::{PlacementFile, print_plan, topics_to_m
 use crate::reassignment::spread::{Cluster, Placement};
 use crate::reassignment::throttles;
 
-/// The command.
-/// The command.
+/// The definition of `ottla reassign-partitions`, also run as `kafka-reassign-partitions`.
 pub const TOOL: Tool = Tool {
     name: "reassign-partitions",
     about: "Reassign partitions to other brokers or log directories",
@@ -108,7 +107,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// Returns how long to wait for replicas that do not exist on their brokers yet.
+/// Returns `--timeout`: how long a move between log directories waits for a replica that does not
+/// exist on its broker yet.
 fn timeout(given: &ParsedArgs) -> Result<Duration, Stop> {
     let timeout = given.number::<i64>("timeout")?.unwrap_or(10_000);
     Ok(Duration::from_millis(u64::try_from(timeout).unwrap_or(0)))
@@ -256,7 +256,8 @@ async fn verify(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), 
         admin.all_reassignments().await?.into_iter().map(|it| (it.partition.clone(), it)).collect();
     let mut found = Placement::new();
     for topic in topics_of(&targets) {
-        // A topic that does not exist has no replicas.
+        // `flatten` drops the error for a topic that does not exist, so its partitions are treated
+        // as having no replicas.
         let described = admin.describe_topics(&[topic], PAGE).await?.into_iter().flatten();
         found.extend(placement_of(&described.collect::<Vec<_>>()));
     }

@@ -15,8 +15,7 @@ use super::topics::filter::Filter;
 use crate::clients::producing::now_ms;
 use crate::kit::{Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, times};
 
-/// The command.
-/// The command.
+/// The definition of `ottla replica-verification`, also run as `kafka-replica-verification`.
 pub const TOOL: Tool = Tool {
     name: "replica-verification",
     about: "Check that all replicas of topics hold the same records",
@@ -280,11 +279,12 @@ fn report(partitions: &Partitions, count: usize, out: &mut Findings<'_>) -> Resu
     out.print(&format!("max lag is {lag} for {place} among {count} partitions"))
 }
 
-/// The destination of the findings.
+/// Where the verification's report lines go: straight to stdout, or into a list for JSON or YAML
+/// output.
 struct Findings<'a> {
     out: &'a mut Out,
     output: Output,
-    /// The first lines, kept for JSON or YAML output.
+    /// The report lines collected for JSON or YAML output, up to `MAX_KEPT`.
     kept: Vec<String>,
 }
 

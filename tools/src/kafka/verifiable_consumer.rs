@@ -16,8 +16,7 @@ use crate::clients::consuming;
 use crate::clients::producing::now_ms;
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, interrupted};
 
-/// `ottla verifiable-consumer`, `kafka-verifiable-consumer`.
-/// The command.
+/// The definition of `ottla verifiable-consumer`, also run as `kafka-verifiable-consumer`.
 pub const TOOL: Tool = Tool {
     name: "verifiable-consumer",
     about: "Consume as a group member and print each event as JSON",
@@ -175,7 +174,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         run.print(out)?;
         out.line(event("shutdown_complete", ""))?;
         match read {
-            // Kafka's tool prints this event from its shutdown hook, after it has already finished.
+            // After a normal finish, `shutdown_requested` comes after `shutdown_complete`, as with
+            // Kafka's tool, which prints it from its JVM shutdown hook.
             Some(Ok(())) => out.line(event("shutdown_requested", "")),
             Some(Err(stop)) => Err(stop),
             None => Err(Stop::Exit(INTERRUPTED)),
@@ -205,7 +205,8 @@ impl Run {
         Ok(())
     }
 
-    /// Records the events for the consumed records, up to the limit. Returns the next offsets.
+    /// Queues the JSON event lines for the consumed records, up to `--max-messages`. Returns the
+    /// offset to commit for each partition.
     fn take(&mut self, records: &[ConsumerRecord]) -> BTreeMap<TopicPartition, i64> {
         let mut by_partition: BTreeMap<TopicPartition, Vec<&ConsumerRecord>> = BTreeMap::new();
         for record in records {

@@ -33,7 +33,8 @@ fn fill_with(
     }
     let context = resolve(named.as_deref()).map_err(Stop::error)?;
     if context.is_none() && !given.is_native() {
-        // As with Kafka's tools, the command decides whether it needs the option.
+        // Invoked by a Kafka script name and without a context: use no default address. As with
+        // Kafka's tools, the command decides whether it needs `--bootstrap-server`.
         return Ok(());
     }
     if let Some((_, context)) = context.as_ref().filter(|_| named.is_some()) {
@@ -67,8 +68,9 @@ fn fill_with(
     Ok(())
 }
 
-/// Fails if an argument that the command would ignore looks like an address: the user does not mean
-/// the default cluster.
+/// Fails if a positional argument that the command would ignore looks like `host:port`. The user
+/// then meant that cluster, so falling back to the current context or the default address would be
+/// wrong.
 fn reject_stray_address(given: &ParsedArgs) -> Result<(), Stop> {
     let mut stray = given.positional.iter().skip(given.spec.max_positionals);
     match stray.find(|word| check_address(word).is_ok()) {

@@ -13,7 +13,8 @@ use crate::kafka::{
 use crate::kit::{Tool, joptsimple};
 use crate::short::{consume, produce};
 
-/// Each command with its options that take `key=value`, and those that take a file.
+/// Each command, with its options that take client settings as `key=value`, and its options besides
+/// `--command-config` that take a file of them.
 const CARRIERS: [(&Tool, &str, &str); 11] = [
     (&console_consumer::TOOL, "command-property consumer-property", "consumer.config"),
     (&console_producer::TOOL, "command-property producer-property", "producer.config"),
@@ -48,7 +49,8 @@ fn filled(
     context: Option<Context>,
 ) -> Result<ParsedArgs, Stop> {
     let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    // This parser leaves required options to the command.
+    // Always use the joptsimple parser, because it does not enforce required options, which these
+    // test command lines omit.
     let mut given = joptsimple::parse(program, &words, tool.full_spec())?;
     fill_with(&mut given, |_| Ok(context.map(|context| ("prod".to_owned(), context))))?;
     Ok(given)
@@ -134,7 +136,8 @@ fn a_secured_protocol_is_rejected_from_every_source() {
     for line in ["", "--context prod", "--context prod --bootstrap-server a:1"] {
         rejected(filled("ottla tool", &topics::TOOL, line, Some(context(Some(&secured)))));
     }
-    // A pipe, as from `<(...)`, yields its contents only once.
+    // The settings must also be seen when the file is a pipe, as from `<(...)`, which yields its
+    // contents only once.
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
     writer.write_all(b"bootstrap.servers=a:1\nsecurity.protocol=SSL\n").expect("written");
     drop(writer);

@@ -36,8 +36,9 @@ pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Parse
     Ok(given)
 }
 
-/// Returns the arguments of a subcommand. In native mode, the parent's options are accepted after
-/// the subcommand too; scripts for Kafka rely on their being rejected.
+/// Returns the arguments that belong to a subcommand. For `ottla NAME`, options of the parent
+/// command are accepted after the subcommand too, and are recorded in `given`. Under a Kafka script
+/// name they are not, because scripts rely on their being rejected.
 fn inner_words<'a>(
     given: &mut ParsedArgs,
     inner: &Spec,

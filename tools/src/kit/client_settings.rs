@@ -1,8 +1,8 @@
 //! Collects a command's client settings and builds its client configuration.
 //!
-//! Every connection takes its settings from all the options that carry them, so that none can miss
-//! `security.protocol`. In rising precedence: the context's file, files on the command line,
-//! `key=value` arguments.
+//! Every connection takes its settings from all the options that carry client settings, so that no
+//! connection can overlook `security.protocol`. In rising precedence: the properties file of the
+//! context (a saved cluster connection), files on the command line, `key=value` arguments.
 
 use ottla_client::{Admin, ClientConfig};
 
@@ -65,8 +65,8 @@ impl ParsedArgs {
         Ok(config)
     }
 
-    /// Like [`client`](Self::client), but with [`properties`](Self::properties) that the command
-    /// has added to, and without the warning.
+    /// Like [`client`](Self::client), but takes the [`properties`](Self::properties) from the
+    /// caller, which may have added to them, and does not warn about unused settings.
     ///
     /// # Errors
     /// Fails as `client` does.

@@ -11,7 +11,8 @@ use ottla_wire::codec::reason;
 /// Whether messages end with the exception's class name.
 static SHOW_CLASS_NAMES: AtomicBool = AtomicBool::new(true);
 
-/// Omits the class names from now on, for invocations that no Kafka-era script makes.
+/// Omits Java exception class names from error messages from now on. For invocations that cannot
+/// come from a script written for Kafka's tools.
 pub(crate) fn hide_class_names() {
     SHOW_CLASS_NAMES.store(false, Ordering::Relaxed);
 }

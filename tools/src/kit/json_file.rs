@@ -74,7 +74,8 @@ impl JsonFile {
     fn line_of(&self, key: &str, index: usize) -> Option<usize> {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_str(&self.text).ok()?;
         let entries: Vec<&RawValue> = serde_json::from_str(fields.get(key)?.get()).ok()?;
-        // A raw value is a slice of the text.
+        // A `RawValue` borrows from `self.text`, so the difference of the addresses is the entry's
+        // byte position in the file.
         let start = entries.get(index)?.get().as_ptr().addr() - self.text.as_ptr().addr();
         Some(self.text.get(..start)?.matches('\n').count() + 1)
     }

@@ -15,7 +15,8 @@ use ottla_wire::base::TopicPartition;
 
 use super::Stop;
 
-/// The timeout for a request whose result is optional.
+/// The timeout for checking whether a topic exists. It is short because the command can continue
+/// without the answer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the metadata of the named topic.
@@ -29,7 +30,8 @@ async fn topic(admin: &Admin, name: &str) -> Result<MetadataResponseTopic, Stop>
 }
 
 /// Whether the brokers report that the topic does not exist. The check does not auto-create it. If
-/// no broker responds, returns false and leaves the error to the producer.
+/// no broker responds, returns `false`: the producer that the caller has started reports that
+/// problem.
 pub(crate) async fn is_missing(config: ClientConfig, name: &str) -> bool {
     let Ok(admin) = Admin::start(ClientConfig { api_timeout: PROBE_TIMEOUT, ..config }) else {
         return false;

@@ -2,10 +2,10 @@
 //!
 //! Invoked by a Kafka script name (`kafka-topics`, `kafka-topics.sh`), a command behaves like
 //! Kafka's tool, for existing scripts. Invoked as `ottla topics` (native mode), it is adapted to
-//! interactive use: it finds the cluster itself, treats `--help` as success, reports what it
-//! changed and where, asks for confirmation before deleting on a cluster that is implicit or
-//! protected, and reports any failure in its exit code. Machine-readable output is the same in both
-//! modes.
+//! interactive use: it needs no address, treats `--help` as success, reports what it changed and
+//! where, and reports any failure in its exit code. It also asks for confirmation before deleting
+//! on a cluster that was selected by a context (a saved connection) or marked as protected.
+//! Machine-readable output is the same in both modes.
 
 use super::parsed_args::ParsedArgs;
 

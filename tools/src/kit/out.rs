@@ -41,7 +41,8 @@ impl Out {
         self.failed = true;
     }
 
-    /// Sends errors to stderr from now on, for commands that no Kafka-era script calls.
+    /// Sends errors to stderr instead of stdout from now on. For commands that have no Kafka name,
+    /// so that no existing script expects their errors on stdout.
     pub(crate) fn send_errors_to_stderr(&mut self) {
         self.errors_on_stdout = false;
     }

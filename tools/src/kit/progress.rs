@@ -24,7 +24,7 @@ impl Progress {
         Self::of(total, "{bar:40} {bytes}/{total_bytes} {bytes_per_sec} {eta}")
     }
 
-    /// Likewise, over `total` records.
+    /// Like `of_bytes`, but for a bar over `total` records.
     pub(crate) fn of_records(total: Option<u64>) -> Option<Self> {
         Self::of(total, "{bar:40} {human_pos}/{human_len} records, {per_sec} {eta}")
     }

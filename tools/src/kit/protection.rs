@@ -12,9 +12,9 @@ use super::native::Origin;
 use super::{ParsedArgs, Stop};
 
 impl ParsedArgs {
-    /// Asks for confirmation of a deletion if a context selected the cluster and the session is
-    /// interactive. A protected cluster, however it was addressed, always needs confirmation or
-    /// `--yes`.
+    /// Asks for confirmation of a deletion if the cluster was selected by a context (a saved
+    /// connection) and the session is interactive. A cluster whose context is marked as protected
+    /// always needs confirmation or `--yes`, however it was addressed.
     ///
     /// # Errors
     /// Fails if the user declines, or if confirmation is required but the session is not
@@ -66,8 +66,9 @@ impl ParsedArgs {
     }
 }
 
-/// Returns the name of the protected context for the cluster that `admin` reached at `addresses`.
-/// The context may name any of its brokers. No other cluster is contacted.
+/// Returns the name of a protected context (a saved connection) that refers to the cluster that
+/// `admin` reached at `addresses`, if there is one. The context may list any of that cluster's
+/// brokers. No other cluster is contacted.
 ///
 /// # Errors
 /// Fails if the contexts file cannot be read or the cluster does not respond, because protection

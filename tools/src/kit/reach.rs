@@ -1,5 +1,5 @@
-//! Diagnoses which address is at fault when a command is waiting for brokers. It need not be the
-//! one that was typed, because the bootstrap broker redirects clients to the
+//! Finds out which address is unreachable when a command is kept waiting for brokers. That need not
+//! be the address that the user typed, because the bootstrap broker redirects clients to the
 //! `advertised.listeners`.
 
 use std::cell::RefCell;
@@ -13,9 +13,9 @@ use ottla_wire::base::host_and_port;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-/// How long a command may run before the diagnosis starts.
+/// How long a command may run before the cluster's addresses are probed to explain the delay.
 const DIAGNOSIS_DELAY: Duration = Duration::from_secs(1);
-/// The connect and request timeout of the diagnosis.
+/// The connect and request timeout when probing the cluster's addresses.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 thread_local! {
@@ -23,7 +23,8 @@ thread_local! {
     static CLUSTER: RefCell<Option<ClientConfig>> = const { RefCell::new(None) };
 }
 
-/// Records which cluster the command uses.
+/// Records which cluster the command uses, so that `explain` can probe its addresses if the command
+/// takes long.
 pub fn remember_cluster(config: &ClientConfig) {
     CLUSTER.set(Some(config.clone()));
 }

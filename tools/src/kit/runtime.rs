@@ -16,7 +16,8 @@ const WARN_INTERVAL: Duration = Duration::from_secs(30);
 /// Ctrl-C exits the process immediately unless the command awaits [`interrupted`].
 pub fn block_on<T>(work: impl Future<Output = T>) -> T {
     actix::System::new().block_on(async {
-        // The task ends with the system.
+        // This background task warns about unreachable brokers. It needs no cancelling, because it
+        // ends with the actix system.
         actix_rt::spawn(reach::explain());
         work.await
     })

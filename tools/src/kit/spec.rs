@@ -119,8 +119,9 @@ impl Opt {
     }
 }
 
-/// The declaration of everything a command accepts. Builder methods that modify "the last option"
-/// follow the call that adds it.
+/// The declaration of all options, positional arguments and subcommands that a command accepts. A
+/// builder method that modifies "the last option", such as `required`, applies to the option added
+/// just before it.
 #[derive(Clone, Debug)]
 pub struct Spec {
     /// The parser to imitate.
@@ -133,11 +134,12 @@ pub struct Spec {
     pub examples: &'static [&'static str],
     /// The options that `ottla NAME --help` shows, most used first. If empty, all are shown.
     pub short_help: &'static [&'static str],
-    /// The option that can be given as a positional argument, and its placeholder (`ottla NAME`).
+    /// For `ottla NAME` only: the option whose value may be given as a positional argument instead,
+    /// and its placeholder in the help.
     pub positional: Option<(&'static str, &'static str)>,
-    /// Supplies defaults for options that Kafka's tool requires (`ottla NAME`).
+    /// For `ottla NAME` only: supplies defaults for options that Kafka's tool requires.
     pub implicit: Option<ImplicitOptions>,
-    /// The command to suggest after an unknown option (`ottla NAME`).
+    /// For `ottla NAME` only: another command to suggest when an option is unknown.
     pub suggested_command: Option<&'static str>,
     /// The options in Kafka's order.
     pub options: Vec<Opt>,
@@ -146,9 +148,10 @@ pub struct Spec {
     pub allows_no_args: bool,
     /// The maximum number of positional arguments.
     pub max_positionals: usize,
-    /// Whether the address is the only required option, so that a context can supply everything.
+    /// Whether `--bootstrap-server` is the only required option, so that the command can run
+    /// without arguments when the current context (a saved connection) supplies the address.
     pub address_is_enough: bool,
-    /// Whether the first positional argument, if there is one, is the address.
+    /// Whether the first positional argument, if there is one, is the bootstrap server address.
     pub positional_address: bool,
     /// The subcommands (argparse4j): name, description and spec.
     pub commands: Vec<(&'static str, &'static str, Spec)>,
@@ -228,13 +231,14 @@ impl Spec {
         self
     }
 
-    /// Declares that the current context can supply everything the tool needs.
+    /// Declares that `--bootstrap-server` is the only required option, so that the command runs
+    /// without arguments if the current context (a saved connection) supplies the address.
     pub(crate) fn address_is_enough(mut self) -> Self {
         self.address_is_enough = true;
         self
     }
 
-    /// Declares that the first positional argument is the address.
+    /// Declares that the first positional argument is the bootstrap server address.
     pub(crate) fn positional_address(mut self) -> Self {
         self.positional_address = true;
         self
@@ -273,7 +277,7 @@ impl Spec {
         self
     }
 
-    /// Adds `--bootstrap-server`. Modifiers for it may follow.
+    /// Adds `--bootstrap-server`. Calls such as `required` may follow to modify it.
     pub(crate) fn bootstrap(self) -> Self {
         let about = "Bootstrap servers, such as localhost:9092; one reachable broker is enough.";
         self.value("bootstrap-server", Kind::Text, "host:port,...", about)

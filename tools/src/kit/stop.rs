@@ -30,7 +30,7 @@ impl Stop {
         Self::Message(message.to_string(), 1)
     }
 
-    /// Prints `text` to stdout and returns a stop with this exit code.
+    /// Prints `text` to stdout and returns a `Stop` that ends the command with this exit code.
     pub(crate) fn printed(text: &str, code: u8) -> Self {
         write_stdout(text).map_or_else(Self::from, |()| Self::Exit(code))
     }
@@ -52,7 +52,7 @@ impl Stop {
     pub(crate) fn end(&self) -> ExitCode {
         match self {
             Self::Message(message, code) => {
-                // The reader of stderr may be gone too.
+                // Ignore a write error: whatever reads stderr may have exited.
                 _ = writeln!(io::stderr(), "{message}");
                 ExitCode::from(*code)
             }

@@ -32,7 +32,8 @@ impl Tool {
             exception::hide_class_names();
         }
         let done = self.parse(program, words).and_then(|given| {
-            // Reject an unknown format before anything is changed.
+            // Check `--output` before running the command, so that an unknown format fails before
+            // anything is changed. JSON and YAML get stdout to themselves.
             if given.output()? != Output::Table {
                 out.reserve();
             }
@@ -104,8 +105,8 @@ fn complete(given: &mut ParsedArgs) -> Result<(), Stop> {
             return Err(given.unknown(&word));
         }
     }
-    // Kafka's tools ignore stray arguments, so scripts may pass them. At a terminal they are a
-    // mistake.
+    // Kafka's tools ignore unexpected positional arguments, so existing scripts may pass them and
+    // only get a warning. At a terminal they are treated as a mistake.
     for word in given.positional.iter().filter(|_| given.spec.max_positionals == 0) {
         if is_interactive() {
             return Err(given.unknown(word));

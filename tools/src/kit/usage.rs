@@ -53,7 +53,8 @@ fn native_page(spec: &Spec, program: &str, all: bool) -> String {
         false => in_order(spec),
     };
     text.push_str(&options(&shown, !rare));
-    // Drop the address: a context or the local broker supplies it.
+    // Drop `--bootstrap-server` from the example: `ottla NAME` defaults to the current context or
+    // the local broker.
     let example = spec.example.trim_end_matches(ADDRESS).trim_end();
     let examples: Vec<&str> =
         std::iter::once(example).chain(spec.examples.iter().copied()).collect();

@@ -29,7 +29,7 @@ pub(super) fn reject(program: &str, words: &[String]) -> Option<Stop> {
         brokers = value.map_or(brokers, |value| translated(&value));
         command.push(format!("--bootstrap-server {brokers}"));
     }
-    // The ZooKeeper connection string has been replaced with broker addresses.
+    // `command` is the user's command line with `--zookeeper` replaced by `--bootstrap-server`.
     Some(Stop::error(format!(
         "Ottla does not use ZooKeeper; use a broker's address: {}",
         command.join(" ")

@@ -86,7 +86,7 @@ pub(crate) async fn begin(
                 match result {
                     Ok(()) => {
                         let path = left.remove(&replica).unwrap_or_default();
-                        // Scripts look for the first words.
+                        // Keep the start of this message as it is: scripts match on it.
                         out.line(format!(
                             "Successfully started moving log directory to {path} (partition {}, \
                              broker {broker})",
@@ -116,7 +116,7 @@ pub(crate) async fn begin(
     }
 }
 
-/// The progress of log directory moves.
+/// The progress of moving replicas between a broker's log directories.
 pub(crate) struct Progress {
     /// Whether any move is still in progress.
     pub(crate) is_copying: bool,
@@ -124,12 +124,13 @@ pub(crate) struct Progress {
     pub(crate) misplaced: BTreeSet<TopicPartition>,
 }
 
-/// Prints and returns the progress of the moves.
+/// Prints and returns the progress of moving replicas to the log directories in `wanted`.
 pub(crate) async fn verify(admin: &Admin, wanted: &Dirs, out: &mut Out) -> Result<Progress, Stop> {
     let places = replica_dirs(admin, wanted.keys()).await?;
     let states = wanted.iter().map(|(replica, path)| state(replica, path, places.get(replica)));
     let lines: Vec<String> = states.collect();
-    // With no moves this prints an empty line, as Kafka does.
+    // If no replica is to change its log directory, this prints an empty line, as Kafka's tool
+    // does.
     out.line(lines.join("\n"))?;
     let lies_in = |replica| places.get(replica).and_then(|place| place.now.as_ref());
     let misplaced = wanted.iter().filter(|(replica, path)| lies_in(*replica) != Some(path));
@@ -163,8 +164,8 @@ fn state(replica: &Replica, path: &str, place: Option<&ReplicaDirs>) -> String {
     }
 }
 
-/// Cancels moves in progress, keeping the replicas in their current directories. Returns false if
-/// there were none.
+/// Cancels moves between log directories that are in progress, by asking for each replica's current
+/// directory again. Returns `false` if there were none.
 pub(crate) async fn cancel(
     admin: &Admin,
     wanted: &Dirs,

@@ -7,7 +7,8 @@ use ottla_wire::base::TopicPartition;
 /// A replica assignment: the brokers of each partition, preferred leader first.
 pub(crate) type Placement = BTreeMap<TopicPartition, Vec<i32>>;
 
-/// A move must reduce the most loaded broker's load by at least the mean load divided by this.
+/// A replica is moved only if that lowers the load of the most loaded broker by at least `mean load
+/// / MIN_GAIN_DIVISOR`, that is, 5% of the mean.
 const MIN_GAIN_DIVISOR: u64 = 20;
 
 /// The cluster state that balancing works from.
@@ -15,7 +16,7 @@ const MIN_GAIN_DIVISOR: u64 = 20;
 pub(crate) struct Cluster {
     /// The brokers that may host replicas, with their racks.
     pub(crate) brokers: BTreeMap<i32, Option<String>>,
-    /// The weight of one replica of each partition.
+    /// The weight of one replica of each partition: how much it adds to its broker's load.
     pub(crate) weights: BTreeMap<TopicPartition, u64>,
     /// The minimum replica count per partition. Partitions not listed keep their current count.
     pub(crate) replicas: BTreeMap<TopicPartition, usize>,
@@ -53,9 +54,11 @@ impl Cluster {
         free.min_by_key(|(id, load)| (self.shares_rack(**id, others), **load, **id)).map(|it| *it.0)
     }
 
-    /// Returns the balanced assignment. Replicas leave ineligible brokers, missing replicas are
-    /// added, and then replicas move from the most to the least loaded broker while the gain is
-    /// significant. Preferred leaders are balanced by reordering replicas, which moves no data.
+    /// Returns the balanced replica assignment, computed in four steps. Replicas on brokers that
+    /// are not in `self.brokers` are moved elsewhere. Missing replicas are added. Replicas move
+    /// from the most to the least loaded broker for as long as that helps enough
+    /// (`MIN_GAIN_DIVISOR`). Finally, preferred leaders are balanced by reordering replicas, which
+    /// moves no data.
     pub(crate) fn spread(&self, before: &Placement) -> Placement {
         let mut placement = before.clone();
         let mut loads = self.loads(&placement);
@@ -78,8 +81,8 @@ impl Cluster {
                 brokers.push(home);
             }
         }
-        // Each move unloads the most loaded broker, so the replica count bounds the number of
-        // moves.
+        // Each step moves one replica off the most loaded broker, so the total replica count serves
+        // as the limit on the number of steps.
         let max_moves = placement.values().map(Vec::len).sum::<usize>();
         for _ in 0..max_moves {
             if !self.move_one(&mut placement, &mut loads) {
@@ -105,7 +108,8 @@ impl Cluster {
                 !self.shares_rack(to, &others) || self.shares_rack(from, &others)
             })
             .map(|(at, _)| (self.weight(at), at))
-            // A replica heavier than the gap would only reverse the imbalance.
+            // Moving a replica that weighs as much as the load difference between the two brokers,
+            // or more, would only reverse the imbalance.
             .filter(|(weight, _)| *weight < gap)
             .max_by_key(|(weight, _)| (*weight).min(gap - weight));
         let Some((weight, at)) = best else { return false };
@@ -134,7 +138,8 @@ impl Cluster {
                 let Some(first) = brokers.first().copied() else { continue };
                 let least = brokers.iter().enumerate().min_by_key(|(_, id)| count(id));
                 let Some((index, next)) = least.map(|(index, id)| (index, *id)) else { continue };
-                // Each swap lowers the sum of squares, so the loop terminates.
+                // Swap only if the leader counts of the two brokers differ by more than one. Each
+                // swap then lowers the sum of the squared leader counts, so the loop terminates.
                 if count(&first) > count(&next) + 1 {
                     brokers.swap(0, index);
                     *leads.entry(first).or_default() -= 1;

@@ -7,8 +7,7 @@ use ottla_client::admin::OffsetSpec;
 use crate::kafka::console_consumer;
 use crate::kit::{self, Added, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
-/// The command.
-/// The command.
+/// The definition of `ottla consume`.
 pub const TOOL: Tool =
     Tool { name: "consume", about: "Print the records of a topic from the beginning", spec, run };
 
@@ -61,7 +60,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 /// Validates the topic, partition and offset. After a typo the consumer would wait forever, and the
 /// broker might auto-create the topic.
 async fn check_start(given: &ParsedArgs, topic: &str) -> Result<(), Stop> {
-    // The consumer warns about unused settings, once it has read its own.
+    // `client_with` does not warn about unused settings. The console consumer does that later, once
+    // it has read its own settings.
     let admin = Admin::start(given.client_with(&given.properties()?)?)?;
     let only = given.number("partition")?;
     let partitions = kit::partitions(&admin, topic, only).await?;

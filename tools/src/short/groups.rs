@@ -4,8 +4,7 @@
 use crate::kafka::consumer_groups;
 use crate::kit::{Added, Out, ParsedArgs, Spec, Stop, Tool, exception};
 
-/// The command.
-/// The command.
+/// The definition of `ottla groups`.
 pub const TOOL: Tool =
     Tool { name: "groups", about: "Show consumer groups, their members and their lag", spec, run };
 
@@ -36,8 +35,8 @@ fn implicit_options(given: &ParsedArgs) -> Added {
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     exception::hide_class_names();
     out.send_errors_to_stderr();
-    // Users often expect -1 to mean the log end, but Kafka's tool rewinds the group to the first
-    // record.
+    // Reject a negative `--to-offset`. Users often expect -1 to mean the log end, but Kafka's tool
+    // would rewind the group to the first record.
     if let Some(offset) = given.values("to-offset").iter().find(|it| it.starts_with('-')) {
         let why = format!("{offset} is not an offset: use --to-earliest or --to-latest");
         return Err(given.usage(&why));

@@ -4,12 +4,12 @@
 use crate::kafka::console_producer::{self, Input};
 use crate::kit::{Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, exception};
 
-/// The command.
-/// The command.
+/// The definition of `ottla produce`.
 pub const TOOL: Tool =
     Tool { name: "produce", about: "Produce each line of standard input to a topic", spec, run };
 
-/// The linger time in milliseconds. Kafka's tool waits a second.
+/// The default `linger.ms`, short so that each line is sent promptly. Kafka's console producer
+/// waits a second.
 const LINGER: &str = "5";
 
 /// The options shown in the help: those needed to produce records.

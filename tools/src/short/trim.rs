@@ -10,8 +10,7 @@ use serde_json::{Value, json};
 use crate::clients::producing::now_ms;
 use crate::kit::{self, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, times};
 
-/// The command.
-/// The command.
+/// The definition of `ottla trim`.
 pub const TOOL: Tool =
     Tool { name: "trim", about: "Delete the oldest records of a topic", spec, run };
 
@@ -100,7 +99,8 @@ async fn plan(
     let places = partitions.iter().map(|at| {
         let of = |found: &BTreeMap<_, i64>| found.get(at).copied();
         let (start, end) = (of(&starts).unwrap_or(0), of(&ends).unwrap_or(0));
-        // If no record is newer than the time, delete them all.
+        // With `--before`, a partition that has no record at or after that time is trimmed to its
+        // end offset.
         let wanted = offset.or(of(&since)).unwrap_or(end);
         (at.clone(), (start, wanted.clamp(start, end.max(start))))
     });

@@ -28,7 +28,8 @@ use super::report::Section;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// A voter is reported if its last fetch is this much older than the most recent one.
+/// A quorum voter is reported as unresponsive if its last fetch is more than this much older than
+/// the most recent fetch of any voter.
 const UNRESPONSIVE_MS: i64 = 5_000;
 /// The advice for an advertised address that cannot be reached.
 const ADVERTISED: &str = "start the broker if it is down; if it is running, it advertises the \
@@ -50,8 +51,8 @@ const NEEDED: [ApiKey; 12] = [
     ApiKey::ApiVersions,
 ];
 
-/// Checks the cluster behind these bootstrap addresses. Later `files` of client settings override
-/// earlier ones.
+/// Checks the cluster behind these bootstrap addresses. `files` are client properties files; later
+/// ones override earlier ones.
 pub(super) fn check(bootstrap: &str, files: &[&str]) -> Vec<Section> {
     block_on(async {
         let (mut reach, reached) = addresses(bootstrap).await;
@@ -75,7 +76,8 @@ pub(super) fn check(bootstrap: &str, files: &[&str]) -> Vec<Section> {
         };
         let mut sections = vec![reach];
         sections.extend(several_clusters(bootstrap, &config).await);
-        // Keep the earlier findings: they are often the cause of this error.
+        // If the cluster cannot be described, add that error to the findings so far instead of
+        // replacing them: they are often its cause.
         if let Err(error) = cluster(&admin, &mut sections).await {
             let mut section = Section::new("cluster");
             section.summary = "cannot be described".to_owned();
@@ -113,7 +115,8 @@ async fn addresses(bootstrap: &str) -> (Section, usize) {
         match connect(address).await {
             Ok(()) => reached += 1,
             Err(why) => {
-                // One reachable address is enough.
+                // With several bootstrap addresses, an unreachable one is only a warning, because
+                // clients need just one that works.
                 let severity = if all.len() > 1 { Severity::Warning } else { Severity::Error };
                 let advice = "check that the broker is running and the address is correct";
                 section.add(severity, *address, why, advice);
@@ -210,7 +213,8 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
         false => [dirs, section],
     });
     if !is_reached {
-        // All further requests would go to the unreachable address too.
+        // A broker's advertised address is unreachable. Skip the topic and group checks, whose
+        // requests would go to that address too.
         return Ok(());
     }
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0).collect();
@@ -246,8 +250,8 @@ async fn quorum(admin: &Admin, section: &mut Section) -> bool {
     false
 }
 
-/// Reports voters that the quorum leader has not heard from. They may not be brokers, in which case
-/// no other check covers them.
+/// Reports voters that the quorum leader has not heard from. A voter may be a controller-only node,
+/// which none of the broker checks covers.
 fn unresponsive_voters(found: Option<&QuorumState>, section: &mut Section) {
     let Some(found) = found else { return };
     let last_fetch = |voter: &ReplicaState| voter.last_fetch_timestamp;
@@ -313,7 +317,8 @@ async fn settings_of(admin: &Admin, id: i32) -> Result<Vec<ConfigEntry>, ClientE
     Ok(settings.into_iter().flatten().flatten().collect())
 }
 
-/// Returns a broker's free space limits. The broker reports the setting only if it was set.
+/// Returns a broker's free space limits. The broker reports `ottla.disk.min.free.bytes` only if it
+/// was set explicitly, so fall back to the default.
 fn free_space_rules(settings: &[ConfigEntry]) -> FreeSpaceConfig {
     let min = settings.iter().find(|entry| entry.name == "ottla.disk.min.free.bytes");
     let min = min.and_then(|entry| entry.value.as_ref()?.parse().ok());

@@ -11,7 +11,8 @@ use ottla_wire::base::TopicPartition;
 
 use super::report::Section;
 
-/// A disk is reported as nearly full if less than its size divided by this is free.
+/// A disk is reported as nearly full if its free space is below `total / MIN_FREE_DIVISOR`, that
+/// is, 5%.
 pub(super) const MIN_FREE_DIVISOR: u64 = 20;
 
 /// Checks a disk's free space. Returns the severity, the problem and the advice, if there is a

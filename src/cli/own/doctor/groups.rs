@@ -13,10 +13,10 @@ use crate::cli::own::top::sample::{self, Sample};
 
 /// A rebalance that is still in progress after this long is reported.
 const REBALANCE: Duration = Duration::from_secs(3);
-/// A group with a smaller lag is not sampled again.
+/// A consumer group whose lag is below this many records is not checked for a growing lag.
 const MIN_LAG: i64 = 1_000;
-/// The delays before further lag samples: a short one, which rules out most groups, and one long
-/// enough for every consumer to commit (`auto.commit.interval.ms`).
+/// The waits before the second and third measurement of consumer lag. The short one rules out most
+/// groups; the long one gives every consumer time to commit (`auto.commit.interval.ms`).
 const SAMPLE_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 
 /// Reports groups that are stuck in a rebalance, have a growing lag, or have committed offsets
@@ -98,7 +98,8 @@ async fn ahead_of_logs(
     if look.groups.keys().all(|id| beyond(id, look).is_none()) {
         return Ok(());
     }
-    // Sample again: within one sample, the end offsets are older than the commits.
+    // Confirm against newer end offsets. A sample reads the end offsets before the committed
+    // offsets, so a commit made in between only appears to be beyond the log end.
     let later = sample::take(admin).await?;
     for id in look.groups.keys() {
         if let Some(what) = beyond(id, &later) {
@@ -110,8 +111,9 @@ async fn ahead_of_logs(
     Ok(())
 }
 
-/// Whether a group's lag has grown and it has not even consumed up to the first sample's end
-/// offsets. The lag of a group that keeps up also grows between two commits.
+/// Whether a group is falling behind: its lag grew from `first` to `last`, and its commits in
+/// `last` have not even reached the end offsets of `first`. The second condition is needed because
+/// the lag of a group that keeps up also grows between two commits.
 fn falls_behind(id: &str, first: &Sample, last: &Sample) -> bool {
     lag(id, last, last) > lag(id, first, first) && lag(id, last, first) > 0
 }

@@ -56,7 +56,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     } else if !arguments.log_dirs.is_empty() {
         in_dirs(&arguments.log_dirs)
     } else {
-        // The file may be a pipe, which can be read only once.
+        // Load the settings once for all the branches below: the properties file may be a pipe,
+        // which can be read only once.
         let loaded = arguments.settings.load();
         if let Some(context) = context(arguments, loaded.as_ref().ok())? {
             let files: Vec<_> = context.command_config.as_deref().into_iter().chain(file).collect();
@@ -75,7 +76,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     Ok(if report.is_healthy() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Returns the named context, or the current one if there is nothing else to check.
+/// Returns the context (a saved cluster connection) to check: the one named by `--context`, or else
+/// the current one if no settings were given and no log directory exists.
 fn context(arguments: &Arguments, loaded: Option<&Loaded>) -> Result<Option<Context>, Failure> {
     let is_bare = |settings: &Settings| {
         arguments.settings.file().is_none()

@@ -1,15 +1,17 @@
-//! Checks for broker settings that promise a different durability than the effective one.
+//! Reports a broker whose own `min.insync.replicas` has no effect because a different cluster-wide
+//! value overrides it.
 
 use ottla_client::admin::{ConfigEntry, ConfigSource};
 use ottla_log::storage::check::Severity;
 
 use super::report::Section;
 
-/// A cluster keeps the value that it was bootstrapped with, regardless of later changes to the
-/// brokers' files.
+/// The setting to check. A cluster keeps the value that it was bootstrapped with, so later changes
+/// to it in the brokers' properties files have no effect.
 const KEY: &str = "min.insync.replicas";
 
-/// Checks the settings, with their synonyms, of the broker that `place` names.
+/// Warns if a broker's static `min.insync.replicas` differs from the effective value. `settings` is
+/// its DescribeConfigs result with synonyms, and `place` names the broker in the warning.
 pub(super) fn check(place: &str, settings: &[ConfigEntry], section: &mut Section) {
     let Some(entry) = settings.iter().find(|entry| entry.name == KEY) else { return };
     let own = entry.synonyms.iter().find(|it| it.source == ConfigSource::STATIC_BROKER);

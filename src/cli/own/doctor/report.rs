@@ -14,7 +14,8 @@ pub(super) struct Finding {
     pub(super) advice: String,
 }
 
-/// The results of checking one subject.
+/// One section of the `doctor` report: the results of checking one subject, such as a log directory
+/// or the topics.
 #[derive(Debug, Default)]
 pub(super) struct Section {
     /// The subject's name.

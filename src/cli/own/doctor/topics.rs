@@ -18,7 +18,8 @@ pub(super) async fn check(
     settings: &[ConfigEntry],
 ) -> Result<Section, ClientError> {
     let mut section = Section::new("topics");
-    // Older brokers do not support this request.
+    // Older brokers do not support ListPartitionReassignments, so treat a failure as no
+    // reassignments in progress.
     let moving = admin.all_reassignments().await.unwrap_or_default();
     let listed = admin.list_topics().await?;
     topic_states(&listed, &moving, &mut section);
@@ -26,7 +27,8 @@ pub(super) async fn check(
     let of_topics = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
     under_min_isr(&listed, &of_topics, &mut section);
     offsets_topic(&listed, settings, brokers.len(), &mut section);
-    // Brokers that are down are assigned replicas too.
+    // Also count brokers that are down but host replicas, because new topics can be assigned
+    // replicas on them too.
     let partitions = listed.iter().flat_map(|topic| &topic.partitions);
     brokers.extend(partitions.flat_map(|it| &it.replica_nodes).map(|id| id.0));
     new_topics(settings, brokers.len(), &mut section);
@@ -34,7 +36,8 @@ pub(super) async fn check(
 }
 
 fn topic_states(topics: &[MetadataResponseTopic], moving: &[Reassignment], section: &mut Section) {
-    // A replica that a reassignment is adding has yet to catch up.
+    // A replica that a reassignment is adding has yet to catch up, so its absence from the ISR is
+    // not reported.
     let is_coming = |topic: &str, index: i32, id: i32| {
         let is_it =
             |it: &&Reassignment| &*it.partition.topic == topic && it.partition.partition == index;
@@ -213,7 +216,8 @@ mod tests {
         assert!(found("2").starts_with(
             "2 of its partitions reject writes with acks=all, including partition 1:"
         ));
-        // The minimum is capped at the number of replicas.
+        // `min.insync.replicas=9` is capped at the 3 replicas, so the partition with a full ISR is
+        // not reported.
         assert!(found("9").starts_with("2 of its partitions"));
     }
 

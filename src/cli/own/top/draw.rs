@@ -39,7 +39,7 @@ impl Title<'_> {
     }
 }
 
-/// Draws everything.
+/// Draws the header and the topic, group and partition tables.
 pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
     let parts = Layout::vertical([
         Constraint::Length(3),
@@ -147,7 +147,7 @@ mod tests {
         for part in ["1.5k records/s in", "orders", "billing", "42", "orders-2", "q quits"] {
             assert!(drawn.contains(part), "{part} is not on the screen\n{drawn}");
         }
-        // The default terminal size.
+        // The content must also fit the default terminal size of 80x24.
         let narrow = screen(80, 24, &title);
         for part in
             ["a-group-with-a-name-of-25", "CompletingRebalance", " 42 ", "never", "orders-2"]

@@ -74,8 +74,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let mut config = client(arguments)?;
     let bootstrap = config.bootstrap.join(",");
     if !live {
-        // The live screen has its own line for errors, so the stderr diagnosis is only for text
-        // output.
+        // Let connection problems be diagnosed on stderr only for plain text or JSON output. The
+        // full-screen display has its own line for errors.
         remember_cluster(&config);
     }
     block_on(async {
@@ -117,7 +117,8 @@ fn interval(arguments: &Arguments) -> Duration {
     Duration::from_secs_f64(arguments.interval)
 }
 
-/// Prints each result.
+/// Samples the cluster at each interval and prints the rates as text or JSON, until interrupted or,
+/// with `--once`, after the first result.
 async fn write(arguments: &Arguments, admin: &Admin, mut before: Sample) -> Result<(), Failure> {
     let stopped = interrupted();
     tokio::pin!(stopped);
@@ -148,8 +149,8 @@ async fn show(
 ) -> Result<(), Failure> {
     let stopped = interrupted();
     tokio::pin!(stopped);
-    // Poll once to install the signal handlers, so that any later signal leaves the terminal
-    // restored.
+    // Poll `stopped` once to install its signal handlers before entering full-screen mode.
+    // Otherwise a signal could kill the process without restoring the terminal.
     if poll_fn(|context| Poll::Ready(stopped.as_mut().poll(context).is_ready())).await {
         return Ok(());
     }

@@ -9,7 +9,8 @@ use ottla_client::{Admin, ClientError};
 use ottla_tools::kit::{counted, is_without_quorum, reach};
 use ottla_wire::base::{Offset, TopicPartition, host_and_port};
 
-/// The maximum number of groups queried. More would take longer than the interval.
+/// The maximum number of consumer groups whose offsets one sample fetches. More would take longer
+/// than the interval between samples.
 const MAX_GROUPS: usize = 500;
 
 /// A snapshot of a cluster's offsets and health.
@@ -54,8 +55,8 @@ impl Health {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupSample {
     pub(crate) state: String,
-    /// The committed offsets. In a topic that the group consumes, a partition without a commit
-    /// counts from its log start offset.
+    /// The committed offsets. If the group has commits for only some partitions of a topic, the
+    /// others are entered with their log start offset, so that their records count as lag.
     pub(crate) committed: BTreeMap<TopicPartition, Offset>,
 }
 
@@ -94,7 +95,8 @@ async fn reached(admin: &Admin) -> Result<(BTreeSet<i32>, bool), ClientError> {
     let brokers = admin.describe_cluster().await?.brokers;
     let tried = brokers.iter().map(async |it| reach(&host_and_port(&it.host, it.port)).await);
     let tried = join_all(tried).await;
-    // If none does, the advertised addresses are wrong, and the next request's error says so.
+    // If no broker accepts a connection, the advertised addresses are wrong. Treat all brokers as
+    // reachable then, so that the next request fails with an error that says so.
     let is_wrong = tried.iter().all(Result::is_err);
     let reached = brokers.iter().zip(tried).filter(|(_, tried)| is_wrong || tried.is_ok());
     let reached: BTreeSet<_> = reached.map(|(broker, _)| broker.broker_id.0).collect();

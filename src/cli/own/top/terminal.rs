@@ -1,4 +1,5 @@
-//! Takes over the terminal, reads keys, and always restores it.
+//! Terminal handling for `ottla top`: enters full-screen mode, reads keys, and always restores the
+//! terminal afterwards.
 
 use std::io::{self, Stdout, stdout};
 use std::sync::Once;
@@ -35,7 +36,8 @@ impl Screen {
             }));
         });
         exit_on_hangup()?;
-        // From here on, a failure restores the terminal.
+        // If a step below fails, dropping this guard restores the terminal. On success the guard is
+        // forgotten.
         let taken = Guard;
         enter_full_screen()?;
         let terminal = Terminal::new(CrosstermBackend::new(stdout()))?;
@@ -75,8 +77,8 @@ impl Drop for Guard {
     }
 }
 
-/// Exits the process on SIGHUP, from a dedicated thread: a thread that polls a closed terminal for
-/// keys never returns.
+/// Exits the process on SIGHUP. This needs a dedicated thread, because the thread that polls for
+/// keys never returns once the terminal is closed.
 fn exit_on_hangup() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let mut hangup = {
@@ -161,7 +163,8 @@ mod tests {
         assert_eq!(key_of(&Event::Resize(80, 24)), Some(Key::Resized));
     }
 
-    /// The variable that tells the child process that it is the one on the terminal.
+    /// The environment variable that is set when the test reruns itself in a pseudo-terminal. It
+    /// tells that child process to enter full-screen mode and panic.
     const INSIDE: &str = "OTTLA_TEST_SCREEN";
 
     #[test]
@@ -184,7 +187,8 @@ mod tests {
             Err(error) => panic!("script does not run: {error}"),
         };
         let at = |text: &str| seen.find(text).unwrap_or_else(|| panic!("no {text:?}: {seen:?}"));
-        // A message printed on the alternate screen would vanish with it.
+        // The alternate screen must be left (`?1049l`) before the panic message is printed, or the
+        // message would vanish with that screen.
         assert!(at("\x1b[?1049h") < at("\x1b[?1049l"), "{seen:?}");
         assert!(at("\x1b[?1049l") < at("the pen broke"), "{seen:?}");
         assert!(at("\x1b[?25h") < at("the pen broke"), "{seen:?}");

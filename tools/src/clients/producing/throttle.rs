@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// Shorter sleeps are accumulated until they reach this.
+/// The shortest sleep. Shorter delays between records are added up until they reach this, and then
+/// slept at once.
 const MIN_SLEEP_NS: i128 = 2_000_000;
 
 /// Enforces a rate by telling the caller how long to sleep.
@@ -31,8 +32,8 @@ impl Throttle {
         }
         #[expect(clippy::cast_precision_loss, reason = "seconds and records of one run")]
         let (elapsed, so_far) = ((now_ms - self.started_ms).max(1) as f64 / 1000.0, so_far as f64);
-        // Throttle in the first millisecond too. Java's producer does not need to: its first record
-        // waits for metadata.
+        // `elapsed` is at least 1 ms, so the rate is limited in the first millisecond too. Kafka's
+        // Java tool does not need that, because its first record waits for metadata.
         let ahead = so_far / elapsed > self.target;
         // With a target of zero, only the first record is sent.
         if self.target == 0.0 {
@@ -66,7 +67,8 @@ mod tests {
         assert_eq!(throttle.delay(12, 10), Some(Duration::from_millis(2)));
         let mut slow = Throttle::new(10.0, 0);
         assert_eq!(slow.delay(2, 100), Some(Duration::from_millis(100)));
-        // No burst is sent before the clock has advanced either.
+        // The rate also applies at time 0, before the clock has advanced, so there is no initial
+        // burst.
         let mut begins = Throttle::new(10.0, 0);
         assert_eq!(begins.delay(0, 0), None);
         assert_eq!(begins.delay(1, 0), Some(Duration::from_millis(100)));

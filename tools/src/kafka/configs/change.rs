@@ -49,7 +49,7 @@ fn pairs(text: &str) -> Result<Added, Stop> {
             (_, None) => {}
         }
     }
-    // Java's `split` drops trailing empty strings.
+    // Drop trailing empty entries, as Java's `split` does in Kafka's tool.
     while pieces.len() > 1 && pieces.last().is_some_and(String::is_empty) {
         pieces.pop();
     }
@@ -64,7 +64,8 @@ fn pairs(text: &str) -> Result<Added, Stop> {
     Ok(added)
 }
 
-/// Parses one pair. An equals sign within brackets is part of the value.
+/// Parses one `key=value` entry of `--add-config`. An equals sign within brackets is part of the
+/// value.
 fn pair(piece: &str) -> Option<(String, String)> {
     let (key, value) = piece.split_once('=')?;
     let outside = match value.split_once('[') {

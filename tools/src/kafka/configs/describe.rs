@@ -18,8 +18,9 @@ pub(super) async fn describe(
         return quotas::describe(call, admin, output, out).await;
     };
     let all = call.given.has("all");
-    // With --all, defaults are shown even for an entity that does not exist. A broker must exist,
-    // because it has to respond itself.
+    // With `--all`, skip the existence check: defaults are shown even for an entity that does not
+    // exist. As `ottla configs`, a broker is checked anyway, because only that broker can answer
+    // the request.
     let is_broker = matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger);
     let checks_existence = !all || is_broker && call.given.is_native();
     let names = match call.entities.names.first() {
@@ -135,7 +136,8 @@ async fn list_entities(
         ResourceKind::Group => {
             let groups = admin.list_groups().await.map_err(failed)?;
             let mut ids: Vec<String> = groups.iter().map(|g| g.group_id.to_string()).collect();
-            // Brokers before 4.1 cannot list the groups that have settings.
+            // Add the groups that exist only through their settings. Brokers before Kafka 4.1
+            // cannot list those, so a failure is ignored.
             for id in admin.list_config_resources(kind).await.unwrap_or_default() {
                 if !ids.contains(&id) {
                     ids.push(id);

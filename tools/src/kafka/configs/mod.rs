@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on};
 
-/// The command.
+/// The definition of `ottla configs`, also run as `kafka-configs`.
 pub const TOOL: Tool = Tool {
     name: "configs",
     about: "Describe and alter the settings of topics, brokers, groups, users and more",
@@ -74,7 +74,7 @@ impl ConfigsCommand<'_> {
         let settings: Vec<&str> = add.keys().chain(&delete).map(String::as_str).collect();
         let (settings, whose) = (settings.join(", "), self.entity_label());
         self.given.confirm_change(admin, &format!("Change {settings} of {whose}")).await?;
-        // Values are left out, as they may be passwords.
+        // The JSON result lists only the keys that were set, because the values may be passwords.
         let set: Vec<_> = add.keys().collect();
         let result =
             json!({"entityType": kind, "entityName": self.name(), "set": set, "deleted": delete});
@@ -165,7 +165,8 @@ fn resource(kind: &str) -> Option<ResourceKind> {
     }
 }
 
-/// Drops the type's last letter, which is how Kafka's tool forms the singular.
+/// Returns the singular of an entity type such as `topics` by dropping its last letter, as Kafka's
+/// tool does.
 fn singular(kind: &str) -> &str {
     kind.get(..kind.len().saturating_sub(1)).unwrap_or(kind)
 }

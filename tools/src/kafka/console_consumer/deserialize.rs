@@ -79,7 +79,7 @@ fn uuid(bytes: &[u8]) -> Option<String> {
     for width in widths {
         let part = parts.next().filter(|part| part.bytes().all(|b| b.is_ascii_hexdigit()))?;
         let part = u64::from_str_radix(part, 16).ok()?;
-        // An overlong part is truncated.
+        // Of a UUID part with too many hex digits, only the lowest `width` digits are kept.
         number = number << (4 * width) | u128::from(part & ((1 << (4 * width)) - 1));
     }
     parts.next().is_none().then(|| uuid::Uuid::from_u128(number).to_string())

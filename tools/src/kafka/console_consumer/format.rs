@@ -18,7 +18,7 @@ const PACKAGES: [&str; 3] = [
     "kafka.coordinator.group.GroupMetadataManager$",
 ];
 
-/// The identity deserializer.
+/// Kafka's deserializer class that returns the bytes unchanged.
 const BYTE_ARRAY_DESERIALIZER: &str = "org.apache.kafka.common.serialization.ByteArrayDeserializer";
 
 /// A record could not be formatted because it is not what the formatter expects.
@@ -143,7 +143,8 @@ impl Plain {
             properties.get(name).map_or(default, String::as_str).as_bytes().to_vec()
         };
         let deserializer = |name: &str| {
-            // Java would print the array's type and address, which is useless.
+            // Treat `ByteArrayDeserializer` as no deserializer and print the raw bytes. Java would
+            // print the array's type and address, which is useless.
             let class = properties.get(name).filter(|class| *class != BYTE_ARRAY_DESERIALIZER)?;
             let known = Deserializer::of_class(class);
             if known.is_none() {
@@ -186,7 +187,8 @@ impl Plain {
                 Field::Timestamp => put(out, timestamp(record)),
                 Field::Partition => put(out, format_args!("Partition:{}", record.partition)),
                 Field::Offset => put(out, format_args!("Offset:{}", record.offset)),
-                // Kafka's tool passes neither value to its formatter.
+                // The delivery count and leader epoch always print as `NOT_PRESENT`, because
+                // Kafka's tool passes neither to its formatter.
                 Field::Delivery => out.extend_from_slice(b"Delivery:NOT_PRESENT"),
                 Field::Epoch => out.extend_from_slice(b"Epoch:NOT_PRESENT"),
                 Field::Headers => self.headers(record, out)?,
@@ -223,7 +225,8 @@ impl Plain {
         deserializer: Option<Deserializer>,
         out: &mut Vec<u8>,
     ) -> Result<(), FormatError> {
-        // Kafka's tool deserializes the null literal too.
+        // A null field is replaced by the `null.literal` text, which then goes through the
+        // deserializer, as in Kafka's tool.
         let bytes = bytes.unwrap_or(&self.null_literal);
         match deserializer {
             None => out.extend_from_slice(bytes),

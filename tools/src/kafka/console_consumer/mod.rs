@@ -1,7 +1,8 @@
 //! `kafka-console-consumer`: prints records to stdout.
 //!
-//! The records of one poll are written before the next poll, because a poll marks everything before
-//! it as processed. So whatever is committed has been written.
+//! Each poll's records are written to stdout before the next poll, because polling again marks them
+//! as processed and so allows their offsets to be committed. A committed record has therefore
+//! always been printed.
 
 mod coordinator;
 mod deserialize;
@@ -33,11 +34,10 @@ const IDLE_POLL_TIMEOUT: Duration = Duration::from_secs(3_600);
 const CHUNK: usize = 256 << 10;
 /// How long a write in progress may take to finish after Ctrl-C.
 const GRACE: Duration = Duration::from_millis(500);
-/// How long to wait for partitions before printing why there are none.
+/// How long to wait before warning that the requested topic or partition does not exist.
 const WARN_DELAY: Duration = Duration::from_secs(2);
 
-/// The command.
-/// The command.
+/// The definition of `ottla console-consumer`, also run as `kafka-console-consumer`.
 pub const TOOL: Tool = Tool {
     name: "console-consumer",
     about: "Consume records and print them",
@@ -209,7 +209,8 @@ impl Reader<'_> {
                 }
                 last = Instant::now();
             } else if limit.is_some_and(|limit| last.elapsed() >= limit) {
-                // This is not an error, but scripts written for Kafka's tool expect one.
+                // Reaching `--timeout-ms` is a normal end, but scripts written for Kafka's tool
+                // expect a timeout error on stderr.
                 let why = exception::named(
                     ResponseError::RequestTimedOut,
                     "timed out waiting for records",

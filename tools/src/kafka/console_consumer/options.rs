@@ -118,7 +118,8 @@ impl Options {
         let client = given.client_with(&properties)?;
         let mut consumer = configure(client, &properties)?;
         if properties.get("max.poll.records").is_none() {
-            // Each poll results in one write, so large polls are cheaper.
+            // Each poll's records are written to stdout together, so larger polls mean fewer
+            // writes.
             consumer.max_poll_records = POLL_RECORDS;
         }
         properties.warn_of_unused();
@@ -126,7 +127,8 @@ impl Options {
             source,
             consumer,
             formatter,
-            // -1 means no limit; any lower value means no records.
+            // `--max-messages -1` means no limit; any lower value means that no records are
+            // consumed.
             max_messages: max_messages
                 .filter(|max| *max != -1)
                 .map(|max| u64::try_from(max).unwrap_or(0)),

@@ -20,12 +20,13 @@ impl Output {
     /// # Errors
     /// Fails if stdout is not open.
     pub(super) fn start() -> io::Result<Self> {
-        // Bypass the standard library's lock and line buffer.
+        // Write through a duplicate of the stdout descriptor, to bypass the standard library's lock
+        // and line buffer.
         let mut to = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let (texts, from) = std_mpsc::channel::<Vec<u8>>();
         let (done, written) = mpsc::channel(1);
-        // The thread ends when this value is dropped or, if it is blocked on a write, with the
-        // process.
+        // The writer thread ends when the `Output` is dropped or, if it is blocked on a write, with
+        // the process.
         std::thread::Builder::new().name("stdout".to_owned()).spawn(move || {
             for mut text in from {
                 let result = to.write_all(&text).map(|()| {

@@ -28,8 +28,7 @@ use crate::kit::{
     Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, interrupted, is_missing,
 };
 
-/// `ottla console-producer`, `kafka-console-producer`.
-/// The command.
+/// The definition of `ottla console-producer`, also run as `kafka-console-producer`.
 pub const TOOL: Tool = Tool {
     name: "console-producer",
     about: "Produce each line of standard input to a topic",
@@ -50,7 +49,8 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
     let rules = Rules::new(&options::reader(given)?).map_err(Stop::error)?;
     let config = options::producer(given)?;
     let sync = given.has("sync");
-    // Only `ottla produce` reads its input as text, and it reports what it has written.
+    // `Input::Text` identifies `ottla produce`, the only caller that passes it. That command prints
+    // a summary of the records sent; `console-producer` does not.
     let reports = matches!(input, Input::Text(_)) && given.output()? == Output::Table;
     block_on(async {
         let producer = start(&config)?;
@@ -160,7 +160,7 @@ impl Sender {
         read?;
         match self.shared.failed.load(Ordering::Relaxed) {
             0 => Ok(()),
-            // Each failure has already been reported.
+            // Exit with 1 and no message: each failed record has already been reported on stderr.
             _ => Err(Stop::Exit(1)),
         }
     }

@@ -77,7 +77,8 @@ pub(super) fn check(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         ],
         out,
     )?;
-    // Kafka's tool accepts both names, and the old one wins.
+    // `--max-partition-memory-bytes` may be given together with `--batch-size`, and then wins, as
+    // in Kafka's tool. So it only gets a warning.
     if given.has("max-partition-memory-bytes") {
         out.line("Warning: --max-partition-memory-bytes is the old name of --batch-size")?;
     }

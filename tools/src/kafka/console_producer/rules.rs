@@ -146,7 +146,8 @@ impl Rules {
             drop(rest.split_to(self.headers_separator.len()));
         }
         pairs.push(rest);
-        // Java's `split` drops trailing empty strings, if there was a separator at all.
+        // Drop trailing empty headers as Java's `split` does in Kafka's tool: only if the text
+        // contains a separator at all.
         while pairs.len() > 1 && pairs.last().is_some_and(Bytes::is_empty) {
             pairs.pop();
         }

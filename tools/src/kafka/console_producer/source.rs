@@ -85,8 +85,8 @@ struct LineParser<'a> {
     rules: &'a Rules,
     lines: Lines,
     number: u64,
-    /// A handle to stdout for the prompt, if it is a terminal. It bypasses the lock that the
-    /// command holds.
+    /// A duplicate of the stdout descriptor for the `>` prompt, if the session is interactive.
+    /// Writing to it bypasses the lock and line buffer of `io::stdout`.
     prompt: Option<File>,
 }
 
@@ -120,7 +120,8 @@ impl LineParser<'_> {
 
     fn show_prompt(&self) {
         if let Some(mut prompt) = self.prompt.as_ref() {
-            // If the terminal is gone, the next read reports it.
+            // Ignore a failure to write the prompt: if the terminal is gone, the next read from
+            // stdin reports it.
             _ = prompt.write_all(b">");
         }
     }

@@ -83,7 +83,8 @@ pub(super) async fn offsets(
                 partitions.extend(each);
             }
             Err(error) => {
-                // Kafka's tool treats this as success.
+                // A topic that cannot be described fails the whole request only for `ottla`
+                // commands. Kafka's tool lists the error in the table but reports success.
                 first = first.or(given.is_native().then_some(error));
                 rows.push((name, -1, Some(exception::explained(error))));
             }
@@ -120,7 +121,8 @@ pub(super) async fn offsets(
     Ok(())
 }
 
-/// Prints the overall result.
+/// Prints the overall result of `--delete-offsets`: success, or a message for `first`, the first
+/// error.
 fn headline(group: &str, first: Option<ResponseError>, out: &mut Out) -> Result<(), ActionError> {
     use ResponseError as E;
     match first {

@@ -1,8 +1,8 @@
 //! Waits for group members that are about to leave.
 //!
-//! A group can be deleted or reset only after its consumers have left. So that a user who has just
-//! stopped them need not retry, the `ottla` commands wait briefly and then list the remaining
-//! members.
+//! A group can be deleted, or its offsets reset, only after its consumers have left. The `ottla`
+//! commands wait briefly for that, so that a user who has just stopped the consumers need not
+//! retry, and then list any remaining members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

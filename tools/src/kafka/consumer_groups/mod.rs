@@ -1,9 +1,9 @@
 //! `kafka-consumer-groups`: lists, describes and deletes groups, and resets or deletes their
 //! committed offsets.
 //!
-//! Like Kafka's tool, it prints cluster errors on stdout and exits with 0; a usage error exits with
-//! 1. An unreachable broker also exits with 1, and so does any failure when invoked as `ottla
-//! consumer-groups`.
+//! Like Kafka's tool, this command prints errors from the cluster on stdout and still exits with 0.
+//! The exit code is 1 for a usage error or an unreachable broker, and for any failure when invoked
+//! as `ottla consumer-groups`.
 
 mod delete;
 mod describe;
@@ -23,8 +23,7 @@ use ottla_client::{Admin, ClientError};
 
 use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, exception};
 
-/// The command.
-/// The command.
+/// The definition of `ottla consumer-groups`, also run as `kafka-consumer-groups`.
 pub const TOOL: Tool = Tool {
     name: "consumer-groups",
     about: "List, describe and delete consumer groups, and reset their offsets",

@@ -7,7 +7,8 @@ use ottla_wire::base::TopicPartition;
 
 use super::print::NewOffset;
 
-/// Longer text is always quoted, as Jackson does.
+/// A CSV cell with more characters than this is always quoted, as by Jackson, the library that
+/// Kafka's tool uses.
 const ALWAYS_QUOTED: usize = 24;
 
 /// The hint on the expected line format.
@@ -16,8 +17,9 @@ const FORM: &str = "write topic,partition,offset";
 /// The offsets of each group, in file order.
 pub(super) type Plan = Vec<(String, Vec<NewOffset>)>;
 
-/// Parses a file. `only` is the group if the command names exactly one. Also returns the numbers of
-/// the lines that contradict an earlier one.
+/// Parses a `--from-file` CSV into the offsets of each group. `only` is the group if the command
+/// line names exactly one; the file may then omit the group column. Also returns the numbers of the
+/// lines that give a partition a different offset than an earlier line.
 ///
 /// # Errors
 /// Returns the line number and the reason if a line is malformed.
@@ -46,8 +48,8 @@ pub(super) fn line_of(text: &str, partition: &TopicPartition) -> Option<usize> {
 fn row(line: &str, only: Option<&str>) -> Result<(String, NewOffset), String> {
     let cells = cells(line)?;
     let is_number = |cell: &str| cell.trim().parse::<i64>().is_ok();
-    // If the line starts with a group, a trailing empty cell is a missing offset, not spreadsheet
-    // padding.
+    // A line like `group,topic,0,` lacks its offset. Report that here, because `cells` has dropped
+    // the empty last cell as if it were a spreadsheet's padding.
     if let [_, topic, partition] = &cells[..]
         && !is_number(topic)
         && is_number(partition)
@@ -58,7 +60,8 @@ fn row(line: &str, only: Option<&str>) -> Result<(String, NewOffset), String> {
     match (only, cells.split_first()) {
         (_, None) => Err(format!("the line is empty: {FORM}")),
         (Some(group), _) => Ok((group.to_owned(), without_group(&cells)?)),
-        // With too few cells, report the format rather than a missing group.
+        // A line has a group column only if it has more than three cells. A shorter line goes to
+        // the next arm, which reports a malformed line in preference to a missing group.
         (None, Some((group, rest))) if cells.len() > 3 => Ok((group.clone(), without_group(rest)?)),
         _ => {
             without_group(&cells).and_then(|_| Err(format!("the group column is missing: {line}")))
@@ -168,8 +171,8 @@ pub(super) fn write(groups: &[(String, Vec<NewOffset>)], with_group: bool) -> St
     text
 }
 
-/// Quotes text when Jackson's loose rule does: if it is long, or has any character up to and
-/// including the comma.
+/// Quotes a CSV cell when Jackson, which Kafka's tool uses, would: if the text is longer than
+/// `ALWAYS_QUOTED`, or has a character that is at or below the comma in ASCII order.
 fn quoted(text: &str) -> String {
     let needs = text.chars().count() > ALWAYS_QUOTED || text.chars().any(|c| c <= ',');
     if needs { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.to_owned() }
@@ -190,7 +193,7 @@ mod tests {
         let long = read("g1,t1,0,1\ng2,\"t,1\",1,0", Some("g1")).unwrap().0;
         assert_eq!(long[0], ("g1".to_owned(), vec![(at("t1", 0), 1)]));
         assert_eq!(long[1], ("g2".to_owned(), vec![(at("t,1", 1), 0)]));
-        // With several groups, only the form with a group column is valid.
+        // When no single group is named (`only` is `None`), each line must have a group column.
         assert!(read("t1,0,1", None).is_err());
     }
 

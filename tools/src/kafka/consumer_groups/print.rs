@@ -96,7 +96,8 @@ pub(super) fn offsets(
         let cells = rows.iter().skip(1).filter_map(|row| row.get(index).map(String::as_str));
         widest(cells, 15)
     };
-    // The partition column is narrower, and only name columns grow to fit.
+    // The partition column is 10 wide and the other numeric columns 15. Only the group, topic,
+    // consumer id and host columns grow to fit.
     let epoch = usize::from(verbose);
     let mut widths = vec![column(0, &table), column(1, &table), 10];
     widths.extend(vec![15; 3 + epoch]);
@@ -158,7 +159,7 @@ pub(super) fn members(group: &GroupDescription, verbose: bool, out: &mut Out) ->
         let mut line = String::new();
         for (place, (cell, width)) in row.iter().zip(&widths).enumerate() {
             line.push_str(&left(cell, *width));
-            // Without the assignment columns, the last column is followed by a space too.
+            // Without `--verbose`, Kafka's layout has a space after the last column too.
             if place + 1 < row.len() || !verbose {
                 line.push(' ');
             }

@@ -60,7 +60,8 @@ pub(super) async fn reset(
         let offsets = one.plan(out).await?;
         plans.push((group, offsets));
     }
-    // Commit only after every group's plan has been computed without error.
+    // Commit only now that the new offsets of all groups have been computed, so that an error in
+    // computing them changes nothing.
     let groups = plans.iter().map(|(group, _)| group).filter(|group| !refused.contains(group));
     let groups: Vec<&str> = groups.map(String::as_str).collect();
     if changes && !groups.is_empty() {
@@ -207,7 +208,8 @@ impl GroupReset<'_> {
         }
     }
 
-    /// Computes each partition's new offset for the scenario on the command line.
+    /// Computes each partition's new offset from the reset option on the command line, such as
+    /// `--to-earliest` or `--shift-by`.
     async fn offsets(
         &self,
         partitions: Vec<TopicPartition>,
@@ -266,7 +268,9 @@ impl GroupReset<'_> {
             return self.in_range(requested.clone()).await;
         }
         let why = format!("{} says nothing of group {}", file.path, self.group);
-        // Kafka's tool continues with the other groups, which is right for --all-groups.
+        // For `ottla` commands, a group that is named with `--group` but missing from the file
+        // aborts the reset. Otherwise report it and continue with the other groups, as Kafka's tool
+        // does, which suits `--all-groups`.
         if self.given.is_native() && self.given.has("group") {
             let has: Vec<_> = file.plan.iter().map(|(group, _)| group.as_str()).collect();
             let why = format!("{why}, only of {}: nothing was changed", has.join(", "));

@@ -144,8 +144,8 @@ fn read(kinds: &[RecordKind], mut key: &[u8], value: Option<&[u8]>) -> Result<Pa
     Ok((Some(key), Some(with("version", version, data))))
 }
 
-/// Selects the value's schema. Members of consumer groups carry more detail than those of other
-/// groups.
+/// Selects the schema for a `__consumer_offsets` or `__transaction_state` value. Group metadata
+/// with protocol type `consumer` gets its own schema, which shows the members in more detail.
 fn schema_of<'a>(kind: &'a RecordKind, version: i16, value: &[u8]) -> &'a Schema {
     let protocol: &[u8] =
         if version < kind.value.flexible { b"\0\x08consumer" } else { b"\x09consumer" };

@@ -36,7 +36,8 @@ pub(super) struct Faults {
     timestamps: Mismatches,
     /// Out-of-order time index entries: the timestamp and the previous one.
     out_of_order: Mismatches,
-    /// Time index offsets that end no batch: the indexed offset and the log's.
+    /// Time index entries whose offset is not the last offset of any batch: the indexed offset and
+    /// the offset found in the log.
     not_found: Mismatches,
 }
 
@@ -175,7 +176,8 @@ pub(super) fn dump_offsets(
     let mut found = BTreeMap::new();
     let mut outcome = Ok(());
     for (at, (offset, position)) in index.offsets().enumerate() {
-        // An index that was not closed cleanly ends in zeros.
+        // A later entry with relative offset 0 is the zero-filled space at the end of an index that
+        // was not closed cleanly, so stop there.
         if at > 0 && offset == base {
             break;
         }

@@ -34,7 +34,8 @@ fn dir(offsets: &[u8], times: &[u8]) -> Dir {
 
 #[test]
 fn entries_are_printed_and_verified() {
-    // An open Kafka index ends in zeros after its entries.
+    // An index file that Kafka still has open ends in preallocated zeros; the `(0, 0)` entries
+    // imitate that.
     let dir = dir(&offsets(&[(1, 0), (5, 84), (0, 0)]), &times(&[(1007, 1), (0, 0)]));
     let [out, err] = dumped(std::slice::from_ref(&dir.index), &options());
     assert!(out.ends_with("offset: 1 position: 0\noffset: 5 position: 84\n"), "{out}");

@@ -1,4 +1,4 @@
-//! JSON as Jackson writes it, byte for byte.
+//! Writes JSON byte for byte as Jackson does, the library that Kafka's tool uses.
 
 /// Builds an object from fields whose values are already JSON.
 pub(super) fn object<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> String {

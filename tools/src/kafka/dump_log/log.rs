@@ -33,10 +33,12 @@ pub(super) fn dump(
     let max_bytes = u64::try_from(options.max_bytes).unwrap_or(0);
     let mut segment = Segment::open(path, max_bytes)?;
     let mut found_gaps = Gaps::new();
-    // A quarantined tail starts in the middle of its log, which is no gap.
+    // A `.log.aside` file holds batches that the broker removed from the end of a log, so it starts
+    // mid-log. Expect its first record at the offset in the file name, so that no gap is reported.
     let first_offset = if is_quarantined(path) { base_offset(path)? } else { 0 };
     let (mut position, mut last_offset) = (0, first_offset.saturating_sub(1));
-    // If the dump goes to a terminal, it shows the progress itself.
+    // Show a progress bar only if stdout is redirected: on a terminal, the scrolling dump already
+    // shows the progress.
     let total = (!io::stdout().is_terminal()).then(|| segment.end());
     let mut progress = Progress::of_bytes(total);
     let outcome = loop {

@@ -115,7 +115,7 @@ fn what_is_no_batch_is_counted_or_ends_the_dump() {
     let text = format!("Found {rest} invalid bytes at the end of 00000000000000000000.log\n");
     assert!(out.ends_with(&text), "{out}");
     assert_eq!(err, "");
-    // Bytes beyond the limit are not read, and are not reported as invalid.
+    // Bytes beyond `max_bytes` are not read, and are not reported as invalid.
     let [out, _] = dumped(std::slice::from_ref(&path), &Options { max_bytes: 100, ..options() });
     assert!(out.lines().count() == 3 && !out.contains("invalid"), "{out}");
     let mut zero = whole.clone();

@@ -23,8 +23,7 @@ use printer::Printer;
 
 use crate::kit::{self, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool};
 
-/// `ottla dump-log`, `kafka-dump-log`.
-/// The command.
+/// The definition of `ottla dump-log`, also run as `kafka-dump-log`.
 pub const TOOL: Tool =
     Tool { name: "dump-log", about: "Dump log segments and indexes, without a broker", spec, run };
 
@@ -115,7 +114,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// The choice of decoder, before it is resolved.
+/// The record decoder as chosen on the command line, before any class names are looked up.
 #[derive(Debug, PartialEq, Eq)]
 enum Decoding {
     By(Decoder),

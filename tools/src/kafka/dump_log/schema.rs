@@ -195,7 +195,8 @@ impl Reader<'_> {
             if at > 0 {
                 out.push(',');
             }
-            // Every element consumes at least one byte, so the input bounds the loop.
+            // A corrupt, huge `length` cannot keep this loop running: every element consumes at
+            // least one byte, so reading fails at the end of the input.
             self.value(element, false, out)?;
         }
         out.push(']');
@@ -210,8 +211,8 @@ fn null(allowed: bool, out: &mut String) -> Result<(), Malformed> {
 
 fn nested(schema: &Schema, bytes: &[u8], out: &mut String) {
     let mut rest = bytes;
-    // Read a newer version as the latest known one, which is Kafka's rule for the embedded
-    // protocol.
+    // Read a version newer than the schema's as the newest known one, which is Kafka's rule for the
+    // subscriptions and assignments embedded in group metadata.
     let read = take_version(&mut rest)
         .and_then(|version| to_json(schema, version.min(schema.newest), &mut rest));
     match read {

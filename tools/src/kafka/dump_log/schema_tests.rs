@@ -17,7 +17,7 @@ fn a_field_is_printed_in_the_versions_that_have_it() {
     let text = to_json(&offset_value(), 1, &mut &bytes[..]);
     let wanted = r#"{"offset":7,"metadata":"m","commitTimestamp":5,"expireTimestamp":6}"#;
     assert_eq!(text.as_deref(), Ok(wanted));
-    // Version 0 lacks the last field.
+    // Version 0 has no `expireTimestamp`, so its 8 bytes are left unread.
     let mut rest = &bytes[..];
     let wanted = r#"{"offset":7,"metadata":"m","commitTimestamp":5}"#;
     assert_eq!(to_json(&offset_value(), 0, &mut rest).as_deref(), Ok(wanted));
@@ -35,7 +35,8 @@ fn a_tagged_field_is_printed_when_it_is_there() {
     bytes.push(0);
     let wanted = r#"{"offset":7,"leaderEpoch":3,"metadata":"","commitTimestamp":5}"#;
     assert_eq!(to_json(&offset_value(), 4, &mut &bytes[..]).as_deref(), Ok(wanted));
-    // An unknown tag is skipped.
+    // Append two tagged fields: tag 0 (`topicId`), which is printed, and the unknown tag 9, which
+    // is skipped.
     tagged.extend([2, 0, 16]);
     tagged.extend([0; 15]);
     tagged.push(1);
@@ -54,7 +55,7 @@ fn bytes_that_end_early_are_malformed() {
         let mut rest = &bytes[..length];
         assert_eq!(to_json(&offset_value(), 1, &mut rest), Err(Malformed));
     }
-    // A length that exceeds the input.
+    // A string length that exceeds the remaining input is malformed too.
     let mut huge = vec![0; 9];
     huge.extend([0x7f, 0xff]);
     assert_eq!(to_json(&offset_value(), 1, &mut &huge[..]), Err(Malformed));

@@ -3,7 +3,8 @@
 use super::schema::Kind::{Bytes, I8, I16, I32, I64, List, Nested, Struct, Text, U16, Uuid};
 use super::schema::{Field, Schema, field};
 
-/// The `flexible` version of a schema that has no flexible versions.
+/// The value of `Schema::flexible` for a schema in which no version uses the flexible (KIP-482)
+/// encoding.
 const NEVER: i16 = i16::MAX;
 
 const fn plain(fields: &'static [Field]) -> Schema {

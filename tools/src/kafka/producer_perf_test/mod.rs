@@ -19,8 +19,7 @@ use tokio::sync::Notify;
 use crate::clients::producing::{DeliveryError, Throttle, now_ms, start};
 use crate::kit::{Out, ParsedArgs, Spec, Stop, Tool, block_on, interrupted};
 
-/// `ottla producer-perf-test`, `kafka-producer-perf-test`.
-/// The command.
+/// The definition of `ottla producer-perf-test`, also run as `kafka-producer-perf-test`.
 pub const TOOL: Tool =
     Tool { name: "producer-perf-test", about: "Measure producer throughput", spec, run };
 
@@ -46,11 +45,13 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let (sender, counts) = (producer.clone(), Arc::clone(&counted));
         std::thread::spawn(move || {
             send_all(run, &sender, &counts);
-            // The receiver is gone only if the process is exiting.
+            // Tell the main thread that all records were handed to the producer. This fails only if
+            // the process is already exiting.
             _ = sent.send(());
         });
         let whole = async {
-            // If the thread died, continue with what it has sent.
+            // An error means that the sending thread died. Flush and report the records that it did
+            // send.
             _ = all_sent.await;
             producer.flush().await;
         };
@@ -184,7 +185,7 @@ impl Counted {
                 out.line(line)?;
             }
         }
-        // Each failure has already been reported.
+        // Exit with 1 and no message if any record failed: each failure has already been printed.
         if counts.failed == 0 { Ok(()) } else { Err(Stop::Exit(1)) }
     }
 }

@@ -1,6 +1,6 @@
 //! Java's `SplittableRandom`, so that payloads are byte-identical to those of Kafka's tool.
 
-/// The golden ratio, as an odd number.
+/// The increment of the generator's state, as in Java: 2^64 divided by the golden ratio, made odd.
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The RNG state.

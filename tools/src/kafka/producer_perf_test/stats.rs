@@ -8,7 +8,7 @@ use crate::clients::producing::number;
 const KEPT: u64 = 500_000;
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// The totals of a run and of the current reporting window.
+/// The record, byte and latency counts of a whole run and of the current reporting interval.
 #[derive(Debug)]
 pub(super) struct Stats {
     started_ms: i64,
@@ -64,7 +64,7 @@ impl Stats {
         }
     }
 
-    /// Suppresses all further output except the total.
+    /// Suppresses the periodic report lines from now on. The final summary is still available.
     pub(super) fn silence(&mut self) {
         self.silent = true;
     }

@@ -49,7 +49,8 @@ fn new_topic(given: &ParsedArgs) -> Result<NewTopic, Stop> {
     let name = given.value("topic")?.unwrap_or_default();
     let mut topic = NewTopic::new(name, given.number::<i32>("partitions")?.unwrap_or(-1));
     if let Some(factor) = given.number::<i32>("replication-factor")? {
-        // An out-of-range value is rejected later.
+        // A value that does not fit `i16` becomes -1 here; `create` rejects it before sending the
+        // request.
         topic.replication_factor = i16::try_from(factor).unwrap_or(-1);
     }
     topic.assignments = assignment(given)?;
@@ -61,7 +62,8 @@ fn new_topic(given: &ParsedArgs) -> Result<NewTopic, Stop> {
 fn configs(words: &[&str]) -> Result<BTreeMap<String, String>, Stop> {
     let mut configs = BTreeMap::new();
     for word in words {
-        // Java's `split` drops trailing empty strings.
+        // Ignore trailing `=` signs, because Java's `split` in Kafka's tool drops trailing empty
+        // strings.
         let parts: Vec<&str> = word.trim_end_matches('=').split('=').collect();
         let [key, value] = parts.as_slice() else { return Err(bad_config()) };
         configs.insert(key.trim().to_owned(), value.trim().to_owned());

@@ -66,7 +66,7 @@ pub(super) async fn describe(admin: &Admin, given: &ParsedArgs, out: &mut Out) -
     for (description, configs) in topics.into_iter().zip(configs) {
         let own = reassignments.iter().filter(|one| *one.partition.topic == *description.name);
         let reassignments = own.map(|one| (one.partition.partition, one.clone())).collect();
-        // Kafka's tool keeps the settings in a hash map too.
+        // Order the settings as a Java `HashMap` would, because Kafka's tool prints them from one.
         let configs = java::hash_order(16, configs?, |entry| java::string_hash(&entry.name));
         all.push(Topic { description, configs, reassignments });
     }

@@ -1,9 +1,10 @@
 //! Selects topics like Kafka's `IncludeList` regular expression, except that an exact topic name
 //! matches only that topic.
 //!
-//! Most names are also valid expressions: as one, `pay.v1` matches `pay-v1` and `payXv1` too. So an
-//! alternative that is a valid topic name is looked up first. It is treated as an expression only
-//! if the command changes nothing and no topic has that name.
+//! Most topic names are also valid regular expressions: read as one, `pay.v1` matches `pay-v1` and
+//! `payXv1` too. So each `|`-separated alternative of the pattern that is a valid topic name is
+//! first looked up as a name. It is used as a regular expression only if the command is read-only
+//! and no topic has that name.
 
 use ottla_metadata::{is_internal_topic, validate_topic_name};
 use regex::Regex;
@@ -13,12 +14,12 @@ use crate::kit::Stop;
 /// A filter that selects the topics a command applies to.
 #[derive(Debug)]
 pub(crate) struct Filter {
-    /// The alternatives of the pattern, or `None` to match every topic.
+    /// The `|`-separated alternatives of the `--topic` pattern, or `None` to match every topic.
     words: Option<Vec<Alternative>>,
     exclude_internal: bool,
 }
 
-/// One alternative of the pattern.
+/// One `|`-separated alternative of the `--topic` pattern.
 #[derive(Debug)]
 struct Alternative {
     /// The alternative's text, if it is a valid topic name.
@@ -38,7 +39,8 @@ impl Filter {
         let pattern = pattern.trim().replace(',', "|").replace(' ', "");
         let pattern = pattern.trim_matches(['"', '\'']);
         let invalid = |_| Stop::error(format!("{pattern} is not a regular expression"));
-        // Validate the whole pattern: its parts may be valid even if it is not.
+        // Validate the whole pattern before splitting it at `|`: each alternative may be valid
+        // although the whole is not.
         whole(pattern).map_err(invalid)?;
         let word = |word: &str| {
             let name = validate_topic_name(word).is_ok().then(|| word.to_owned());
@@ -48,7 +50,8 @@ impl Filter {
         Ok(Self { words: Some(words), exclude_internal })
     }
 
-    /// Makes every alternative that is the name of one of these topics match only that topic.
+    /// Where an alternative of the pattern equals the name of one of `topics`, makes it match only
+    /// that topic instead of acting as a regular expression.
     pub(crate) fn prefer_names<'a>(&mut self, topics: impl IntoIterator<Item = &'a str>) {
         let topics: std::collections::BTreeSet<&str> = topics.into_iter().collect();
         for word in self.words.iter_mut().flatten() {
@@ -58,8 +61,9 @@ impl Filter {
         }
     }
 
-    /// Makes every alternative that is a valid topic name match only that name, whether or not the
-    /// topic exists. Otherwise, deleting a topic a second time would delete similarly named ones.
+    /// Makes each alternative of the pattern that is a valid topic name match only that name, even
+    /// if no such topic exists. Otherwise, deleting `pay.v1` a second time would read it as a
+    /// regular expression and delete `pay-v1`.
     pub(crate) fn only_names(&mut self) {
         for word in self.words.iter_mut().flatten().filter(|word| word.name.is_some()) {
             word.pattern = None;

@@ -10,7 +10,7 @@ use ottla_client::Admin;
 
 use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on};
 
-/// The command.
+/// The definition of `ottla topics`, also run as `kafka-topics`.
 pub const TOOL: Tool = Tool {
     name: "topics",
     about: "Create, delete, describe, alter and list topics",
@@ -35,7 +35,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             describe::describe(&admin, given, out).await
         }
     });
-    // From this point on, Kafka's tool prints errors to stdout.
+    // Print errors from running the action to stdout, as Kafka's tool does. Only the earlier option
+    // errors go to stderr.
     match done.as_ref().map_err(Stop::reason) {
         Err(Some(message)) => {
             out.line(format!("Error while executing topic command : {message}"))?;

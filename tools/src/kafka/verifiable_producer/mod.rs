@@ -14,8 +14,7 @@ use tokio::sync::mpsc;
 use crate::clients::producing::{DeliveryError, Throttle, configure, now_ms, start};
 use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on, interrupted};
 
-/// `ottla verifiable-producer`, `kafka-verifiable-producer`.
-/// The command.
+/// The definition of `ottla verifiable-producer`, also run as `kafka-verifiable-producer`.
 pub const TOOL: Tool = Tool {
     name: "verifiable-producer",
     about: "Produce increasing numbers and print each result as JSON",
@@ -117,7 +116,7 @@ impl Run {
 fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
     let mut properties = Properties::default();
     properties.set("acks", given.value("acks")?.unwrap_or("-1"));
-    // No retries: a number reported as failed must not arrive later.
+    // No retries: a record that is reported as failed must not reach the topic later.
     properties.set("retries", "0");
     properties.extend(given.properties()?);
     configure(given.client_with(&properties)?, &properties)
@@ -138,7 +137,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             tokio::select! {
                 event = to_print.recv() => match event {
                     Some(event) => totals.take(event, out)?,
-                    // All records have been sent and each has its result.
+                    // The channel closes once all records have been sent and each one's result has
+                    // been received.
                     None => break,
                 },
                 () = interrupted(), if !interrupted_once => {
@@ -178,7 +178,8 @@ fn send_all(run: &Run, producer: &Producer, events: &mpsc::Sender<Event>, stoppe
                 ..NewRecord::default()
             };
             create_time = create_time.map(|time| time + (now_ms() - started));
-            // Reserve a queue slot for the result before sending.
+            // Reserve a slot in the event queue before sending, because the completion callback
+            // that reports the result cannot wait for one.
             let Ok(slot) = events.clone().reserve_owned().await else { return };
             let topic = Arc::clone(&run.topic);
             let event = move |result: Result<RecordMetadata, ProduceError>| match result {
